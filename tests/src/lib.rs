@@ -1,8 +1,8 @@
-//! The environment of the scenarios: a cluster that runs in the simulator or over real TCP.
+//! The test harness for scenarios: a cluster that runs in the simulator or over real TCP.
 //!
 //! A scenario is one function of a [`Cluster`]. [`simulated`] runs it with many seeds in virtual
 //! time, and [`over_tcp`] runs it with real nodes on this machine. Scenarios wait for conditions
-//! ([`Cluster::wait`]), never for a span of time.
+//! ([`Cluster::wait`]), and never sleep for a fixed time.
 
 mod probe;
 #[cfg(doctest)]
@@ -29,7 +29,8 @@ pub use probe::{Notice, Probe};
 pub use simulated::{Simulated, simulated, simulated_with_faults};
 pub use tcp::{Tcp, over_tcp};
 
-/// Identifies a command that was given to a node. The answer may come later.
+/// A handle to a command that was submitted to a node. Its result may arrive later.
+#[doc(alias = "ticket")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Asked {
     node: usize,
@@ -37,6 +38,7 @@ pub struct Asked {
 }
 
 /// A broadcast that was delivered to a node.
+#[doc(alias = "DeliveredBroadcast")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
     /// The identifier of the message.
@@ -45,7 +47,8 @@ pub struct Told {
     pub payload: Bytes,
 }
 
-/// The answer to a command.
+/// The result of a command.
+#[doc(alias = "CommandResult")]
 pub type Answered = Result<Answer, CommandError>;
 
 /// Nodes, numbered from 0, that a scenario starts, commands and observes.
@@ -61,10 +64,11 @@ pub trait Cluster: Sized {
     /// The number of nodes, including dead ones.
     fn size(&self) -> usize;
 
-    /// Gives a node a command.
+    /// Submits a command to a node, without waiting for its result.
+    #[doc(alias = "submit")]
     fn ask(&mut self, node: usize, command: Command) -> Asked;
 
-    /// The answer to a command, if it has arrived.
+    /// The result of a command, if it has completed.
     fn answer(&self, asked: Asked) -> Option<Answered>;
 
     /// The current or last specification of a node.
@@ -79,7 +83,7 @@ pub trait Cluster: Sized {
     /// A node's sessions.
     fn routes(&self, node: usize) -> Routes;
 
-    /// The injected partitions that a node is in, with the nodes to which it sends nothing.
+    /// The injected partitions that affect a node, each with a peer to which it blocks messages.
     fn partitions(&self, node: usize) -> Vec<(PartitionId, NodeId)>;
 
     /// The counters of a node in its current incarnation.
@@ -98,7 +102,7 @@ pub trait Cluster: Sized {
     /// The notifications of a node in its current incarnation.
     fn notifications(&self, node: usize) -> Vec<Notification>;
 
-    /// Kills a node without a farewell. The operating systems of its peers notice at once.
+    /// Kills a node without a graceful shutdown. Its peers see their connections close at once.
     fn crash(&mut self, node: usize);
 
     /// Restarts a dead node.
@@ -110,10 +114,11 @@ pub trait Cluster: Sized {
     /// Spawns a process on a live node.
     fn spawn(&mut self, node: usize, actor: impl Actor + 'static, trap_exit: bool) -> ProcessId;
 
-    /// A function that a process must call after each change that a condition could depend on.
+    /// A callback that wakes [`Cluster::wait`]. A process must call it after each change that a
+    /// condition could depend on.
     fn notice(&self) -> Notice;
 
-    /// Adds an interposer to a live node, until the node ends. It sees every message that the node
+    /// Adds an interposer to a live node, until the node stops. It sees every message that the node
     /// sends or receives.
     fn interpose(&mut self, node: usize, name: &str, interposer: impl Interposer + 'static);
 
@@ -126,9 +131,10 @@ pub trait Cluster: Sized {
     /// If the condition does not hold within the deadline.
     fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool);
 
-    /// Gives unwanted events time to happen. In the simulator, this is some minutes of virtual
-    /// time. Over TCP, it is the time until a message has crossed every open connection in both
-    /// directions.
+    /// Lets the cluster settle, so that unwanted events have time to happen. In the simulator, this
+    /// takes two minutes of virtual time. Over TCP, it takes until a message has crossed every
+    /// application channel of every session in both directions.
+    #[doc(alias = "settle")]
     fn rest(&mut self);
 
     /// Starts `count` nodes with the same configuration, not joined to each other.
@@ -165,19 +171,19 @@ pub trait Cluster: Sized {
         self.ask(node, Command::Join(contact))
     }
 
-    /// As [`Cluster::join`], but the answer comes when the node is connected and knows the members.
+    /// As [`Cluster::join`], but completes only when the node is connected and knows the members.
     fn sync_join(&mut self, node: usize, contact: usize, deadline: Duration) -> Asked {
         let contact = self.contact(contact);
         self.ask(node, Command::SyncJoin { contact, deadline })
     }
 
-    /// Removes a node from the cluster, by a command to another node.
+    /// Commands `node` to remove `other` from the cluster.
     fn remove(&mut self, node: usize, other: usize) -> Asked {
         let other = self.id(other);
         self.ask(node, Command::Remove(other))
     }
 
-    /// Sends a message to the inbox of another node.
+    /// Sends a message to the inbox of another node. `how` is the channel and the ordering key.
     fn send(&mut self, from: usize, to: usize, how: (ChannelId, Option<u64>), text: &str) -> Asked {
         let (channel, key) = how;
         let send = Send {
@@ -215,7 +221,7 @@ pub trait Cluster: Sized {
     /// # Panics
     /// If the node refuses the broadcast.
     fn broadcast(&mut self, node: usize, handler: &str, text: &str) -> MessageId {
-        let name = HandlerName::new(handler).expect("a good name");
+        let name = HandlerName::new(handler).expect("a valid name");
         let payload = text.to_owned().into_bytes().into();
         let broadcast = Broadcast { handler: HandlerId::of(&name), key: Bytes::new(), payload };
         let asked = self.ask(node, Command::Broadcast(broadcast));
@@ -234,13 +240,13 @@ pub trait Cluster: Sized {
         of_peer.map(|message| String::from_utf8_lossy(&message.payload).into_owned()).collect()
     }
 
-    /// Waits for the answer to a command.
+    /// Waits for the result of a command.
     fn wait_for_answer(&mut self, asked: Asked) -> Answered {
         self.wait("the answer", |cluster| cluster.answer(asked).is_some());
         self.answer(asked).expect("just waited for")
     }
 
-    /// Waits until a node has sent a notification that matches.
+    /// Waits until a node has emitted a notification that matches.
     fn wait_for_note(&mut self, node: usize, what: &str, matches: impl Fn(&Notification) -> bool) {
         self.wait(what, |cluster| cluster.notifications(node).iter().any(&matches));
     }
@@ -386,14 +392,14 @@ fn reliable(to: NodeId, text: &str) -> SendReliable {
 #[must_use]
 pub fn with_channels(channels: &[(&str, u8)]) -> Config {
     let named = channels.iter().map(|(name, parallelism)| {
-        let name = ChannelName::new(name).expect("a good name");
+        let name = ChannelName::new(name).expect("a valid name");
         let parallelism = *parallelism;
         (name, ChannelOptions::lanes(parallelism))
     });
-    Config { channels: Channels::new(named).expect("good channels"), ..Config::default() }
+    Config { channels: Channels::new(named).expect("valid channels"), ..Config::default() }
 }
 
-/// Whether a notification reports the end of a session with this node.
+/// Whether a notification reports that the session with this node has closed.
 #[must_use]
 pub fn is_down(note: &Notification, node: NodeId) -> bool {
     matches!(note, Notification::NodeDown { instance, .. } if instance.node == node)
@@ -414,7 +420,7 @@ pub struct Readme;
 #[doc = include_str!("../../partisan-tokio/README.md")]
 pub struct ReadmeOfTheDriver;
 
-/// So do those of the manual, page by page.
+/// The examples of the manual compile and run too, with one item for each page.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/configuration.md")]
 pub struct Configuration;

@@ -12,11 +12,11 @@ use partisan_proto::{ChannelId, Command, ExitReason, ProcessId, Send, Signal, Ta
 use crate::Cluster;
 
 /// The payload that makes a probe run its next closure.
-const GO: &[u8] = b"go";
+const RUN_NEXT: &[u8] = b"go";
 
-type Order = Box<dyn FnOnce(&mut ActorContext<'_>) + core::marker::Send>;
+type Task = Box<dyn FnOnce(&mut ActorContext<'_>) + core::marker::Send>;
 
-/// A function to call after each change that a condition could depend on.
+/// A callback that wakes [`Cluster::wait`] after a change that a condition could depend on.
 pub type Notice = Arc<dyn Fn() + core::marker::Send + Sync>;
 
 /// The scenario's handle to a process.
@@ -26,40 +26,40 @@ pub struct Probe {
     pub node: usize,
     /// Its identifier.
     pub id: ProcessId,
-    diary: Diary,
+    shared: Shared,
 }
 
 #[derive(Clone, Default)]
-struct Diary {
+struct Shared {
     seen: Arc<Mutex<Vec<Input>>>,
-    orders: Arc<Mutex<VecDeque<Order>>>,
+    tasks: Arc<Mutex<VecDeque<Task>>>,
 }
 
-impl fmt::Debug for Diary {
+impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.seen.lock().expect("sound").iter()).finish()
+        f.debug_list().entries(self.seen.lock().expect("not poisoned").iter()).finish()
     }
 }
 
-struct Machine {
-    diary: Diary,
+struct ProbeActor {
+    shared: Shared,
     notice: Notice,
 }
 
-impl fmt::Debug for Machine {
+impl fmt::Debug for ProbeActor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.diary, f)
+        fmt::Debug::fmt(&self.shared, f)
     }
 }
 
-impl Actor for Machine {
+impl Actor for ProbeActor {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
-            Input::Message { payload, .. } if payload == GO => {
-                let order = self.diary.orders.lock().expect("sound").pop_front();
+            Input::Message { payload, .. } if payload == RUN_NEXT => {
+                let order = self.shared.tasks.lock().expect("not poisoned").pop_front();
                 order.into_iter().for_each(|order| order(cx));
             }
-            input => self.diary.seen.lock().expect("sound").push(input),
+            input => self.shared.seen.lock().expect("not poisoned").push(input),
         }
         (self.notice)();
     }
@@ -68,44 +68,45 @@ impl Actor for Machine {
 impl Probe {
     /// Spawns a probe on a node.
     pub fn spawn(cluster: &mut impl Cluster, node: usize, trap_exit: bool) -> Self {
-        let diary = Diary::default();
-        let machine = Machine { diary: diary.clone(), notice: cluster.notice() };
-        let id = cluster.spawn(node, machine, trap_exit);
-        Self { node, id, diary }
+        let shared = Shared::default();
+        let actor = ProbeActor { shared: shared.clone(), notice: cluster.notice() };
+        let id = cluster.spawn(node, actor, trap_exit);
+        Self { node, id, shared }
     }
 
     /// Runs a closure in the process, and waits for its result.
+    #[doc(alias = "run")]
     pub fn order<T: core::marker::Send + 'static>(
         &self,
         cluster: &mut impl Cluster,
         order: impl FnOnce(&mut ActorContext<'_>) -> T + core::marker::Send + 'static,
     ) -> T {
         let result = Arc::new(Mutex::new(None));
-        let place = Arc::clone(&result);
-        let order: Order = Box::new(move |cx| {
+        let slot = Arc::clone(&result);
+        let order: Task = Box::new(move |cx| {
             let done = order(cx);
-            *place.lock().expect("sound") = Some(done);
+            *slot.lock().expect("not poisoned") = Some(done);
         });
-        self.diary.orders.lock().expect("sound").push_back(order);
+        self.shared.tasks.lock().expect("not poisoned").push_back(order);
         let send = Send {
             to: self.id.node,
             channel: ChannelId::DEFAULT,
             key: None,
             destination: Destination::of(&Target::Process(self.id)),
             relay: false,
-            payload: Bytes::from_static(GO),
+            payload: Bytes::from_static(RUN_NEXT),
         };
         let asked = cluster.ask(self.node, Command::Send(send));
         cluster.wait_for_answer(asked).expect("it is on its own node");
-        cluster.wait("a process", |_| result.lock().expect("sound").is_some());
-        let done = result.lock().expect("sound").take();
+        cluster.wait("a process", |_| result.lock().expect("not poisoned").is_some());
+        let done = result.lock().expect("not poisoned").take();
         done.expect("just waited for")
     }
 
     /// The inputs so far.
     #[must_use]
     pub fn seen(&self) -> Vec<Input> {
-        self.diary.seen.lock().expect("sound").clone()
+        self.shared.seen.lock().expect("not poisoned").clone()
     }
 
     /// The signals among the inputs.
@@ -125,14 +126,14 @@ impl Probe {
         self.seen()
     }
 
-    /// Waits for the signal after the first `before` signals, and returns it.
+    /// Waits for the signal at index `before` among all received signals, and returns it.
     pub fn signal(&self, cluster: &mut impl Cluster, before: usize) -> Signal {
         let what = format!("a signal after {before} of {self:?}");
         cluster.wait(&what, |_| self.signals().len() > before);
         self.signals().swap_remove(before)
     }
 
-    /// Ends the process, without waiting for the end.
+    /// Makes the process exit, without waiting for the exit to take effect.
     pub fn end(&self, cluster: &mut impl Cluster, reason: ExitReason) {
         self.order(cluster, move |cx| cx.end(reason));
     }

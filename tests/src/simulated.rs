@@ -17,11 +17,11 @@ use partisan_sim::{Latency, NetworkOptions, Restart, Wire, World, WorldOptions, 
 
 use crate::{Answered, Asked, Cluster, Notice, Told};
 
-/// How long a condition may take to hold after the last fault. Dead connections are noticed after
-/// 75 s and dialed again after 30 s, and gossip needs a few rounds.
+/// How long a condition may take to hold after the last fault. Dead connections are detected after
+/// 75 s and redialed after 30 s, and gossip needs a few rounds.
 const DEADLINE: Duration = Duration::from_secs(300);
 /// How long the faults of a run last.
-const TROUBLE: Duration = Duration::from_secs(60);
+const FAULT_PERIOD: Duration = Duration::from_secs(60);
 /// Faults after which all guarantees must hold again. Scenarios cause crashes themselves.
 const FAULTS: [FaultClass; 7] = [
     FaultClass::Pause,
@@ -76,7 +76,7 @@ pub fn simulated(seeds: Range<u64>, scenario: impl Fn(&mut Simulated)) {
 pub fn simulated_with_faults(seeds: Range<u64>, nodes: usize, scenario: impl Fn(&mut Simulated)) {
     for seed in tier::seeds(seeds) {
         let mut cluster = Simulated::new(seed);
-        for (at, fault) in draw_faults(seed, nodes, TROUBLE, &FAULTS) {
+        for (at, fault) in draw_faults(seed, nodes, FAULT_PERIOD, &FAULTS) {
             cluster.world.plan_fault(at, fault);
         }
         run(seed, &scenario, &mut cluster);
@@ -135,7 +135,7 @@ impl Simulated {
         self.world.hosts()[node].node()
     }
 
-    fn living_spec(&self, node: usize) -> Arc<NodeSpec> {
+    fn live_spec(&self, node: usize) -> Arc<NodeSpec> {
         Arc::clone(self.node(node).expect("the node is alive").spec())
     }
 }
@@ -143,13 +143,13 @@ impl Simulated {
 impl Cluster for Simulated {
     fn add(&mut self, config: Config) -> usize {
         let node = self.world.add_node_with(Arc::new(config), None);
-        self.records.push(NodeRecord::first(self.living_spec(node)));
+        self.records.push(NodeRecord::first(self.live_spec(node)));
         node
     }
 
     fn add_tagged(&mut self, config: Config, tags: Vec<Tag>) -> usize {
         let node = self.world.add_tagged(Arc::new(config), tags);
-        self.records.push(NodeRecord::first(self.living_spec(node)));
+        self.records.push(NodeRecord::first(self.live_spec(node)));
         node
     }
 
@@ -223,7 +223,7 @@ impl Cluster for Simulated {
         let notifications = seen.notifications.len();
         let broadcasts = seen.broadcasts.len();
         self.world.restart(node, how);
-        let spec = self.living_spec(node);
+        let spec = self.live_spec(node);
         self.records[node] = NodeRecord { spec, deliveries, notifications, broadcasts };
     }
 
@@ -249,12 +249,12 @@ impl Cluster for Simulated {
         self.world.remove_interposer(node, name)
     }
 
-    /// Asks every millisecond at first, then less and less often: the answer can take longer than
-    /// the run.
+    /// Polls the condition every millisecond at first, then at growing intervals, because
+    /// evaluating it can cost more than the simulation itself.
     fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
         let began = self.world.now();
         let mut next = self.world.now();
-        let until = began.max(Instant::ZERO + TROUBLE) + DEADLINE;
+        let until = began.max(Instant::ZERO + FAULT_PERIOD) + DEADLINE;
         loop {
             let now = self.world.now();
             if now >= next {

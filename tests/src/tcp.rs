@@ -27,8 +27,8 @@ use crate::{Answered, Asked, Cluster, Notice, Told};
 /// it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The registered name that receives the messages of [`Cluster::rest`].
-const REST: &str = "rest";
+/// The registered name that receives the barrier messages of [`Cluster::rest`].
+const BARRIER: &str = "rest";
 
 /// A cluster of real nodes, all on one thread.
 ///
@@ -48,17 +48,17 @@ struct Running {
     dead: bool,
     settings: Settings,
     state: TempDir,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observed>>,
 }
 
 /// The observations of a node's application in the node's current incarnation.
 #[derive(Debug, Default)]
-struct Seen {
+struct Observed {
     deliveries: Vec<Delivery>,
     notifications: Vec<Notification>,
     broadcasts: Vec<Told>,
-    /// How many messages of [`Cluster::rest`] arrived.
-    rested: usize,
+    /// How many barrier messages of [`Cluster::rest`] have arrived.
+    barriers: usize,
 }
 
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ impl Tcp {
 
     fn add_with(&mut self, name: &str, config: Config, tags: Vec<Tag>) -> usize {
         let state = TempDir::new().expect("a temporary directory");
-        let name = NodeName::new(name).expect("a good name");
+        let name = NodeName::new(name).expect("a valid name");
         let settings = Settings::new(name).state_dir(state.path()).tags(tags).config(config);
         let (node, seen) = self.start_node(&settings);
         self.nodes.push(Running { node, dead: false, settings, state, seen });
@@ -135,8 +135,8 @@ impl Tcp {
         self.runtime.block_on(bounded).expect("timed out")
     }
 
-    fn start_node(&self, settings: &Settings) -> (Node, Arc<Mutex<Seen>>) {
-        let seen: Arc<Mutex<Seen>> = Arc::default();
+    fn start_node(&self, settings: &Settings) -> (Node, Arc<Mutex<Observed>>) {
+        let seen: Arc<Mutex<Observed>> = Arc::default();
         let node = self.block_on(async {
             let node = Node::start(settings.clone()).await.expect("it starts");
             self.observe(&node, &seen);
@@ -145,26 +145,26 @@ impl Tcp {
         (node, seen)
     }
 
-    /// Sends a message on every channel of every session, from lower to higher node numbers or the
-    /// other way round, and waits for all of them. Messages are lost if a session ends meanwhile;
-    /// then it repeats this.
-    fn rest_one_way(&mut self, direction: usize) {
+    /// Sends a barrier message on every application channel of every session, and waits for all of
+    /// them. `direction` 0 sends from lower to higher node numbers, and 1 the other way. Retries if
+    /// a session closes meanwhile, because its messages may be lost.
+    fn barrier_one_way(&mut self, direction: usize) {
         loop {
-            let before = self.sessions_ended();
-            let expected = self.send_rests(direction);
+            let before = self.closed_sessions();
+            let expected = self.send_barriers(direction);
             self.wait("messages everywhere, or the end of a session", |cluster| {
                 let mut expected = expected.iter();
-                cluster.sessions_ended() > before
-                    || expected.all(|(node, count)| cluster.rested(*node) >= *count)
+                cluster.closed_sessions() > before
+                    || expected.all(|(node, count)| cluster.barriers(*node) >= *count)
             });
-            if self.sessions_ended() == before {
+            if self.closed_sessions() == before {
                 return;
             }
         }
     }
 
-    /// Sends the messages. Returns how many each node has received after all have arrived.
-    fn send_rests(&mut self, direction: usize) -> BTreeMap<usize, usize> {
+    /// Sends the barrier messages. Returns the total that each node must eventually have received.
+    fn send_barriers(&mut self, direction: usize) -> BTreeMap<usize, usize> {
         let pairs = (0..self.size()).flat_map(|a| (0..a).map(move |b| [(b, a), (a, b)]));
         let mut expected: BTreeMap<usize, usize> = BTreeMap::new();
         for (from, to) in Vec::from_iter(pairs.map(|pair| pair[direction])) {
@@ -174,38 +174,38 @@ impl Tcp {
             let id = self.id(to);
             let channels = self.nodes[from].settings.config.channels.iter();
             for (channel, ..) in channels.skip(1) {
-                let rested = self.rested(to);
+                let barriers = self.barriers(to);
                 let options = SendOptions::default().channel(channel);
-                let options = options.destination(REST).expect("a good name");
+                let options = options.destination(BARRIER).expect("a valid name");
                 let sent = self.node(from).send_bytes(id, Bytes::new(), &options);
-                // The session may have ended just before.
+                // The send fails if the session has closed since the check above.
                 if self.block_on(sent).is_ok() {
-                    *expected.entry(to).or_insert(rested) += 1;
+                    *expected.entry(to).or_insert(barriers) += 1;
                 }
             }
         }
         expected
     }
 
-    /// How many ends of sessions all nodes have reported.
-    fn sessions_ended(&self) -> usize {
-        let ended = |seen: &Mutex<Seen>| {
-            let seen = seen.lock().expect("sound");
+    /// The number of `NodeDown` notifications on all nodes together.
+    fn closed_sessions(&self) -> usize {
+        let ended = |seen: &Mutex<Observed>| {
+            let seen = seen.lock().expect("not poisoned");
             let down = |note: &&Notification| matches!(note, Notification::NodeDown { .. });
             seen.notifications.iter().filter(down).count()
         };
         self.nodes.iter().map(|node| ended(&node.seen)).sum()
     }
 
-    fn rested(&self, node: usize) -> usize {
-        self.nodes[node].seen.lock().expect("sound").rested
+    fn barriers(&self, node: usize) -> usize {
+        self.nodes[node].seen.lock().expect("not poisoned").barriers
     }
 
     /// Collects the broadcasts of a node, except for handlers that store their messages.
-    fn listen(&self, node: &Node, seen: &Arc<Mutex<Seen>>) {
+    fn listen(&self, node: &Node, seen: &Arc<Mutex<Observed>>) {
         let handlers = &node.config().broadcast.handlers;
-        let kept = |options: &HandlerOptions| options.store == StoreConfig::Application;
-        let named = handlers.iter().filter(|(_, options)| !kept(options));
+        let is_stored = |options: &HandlerOptions| options.store == StoreConfig::Application;
+        let named = handlers.iter().filter(|(_, options)| !is_stored(options));
         let mut names: Vec<&str> = named.map(|(name, _)| name.as_str()).collect();
         if !handlers.keys().any(|name| name.as_str() == BroadcastConfig::DEFAULT_HANDLER) {
             names.push(BroadcastConfig::DEFAULT_HANDLER);
@@ -216,8 +216,8 @@ impl Tcp {
             let shared = Arc::clone(&self.shared);
             tokio::spawn(async move {
                 while let Some(message) = broadcasts.next().await {
-                    let told = Told { id: message.id(), payload: message.payload().clone() };
-                    seen.lock().expect("sound").broadcasts.push(told);
+                    let delivered = Told { id: message.id(), payload: message.payload().clone() };
+                    seen.lock().expect("not poisoned").broadcasts.push(delivered);
                     shared.changed();
                 }
             });
@@ -225,7 +225,7 @@ impl Tcp {
     }
 
     /// Collects the events of a node in tasks of the runtime.
-    fn observe(&self, node: &Node, seen: &Arc<Mutex<Seen>>) {
+    fn observe(&self, node: &Node, seen: &Arc<Mutex<Observed>>) {
         self.listen(node, seen);
         let mut events = node.events();
         let notes = Arc::clone(seen);
@@ -234,7 +234,7 @@ impl Tcp {
             while let Some(event) = events.next().await {
                 match event {
                     NodeEvent::Notification(note) => {
-                        notes.lock().expect("sound").notifications.push(note);
+                        notes.lock().expect("not poisoned").notifications.push(note);
                     }
                     NodeEvent::Missed(count) => panic!("missed {count} events"),
                     _ => {}
@@ -242,7 +242,7 @@ impl Tcp {
                 shared.changed();
             }
         });
-        let resting = Arc::clone(seen);
+        let barrier_seen = Arc::clone(seen);
         let mut inbox = node.inbox().expect("nobody else took it");
         let seen = Arc::clone(seen);
         let shared = Arc::clone(&self.shared);
@@ -255,16 +255,16 @@ impl Tcp {
                     destination: Destination::Inbox,
                     payload: message.payload,
                 };
-                seen.lock().expect("sound").deliveries.push(delivery);
+                seen.lock().expect("not poisoned").deliveries.push(delivery);
                 shared.changed();
             }
         });
-        let mut rest = node.register(REST).expect("nobody else took it");
-        let resting = resting;
+        let mut rest = node.register(BARRIER).expect("nobody else took it");
+        let barrier_seen = barrier_seen;
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             while rest.recv().await.is_some() {
-                resting.lock().expect("sound").rested += 1;
+                barrier_seen.lock().expect("not poisoned").barriers += 1;
                 shared.changed();
             }
         });
@@ -275,7 +275,7 @@ impl Tcp {
                 shared.changed();
                 false
             };
-            // Ends when the node has stopped.
+            // The predicate never holds, so this signals every view change until the node stops.
             let _ = node.wait_until(Duration::MAX, nothing).await;
         });
     }
@@ -301,16 +301,17 @@ impl Cluster for Tcp {
         let asked = Asked { node, number: self.asked };
         let node = self.nodes[node].node.clone();
         let shared = Arc::clone(&self.shared);
-        let waits = matches!(command, Command::SyncJoin { .. } | Command::SendReliable(_));
+        let completes_later =
+            matches!(command, Command::SyncJoin { .. } | Command::SendReliable(_));
         let task = async move {
             let answer = perform(&node, command).await;
-            let mut answers = shared.answers.lock().expect("sound");
+            let mut answers = shared.answers.lock().expect("not poisoned");
             answers.insert(asked.number, answer);
             drop(answers);
             shared.changed();
         };
-        if waits {
-            // The task gives the command before this yields.
+        if completes_later {
+            // These commands complete later. Yield once, so that the task submits the command now.
             self.runtime.spawn(task);
             self.block_on(tokio::task::yield_now());
         } else {
@@ -320,7 +321,7 @@ impl Cluster for Tcp {
     }
 
     fn answer(&self, asked: Asked) -> Option<Answered> {
-        let answers = self.shared.answers.lock().expect("sound");
+        let answers = self.shared.answers.lock().expect("not poisoned");
         answers.get(&asked.number).cloned()
     }
 
@@ -352,12 +353,12 @@ impl Cluster for Tcp {
     }
 
     fn deliveries(&self, node: usize) -> Vec<Delivery> {
-        let seen = self.nodes[node].seen.lock().expect("sound");
+        let seen = self.nodes[node].seen.lock().expect("not poisoned");
         seen.deliveries.clone()
     }
 
     fn broadcasts(&self, node: usize) -> Vec<Told> {
-        let seen = self.nodes[node].seen.lock().expect("sound");
+        let seen = self.nodes[node].seen.lock().expect("not poisoned");
         seen.broadcasts.clone()
     }
 
@@ -367,7 +368,7 @@ impl Cluster for Tcp {
     }
 
     fn notifications(&self, node: usize) -> Vec<Notification> {
-        let seen = self.nodes[node].seen.lock().expect("sound");
+        let seen = self.nodes[node].seen.lock().expect("not poisoned");
         seen.notifications.clone()
     }
 
@@ -432,12 +433,12 @@ impl Cluster for Tcp {
 
     fn rest(&mut self) {
         for direction in 0..2 {
-            self.rest_one_way(direction);
+            self.barrier_one_way(direction);
         }
     }
 }
 
-/// Gives a command to a node by the matching method.
+/// Executes a command by calling the matching method of the tokio node.
 async fn perform(node: &Node, command: Command) -> Answered {
     let done = match command {
         Command::Join(contact) => node.join(contact).await,
@@ -504,7 +505,7 @@ async fn perform(node: &Node, command: Command) -> Answered {
                 Err(error) => panic!("{error}"),
             };
         }
-        of_processes => panic!("scenarios over TCP cannot give the command {of_processes:?}"),
+        unsupported => panic!("scenarios over TCP cannot give the command {unsupported:?}"),
     };
     done.map(|()| Answer::Done).map_err(command_error)
 }
@@ -558,7 +559,8 @@ fn with_short_intervals(mut config: Config) -> Config {
             star.retry_most = Duration::from_millis(200);
         }
         ManagerConfig::Static(fixed) => fixed.verify_interval = Duration::from_millis(200),
-        // By chance, views this small divide a cluster into full groups. Six shuffles later the groups merge.
+        // Views this small can by chance split a cluster into groups whose views are all full. The
+        // groups merge after six shuffles, so shuffle often.
         ManagerConfig::HyParView(views) if views.active_size <= 3 => {
             Arc::make_mut(views).shuffle_interval = Duration::from_secs(2);
         }

@@ -1,4 +1,4 @@
-//! Runs the committed fuzzer inputs again: all in the long tier, and some of each target in the quick one.
+//! Replays the committed fuzz corpus: every input in the long tier, and a sample in the quick tier.
 
 use partisan_fuzz::corpus;
 use partisan_sim::tier;
@@ -28,7 +28,7 @@ fn a_corpus_is_lines_of_names_and_base64() {
 }
 
 #[test]
-fn the_services_survive_random_nonsense_of_a_member() {
+fn the_services_survive_random_bytes_from_a_member() {
     for seed in tier::seeds(0..20) {
         let mut state = (seed + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let byte = |_| {

@@ -1,4 +1,4 @@
-//! The examples of event loops on mio, over real TCP beside tokio nodes.
+//! Runs the examples with custom mio event loops over real TCP, in a cluster with tokio nodes.
 
 #[expect(dead_code, reason = "its `main` does not run here")]
 #[path = "../../../partisan-proto/examples/mio.rs"]
@@ -21,8 +21,8 @@ use example::{Counter, Driver};
 const SECRET: &str = "a secret of the cluster";
 const MESSAGES: u32 = 2000;
 
-/// Counts the messages of the inbox, which must come in order. An empty one asks for the count, and
-/// stops the node.
+/// Counts the messages in the inbox, which must arrive in order. On an empty message, it sends the
+/// count back and stops the node.
 fn run(mut driver: Driver) {
     let mut count = 0_u32;
     while !driver.endpoint.is_stopped() {
@@ -79,7 +79,7 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
 }
 
 #[tokio::test]
-async fn the_loop_with_a_tick_referees_a_game_of_tokio_nodes() {
+async fn the_fixed_tick_loop_referees_a_game_between_tokio_nodes() {
     let (scores, ticks) =
         tokio::time::timeout(Duration::from_secs(60), tick::run()).await.unwrap().unwrap();
     assert_eq!(scores, [20, 20]);

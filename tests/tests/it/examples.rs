@@ -24,27 +24,27 @@ mod router;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_keeps_its_data_when_a_node_is_killed_and_comes_back() {
-    kv::run(&|text| println!("{text}")).await.expect("every promise is kept");
+    kv::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_router_keeps_the_order_of_sessions_when_a_node_is_killed() {
-    router::run(&|text| println!("{text}")).await.expect("every promise is kept");
+    router::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn virtual_actors_move_to_other_nodes_when_theirs_is_killed() {
-    actors::run(&|text| println!("{text}")).await.expect("every promise is kept");
+    actors::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn caches_return_new_values_and_get_a_new_limiter_when_its_node_is_killed() {
-    cache::run(&|text| println!("{text}")).await.expect("every promise is kept");
+    cache::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chat_room_keeps_its_lines_in_order_when_a_node_is_killed() {
-    chat::run(&|text| println!("{text}")).await.expect("every promise is kept");
+    chat::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[test]

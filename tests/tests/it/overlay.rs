@@ -1,4 +1,4 @@
-//! An overlay from outside the library, the example `ring`, on the drivers and in the tools.
+//! A custom overlay, the example `ring`, under each driver and in the simulator's tools.
 
 #[path = "../../../partisan-sim/examples/ring/main.rs"]
 #[expect(dead_code, reason = "the example is a program with a `main`")]
@@ -39,7 +39,7 @@ fn world(nodes: usize) -> World {
     world
 }
 
-/// Lets the time pass, and checks that each group is a ring.
+/// Runs the world for `after`, and checks that each group forms a ring.
 #[track_caller]
 fn assert_rings(world: &mut World, after: Duration, groups: &[&[usize]]) {
     world.run_for(after);
@@ -53,9 +53,13 @@ fn assert_rings(world: &mut World, after: Duration, groups: &[&[usize]]) {
 /// The ring, with a check that fails once a node has restarted.
 const fn without_restarts() -> CustomOverlay {
     CustomOverlay::new("Ring", RING.create, |nodes| {
-        let is_as_old =
+        let has_same_incarnation =
             |node: &&Node| node.instance().incarnation == nodes[0].instance().incarnation;
-        if nodes.iter().all(is_as_old) { Ok(()) } else { Err("a node has restarted".into()) }
+        if nodes.iter().all(has_same_incarnation) {
+            Ok(())
+        } else {
+            Err("a node has restarted".into())
+        }
     })
 }
 
@@ -89,7 +93,7 @@ fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
 }
 
 #[test]
-fn a_failed_check_of_the_user_is_reported_and_shrunk() {
+fn a_failed_custom_check_is_reported_and_shrunk() {
     let faults = vec![FaultClass::Crash, FaultClass::Cut];
     let load = Load::None;
     let base = Scenario { nodes: 3, faults, load, ..without_restarts().scenario() };
@@ -103,6 +107,8 @@ fn a_failed_check_of_the_user_is_reported_and_shrunk() {
     assert_eq!(faults, ["crash"]);
 }
 
+/// The sweep must report that the flawed star does not heal by itself after its hub dies, and that
+/// it passes only with a simulated operator's help.
 #[test]
 fn an_overlay_that_cannot_replace_its_gateway_is_found() {
     let overlay = CustomOverlay::new("Star", star::Star::create, |_| Ok(()));
@@ -127,7 +133,7 @@ fn an_overlay_that_cannot_replace_its_gateway_is_found() {
 }
 
 #[test]
-fn a_trace_shows_custom_messages_in_their_own_terms() {
+fn a_trace_decodes_custom_messages_if_the_overlay_can() {
     let has_line = |overlay: CustomOverlay, text| {
         let span = MINUTE / 6;
         let trace = Some((1000, None));
@@ -139,7 +145,7 @@ fn a_trace_shows_custom_messages_in_their_own_terms() {
 }
 
 #[test]
-fn the_explorer_runs_the_ring_and_the_check_of_the_user() {
+fn the_explorer_runs_the_ring_and_its_custom_check() {
     let run = |overlay| {
         let cluster = cluster::Cluster::custom(2, overlay, cluster::Load::Join);
         explore(&cluster, &Scope { order: Order::Sending, ..cluster.scope(tier::pick(0, 1)) })
@@ -192,14 +198,15 @@ fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
 }
 
 #[test]
-fn the_ring_runs_on_endpoints_and_returns_from_their_stored_state() {
+fn the_ring_runs_on_endpoints_and_recovers_from_their_stored_state() {
     let mut network = Network::default();
     let start = |network: &mut Network, index: usize, stored: Option<Snapshot>| {
         let name = network[index].node().spec().name();
         let addresses = vec![Network::address(index)];
         let seed = move || [index as u8; 32];
         let mut options = EndpointOptions::new(name.clone(), addresses, MINUTE, seed);
-        (options.config.manager, options.stored) = (ManagerConfig::Custom, stored);
+        options.config.manager = ManagerConfig::Custom;
+        options.stored = stored;
         network[index] = Endpoint::start_with(network.now(), options, RING.create).unwrap();
     };
     let assert_ring = |network: &mut Network| {

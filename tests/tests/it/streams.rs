@@ -1,8 +1,8 @@
-//! The speed of a stream on a long link, in virtual time.
+//! The throughput of a stream on a high-latency link, in virtual time.
 //!
-//! Two endpoints carry the stream. Their network takes no time, so the test holds each piece and each
-//! receipt for as long as the link would. The protocol simulator cannot show this: its processes take
-//! milliseconds for each input.
+//! Two endpoints carry the stream. Their network has no latency, so the test delays each chunk and
+//! each acknowledgement as the link would. The protocol simulator cannot measure this, because its
+//! processes take milliseconds for each input.
 
 use std::collections::VecDeque;
 
@@ -16,8 +16,8 @@ use partisan_proto::{Contact, Duration, Instant, ProcessId};
 
 /// Half of a round trip of 50 ms.
 const DELAY: Duration = Duration::from_millis(25);
-/// The time of a piece at 1 Gbit/s.
-const PIECE_TIME: Duration = Duration::from_nanos(8 * MAX_PIECE as u64);
+/// The transmission time of one chunk at 1 Gbit/s.
+const CHUNK_TIME: Duration = Duration::from_nanos(8 * MAX_PIECE as u64);
 
 /// Two connected endpoints, and a process on each.
 fn pair() -> (Network, [ProcessId; 2]) {
@@ -32,14 +32,14 @@ fn pair() -> (Network, [ProcessId; 2]) {
     (net, processes)
 }
 
-/// Takes the first input of one direction of the link, if it has arrived.
+/// Pops the next input from one direction of the link, if it is due.
 fn arrived(link: &mut VecDeque<(Instant, Input)>, now: Instant) -> Option<Input> {
     link.front().filter(|(at, _)| *at <= now)?;
     link.pop_front().map(|(_, input)| input)
 }
 
-/// The part of the link's bandwidth that a stream uses in three round trips after its start.
-fn use_of_link(window: StreamWindow) -> f64 {
+/// The fraction of the link's bandwidth that a stream uses in its first three round trips.
+fn link_utilization(window: StreamWindow) -> f64 {
     let (mut net, [writer, reader]) = pair();
     let start = net.now();
     let open =
@@ -52,10 +52,10 @@ fn use_of_link(window: StreamWindow) -> f64 {
     let accept = |cx: &mut ActorContext<'_>| IncomingStream::accept_with(cx, reply_to, window);
     let mut incoming = net[1].act(start, reader, accept).unwrap();
 
-    // The first piece arrives after one round trip.
+    // The first chunk arrives after one round trip.
     let from = start + DELAY * 2;
     let span = DELAY * 6;
-    let mut forth = VecDeque::new();
+    let mut forward = VecDeque::new();
     let mut back = VecDeque::new();
     let mut free_at = start;
     let mut pieces = 0;
@@ -63,13 +63,13 @@ fn use_of_link(window: StreamWindow) -> f64 {
         net.run_for(Duration::from_micros(250));
         let now = net.now();
         while let Some(input) = net[1].receive(reader) {
-            free_at = free_at.max(now) + PIECE_TIME;
-            forth.push_back((free_at + DELAY, input));
+            free_at = free_at.max(now) + CHUNK_TIME;
+            forward.push_back((free_at + DELAY, input));
         }
         while let Some(input) = net[0].receive(writer) {
             back.push_back((now + DELAY, input));
         }
-        while let Some(input) = arrived(&mut forth, now) {
+        while let Some(input) = arrived(&mut forward, now) {
             let take = |cx: &mut ActorContext<'_>| match incoming.handle(cx, &input) {
                 Some(Arrival::Piece(_, receipt)) => receipt.give(cx),
                 other => panic!("{other:?}"),
@@ -87,12 +87,13 @@ fn use_of_link(window: StreamWindow) -> f64 {
             net[0].act(now, writer, |cx| outgoing.send(cx, piece)).unwrap().unwrap();
         }
     }
-    (PIECE_TIME * pieces).as_secs_f64() / span.as_secs_f64()
+    (CHUNK_TIME * pieces).as_secs_f64() / span.as_secs_f64()
 }
 
 #[test]
 fn a_wide_window_fills_a_link_with_a_round_trip_of_50_ms() {
-    let [default, wide] = [1 << 20, 8 << 20].map(|it| use_of_link(StreamWindow::new(it).unwrap()));
+    let [default, wide] =
+        [1 << 20, 8 << 20].map(|it| link_utilization(StreamWindow::new(it).unwrap()));
     println!("use of 1 Gbit/s: {default:.3} with a window of 1 MiB, {wide:.3} with 8 MiB");
     assert!((0.16..0.17).contains(&default), "{default}");
     assert!((0.99..1.01).contains(&wide), "{wide}");

@@ -11,31 +11,31 @@ use partisan_sim::World;
 
 /// The inputs of a probe, in order.
 pub(crate) type Log = Arc<Mutex<Vec<Input>>>;
-type Begin = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
+type OnStart = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
 
-/// A process that runs a function when it starts and records its inputs. It answers a request with
-/// its payload, and ends at the message `end`.
+/// A process that runs a function when it starts and records its inputs. It replies to a request
+/// with the request's payload, and exits when it receives the message `end`.
 pub(crate) struct Probe {
-    begin: Option<Begin>,
+    on_start: Option<OnStart>,
     log: Log,
 }
 
 impl Probe {
     pub(crate) fn new(
         log: Log,
-        begin: impl FnOnce(&mut ActorContext<'_>) + Send + 'static,
+        on_start: impl FnOnce(&mut ActorContext<'_>) + Send + 'static,
     ) -> Self {
-        Self { begin: Some(Box::new(begin)), log }
+        Self { on_start: Some(Box::new(on_start)), log }
     }
 
     /// Spawns a probe on a node, and returns its identifier and its log.
     pub(crate) fn spawn(
         world: &mut World,
         node: usize,
-        begin: impl FnOnce(&mut ActorContext<'_>) + Send + 'static,
+        on_start: impl FnOnce(&mut ActorContext<'_>) + Send + 'static,
     ) -> (ProcessId, Log) {
         let log = Log::default();
-        (world.spawn(node, Self::new(log.clone(), begin)).unwrap(), log)
+        (world.spawn(node, Self::new(log.clone(), on_start)).unwrap(), log)
     }
 }
 
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Probe {
 
 impl Actor for Probe {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.begin.take().unwrap()(cx);
+        self.on_start.take().unwrap()(cx);
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
@@ -61,7 +61,7 @@ impl Actor for Probe {
     }
 }
 
-/// A server that panics at a cast, and whose next starts fail as often as the test says.
+/// A server that panics on any cast. The test can make its next starts fail.
 #[derive(Debug, Default)]
 pub(crate) struct Worker {
     /// How many of the next starts fail, on all nodes together.
@@ -97,14 +97,18 @@ impl GenServer for Worker {
     }
 }
 
-/// Kills a process. If the flag is set, it makes a [`Worker`] panic instead.
+/// A process that kills `victim` and exits.
 #[derive(Debug)]
-pub(crate) struct Killer(pub(crate) Target, pub(crate) bool);
+pub(crate) struct Killer {
+    pub(crate) victim: Target,
+    /// Whether to make the victim, a [`Worker`], panic instead of sending it a kill signal.
+    pub(crate) by_panic: bool,
+}
 
 impl Actor for Killer {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        let victim = self.0.clone();
-        match self.1 {
+        let victim = self.victim.clone();
+        match self.by_panic {
             true => ServerRef::<Worker>::new(victim).cast(cx, &()).unwrap(),
             false => cx.exit(victim, ExitReason::Kill),
         }

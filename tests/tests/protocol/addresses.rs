@@ -1,5 +1,5 @@
-//! Joins by addresses that say little about the node: it does not advertise them, or another node had
-//! them before.
+//! Joins by an address that does not identify the node: either the node does not advertise it, or
+//! it belonged to another node before.
 
 use std::sync::Arc;
 
@@ -47,11 +47,11 @@ fn a_join_succeeds_although_the_contact_forgot_the_last_session() {
     assert!(world.run_until(|world| world.is_connected(0, 1), 5 * SOON));
 }
 
-/// Node 3 dies without notice, and node 2 starts at its address before node 0 closes the session.
-/// Node 0 joins it at once, or when it suspects its peer.
+/// Node 3's machine dies silently, and node 2 starts at its address while node 0 still has a
+/// session with node 3. Node 0 joins that address either at once or after it suspects node 3.
 #[test]
 fn a_join_reaches_the_node_that_has_the_address_of_a_dead_peer() {
-    for waits in [false, true] {
+    for waits_for_suspicion in [false, true] {
         let mut world = world();
         world.add_nodes(2);
         world.join(0, 3);
@@ -60,15 +60,16 @@ fn a_join_reaches_the_node_that_has_the_address_of_a_dead_peer() {
         world.crash(2);
         world.swap_addresses(2, 3);
         world.restart(2, Restart { keep_state: false, new_address: false });
-        let is_silent = |(_, note): &_| matches!(note, Notification::PeerSuspected { .. });
-        let suspects = |world: &World| world.notifications(0).iter().any(is_silent);
-        assert!(!waits || world.run_until(suspects, 5 * SOON));
+        let is_suspicion = |(_, note): &_| matches!(note, Notification::PeerSuspected { .. });
+        let suspects = |world: &World| world.notifications(0).iter().any(is_suspicion);
+        assert!(!waits_for_suspicion || world.run_until(suspects, 5 * SOON));
         assert!(world.is_connected(0, 3));
         world.join(0, 2);
         assert!(world.run_until(|world| world.is_connected(0, 2), SOON));
     }
 }
 
+/// Node 2 refuses incoming connections, so node 0's join must use the session that node 2 opened.
 #[test]
 fn a_join_succeeds_if_only_the_connected_contact_can_dial() {
     let mut world = world();

@@ -1,5 +1,5 @@
-//! Tests of the example applications. With all faults a few seeds have no violations. If an
-//! application is broken on purpose, its own checker reports it.
+//! Tests of the example applications. Each runs a few seeds under all faults without a violation.
+//! When a test breaks an application on purpose, the application's checker must report it.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
 
 use crate::setup::form_mesh;
 
-/// Runs a few seeds with all faults, each twice, and compares the hashes.
+/// Runs a few seeds with all faults. Each runs twice, to check that the run is deterministic.
 fn sweep(load: Load) {
     for seed in partisan_sim::tier::seeds(0..6) {
         let scenario = Scenario {
@@ -38,9 +38,9 @@ fn sweep(load: Load) {
     }
 }
 
-/// The violations if users on three nodes use an application for a minute while a rule changes
-/// frames.
-fn found<A: Application + 'static>(
+/// Runs an application's workload on three nodes for a minute, while `rule` tampers with frames.
+/// Returns the kinds of the reported violations.
+fn violations_with<A: Application + 'static>(
     application: A,
     rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static,
 ) -> Vec<ViolationKind> {
@@ -52,7 +52,7 @@ fn found<A: Application + 'static>(
     world.add_nodes(3);
     assert!(form_mesh(&mut world));
     world.rule(rule);
-    use_it(&mut world);
+    run_workload(&mut world);
     if world.violations().is_empty() {
         world.settle_application();
     }
@@ -61,8 +61,8 @@ fn found<A: Application + 'static>(
     kinds
 }
 
-/// Lets users on three nodes use the application for a minute.
-fn use_it(world: &mut World) {
+/// Performs random operations of the application on three nodes for a minute.
+fn run_workload(world: &mut World) {
     for number in 0..300 {
         let dice = draw(1, Label::Work, number, 0);
         Work::Use { node: number as usize % 3, dice }.perform(world);
@@ -70,7 +70,7 @@ fn use_it(world: &mut World) {
     }
 }
 
-fn clean(_: &InFlight<'_>) -> Verdict {
+fn pass_all(_: &InFlight<'_>) -> Verdict {
     Verdict::Pass
 }
 
@@ -84,16 +84,16 @@ mod the_store {
     use super::*;
 
     #[test]
-    fn keeps_its_promises_under_all_faults() {
+    fn keeps_its_guarantees_under_all_faults() {
         sweep(Load::Kv);
     }
 
     #[test]
     fn a_lost_value_is_reported() {
-        assert_eq!(found(kv::Trial::default(), clean), []);
+        assert_eq!(violations_with(kv::Trial::default(), pass_all), []);
         // Node 2 gets each write as a deletion.
-        let loses = |flying: &InFlight<'_>| match flying.frame {
-            Frame::Broadcast(message) if flying.to == 2 => {
+        let lossy_rule = |sent: &InFlight<'_>| match sent.frame {
+            Frame::Broadcast(message) if sent.to == 2 => {
                 let mut update: kv::Update = postcard::from_bytes(&message.payload).unwrap();
                 let subject: kv::Subject = postcard::from_bytes(&message.key).unwrap();
                 let known = update.object.context().clone();
@@ -102,48 +102,54 @@ mod the_store {
             }
             _ => Verdict::Pass,
         };
-        assert_eq!(found(kv::Trial::default(), loses), [ViolationKind::Promise]);
+        assert_eq!(violations_with(kv::Trial::default(), lossy_rule), [ViolationKind::Promise]);
     }
 
     #[test]
-    fn replicas_that_stay_different_are_reported() {
-        let silent = |flying: &InFlight<'_>| match flying.frame {
+    fn divergent_replicas_are_reported() {
+        let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
             _ => Verdict::Pass,
         };
-        assert_eq!(found(kv::Trial::default(), silent), [ViolationKind::Undelivered]);
+        assert_eq!(violations_with(kv::Trial::default(), drop_rule), [ViolationKind::Undelivered]);
     }
 }
 
 mod the_router {
     use super::*;
 
-    fn is_event(flying: &InFlight<'_>) -> bool {
-        matches!(flying.frame, Frame::App { payload, .. } if payload.windows(5).any(|w| w == b"topic"))
+    fn is_event(sent: &InFlight<'_>) -> bool {
+        matches!(sent.frame, Frame::App { payload, .. } if payload.windows(5).any(|w| w == b"topic"))
     }
 
     #[test]
-    fn keeps_its_promises_under_all_faults() {
+    fn keeps_its_guarantees_under_all_faults() {
         sweep(Load::Router);
     }
 
     #[test]
     fn duplicated_events_are_reported() {
-        assert_eq!(found(router::Trial::default(), clean), []);
-        let twice = |flying: &InFlight<'_>| match is_event(flying) {
+        assert_eq!(violations_with(router::Trial::default(), pass_all), []);
+        let duplicate_events = |sent: &InFlight<'_>| match is_event(sent) {
             true => Verdict::Duplicate,
             false => Verdict::Pass,
         };
-        assert_eq!(found(router::Trial::default(), twice), [ViolationKind::Promise]);
+        assert_eq!(
+            violations_with(router::Trial::default(), duplicate_events),
+            [ViolationKind::Promise]
+        );
     }
 
     #[test]
     fn missing_events_are_reported() {
-        let silent = |flying: &InFlight<'_>| match flying.to == 2 && is_event(flying) {
+        let drop_rule = |sent: &InFlight<'_>| match sent.to == 2 && is_event(sent) {
             true => Verdict::Drop,
             false => Verdict::Pass,
         };
-        assert_eq!(found(router::Trial::default(), silent), [ViolationKind::Undelivered]);
+        assert_eq!(
+            violations_with(router::Trial::default(), drop_rule),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -151,8 +157,8 @@ mod the_directory {
     use super::*;
 
     /// Replaces the payload of a reply if it equals `from`.
-    fn forged(flying: &InFlight<'_>, from: &[u8], to: &[u8]) -> Verdict {
-        let Frame::Reply { header, payload } = flying.frame else {
+    fn forged(sent: &InFlight<'_>, from: &[u8], to: &[u8]) -> Verdict {
+        let Frame::Reply { header, payload } = sent.frame else {
             return Verdict::Pass;
         };
         if payload != from {
@@ -168,13 +174,13 @@ mod the_directory {
     }
 
     #[test]
-    fn keeps_its_promises_under_all_faults() {
+    fn keeps_its_guarantees_under_all_faults() {
         sweep(Load::Actors);
     }
 
     #[test]
     fn two_activations_of_an_actor_are_reported() {
-        assert_eq!(found(actors::Trial::default(), clean), []);
+        assert_eq!(violations_with(actors::Trial::default(), pass_all), []);
         let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
         world.run_application(Rc::<actors::Trial>::default(), 3);
         // Each node is its only voter.
@@ -187,12 +193,12 @@ mod the_directory {
         }));
         world.add_nodes(3);
         world.run_for(Duration::from_secs(2));
-        use_it(&mut world);
+        run_workload(&mut world);
         assert_eq!(world.violations()[0].kind, ViolationKind::Promise);
     }
 
-    /// Calls a virtual actor from each node twice per second. Returns the number of answers.
-    fn ask_everywhere(world: &mut World, seconds: u64) -> usize {
+    /// Calls a virtual actor from each node twice per second. Returns the number of replies.
+    fn call_from_all_nodes(world: &mut World, seconds: u64) -> usize {
         let count = Rc::new(Cell::new(0));
         let call = actors::SiloCall::Ask("actor".into(), vec![]);
         for _ in 0..seconds * 2 {
@@ -211,6 +217,8 @@ mod the_directory {
         count.get()
     }
 
+    /// Four voters are split into halves, so neither has a quorum. Soon after the partition heals,
+    /// all calls must succeed.
     #[test]
     fn an_actor_is_served_soon_after_a_tied_vote() {
         let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
@@ -221,16 +229,16 @@ mod the_directory {
         world.partition(&[&[0, 1], &[2, 3]]);
         world.run_for(Duration::from_secs(120));
         // Each half has its own candidate, which gets only half of the votes.
-        assert_eq!(ask_everywhere(&mut world, 20), 0);
+        assert_eq!(call_from_all_nodes(&mut world, 20), 0);
         world.heal();
         let connected = |world: &World| (1..4).all(|node| world.is_connected(0, node));
         let all =
             |world: &World| connected(world) && (2..4).all(|node| world.is_connected(1, node));
         while !all(&world) {
-            ask_everywhere(&mut world, 1);
+            call_from_all_nodes(&mut world, 1);
         }
-        ask_everywhere(&mut world, 5);
-        assert_eq!(ask_everywhere(&mut world, 10), 80);
+        call_from_all_nodes(&mut world, 5);
+        assert_eq!(call_from_all_nodes(&mut world, 10), 80);
         assert_eq!(world.violations(), []);
     }
 
@@ -238,8 +246,11 @@ mod the_directory {
     fn actors_that_are_never_served_are_reported() {
         let yes = actors::SiloReply::Granted;
         let no = actors::SiloReply::Denied(None);
-        let stubborn = move |flying: &InFlight<'_>| forged(flying, &reply(&yes), &reply(&no));
-        assert_eq!(found(actors::Trial::default(), stubborn), [ViolationKind::Undelivered]);
+        let deny_all = move |sent: &InFlight<'_>| forged(sent, &reply(&yes), &reply(&no));
+        assert_eq!(
+            violations_with(actors::Trial::default(), deny_all),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -247,18 +258,18 @@ mod the_room {
     use super::*;
 
     #[test]
-    fn keeps_its_promises_under_all_faults() {
+    fn keeps_its_guarantees_under_all_faults() {
         sweep(Load::Chat);
     }
 
     #[test]
     fn an_answer_shown_before_its_question_is_reported() {
-        assert_eq!(found(chat::Trial::default(), clean), []);
-        // The lines do not say which lines they follow, and broadcasts from node 0 do not reach
+        assert_eq!(violations_with(chat::Trial::default(), pass_all), []);
+        // Strip the causal dependencies from each chat line, and drop node 0's broadcasts to
         // node 2.
-        let hasty = |flying: &InFlight<'_>| match flying.frame {
+        let strip_dependencies = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(message) => {
-                if flying.to == 2 && message.id.origin.node == node_name(0).id() {
+                if sent.to == 2 && message.id.origin.node == node_name(0).id() {
                     return Verdict::Drop;
                 }
                 let mut line: chat::Line = postcard::from_bytes(&message.payload).unwrap();
@@ -267,16 +278,22 @@ mod the_room {
             }
             _ => Verdict::Pass,
         };
-        assert_eq!(found(chat::Trial::default(), hasty), [ViolationKind::Promise]);
+        assert_eq!(
+            violations_with(chat::Trial::default(), strip_dependencies),
+            [ViolationKind::Promise]
+        );
     }
 
     #[test]
     fn missing_lines_are_reported() {
-        let silent = |flying: &InFlight<'_>| match flying.frame {
+        let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
             _ => Verdict::Pass,
         };
-        assert_eq!(found(chat::Trial::default(), silent), [ViolationKind::Undelivered]);
+        assert_eq!(
+            violations_with(chat::Trial::default(), drop_rule),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -291,12 +308,15 @@ mod process_groups {
 
     #[test]
     fn changes_that_never_arrive_are_reported() {
-        assert_eq!(found(groups::Trial::default(), clean), []);
-        let silent = |flying: &InFlight<'_>| match flying.frame {
+        assert_eq!(violations_with(groups::Trial::default(), pass_all), []);
+        let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) | Frame::App { .. } => Verdict::Drop,
             _ => Verdict::Pass,
         };
-        assert_eq!(found(groups::Trial::default(), silent), [ViolationKind::Undelivered]);
+        assert_eq!(
+            violations_with(groups::Trial::default(), drop_rule),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -305,18 +325,21 @@ mod caches {
 
     #[test]
     #[ignore = "long tier"]
-    fn keep_their_promises_under_all_faults() {
+    fn keep_their_guarantees_under_all_faults() {
         sweep(Load::Cache);
     }
 
     #[test]
-    fn old_values_are_reported() {
-        assert_eq!(found(cache::Trial::default(), clean), []);
-        let silent = |flying: &InFlight<'_>| match flying.frame {
+    fn stale_values_are_reported() {
+        assert_eq!(violations_with(cache::Trial::default(), pass_all), []);
+        let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) => Verdict::Drop,
             _ => Verdict::Pass,
         };
-        assert_eq!(found(cache::Trial::default(), silent), [ViolationKind::Undelivered]);
+        assert_eq!(
+            violations_with(cache::Trial::default(), drop_rule),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -332,12 +355,15 @@ mod byte_streams {
     #[test]
     #[ignore = "long tier"]
     fn lost_pieces_are_reported() {
-        assert_eq!(found(streams::Trial::default(), clean), []);
-        let loses = |flying: &InFlight<'_>| match flying.frame {
+        assert_eq!(violations_with(streams::Trial::default(), pass_all), []);
+        let lossy_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Request { payload, .. } if payload.len() > 1_000 => Verdict::Drop,
             _ => Verdict::Pass,
         };
-        assert_eq!(found(streams::Trial::default(), loses), [ViolationKind::Undelivered]);
+        assert_eq!(
+            violations_with(streams::Trial::default(), lossy_rule),
+            [ViolationKind::Undelivered]
+        );
     }
 }
 
@@ -352,9 +378,9 @@ mod the_leases {
         sweep(Load::Leases);
     }
 
-    /// In this run one voter leaves, and another one restarts without its fencing number.
+    /// With this seed, one voter leaves and another restarts without its stored fencing token.
     #[test]
-    fn a_voter_that_cannot_get_its_number_back_asks_seldom() {
+    fn a_voter_that_cannot_recover_its_fencing_token_retries_rarely() {
         let faults = <FaultClass as clap::ValueEnum>::value_variants().to_vec();
         let seed = 45;
         let nodes = 3;
@@ -367,9 +393,9 @@ mod the_leases {
     #[test]
     #[ignore = "long tier"]
     fn votes_that_are_given_twice_are_reported() {
-        assert_eq!(found(leases::Trial::default(), clean), []);
-        // Every answer to a request for a vote says yes.
-        let agrees = move |flying: &InFlight<'_>| match flying.frame {
+        assert_eq!(violations_with(leases::Trial::default(), pass_all), []);
+        // Rewrite every reply to a vote request into a grant.
+        let grant_all = move |sent: &InFlight<'_>| match sent.frame {
             Frame::Control(ControlMessage::Lease(answer)) if answer.is_answer => {
                 let yes = LeaseMessage { content: Bounded::from_first([3, 0, 0, 0]), ..**answer };
                 let frame = Frame::Control(ControlMessage::Lease(Box::new(yes)));
@@ -377,6 +403,6 @@ mod the_leases {
             }
             _ => Verdict::Pass,
         };
-        assert_eq!(found(leases::Trial::default(), agrees), [ViolationKind::Promise]);
+        assert_eq!(violations_with(leases::Trial::default(), grant_all), [ViolationKind::Promise]);
     }
 }

@@ -1,5 +1,5 @@
-//! The checkers must report broadcasts that are broken on purpose, and must report nothing in the
-//! same run without the break.
+//! Tests of the broadcast checkers. They must report each deliberately injected bug, and nothing
+//! in the same run without it.
 
 use std::sync::Arc;
 
@@ -39,13 +39,13 @@ fn cluster(config: Config) -> (World, Ledger) {
     world.calm_applications();
     world.add_nodes(NODES);
     assert!(form_mesh(&mut world));
-    storm(&mut world);
+    broadcast_round(&mut world);
     assert_eq!(world.violations(), []);
     (world, ledger)
 }
 
-/// Lets every node broadcast and write, and then advances the time.
-fn storm(world: &mut World) {
+/// Makes every node broadcast and write to the replicated store, then runs for 40 s.
+fn broadcast_round(world: &mut World) {
     for node in 0..NODES {
         Work::Broadcast { node, count: 3 }.perform(world);
         Work::Write { node, key: node as u8 }.perform(world);
@@ -54,11 +54,11 @@ fn storm(world: &mut World) {
     world.run_for(Duration::from_secs(40));
 }
 
-/// The violations of such a series of broadcasts if a rule changes frames.
-fn found(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<ViolationKind> {
+/// Runs a round of broadcasts while `rule` tampers with frames. Returns the violation kinds.
+fn violations(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<ViolationKind> {
     let (mut world, ledger) = cluster(configured(|_| {}));
     world.rule(rule);
-    storm(&mut world);
+    broadcast_round(&mut world);
     let safety = world.violations().iter().map(|violation| violation.kind);
     let liveness = problem(&world, &ledger).map(|violation| violation.kind);
     let mut kinds: Vec<_> = safety.chain(liveness).collect();
@@ -71,15 +71,15 @@ fn is_plumtree(frame: &Frame, which: fn(&PlumtreeMessage) -> bool) -> bool {
     matches!(frame, Frame::Control(ControlMessage::Plumtree(message)) if which(message))
 }
 
-/// Whether the frame is a broadcast to node 4, for a store or not.
-fn is_lost(flying: &InFlight<'_>, stored: bool) -> bool {
-    flying.to == 4 && matches!(flying.frame, Frame::Broadcast(message) if message.stored == stored)
+/// Whether the frame is a broadcast to node 4. `stored` selects those of the store, or the others.
+fn is_broadcast_to_node_4(sent: &InFlight<'_>, stored: bool) -> bool {
+    sent.to == 4 && matches!(sent.frame, Frame::Broadcast(message) if message.stored == stored)
 }
 
 /// Changes a broadcast on its way to node 2.
-fn rewrite(flying: &InFlight<'_>, change: impl Fn(&mut BroadcastMessage)) -> Verdict {
-    match flying.frame {
-        Frame::Broadcast(message) if flying.to == 2 && !message.stored => {
+fn rewrite(sent: &InFlight<'_>, change: impl Fn(&mut BroadcastMessage)) -> Verdict {
+    match sent.frame {
+        Frame::Broadcast(message) if sent.to == 2 && !message.stored => {
             let mut message = BroadcastMessage::clone(message);
             change(&mut message);
             Verdict::Rewrite(Box::new(Frame::Broadcast(Arc::new(message))))
@@ -90,21 +90,21 @@ fn rewrite(flying: &InFlight<'_>, change: impl Fn(&mut BroadcastMessage)) -> Ver
 
 #[test]
 fn lost_and_duplicated_broadcasts_are_repaired() {
-    assert_eq!(found(|_| Verdict::Pass), []);
-    let double = |flying: &InFlight<'_>| match flying.frame {
+    assert_eq!(violations(|_| Verdict::Pass), []);
+    let double = |sent: &InFlight<'_>| match sent.frame {
         Frame::Broadcast(_) => Verdict::Duplicate,
         _ => Verdict::Pass,
     };
-    assert_eq!(found(double), []);
+    assert_eq!(violations(double), []);
     let mut left = 20;
-    let lose = move |flying: &InFlight<'_>| match is_lost(flying, false) && left > 0 {
+    let lose = move |sent: &InFlight<'_>| match is_broadcast_to_node_4(sent, false) && left > 0 {
         true => {
             left -= 1;
             Verdict::Drop
         }
         false => Verdict::Pass,
     };
-    assert_eq!(found(lose), []);
+    assert_eq!(violations(lose), []);
 }
 
 #[test]
@@ -115,56 +115,58 @@ fn changed_payloads_are_reported() {
         payload[last] ^= 1;
         message.payload = payload.into();
     };
-    assert!(found(move |flying| rewrite(flying, change)).contains(&ViolationKind::Altered));
+    assert!(violations(move |sent| rewrite(sent, change)).contains(&ViolationKind::Altered));
 }
 
 #[test]
 fn messages_to_a_wrong_handler_are_reported() {
     let change = |message: &mut BroadcastMessage| message.handler = store::handler();
-    assert!(found(move |flying| rewrite(flying, change)).contains(&ViolationKind::Altered));
+    assert!(violations(move |sent| rewrite(sent, change)).contains(&ViolationKind::Altered));
 }
 
 #[test]
 fn a_message_with_two_identifiers_is_reported() {
-    // Once for each message: with a new identifier at every hop it would circle for ever.
+    // Setting a bit changes each identifier only once. A message that got a new identifier at every
+    // hop would circulate forever.
     let change = |message: &mut BroadcastMessage| message.id.sequence |= 1 << 20;
-    assert!(found(move |flying| rewrite(flying, change)).contains(&ViolationKind::Altered));
+    assert!(violations(move |sent| rewrite(sent, change)).contains(&ViolationKind::Altered));
 }
 
 #[test]
 fn unanswered_grafts_are_reported() {
-    let rule = |flying: &InFlight<'_>| {
-        let graft = is_plumtree(flying.frame, |m| matches!(m, PlumtreeMessage::Graft(_)));
-        match graft || is_lost(flying, false) {
+    let rule = |sent: &InFlight<'_>| {
+        let graft = is_plumtree(sent.frame, |m| matches!(m, PlumtreeMessage::Graft(_)));
+        match graft || is_broadcast_to_node_4(sent, false) {
             true => Verdict::Drop,
             false => Verdict::Pass,
         }
     };
-    assert_eq!(found(rule), [ViolationKind::Undelivered]);
+    assert_eq!(violations(rule), [ViolationKind::Undelivered]);
 }
 
 #[test]
-fn stores_that_stay_different_are_reported() {
-    let rule = |flying: &InFlight<'_>| {
-        let compares = matches!(flying.frame, Frame::App { destination: Destination::Inbox, .. });
-        match compares || is_lost(flying, true) {
+fn divergent_stores_are_reported() {
+    let rule = |sent: &InFlight<'_>| {
+        let is_anti_entropy =
+            matches!(sent.frame, Frame::App { destination: Destination::Inbox, .. });
+        match is_anti_entropy || is_broadcast_to_node_4(sent, true) {
             true => Verdict::Drop,
             false => Verdict::Pass,
         }
     };
-    assert_eq!(found(rule), [ViolationKind::Undelivered]);
+    assert_eq!(violations(rule), [ViolationKind::Undelivered]);
 }
 
-/// Node 2 never tells its neighbors which of them is its parent.
-fn childless(flying: &InFlight<'_>) -> Verdict {
-    let Frame::Control(ControlMessage::Plumtree(PlumtreeMessage::Heartbeats(list))) = flying.frame
+/// Clears the `parent` flag in node 2's heartbeats, so no neighbor learns that it is the parent.
+fn hide_parent(sent: &InFlight<'_>) -> Verdict {
+    let Frame::Control(ControlMessage::Plumtree(PlumtreeMessage::Heartbeats(list))) = sent.frame
     else {
         return Verdict::Pass;
     };
     let list = list.iter().map(|heartbeat| Heartbeat { parent: false, ..*heartbeat });
     let list = partisan_proto::types::Bounded::from_first(list);
     let message = ControlMessage::Plumtree(PlumtreeMessage::Heartbeats(list));
-    match flying.from == 2 {
+    match sent.from == 2 {
         true => Verdict::Rewrite(Box::new(Frame::Control(message))),
         false => Verdict::Pass,
     }
@@ -174,14 +176,14 @@ fn childless(flying: &InFlight<'_>) -> Verdict {
 fn a_link_that_is_eager_at_only_one_end_is_reported() {
     let (mut world, _) = cluster(configured(|_| {}));
     assert_eq!(crooked(&world, 0), None);
-    world.rule(childless);
-    storm(&mut world);
+    world.rule(hide_parent);
+    broadcast_round(&mut world);
     assert_eq!(crooked(&world, 0).map(|violation| violation.kind), Some(ViolationKind::Tree));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn broadcast_state_that_is_never_forgotten_is_reported() {
+fn broadcast_state_that_never_expires_is_reported_as_a_leak() {
     let left = |idle: Duration| {
         let usual = configured(|_| {});
         let (mut world, _) = cluster(configured(|broadcast| broadcast.idle_timeout = idle));
@@ -195,10 +197,10 @@ fn broadcast_state_that_is_never_forgotten_is_reported() {
 #[test]
 fn a_second_delivery_is_reported() {
     let (world, _) = cluster(configured(|_| {}));
-    let life = world.hosts()[1].node().expect("the node is live").instance();
+    let origin_instance = world.hosts()[1].node().expect("the node is live").instance();
     let name = HandlerName::new(BroadcastConfig::DEFAULT_HANDLER).expect("a valid name");
     let message = Arc::new(BroadcastMessage {
-        id: MessageId { origin: life, sequence: 77 },
+        id: MessageId { origin: origin_instance, sequence: 77 },
         hops: 1,
         own: false,
         stored: false,
@@ -213,9 +215,9 @@ fn a_second_delivery_is_reported() {
         let happened = Happened::Wake;
         let wake_at = None;
         let step = Step { now, node, happened, told: None, actions: &actions, wake_at };
-        let mut found = Vec::new();
-        watch.on_step(&step, &world, &mut found);
-        found.iter().map(|violation| violation.kind).collect::<Vec<_>>()
+        let mut violations = Vec::new();
+        watch.on_step(&step, &world, &mut violations);
+        violations.iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
     assert_eq!(deliver(2, 1), []);
     assert_eq!(deliver(2, 1), [ViolationKind::Duplicate]);
@@ -233,7 +235,7 @@ fn broadcasts_for_unknown_handlers_do_no_harm() {
     world.join(node, 0);
     world.run_for(Duration::from_secs(30));
     world.broadcast_to(node, HandlerId::of(&other), Bytes::new(), "unknown elsewhere");
-    storm(&mut world);
+    broadcast_round(&mut world);
     assert_eq!((problem(&world, &ledger), world.violations()), (None, &[][..]));
     let unhandled = |node: usize| {
         let node = world.hosts()[node].node().expect("the node is live");

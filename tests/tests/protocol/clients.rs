@@ -1,4 +1,4 @@
-//! What a restarted client gets from its server.
+//! A restarted client catches up on earlier broadcasts through its server.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use partisan_sim::{Death, Restart, Verdict, World, WorldOptions};
 
 const SEEDS: u64 = 20;
 const MINUTE: Duration = Duration::from_secs(60);
-const LOST: Restart = Restart { keep_state: false, new_address: false };
+const WITHOUT_STATE: Restart = Restart { keep_state: false, new_address: false };
 
 fn config(exchanges: bool) -> Arc<Config> {
     let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
@@ -21,8 +21,8 @@ fn config(exchanges: bool) -> Arc<Config> {
     Arc::new(config)
 }
 
-/// Nodes with these roles that have joined the first one. They start no exchanges, so a node gets
-/// earlier broadcasts only when it is greeted.
+/// Starts nodes with these roles and joins them to the first one. Anti-entropy exchanges are off,
+/// so a node learns of earlier broadcasts only when a new neighbor greets it.
 fn cluster(seed: u64, roles: &[&str]) -> (World, broadcast::Ledger) {
     let config = config(false);
     let mut world =
@@ -47,7 +47,7 @@ fn a_client_that_restarts_without_its_state_gets_earlier_broadcasts() {
         world.run_for(MINUTE);
         world.crash_as(2, Death::Process);
         world.run_for(Duration::from_secs(5 * (seed % 3)));
-        world.restart(2, LOST);
+        world.restart(2, WITHOUT_STATE);
         world.join(2, 0);
         world.run_for(MINUTE);
         assert_eq!(broadcast::problem(&world, &ledger), None, "seed {seed}");
@@ -55,10 +55,10 @@ fn a_client_that_restarts_without_its_state_gets_earlier_broadcasts() {
     }
 }
 
-/// The server can send it nothing but control messages for a while, so its first requests are in
-/// vain.
+/// All broadcast payloads are dropped for a minute after the restart, so the client's first
+/// requests for them fail.
 #[test]
-fn a_restarted_client_asks_again_for_broadcasts_that_it_gave_up() {
+fn a_restarted_client_retries_broadcasts_after_its_first_requests_failed() {
     for seed in 0..SEEDS {
         let (mut world, ledger) = cluster(seed, &["server"]);
         let client = world.add_tagged(config(true), vec![Tag::new("client").unwrap()]);
@@ -67,7 +67,7 @@ fn a_restarted_client_asks_again_for_broadcasts_that_it_gave_up() {
         Work::Broadcast { node: 0, count: 3 }.perform(&mut world);
         world.run_for(MINUTE);
         world.crash_as(client, Death::Process);
-        world.restart(client, LOST);
+        world.restart(client, WITHOUT_STATE);
         let blocked_until = world.now() + MINUTE;
         world.rule(move |frame| match frame.frame {
             Frame::Broadcast(_) if frame.at < blocked_until => Verdict::Drop,

@@ -1,4 +1,4 @@
-//! A burst of a node's own control messages ends no session with a healthy peer.
+//! A burst of control messages must not close a session with a healthy peer.
 
 use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
@@ -14,7 +14,7 @@ use crate::setup::{count_frames, watched};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Each full mailbox asks the sender to pause, and each closed one to resume.
+/// Each mailbox sends the sender a pause message when it fills, and a resume when it closes.
 #[test]
 fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
     let scamp = StrategyConfig::ScampV2(ScampConfig::default());
@@ -63,7 +63,7 @@ fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
 }
 
 #[test]
-fn a_server_reports_clients_that_it_lost_together_in_few_frames() {
+fn a_server_batches_its_reports_of_clients_that_crash_together() {
     const CLIENTS: usize = 30;
     let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
     let config = Config { manager, ..Config::default() };

@@ -1,28 +1,29 @@
-//! Groups, presence and topics cost a linear number of frames and bytes.
+//! The frames and bytes that groups, presence and topics send grow linearly with cluster size.
 
 use partisan_proto::Config;
 use partisan_sim::paper::config::hyparview;
 use partisan_sim::paper::costs::{Cost, Costs};
 use partisan_sim::tier;
 
-/// The frames of an event without those of the overlay, which has a few hundred for a join or a crash at any
-/// size.
-fn of_services(cost: &Cost) -> f64 {
+/// The frames that the services send for an event. Overlay and handshake frames are excluded,
+/// because a join or a crash causes a few hundred of them at any cluster size.
+fn service_frames(cost: &Cost) -> f64 {
     let own = cost.kinds.iter().filter(|(kind, _)| !["overlay", "handshakes"].contains(kind));
     own.map(|(_, frames)| frames).sum()
 }
 
-fn changes_nodes(cost: &Cost) -> bool {
+fn is_membership_event(cost: &Cost) -> bool {
     cost.event.starts_with("all nodes start") || cost.event.starts_with("a node")
 }
 
 /// The costs of a start, a join and a crash, for groups and presence alone.
 fn measure(seed: u64, nodes: usize, config: &Config) -> Vec<Cost> {
     let mut costs = Costs::new(nodes, config.clone());
-    (costs.seed, costs.has_topics) = (seed, false);
+    costs.seed = seed;
+    costs.has_topics = false;
     let mut rows = costs.measure();
     assert!(rows.iter().all(|row| row.is_complete), "{nodes} nodes: {rows:?}");
-    rows.retain(changes_nodes);
+    rows.retain(is_membership_event);
     rows
 }
 
@@ -30,13 +31,14 @@ fn measure(seed: u64, nodes: usize, config: &Config) -> Vec<Cost> {
 fn assert_cheap(runs: &[Vec<Cost>]) {
     for event in 0..runs[0].len() {
         let rows: Vec<_> = runs.iter().map(|run| &run[event]).collect();
-        let sum: f64 = rows.iter().map(|row| of_services(row)).sum();
+        let sum: f64 = rows.iter().map(|row| service_frames(row)).sum();
         assert!(sum <= 20.0 * rows.len() as f64, "{rows:?}");
     }
 }
 
-/// A cost that grows with the square of the size would be at least twice as much for each node. Chance
-/// decides whether the news of a crash take one broadcast or four, each of about 150 bytes.
+/// Checks that the cost per node barely grows with cluster size. A quadratic cost would at least
+/// double it. The slack is needed because announcing a crash randomly takes one to four broadcasts
+/// of about 150 bytes each.
 fn assert_linear(config: &Config) {
     let [small, large] = [30, tier::pick(60, 120)].map(|nodes| measure(1, nodes, config));
     assert_cheap(std::slice::from_ref(&small));
@@ -77,7 +79,7 @@ fn topics_are_cheap_with_sessions_on_demand() {
         let of = |start: &str| -> f64 {
             row.kinds.iter().filter(|(kind, _)| kind.starts_with(start)).map(|(_, it)| it).sum()
         };
-        // Any message opens a session once.
+        // Exclude handshakes, because the first message of any kind would open the session.
         let frames = row.frames - of("handshakes");
         let is_cheap = match row.event {
             event if event.starts_with("a node") => of("topics") <= 15.0,

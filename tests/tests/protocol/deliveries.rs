@@ -1,4 +1,4 @@
-//! Acknowledged messages that have to wait, and long bursts of them.
+//! Acknowledged messages: blocked by a partition, sent in long bursts, or sent across incarnations.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn send(world: &mut World, message: &SendReliable) -> Ticket {
 }
 
 #[test]
-fn a_message_goes_as_soon_as_an_injected_partition_ends() {
+fn a_pending_message_is_sent_as_soon_as_an_injected_partition_is_resolved() {
     for seed in 0..10 {
         let (mut world, message) = pair(seed);
         world.command(0, Command::InjectPartition { ttl: 0 });
@@ -66,8 +66,8 @@ fn no_message_of_a_long_burst_on_several_lanes_is_sent_twice() {
     }
 }
 
-/// Node 3 returns without its state and with an earlier clock. It learns that it needs a later
-/// incarnation while its causal messages wait for a lane.
+/// With this seed, node 3 restarts without its state and with its clock set back. It learns that it
+/// must raise its incarnation while its causal messages are queued for a lane.
 #[test]
 fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation() {
     let strategy = StrategyConfig::ScampV1(ScampConfig::default());
@@ -87,9 +87,10 @@ fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation(
     assert_eq!(run.run().violations, []);
 }
 
-/// Node 0 takes a later incarnation while a partition holds up its messages of a monotonic channel.
+/// With this seed, node 0 raises its incarnation while a partition delays the messages that it has
+/// sent on a monotonic channel.
 #[test]
-fn values_do_not_go_back_when_their_sender_takes_a_later_incarnation() {
+fn monotonic_values_do_not_regress_when_their_sender_raises_its_incarnation() {
     let load = Load::Processes;
     let faults = FaultClass::value_variants().to_vec();
     let run =

@@ -34,14 +34,16 @@ fn leaving_out_a_fault_class_does_not_change_the_rest_of_the_plan() {
     assert!(part.faults.iter().all(|fault| whole.faults.contains(fault)));
 }
 
-/// This does not hold for slow or stalled lines, where the exact length of a frame matters.
+/// Faults that slow or stall a link are left out, because there a frame's exact length matters.
 #[test]
 #[ignore = "long tier"]
 fn encoding_frames_does_not_change_a_run() {
-    let blind = [FaultClass::Crash, FaultClass::Pause, FaultClass::Partition, FaultClass::Cut];
+    let size_independent =
+        [FaultClass::Crash, FaultClass::Pause, FaultClass::Partition, FaultClass::Cut];
     for seed in tier::seeds(0..5) {
         let run = |wire| {
-            let report = Scenario { faults: blind.to_vec(), wire, ..scenario(seed) }.run();
+            let report =
+                Scenario { faults: size_independent.to_vec(), wire, ..scenario(seed) }.run();
             (report.hash, report.events, report.frames)
         };
         assert_eq!(run(Wire::Encoded), run(Wire::Typed));

@@ -1,4 +1,4 @@
-//! Nodes that know each other only through discovery form one cluster, whatever fails meanwhile.
+//! Nodes that find each other only through discovery form one cluster despite faults.
 
 use partisan_proto::membership::discovery::{Discovery, JoinId, NodeState, Step};
 use partisan_proto::{Contact, Duration, Random, Ticket};
@@ -9,7 +9,7 @@ const SEEDS: u64 = 20;
 const NODES: usize = 5;
 const TICK: Duration = Duration::from_millis(250);
 
-/// The discovery of one node.
+/// Drives the `Discovery` state machine of one node.
 struct Driver {
     discovery: Discovery,
     joins: Vec<(JoinId, Ticket)>,
@@ -21,7 +21,7 @@ struct Cluster {
     world: World,
     drivers: [Option<Driver>; NODES],
     random: Random,
-    /// Whether the provider fails now and then, and omits nodes.
+    /// Whether lookups randomly fail or omit nodes.
     is_provider_faulty: bool,
 }
 
@@ -87,17 +87,17 @@ fn nodes_form_one_cluster_under_faults_and_a_node_that_leaves_stays_out() {
         world.add_nodes(NODES);
         let mut random = Random::fork(&[seed as u8; 32], "discovery");
         let all = Vec::from_iter(0..NODES);
-        let border = 1 + random.below(NODES - 1);
+        let split_at = 1 + random.below(NODES - 1);
         let crashed = random.below(NODES);
         let leaver = random.below(NODES);
         let crash_after = random.below(20) as u64;
-        let away = 1 + random.below(20) as u64;
-        world.partition(&[&all[..border], &all[border..]]);
+        let downtime = 1 + random.below(20) as u64;
+        world.partition(&[&all[..split_at], &all[split_at..]]);
         let drivers = Default::default();
         let mut cluster = Cluster { world, drivers, random, is_provider_faulty: true };
         cluster.run_for(crash_after);
         cluster.world.crash(crashed);
-        cluster.run_for(away);
+        cluster.run_for(downtime);
         cluster.world.restart(crashed, Restart::default());
         cluster.run_for(10);
 

@@ -1,4 +1,5 @@
-//! The explorer misses no run within its scope, and clusters keep their promises in every one.
+//! Tests of the explorer, a bounded model checker. It must cover every run within its scope, and
+//! clusters must keep their guarantees in each of those runs.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -18,8 +19,8 @@ use partisan_sim::explore::{
 };
 use partisan_sim::tier;
 
-/// Nodes whose state depends on everything that they got, in that order. A hash decides what they
-/// send.
+/// A synthetic protocol in which a node's state is a hash of all messages that it has received, in
+/// order, so any reordering shows. The hash also decides what the node sends.
 struct Chaos {
     seed: u64,
     /// The states of the nodes at the end of each run.
@@ -28,7 +29,7 @@ struct Chaos {
 
 impl Machine for Chaos {
     type Node = u64;
-    /// A number, and how many messages may still follow from this one.
+    /// A payload, and how many more hops of messages it may trigger.
     type Message = (u64, u32);
 
     fn nodes(&self) -> usize {
@@ -77,8 +78,9 @@ impl Chaos {
     }
 }
 
+/// The reduced search must reach the same final states as the search of all interleavings.
 #[test]
-fn to_try_independent_steps_in_one_order_misses_no_result() {
+fn partial_order_reduction_misses_no_final_state() {
     let mut compared = 0;
     let mut fewer = 0;
     for (seed, faults) in (0..40).map(|seed| (seed, usize::from(seed % 4 == 0))) {
@@ -117,7 +119,7 @@ fn managers() -> [ManagerConfig; 6] {
 
 #[test]
 #[ignore = "long tier"]
-fn every_manager_keeps_its_promises_in_every_run_of_two_nodes_with_a_fault() {
+fn every_manager_keeps_its_guarantees_in_every_run_of_two_nodes_with_a_fault() {
     let loads = [Load::Leave, Load::Deliver, Load::Monitor, Load::Call];
     for (number, manager) in managers().into_iter().enumerate() {
         // In the quick tier, each manager gets one of the loads.
@@ -133,7 +135,7 @@ fn every_manager_keeps_its_promises_in_every_run_of_two_nodes_with_a_fault() {
 
 #[test]
 #[ignore = "long tier"]
-fn every_manager_keeps_its_promises_with_several_nodes_and_a_fault() {
+fn every_manager_keeps_its_guarantees_with_several_nodes_and_a_fault() {
     for manager in managers() {
         let cluster = Cluster::new(tier::pick(3, 4), &manager, Load::Call);
         let explored = explore(&cluster, &cluster.scope(1));
@@ -152,15 +154,15 @@ fn a_broadcast_reaches_three_nodes_in_every_order() {
     assert!(explored.is_exhausted() && explored.states > 1_000, "{explored}");
 }
 
-/// A cluster in which one kind of frame is never heard. If there is none, its connections lose single
-/// frames and go on, which TCP never does.
-struct Leaky {
+/// A cluster that drops all frames of certain kinds. If no kind is given, its connections instead
+/// lose single frames and stay open, which TCP never does.
+struct Lossy {
     cluster: Cluster,
-    /// The kinds of frames that always get lost once the cluster does its work.
-    always: &'static [&'static str],
+    /// The kinds of frames that are always dropped once the workload has begun.
+    dropped_kinds: &'static [&'static str],
 }
 
-impl Machine for Leaky {
+impl Machine for Lossy {
     type Node = Host;
     type Message = Packet;
 
@@ -175,13 +177,13 @@ impl Machine for Leaky {
     fn on_message(&self, host: &mut Host, from: usize, packet: Packet, out: &mut Output<Packet>) {
         let text = format!("{packet:?}");
         let formed = u128::from(out.now().as_nanos()) >= self.cluster.scope(0).begin.as_nanos();
-        if !formed || !self.always.iter().any(|name| text.starts_with(name)) {
+        if !formed || !self.dropped_kinds.iter().any(|name| text.starts_with(name)) {
             self.cluster.on_message(host, from, packet, out);
         }
     }
 
     fn instead_of(&self, lost: &Packet) -> Option<Packet> {
-        if self.always.is_empty() { None } else { self.cluster.instead_of(lost) }
+        if self.dropped_kinds.is_empty() { None } else { self.cluster.instead_of(lost) }
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Host>) -> Result<(), String> {
@@ -189,21 +191,23 @@ impl Machine for Leaky {
     }
 }
 
-fn leak(
+/// Explores a [`Lossy`] cluster with up to `faults` losses, and returns a failing run if there is
+/// one.
+fn counterexample_with_losses(
     (nodes, manager, load): (usize, ManagerConfig, Load),
-    always: &'static [&'static str],
+    dropped_kinds: &'static [&'static str],
     faults: usize,
 ) -> Option<Conversation> {
-    let leaky = Leaky { cluster: Cluster::new(nodes, &manager, load), always };
-    let scope = Scope { kinds: vec![Fault::Loss], ..leaky.cluster.scope(faults) };
-    explore(&leaky, &scope).counterexample
+    let lossy = Lossy { cluster: Cluster::new(nodes, &manager, load), dropped_kinds };
+    let scope = Scope { kinds: vec![Fault::Loss], ..lossy.cluster.scope(faults) };
+    explore(&lossy, &scope).counterexample
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_kind_of_frame_that_never_arrives_breaks_a_promise() {
+fn dropping_all_frames_of_one_kind_violates_a_guarantee() {
     let [mesh, _, _, hyparview, ..] = managers();
-    for (cluster, always, faults, wrong) in [
+    for (cluster, dropped_kinds, faults, wrong) in [
         ((2, mesh.clone(), Load::Monitor), &["Signal"][..], 0, "the monitor did not fire"),
         ((2, mesh.clone(), Load::Deliver), &["Acknowledge"], 0, "n0 got the answers []"),
         ((2, mesh.clone(), Load::Broadcast), &["Broadcast"], 0, "n1 misses the broadcast"),
@@ -211,15 +215,15 @@ fn a_kind_of_frame_that_never_arrives_breaks_a_promise() {
         // No neighbor is found again after a connection broke.
         ((2, hyparview, Load::Deliver), &["HyParView Neighbor"], 1, "n0 are apart from n1"),
     ] {
-        let run = leak(cluster, always, faults).expect(wrong);
-        assert!(run.wrong.contains(wrong), "without {always:?}: {run}");
+        let run = counterexample_with_losses(cluster, dropped_kinds, faults).expect(wrong);
+        assert!(run.wrong.contains(wrong), "without {dropped_kinds:?}: {run}");
         assert_eq!(run.faults(), faults);
     }
 }
 
 #[test]
 fn a_frame_that_is_lost_without_notice_breaks_a_monitor() {
-    let run = leak((2, ManagerConfig::default(), Load::Monitor), &[], 1)
+    let run = counterexample_with_losses((2, ManagerConfig::default(), Load::Monitor), &[], 1)
         .expect("one lost frame is enough");
     assert_eq!((run.wrong.as_str(), run.faults()), ("the monitor did not fire", 1));
     let text = run.to_string();
@@ -228,11 +232,11 @@ fn a_frame_that_is_lost_without_notice_breaks_a_monitor() {
     assert!(picture.contains(" lost: ") && picture.contains("steps"), "{picture}");
 }
 
-/// A cluster whose nodes take a repeated acknowledged message for a new one. It comes with another
-/// number, as if the sender had begun to count again.
-struct Forgetful(Cluster);
+/// A cluster with broken deduplication. A retransmitted acknowledged message gets a new sequence
+/// number, so the receiver takes it for a new message.
+struct Renumbering(Cluster);
 
-impl Machine for Forgetful {
+impl Machine for Renumbering {
     type Node = (Host, BTreeSet<u64>);
     type Message = Packet;
 
@@ -270,19 +274,19 @@ impl Machine for Forgetful {
 }
 
 #[test]
-fn messages_that_are_counted_anew_are_delivered_twice_after_a_loss() {
+fn renumbered_retransmissions_are_delivered_twice_after_a_loss() {
     let cluster = Cluster::new(2, &ManagerConfig::default(), Load::Deliver);
     let scope = |faults| Scope { kinds: vec![Fault::Loss], ..cluster.scope(faults) };
-    let forgetful = Forgetful(cluster.clone());
-    assert!(explore(&forgetful, &scope(0)).is_exhausted());
-    let run = explore(&forgetful, &scope(1)).counterexample.expect("a lost acknowledgement");
+    let renumbering = Renumbering(cluster.clone());
+    assert!(explore(&renumbering, &scope(0)).is_exhausted());
+    let run = explore(&renumbering, &scope(1)).counterexample.expect("a lost acknowledgement");
     assert!(run.wrong.starts_with("message 1 arrives after [1"), "{run}");
     assert!(run.to_string().contains("Acknowledge"), "{run}");
 }
 
 #[test]
 #[ignore = "long tier"]
-fn each_example_needs_as_many_faults_as_is_known() {
+fn each_example_protocol_fails_with_its_known_number_of_faults() {
     for example in examples() {
         let explored = example.explore(example.faults.unwrap_or(2));
         assert_ne!(explored.covered, Covered::UpToLimit, "{}", example.name);
@@ -294,7 +298,7 @@ fn each_example_needs_as_many_faults_as_is_known() {
 }
 
 #[test]
-fn a_limit_ends_the_search_and_is_told() {
+fn the_search_stops_at_the_state_limit_and_reports_it() {
     let cluster = Cluster::new(2, &ManagerConfig::default(), Load::Join);
     let scope = Scope { max_states: 100, ..cluster.scope(2) };
     let explored = explore(&cluster, &scope);

@@ -1,5 +1,4 @@
-//! Faults that change the state with which a node restarts, or what others know about it, have the
-//! described effect.
+//! Tests of the simulator's fault injection: each fault has its documented effect.
 
 use std::collections::BTreeSet;
 
@@ -25,21 +24,21 @@ fn incarnation(world: &World, node: usize) -> Option<Incarnation> {
 }
 
 #[test]
-fn every_fault_class_draws_only_its_own_faults() {
-    let drawn = |class| {
+fn each_fault_class_generates_only_its_own_faults() {
+    let fault_names = |class| {
         let seeds = 0..40;
         let plans = seeds.flat_map(|seed| draw_faults(seed, 5, Duration::from_secs(60), &[class]));
         plans.map(|(_, fault)| fault.name()).collect::<BTreeSet<_>>()
     };
-    assert_eq!(drawn(FaultClass::LongMessage), ["long message"].into());
-    assert_eq!(drawn(FaultClass::Receiver), ["paused receiver"].into());
-    assert_eq!(drawn(FaultClass::SharedName), ["return"].into());
-    assert_eq!(drawn(FaultClass::LostState), ["return"].into());
-    assert_eq!(drawn(FaultClass::Absence), ["return"].into());
-    assert_eq!(drawn(FaultClass::Clock), ["clock jump"].into());
-    assert_eq!(drawn(FaultClass::HalfStep), ["half a step"].into());
-    assert_eq!(drawn(FaultClass::TurnedClock), ["turned clock"].into());
-    assert_eq!(drawn(FaultClass::Addresses), ["new addresses", "swapped addresses"].into());
+    assert_eq!(fault_names(FaultClass::LongMessage), ["long message"].into());
+    assert_eq!(fault_names(FaultClass::Receiver), ["paused receiver"].into());
+    assert_eq!(fault_names(FaultClass::SharedName), ["return"].into());
+    assert_eq!(fault_names(FaultClass::LostState), ["return"].into());
+    assert_eq!(fault_names(FaultClass::Absence), ["return"].into());
+    assert_eq!(fault_names(FaultClass::Clock), ["clock jump"].into());
+    assert_eq!(fault_names(FaultClass::HalfStep), ["half a step"].into());
+    assert_eq!(fault_names(FaultClass::TurnedClock), ["turned clock"].into());
+    assert_eq!(fault_names(FaultClass::Addresses), ["new addresses", "swapped addresses"].into());
 }
 
 #[test]
@@ -58,16 +57,16 @@ fn a_clock_set_back_gives_a_smaller_incarnation() {
 #[test]
 fn swapped_and_renumbered_nodes_restart_at_other_addresses() {
     let mut world = cluster(3);
-    let places = |world: &World| [0, 1, 2].map(|node| world.network().address(node));
-    let [first, second, third] = places(&world);
+    let addresses = |world: &World| [0, 1, 2].map(|node| world.network().address(node));
+    let [first, second, third] = addresses(&world);
     let away = Duration::from_secs(1);
     Fault::SwapAddresses { nodes: vec![0, 1], away }.strike(&mut world);
     world.run_for(away * 2);
-    assert_eq!(places(&world), [second, first, third]);
-    let before = places(&world);
+    assert_eq!(addresses(&world), [second, first, third]);
+    let before = addresses(&world);
     Fault::Renumber { away }.strike(&mut world);
     world.run_for(away * 2);
-    assert!(places(&world).iter().all(|place| !before.contains(place)));
+    assert!(addresses(&world).iter().all(|position| !before.contains(position)));
     assert_eq!(world.live().count(), 3);
 }
 
@@ -96,7 +95,7 @@ fn a_long_message_arrives_late_and_a_lost_one_is_reported() {
     assert_eq!(run(true), (0, vec![ViolationKind::Undelivered]));
 }
 
-/// The message takes two minutes, longer than a lane may be silent.
+/// The transfer takes two minutes, which is longer than the timeout for a silent lane.
 #[test]
 fn a_message_that_takes_longer_than_every_timeout_arrives() {
     for shared in [false, true] {
@@ -114,12 +113,12 @@ fn a_message_that_takes_longer_than_every_timeout_arrives() {
     }
 }
 
-/// The same frame with another channel in the place of `default`, if it names channels.
+/// Renames the channel `default` in a frame. Returns `None` if the frame does not name it.
 fn without_default(frame: &Frame) -> Option<Frame> {
     let mut bytes = Vec::new();
     wire::encode(frame, &mut bytes);
-    let place = bytes.windows(7).position(|text| text == b"default")?;
-    bytes[place..place + 7].copy_from_slice(b"defence");
+    let position = bytes.windows(7).position(|text| text == b"default")?;
+    bytes[position..position + 7].copy_from_slice(b"defence");
     match wire::decode(&mut bytes[..].into(), u32::MAX) {
         Ok(Decoded::Frame(frame)) => Some(frame),
         other => panic!("{other:?}"),
@@ -147,7 +146,7 @@ fn a_peer_may_lack_the_default_channel() {
 }
 
 #[test]
-fn a_sender_waits_for_a_paused_inbox_and_loses_nothing() {
+fn a_paused_inbox_applies_backpressure_and_loses_nothing() {
     let mut world = cluster(2);
     world.pause_receiver(1, &Destination::Inbox);
     for number in 0..200_u32 {

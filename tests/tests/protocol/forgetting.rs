@@ -1,4 +1,5 @@
-//! Members that are down for too long are forgotten. A live node rejoins with the same incarnation.
+//! A member that is down for longer than `forget_after` is evicted from the membership
+//! ("forgotten"). If it is in fact alive, it rejoins later with the same incarnation.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::setup::watched;
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
-const KEPT: Restart = Restart { keep_state: true, new_address: false };
+const WITH_STATE: Restart = Restart { keep_state: true, new_address: false };
 
 fn world_with(seed: u64, pluggable: PluggableConfig) -> World {
     watched(seed, Config { manager: ManagerConfig::Pluggable(pluggable), ..Config::default() })
@@ -26,17 +27,17 @@ fn cluster_with(seed: u64, count: usize, pluggable: PluggableConfig) -> World {
     let mut world = world_with(seed, pluggable);
     world.add_nodes(count);
     (1..count).for_each(|node| _ = world.join(node, 0));
-    assert!(world.run_until(whole(vec![(0..count).collect()]), MINUTE), "seed {seed}");
+    assert!(world.run_until(are_meshes(vec![(0..count).collect()]), MINUTE), "seed {seed}");
     world.run_for(MINUTE);
     world
 }
 
-fn quick() -> PluggableConfig {
+fn forget_after_ten_minutes() -> PluggableConfig {
     PluggableConfig { forget_after: 10 * MINUTE, ..PluggableConfig::default() }
 }
 
 /// Whether each group is a full mesh whose nodes know exactly each other.
-fn whole(groups: Vec<Vec<usize>>) -> impl Fn(&World) -> bool {
+fn are_meshes(groups: Vec<Vec<usize>>) -> impl Fn(&World) -> bool {
     move |world| mesh::problem(world, &groups).is_none()
 }
 
@@ -46,39 +47,39 @@ fn incarnations(world: &World) -> Vec<Incarnation> {
 }
 
 fn count(world: &World, node: usize, what: impl Fn(&Notification) -> bool) -> usize {
-    world.notifications(node).iter().filter(|(_, told)| what(told)).count()
+    world.notifications(node).iter().filter(|(_, notification)| what(notification)).count()
 }
 
-fn forgotten(world: &World, node: usize) -> usize {
-    count(world, node, |told| matches!(told, Notification::MemberForgotten { .. }))
+fn forgotten_count(world: &World, node: usize) -> usize {
+    count(world, node, |notification| matches!(notification, Notification::MemberForgotten { .. }))
 }
 
 fn joined(world: &World, node: usize) -> usize {
-    count(world, node, |told| matches!(told, Notification::MemberJoined { .. }))
+    count(world, node, |notification| matches!(notification, Notification::MemberJoined { .. }))
 }
 
 #[test]
 #[ignore = "long tier"]
 fn all_nodes_forget_a_member_after_the_configured_downtime() {
     for seed in tier::seeds(0..9) {
-        let mut world = cluster_with(seed, 5, quick());
+        let mut world = cluster_with(seed, 5, forget_after_ten_minutes());
         world.crash_as(4, if seed % 2 == 0 { Death::Process } else { Death::Machine });
         world.run_for(9 * MINUTE);
         assert!((0..4).all(|node| world.members(node).contains(&4)), "seed {seed}: too early");
         world.run_for(4 * MINUTE);
-        assert!(whole(vec![vec![0, 1, 2, 3]])(&world), "seed {seed}");
+        assert!(are_meshes(vec![vec![0, 1, 2, 3]])(&world), "seed {seed}");
         world.run_for(2 * HOUR);
         // Neither a node that restarts with its stored state nor a new node brings the forgotten
         // member back.
         world.crash(1);
-        world.restart(1, KEPT);
-        let newcomer = world.add_node();
-        world.join(newcomer, 1);
+        world.restart(1, WITH_STATE);
+        let new_node = world.add_node();
+        world.join(new_node, 1);
         world.run_for(HOUR);
-        assert!(whole(vec![vec![0, 1, 2, 3, newcomer]])(&world), "seed {seed}");
-        assert_eq!((forgotten(&world, 0), forgotten(&world, 3)), (1, 1), "seed {seed}");
-        world.restart(4, KEPT);
-        assert!(world.run_until(whole(vec![(0..6).collect()]), 5 * MINUTE), "seed {seed}");
+        assert!(are_meshes(vec![vec![0, 1, 2, 3, new_node]])(&world), "seed {seed}");
+        assert_eq!((forgotten_count(&world, 0), forgotten_count(&world, 3)), (1, 1), "seed {seed}");
+        world.restart(4, WITH_STATE);
+        assert!(world.run_until(are_meshes(vec![(0..6).collect()]), 5 * MINUTE), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
@@ -87,55 +88,57 @@ fn all_nodes_forget_a_member_after_the_configured_downtime() {
 fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
     let runs = [(0, 1, 6 * HOUR), (1, 3, 6 * HOUR), (2, 3, 3 * DAY), (3, 1, 3 * DAY)];
     for (seed, half, away) in runs.into_iter().take(tier::pick(1, runs.len())) {
-        let mut world = cluster_with(seed, 2 * half, quick());
+        let mut world = cluster_with(seed, 2 * half, forget_after_ten_minutes());
         let before = incarnations(&world);
         let (one, other): (Vec<_>, Vec<_>) = (0..2 * half).partition(|node| *node < half);
         world.partition(&[&one, &other]);
         world.run_for(away);
-        assert!(whole(vec![one, other])(&world), "seed {seed}");
+        assert!(are_meshes(vec![one, other])(&world), "seed {seed}");
         world.heal();
-        let all = whole(vec![(0..2 * half).collect()]);
+        let all = are_meshes(vec![(0..2 * half).collect()]);
         assert!(world.run_until(all, 65 * MINUTE), "seed {seed}");
         assert_eq!(incarnations(&world), before, "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
 
+/// Only the link between nodes 0 and 4 is down. Their evictions must not spread to other nodes.
 #[test]
 #[ignore = "long tier"]
 fn only_two_nodes_that_cannot_reach_each_other_forget_each_other() {
     for seed in 0..tier::pick(1, 3) {
-        let mut world = cluster_with(seed, 5, quick());
+        let mut world = cluster_with(seed, 5, forget_after_ten_minutes());
         world.partition(&[&[0], &[4]]);
         world.run_for(4 * HOUR);
-        assert_eq!((forgotten(&world, 0), joined(&world, 0)), (1, 4), "seed {seed}");
+        assert_eq!((forgotten_count(&world, 0), joined(&world, 0)), (1, 4), "seed {seed}");
         for node in 1..4 {
-            assert_eq!(forgotten(&world, node), 0, "seed {seed}: node {node}");
+            assert_eq!(forgotten_count(&world, node), 0, "seed {seed}: node {node}");
             assert_eq!(world.members(node).len(), 5, "seed {seed}: node {node}");
         }
         world.heal();
-        assert!(world.run_until(whole(vec![(0..5).collect()]), 3 * MINUTE), "seed {seed}");
+        assert!(world.run_until(are_meshes(vec![(0..5).collect()]), 3 * MINUTE), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
 
-/// The clock of the forgotten member has gone back since, so its new incarnation is earlier than the
-/// one that was forgotten. It cannot dial the other node, which has no address.
+/// The forgotten member restarts with its clock set back, so its new incarnation is lower than the
+/// forgotten one. It cannot dial node 2, which advertises no address, so node 2 must dial it.
 #[test]
-fn a_forgotten_member_is_found_at_the_address_that_others_tell() {
+fn a_forgotten_member_is_dialed_at_the_address_that_others_report() {
     for seed in 0..tier::pick(3, 9) {
-        let mut world = world_with(seed, quick());
+        let mut world = world_with(seed, forget_after_ten_minutes());
         world.tell_addresses(2, None);
         world.add_nodes(3);
         (1..3).for_each(|node| _ = world.join(node, 0));
-        let all = whole(vec![vec![0, 1, 2]]);
+        let all = are_meshes(vec![vec![0, 1, 2]]);
         assert!(world.run_until(&all, MINUTE), "seed {seed}");
         world.partition(&[&[1], &[2]]);
         world.run_for(HOUR);
-        assert_eq!(forgotten(&world, 2), 1, "seed {seed}");
+        assert_eq!(forgotten_count(&world, 2), 1, "seed {seed}");
         world.crash(1);
-        world.turn_clock(1, false, DAY);
-        // A node that knows the later incarnation would make it continue with the next one.
+        let ahead = false;
+        world.turn_clock(1, ahead, DAY);
+        // Wipe node 0 too. It knows node 1's higher incarnation, and would make node 1 exceed it.
         world.crash(0);
         world.restart(0, Restart { keep_state: false, new_address: false });
         world.restart(1, Restart { keep_state: false, new_address: true });
@@ -146,7 +149,7 @@ fn a_forgotten_member_is_found_at_the_address_that_others_tell() {
     }
 }
 
-/// The client knows the server only in a later incarnation at another address.
+/// The client remembers the server with a higher incarnation and at its old address.
 #[test]
 fn a_client_returns_to_a_server_whose_clock_went_back() {
     for seed in 0..tier::pick(3, 9) {
@@ -161,10 +164,11 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
         world.join(1, 0);
         world.run_for(MINUTE);
         world.crash(0);
-        // Now the client waits for long between two dials. In a dial it would refuse the server, which
-        // would then continue with a later incarnation.
+        // Let the client's dial backoff grow. If it were dialing when the server returns, it would
+        // refuse the server, which would then raise its incarnation.
         world.run_for(5 * MINUTE);
-        world.turn_clock(0, false, DAY);
+        let ahead = false;
+        world.turn_clock(0, ahead, DAY);
         world.restart(0, Restart { keep_state: false, new_address: true });
         world.join(1, 0);
         let connected = |world: &World| world.is_connected(1, 0);
@@ -178,6 +182,8 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
     }
 }
 
+/// Node 5 leaves while some nodes are absent. They return after `removal_memory` has expired, and
+/// still list node 5 as a member.
 #[test]
 #[ignore = "long tier"]
 fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
@@ -193,7 +199,7 @@ fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
             ..PluggableConfig::default()
         };
         let mut world = cluster_with(seed, 6, config);
-        // Either nodes are switched off, or they are cut off and keep running.
+        // The absent nodes either crash, or keep running behind a partition.
         let away: &[usize] = if seed % 3 == 0 { &[4] } else { &[3, 4] };
         if seed % 3 == 2 {
             world.partition(&[&[0, 1, 2, 5], away]);
@@ -207,15 +213,16 @@ fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
         world.run_for(HOUR);
         let before = joined(&world, 0);
         world.heal();
-        away.iter().for_each(|node| world.restart(*node, KEPT));
-        assert!(world.run_until(whole(vec![(0..5).collect()]), 4 * MINUTE), "seed {seed}");
+        away.iter().for_each(|node| world.restart(*node, WITH_STATE));
+        assert!(world.run_until(are_meshes(vec![(0..5).collect()]), 4 * MINUTE), "seed {seed}");
         world.run_for(HOUR);
-        assert!(whole(vec![(0..5).collect()])(&world), "seed {seed}");
+        assert!(are_meshes(vec![(0..5).collect()])(&world), "seed {seed}");
         assert!(joined(&world, 0) <= before + away.len(), "seed {seed}: {before}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
 
+/// Forty workers join and crash in turn, with room for 20 members, so dead ones must be evicted.
 #[test]
 #[ignore = "long tier"]
 fn a_cluster_of_short_lived_nodes_keeps_accepting_new_ones() {
@@ -231,7 +238,7 @@ fn a_cluster_of_short_lived_nodes_keeps_accepting_new_ones() {
         world.run_for(MINUTE / 2);
     }
     world.run_for(6 * HOUR);
-    assert!(whole(vec![vec![0, 1, 2]])(&world));
+    assert!(are_meshes(vec![vec![0, 1, 2]])(&world));
 }
 
 #[test]
@@ -248,7 +255,7 @@ fn a_join_to_a_full_cluster_reports_cluster_full() {
     world.run_for(2 * MINUTE);
     world.join(late, 0);
     assert!(
-        world.run_until(whole(vec![vec![0, 1, late]]), 2 * MINUTE),
+        world.run_until(are_meshes(vec![vec![0, 1, late]]), 2 * MINUTE),
         "the dead node has made room"
     );
 }
@@ -300,7 +307,8 @@ fn the_halves_of_a_partial_view_find_each_other_after_hours() {
     for strategy in [StrategyConfig::ScampV1, StrategyConfig::ScampV2] {
         for seed in 0..tier::pick(1, 3) {
             let strategy = strategy(ScampConfig::default());
-            let mut world = world_with(seed, PluggableConfig { strategy, ..quick() });
+            let mut world =
+                world_with(seed, PluggableConfig { strategy, ..forget_after_ten_minutes() });
             world.add_nodes(4);
             (1..4).for_each(|node| _ = world.join(node, 0));
             world.run_for(5 * MINUTE);

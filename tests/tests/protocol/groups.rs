@@ -1,5 +1,5 @@
-//! Groups and presence while sessions break, clusters part and broadcasts get lost: the dead leave in time, and
-//! the living never do.
+//! Groups and presence under broken sessions, partitions and lost broadcasts. Members on dead nodes
+//! must be removed in time, and members on live nodes must never be removed.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::setup::{count_frames, watched};
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 14;
 
-/// What the follower of one node was told.
+/// The group as one node's follower sees it, and the nodes whose members it saw leave.
 #[derive(Debug, Default)]
 struct View {
     members: BTreeMap<ProcessId, Option<Value>>,
@@ -47,7 +47,7 @@ impl Actor for Follower {
     }
 }
 
-/// Nodes that each have one member, which follows its group.
+/// A cluster in which each node has one group member, which also subscribes to group changes.
 struct Cluster {
     world: World,
     users: BTreeMap<usize, (ProcessId, Value, Arc<Mutex<View>>)>,
@@ -58,7 +58,7 @@ fn room() -> ProcessName {
 }
 
 impl Cluster {
-    fn bare(seed: u64, config: Config, prepare: impl FnOnce(&mut World)) -> Self {
+    fn without_group_servers(seed: u64, config: Config, prepare: impl FnOnce(&mut World)) -> Self {
         let mut world = watched(seed, config);
         prepare(&mut world);
         world.add_nodes(NODES);
@@ -70,18 +70,20 @@ impl Cluster {
         Self { world, users: BTreeMap::new() }
     }
 
-    fn serving(mut self) -> Self {
+    fn with_group_servers(mut self) -> Self {
         (0..NODES).for_each(|node| self.start(node));
         self.await_agreement(15 * SECOND);
         self.world.run_for(20 * SECOND);
         self
     }
 
-    /// A cluster under each overlay, for some seeds.
+    /// Yields a running full mesh and a running HyParView cluster for each of a few seeds.
     fn each() -> impl Iterator<Item = Self> {
         let both = |seed| [Config::default(), hyparview()].map(|config| (seed, config));
         let all = (0..tier::pick(1, 4)).flat_map(both);
-        all.map(|(seed, config)| Self::bare(seed, config, |_| {}).serving())
+        all.map(|(seed, config)| {
+            Self::without_group_servers(seed, config, |_| {}).with_group_servers()
+        })
     }
 
     fn start(&mut self, node: usize) {
@@ -95,6 +97,7 @@ impl Cluster {
         self.set(node, "here");
     }
 
+    /// Sets the presence value of a node's member.
     fn set(&mut self, node: usize, text: &str) {
         let (process, value, _) = self.users.get_mut(&node).unwrap();
         *value = Value::new(text).unwrap();
@@ -107,6 +110,7 @@ impl Cluster {
         self.users.remove(&node);
     }
 
+    /// Runs until every follower sees exactly the members and values of the live nodes.
     #[track_caller]
     fn await_agreement(&mut self, within: Duration) {
         let all = self.users.values().map(|(member, value, _)| (*member, Some(value.clone())));
@@ -130,13 +134,14 @@ impl Cluster {
         }
     }
 
-    /// Breaks the sessions between two sets of nodes. None begins until the result is dropped.
+    /// Resets the connections between two sets of nodes, and blocks all frames between them until
+    /// the returned guard is dropped.
     fn separate(&mut self, ones: &[usize], others: &[usize]) -> Rc<Vec<(usize, usize)>> {
         let pairs = ones.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)));
         let pairs = Rc::new(pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect::<Vec<_>>());
         pairs.iter().for_each(|(one, other)| self.world.cut(*one, *other, Cut::Reset));
-        let apart = Rc::downgrade(&pairs);
-        self.world.rule(move |sent: &InFlight<'_>| match apart.upgrade() {
+        let block = Rc::downgrade(&pairs);
+        self.world.rule(move |sent: &InFlight<'_>| match block.upgrade() {
             Some(pairs) if pairs.contains(&(sent.from, sent.to)) => Verdict::Drop,
             _ => Verdict::Pass,
         });
@@ -172,13 +177,16 @@ fn live_nodes_stay_while_their_sessions_break_and_others_join_crash_and_restart(
     }
 }
 
+/// A leaf of a static tree is removed by its only peer, and crashes 20 ms later. Its member must
+/// still be removed from the group on all nodes.
 #[test]
 fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
     let manager = ManagerConfig::Static(StaticConfig::default());
-    let mut cluster = Cluster::bare(0, Config { manager, ..Config::default() }, |_| {});
+    let mut cluster =
+        Cluster::without_group_servers(0, Config { manager, ..Config::default() }, |_| {});
     (1..NODES).for_each(|node| _ = cluster.world.join(node / 2, node));
     cluster.world.run_for(40 * SECOND);
-    let mut cluster = cluster.serving();
+    let mut cluster = cluster.with_group_servers();
     let leaf = NODES - 1;
     cluster.world.remove(leaf / 2, leaf);
     cluster.world.run_for(SECOND / 50);
@@ -186,36 +194,37 @@ fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
     cluster.await_agreement(10 * SECOND);
 }
 
-/// So it goes when a new client tries a server, and chooses another one.
+/// This happens when a new client tries one server and then chooses another.
 #[test]
-fn a_node_stays_when_its_session_ends_with_a_newcomer_that_it_does_not_know_yet() {
-    let mut cluster = Cluster::bare(0, hyparview(), |_| {}).serving();
+fn no_member_is_removed_when_a_session_with_a_still_unknown_joining_node_closes() {
+    let mut cluster = Cluster::without_group_servers(0, hyparview(), |_| {}).with_group_servers();
     let node = cluster.world.add_node();
     cluster.world.join(node, 0);
     cluster.world.run_for(20 * SECOND);
     let peer = cluster.peer_of(node);
-    let is_deaf = Rc::new(Cell::new(true));
-    let drops = is_deaf.clone();
+    let is_dropping = Rc::new(Cell::new(true));
+    let drops = is_dropping.clone();
     cluster.world.rule(move |sent: &InFlight<'_>| match sent.frame {
         Frame::Broadcast(_) | Frame::App { .. } if sent.to == peer && drops.get() => Verdict::Drop,
         _ => Verdict::Pass,
     });
     cluster.start(node);
     cluster.world.run_for(SECOND);
-    let _apart = cluster.separate(&[node], &[peer]);
+    let _block = cluster.separate(&[node], &[peer]);
     cluster.world.run_for(SECOND / 5);
-    is_deaf.set(false);
+    is_dropping.set(false);
     cluster.world.run_for(10 * SECOND);
     cluster.await_agreement(10 * SECOND);
     cluster.assert_none_left(&Vec::from_iter(0..=NODES));
 }
 
+/// Two former peers are separated, and then each changes its presence value three times.
 #[test]
 #[ignore = "long tier"]
-fn two_nodes_that_cannot_connect_keep_each_other_and_get_each_change_at_once() {
+fn two_nodes_that_cannot_connect_keep_each_others_members_and_get_updates_promptly() {
     for mut cluster in Cluster::each() {
         let peer = cluster.peer_of(0);
-        let _apart = cluster.separate(&[0], &[peer]);
+        let _block = cluster.separate(&[0], &[peer]);
         for text in ["a", "b", "c"] {
             cluster.world.run_for(4 * SECOND);
             [0, peer].into_iter().for_each(|node| cluster.set(node, text));
@@ -228,7 +237,7 @@ fn two_nodes_that_cannot_connect_keep_each_other_and_get_each_change_at_once() {
 
 #[test]
 #[ignore = "long tier"]
-fn comparisons_bring_the_changes_that_a_silent_link_swallows() {
+fn anti_entropy_repairs_updates_that_a_black_holed_link_drops() {
     for mut cluster in Cluster::each() {
         let peer = cluster.peer_of(0);
         cluster.world.partition(&[&[0], &[peer]]);
@@ -239,28 +248,29 @@ fn comparisons_bring_the_changes_that_a_silent_link_swallows() {
 
 #[test]
 #[ignore = "long tier"]
-fn the_news_of_a_part_that_was_cut_off_remove_no_member_within_the_other_part() {
+fn stale_updates_from_a_healed_minority_remove_no_member_on_the_majority_side() {
     for mut cluster in Cluster::each() {
-        let few = [0, cluster.peer_of(0)];
-        let many = Vec::from_iter(0..NODES);
-        let many: Vec<_> = many.into_iter().filter(|node| !few.contains(node)).collect();
-        let apart = cluster.separate(&few, &many);
+        let minority = [0, cluster.peer_of(0)];
+        let majority = Vec::from_iter(0..NODES);
+        let majority: Vec<_> =
+            majority.into_iter().filter(|node| !minority.contains(node)).collect();
+        let block = cluster.separate(&minority, &majority);
         cluster.world.run_for(5 * SECOND);
         assert!(!cluster.users[&0].2.lock().unwrap().left.is_empty());
-        [0, many[0]].into_iter().for_each(|node| cluster.set(node, "apart"));
+        [0, majority[0]].into_iter().for_each(|node| cluster.set(node, "apart"));
         cluster.world.run_for(SECOND);
-        drop(apart);
-        cluster.world.join(0, many[0]);
+        drop(block);
+        cluster.world.join(0, majority[0]);
         cluster.await_agreement(25 * SECOND);
         cluster.world.run_for(15 * SECOND);
         cluster.await_agreement(Duration::ZERO);
-        cluster.assert_none_left(&many);
+        cluster.assert_none_left(&majority);
     }
 }
 
 #[test]
 #[ignore = "long tier"]
-fn neighbors_fill_a_gap_that_all_nodes_have_without_a_relay() {
+fn updates_that_all_nodes_missed_are_repaired_by_neighbors_without_relaying() {
     for mut cluster in Cluster::each() {
         let relayed =
             count_frames(&mut cluster.world, |sent| matches!(sent.frame, Frame::Relayed { .. }));
@@ -268,7 +278,7 @@ fn neighbors_fill_a_gap_that_all_nodes_have_without_a_relay() {
             Frame::Broadcast(it) if it.payload.windows(4).any(|it| it == b"lost") => Verdict::Drop,
             _ => Verdict::Pass,
         });
-        // Both the change and the value have the text.
+        // The group name and the values all contain "lost", so each of these broadcasts is dropped.
         let member = cluster.users[&3].0;
         let join = GroupCall::Join(ProcessName::new("lost").unwrap(), member);
         cluster.world.ask(3, &GroupServer::on(member.node), &join, None, |_, _| {});
@@ -280,10 +290,12 @@ fn neighbors_fill_a_gap_that_all_nodes_have_without_a_relay() {
     }
 }
 
+/// Only two nodes run group servers, and they are not neighbors. The one that starts later must
+/// know that the other holds the name `room`.
 #[test]
 #[ignore = "long tier"]
-fn a_newcomer_among_nodes_without_servers_learns_the_names_and_values_behind_them() {
-    let mut cluster = Cluster::bare(1, hyparview(), |_| {});
+fn a_new_group_server_learns_names_and_values_across_nodes_without_group_servers() {
+    let mut cluster = Cluster::without_group_servers(1, hyparview(), |_| {});
     let far = (1..NODES).find(|node| !cluster.world.is_connected(0, *node)).unwrap();
     cluster.start(far);
     let holder = cluster.users[&far].0;
@@ -294,9 +306,9 @@ fn a_newcomer_among_nodes_without_servers_learns_the_names_and_values_behind_the
     let rival = cluster.users[&0].0;
     let is_taken = Rc::new(Cell::new(false));
     let register = GroupCall::Register(room(), rival);
-    let told = is_taken.clone();
+    let result = is_taken.clone();
     cluster.world.ask(0, &GroupServer::on(rival.node), &register, None, move |_, reply| {
-        told.set(reply == Ok(GroupReply::Taken(holder)));
+        result.set(reply == Ok(GroupReply::Taken(holder)));
     });
     cluster.world.run_for(2 * SECOND);
     assert!(is_taken.get());
@@ -305,9 +317,10 @@ fn a_newcomer_among_nodes_without_servers_learns_the_names_and_values_behind_the
     cluster.assert_none_left(&[0, far]);
 }
 
+/// Every fourth node hides `FEATURE_DIRECT_NEWS` in its handshake, like an older version.
 #[test]
 #[ignore = "long tier"]
-fn a_node_that_takes_no_direct_news_gets_them_along_the_tree() {
+fn a_node_without_the_direct_updates_feature_gets_updates_through_the_broadcast_tree() {
     let hide_feature = |world: &mut World| {
         world.rule(|sent: &InFlight<'_>| match sent.frame {
             Frame::Hello(hello) if sent.from % 4 == 1 => {
@@ -318,7 +331,8 @@ fn a_node_that_takes_no_direct_news_gets_them_along_the_tree() {
             _ => Verdict::Pass,
         });
     };
-    let mut cluster = Cluster::bare(1, Config::default(), hide_feature).serving();
+    let mut cluster =
+        Cluster::without_group_servers(1, Config::default(), hide_feature).with_group_servers();
     let listed = count_frames(
         &mut cluster.world,
         |sent| matches!(sent.frame, Frame::Broadcast(it) if it.key.len() == 1 + 4 * 8),

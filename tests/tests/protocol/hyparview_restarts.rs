@@ -1,4 +1,4 @@
-//! Many nodes join a HyParView cluster at the same time. They soon form a single overlay.
+//! HyParView quickly forms a single overlay after many nodes join or restart at the same time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn reached(world: &World, from: usize) -> BTreeSet<usize> {
 }
 
 /// Whether the overlay connects all live nodes.
-fn is_whole(world: &World) -> bool {
+fn is_connected_overlay(world: &World) -> bool {
     let live: BTreeSet<usize> = world.live().collect();
     live.first().is_some_and(|first| reached(world, *first) == live)
 }
@@ -46,7 +46,7 @@ fn is_whole(world: &World) -> bool {
 /// All nodes join one contact at the same time. Returns the seconds until each node has a neighbor,
 /// until the overlay is connected, until each node has three neighbors, and until the active views
 /// are 90 % full.
-fn crowd(seed: u64, count: usize, latency: Latency) -> [f64; 4] {
+fn flash_crowd_times(seed: u64, count: usize, latency: Latency) -> [f64; 4] {
     let mut world = world(seed, latency);
     world.add_nodes(count);
     (1..count).for_each(|node| _ = world.join(node, 0));
@@ -54,10 +54,15 @@ fn crowd(seed: u64, count: usize, latency: Latency) -> [f64; 4] {
     for step in 1..100 {
         world.run_for(Duration::from_millis(100));
         let degrees: Vec<usize> = (0..count).map(|node| neighbors(&world, node)).collect();
-        let least = degrees.iter().copied().min().unwrap_or(0);
-        let taken = degrees.iter().sum::<usize>();
-        let hold = [least > 0, is_whole(&world), least >= 3, taken * 10 >= count * 5 * 9];
-        for (time, holds) in times.iter_mut().zip(hold) {
+        let min_degree = degrees.iter().copied().min().unwrap_or(0);
+        let total_degree = degrees.iter().sum::<usize>();
+        let milestones = [
+            min_degree > 0,
+            is_connected_overlay(&world),
+            min_degree >= 3,
+            total_degree * 10 >= count * 5 * 9,
+        ];
+        for (time, holds) in times.iter_mut().zip(milestones) {
             *time = if holds { time.min(f64::from(step) / 10.0) } else { *time };
         }
         if times.iter().all(|time| time.is_finite()) {
@@ -73,7 +78,7 @@ fn nodes_that_join_at_once_have_neighbors_within_two_seconds() {
     for latency in [Latency::LAN, Latency::Uniform(1_000_000, 20_000_000)] {
         for (count, seeds) in [(10, 10), (100, 2)] {
             for seed in 0..seeds {
-                let times = crowd(seed, count, latency.clone());
+                let times = flash_crowd_times(seed, count, latency.clone());
                 let soon = times.iter().all(|time| *time <= 2.0);
                 assert!(soon, "{latency:?}, {count} nodes, seed {seed}: {times:?}");
             }
@@ -94,16 +99,16 @@ fn nodes_that_return_at_each_others_addresses_form_one_overlay() {
             world.run_for(2 * away);
             assert_eq!(world.live().count(), count);
             assert!(
-                world.run_until(is_whole, Duration::from_secs(30)),
+                world.run_until(is_connected_overlay, Duration::from_secs(30)),
                 "seed {seed}, {count} nodes"
             );
         }
     }
 }
 
-/// The nodes are so young that each has stored only its first neighbor.
+/// The cluster is so new that each node has persisted only its first neighbor.
 #[test]
-fn young_nodes_that_crash_in_turn_stay_in_one_overlay() {
+fn newly_joined_nodes_that_crash_in_turn_stay_in_one_overlay() {
     for seed in tier::seeds(0..40) {
         for count in 4..7 {
             let mut world = world(seed, Latency::LAN);
@@ -116,8 +121,8 @@ fn young_nodes_that_crash_in_turn_stay_in_one_overlay() {
                 world.crash(node);
                 world.run_for(Duration::from_millis(500));
                 world.restart(node, Restart { keep_state: true, new_address: false });
-                let whole = world.run_until(is_whole, Duration::from_secs(1));
-                assert!(whole, "seed {seed}, {count} nodes, after node {node}");
+                let is_connected = world.run_until(is_connected_overlay, Duration::from_secs(1));
+                assert!(is_connected, "seed {seed}, {count} nodes, after node {node}");
                 world.run_for(Duration::from_millis(500));
             }
         }

@@ -1,5 +1,5 @@
-//! Joins are repeated until they succeed. A restarted node is back before its peers notice its
-//! crash.
+//! Joins are retried until they succeed. A restarted node can reconnect before its peers have
+//! detected its crash.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use crate::setup::{form_mesh, is_mesh, watched};
 const SEEDS: u64 = 60;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Settings that keep a contact from accepting a node with the default settings, and the error of
-/// the join.
-fn mistakes() -> [(Config, JoinError); 3] {
+/// Misconfigurations that make a contact reject a node with the default settings, each with the
+/// error that the join reports.
+fn misconfigurations() -> [(Config, JoinError); 3] {
     let cluster = Config { cluster: ClusterName::new("old").unwrap(), ..Config::default() };
     let secret = Some(Secret("a secret of its own".into()));
     let secret = Config { secret, ..Config::default() };
@@ -34,20 +34,20 @@ fn mistakes() -> [(Config, JoinError); 3] {
 #[test]
 fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
     for seed in 0..SEEDS {
-        let [first, second, third] = mistakes();
-        let (mistake, answer) = [first, second, third][seed as usize % 3].clone();
+        let [first, second, third] = misconfigurations();
+        let (misconfiguration, expected_error) = [first, second, third][seed as usize % 3].clone();
         let mut world = watched(seed, Config::default());
-        world.add_node_with(Arc::new(mistake), None);
+        world.add_node_with(Arc::new(misconfiguration), None);
         world.add_node();
-        let asked = world.sync_join(1, 0, Duration::from_secs(8));
+        let ticket = world.sync_join(1, 0, Duration::from_secs(8));
         world.run_for(Duration::from_secs(20));
-        let Some(Err(CommandError::JoinTimeout { last: Some(last) })) = world.reply(1, asked)
+        let Some(Err(CommandError::JoinTimeout { last: Some(last) })) = world.reply(1, ticket)
         else {
-            panic!("seed {seed}: {:?}", world.reply(1, asked));
+            panic!("seed {seed}: {:?}", world.reply(1, ticket));
         };
         // The goodbye may be lost if both sides close the connection at the same time.
         let lost = matches!(last, JoinError::Closed(CloseReason::Broken));
-        assert!(*last == answer || lost, "seed {seed}: {last}");
+        assert!(*last == expected_error || lost, "seed {seed}: {last}");
         world.crash(0);
         world.reconfigure(0, Arc::default());
         world.run_for(Duration::from_millis(300 * (seed % 5)));
@@ -74,9 +74,9 @@ fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds()
             world.join(node, (node + 1) % 5);
         }
         let groups = [(0..5).collect()];
-        let back = |world: &World| mesh::connections(world, &groups).is_none();
+        let is_reconnected = |world: &World| mesh::connections(world, &groups).is_none();
         assert!(
-            world.run_until(back, Duration::from_secs(2)),
+            world.run_until(is_reconnected, Duration::from_secs(2)),
             "seed {seed}, {how:?}: {:?}",
             mesh::problem(&world, &groups)
         );
@@ -84,13 +84,14 @@ fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds()
     }
 }
 
-/// Otherwise it would go on for ever, and bring the node back after its removal.
+/// A node joins a host name that resolves only to itself. If the join were retried forever, it
+/// would bring the node back into the cluster after a removal.
 #[test]
-fn a_join_by_a_name_that_stands_for_the_node_itself_ends_once_it_is_in_a_cluster() {
+fn a_join_by_a_name_that_resolves_to_the_node_itself_ends_once_it_is_in_a_cluster() {
     let hyparview = ManagerConfig::HyParView(Arc::new(HyParViewConfig::default()));
     for (seed, manager) in [(0, ManagerConfig::default()), (1, hyparview)] {
         let mut world = watched(seed, Config { manager, ..Config::default() });
-        // The name stands for nodes that advertise an address.
+        // The name resolves to all nodes that advertise an address, so hide node 1's.
         world.tell_addresses(1, None);
         world.add_nodes(2);
         let joins = |world: &World| world.hosts()[0].node().unwrap().joins().len();

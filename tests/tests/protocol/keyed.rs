@@ -20,7 +20,7 @@ use crate::setup::watched;
 
 const LEASE: Duration = Duration::from_secs(2);
 
-/// Tells its fencing number and its node.
+/// A server that replies with its fencing token and its node.
 #[derive(Debug)]
 struct Witness(Activation);
 
@@ -61,7 +61,7 @@ fn call(world: &mut World, node: usize) -> Result<(u64, NodeId), KeyedError> {
     outcome.take().unwrap()
 }
 
-/// Never answers.
+/// A server that never replies.
 #[derive(Debug)]
 struct Mute;
 
@@ -84,7 +84,7 @@ impl GenServer for Mute {
 }
 
 #[test]
-fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
+fn a_server_with_a_pending_call_is_not_idle_until_the_call_times_out() {
     let mut world = watched(0, Config::default());
     world.add_nodes(1);
     let name = world.hosts()[0].name().clone();
@@ -106,8 +106,9 @@ fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
     assert_eq!(world.violations(), []);
 }
 
+/// The node that hosts the key is partitioned from the other two voters.
 #[test]
-fn a_key_moves_to_the_majority_with_a_greater_number() {
+fn a_key_fails_over_to_the_majority_side_with_a_higher_fencing_token() {
     for seed in tier::seeds(0..10) {
         let mut world = watched(seed, Config::default());
         world.add_nodes(3);

@@ -1,4 +1,4 @@
-//! Tests in the protocol simulator: what it does, and what it finds.
+//! Tests that run in the protocol simulator: of the protocols, and of the simulator's checkers.
 
 mod actors;
 mod addresses;

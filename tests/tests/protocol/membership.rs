@@ -16,18 +16,18 @@ use crate::setup::{form_mesh, watched};
 const NODES: usize = 4;
 
 /// The versions that the handler of a node got, and the members in the last event.
-type Heard = Arc<Mutex<(Vec<u64>, BTreeSet<NodeId>)>>;
+type Recorded = Arc<Mutex<(Vec<u64>, BTreeSet<NodeId>)>>;
 
 /// An event manager with a handler that records its events, and another one that always panics.
-fn bus(heard: &Heard) -> EventManager<Membership> {
-    let heard = Arc::clone(heard);
+fn bus(recorded: &Recorded) -> EventManager<Membership> {
+    let recorded = Arc::clone(recorded);
     EventManager::new()
         .kind("writes", move |_, _| {
-            let heard = Arc::clone(&heard);
+            let recorded = Arc::clone(&recorded);
             Ok(OnMembers::new(move |update: &Update| {
-                let mut heard = heard.lock().unwrap();
-                heard.0.push(update.version);
-                heard.1 = update.members.iter().map(|member| member.name().id()).collect();
+                let mut recorded = recorded.lock().unwrap();
+                recorded.0.push(update.version);
+                recorded.1 = update.members.iter().map(|member| member.name().id()).collect();
             }))
         })
         .kind("panics", |_, _| Ok(OnMembers::new(|_| panic!("on purpose"))))
@@ -38,9 +38,9 @@ fn bus(heard: &Heard) -> EventManager<Membership> {
 #[test]
 fn handlers_get_each_version_once_and_end_with_the_current_members() {
     for seed in 0..30 {
-        let heard: Vec<Heard> = (0..NODES).map(|_| Heard::default()).collect();
+        let recorded: Vec<Recorded> = (0..NODES).map(|_| Recorded::default()).collect();
         let mut world = watched(seed, Config::default());
-        let of = heard.clone();
+        let of = recorded.clone();
         world.set_program(Rc::new(move |node, _| {
             let manager = EventManagerProcess::new(bus(&of[node]));
             vec![(Box::new(manager), SpawnOptions::default())]
@@ -51,8 +51,8 @@ fn handlers_get_each_version_once_and_end_with_the_current_members() {
         world.run_for(Duration::from_secs(1));
         world.leave(NODES - 1);
         world.run_for(Duration::from_secs(30));
-        for (node, heard) in heard.iter().enumerate() {
-            let (versions, last) = &*heard.lock().unwrap();
+        for (node, recorded) in recorded.iter().enumerate() {
+            let (versions, last) = &*recorded.lock().unwrap();
             let members: BTreeSet<NodeId> = world.hosts()[node]
                 .node()
                 .map(|node| node.members().iter().map(|member| member.spec.name().id()).collect())

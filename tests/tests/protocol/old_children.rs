@@ -1,4 +1,4 @@
-//! A supervisor was killed, and its children still hold their names when it is restarted.
+//! A killed supervisor restarts while its old children are still exiting and hold their names.
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ use crate::setup::{name, watched};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A server that takes this long to end.
+/// A server whose `terminate` callback takes this long.
 #[derive(Debug)]
-struct Lingering(Duration);
+struct SlowToStop(Duration);
 
-impl Protocol for Lingering {
+impl Protocol for SlowToStop {
     type Call = ();
     type Reply = ();
     type Cast = Never;
 }
 
-impl AsyncServer for Lingering {
+impl AsyncServer for SlowToStop {
     async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
 
     async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
@@ -33,17 +33,17 @@ impl AsyncServer for Lingering {
     }
 }
 
-/// A supervisor with the default intensity, over another one with this name.
-fn above(id: &'static str, below: Supervisor) -> Supervisor {
+/// Puts `below`, registered as `id`, under a new supervisor with the default restart intensity.
+fn supervised(id: &'static str, below: Supervisor) -> Supervisor {
     let below = Arc::new(below);
     let below = ChildSpec::new(id, move || SupervisorProcess::new(Supervisor::clone(&below)));
     Supervisor::new(Strategy::OneForOne).child(below.supervisor().name(name(id)))
 }
 
-/// A supervisor of three named servers that take `ending` to end.
-fn servers(ending: Duration) -> Supervisor {
+/// A supervisor of three named servers that each take `stop_time` to terminate.
+fn servers(stop_time: Duration) -> Supervisor {
     let server = |id| {
-        let make = move || AsyncServerProcess::of_async(Lingering(ending));
+        let make = move || AsyncServerProcess::of_async(SlowToStop(stop_time));
         ChildSpec::new(id, make).name(name(id)).trap_exit()
     };
     ["a", "b", "c"]
@@ -52,7 +52,8 @@ fn servers(ending: Duration) -> Supervisor {
         .fold(Supervisor::new(Strategy::OneForOne), Supervisor::child)
 }
 
-/// Starts a tree, and kills its supervisor `killed`. Returns the processes from before the kill.
+/// Starts a supervision tree and kills the supervisor named `killed`. Also returns the processes
+/// that ran before the kill.
 fn start_and_kill(top: Supervisor) -> (World, Vec<ProcessId>) {
     let mut world = watched(1, Config::default());
     world.set_program(std::rc::Rc::new(move |_, _| {
@@ -62,7 +63,7 @@ fn start_and_kill(top: Supervisor) -> (World, Vec<ProcessId>) {
     world.run_for(SECOND);
     let before = world.processes(0);
     let node = world.hosts()[0].name().id();
-    world.spawn(0, Killer((node, name("killed")).into(), false));
+    world.spawn(0, Killer { victim: (node, name("killed")).into(), by_panic: false });
     (world, before)
 }
 
@@ -77,22 +78,22 @@ fn assert_recovers(top: Supervisor, within: Duration) {
 }
 
 #[test]
-fn a_restarted_supervisor_waits_until_the_old_children_have_ended() {
-    assert_recovers(above("killed", servers(2 * SECOND)), 3 * SECOND);
+fn a_restarted_supervisor_waits_until_the_old_children_have_exited() {
+    assert_recovers(supervised("killed", servers(2 * SECOND)), 3 * SECOND);
 }
 
-/// The old supervisor in the middle ends its servers one after the other.
+/// The old middle supervisor stops its three servers one at a time, which takes 12 s.
 #[test]
-fn the_wait_covers_deeper_trees() {
-    assert_recovers(above("killed", above("middle", servers(4 * SECOND))), 13 * SECOND);
+fn a_restarted_supervisor_also_waits_for_old_grandchildren() {
+    assert_recovers(supervised("killed", supervised("middle", servers(4 * SECOND))), 13 * SECOND);
     let middle = ChildSpec::new("middle", || SupervisorProcess::new(servers(4 * SECOND)));
     let killed = Supervisor::new(Strategy::OneForOne).child(middle.supervisor());
-    assert_recovers(above("killed", killed), 13 * SECOND);
+    assert_recovers(supervised("killed", killed), 13 * SECOND);
 }
 
 #[test]
 fn the_failure_escalates_if_a_name_stays_taken() {
-    let (mut world, before) = start_and_kill(above("killed", servers(3_600 * SECOND)));
+    let (mut world, before) = start_and_kill(supervised("killed", servers(3_600 * SECOND)));
     world.run_for(29 * SECOND);
     assert!(world.processes(0).contains(&before[0]), "the top supervisor still waits");
     world.run_for(2 * SECOND);

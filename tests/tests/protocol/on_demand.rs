@@ -1,4 +1,4 @@
-//! Sessions on demand: how they open, end, and move into and out of the overlay.
+//! Sessions on demand: how they open and close, and how they become overlay links and back.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) fn config() -> Config {
     Config { channels, manager, on_demand, ..Config::default() }
 }
 
-/// Nodes in a row, each a neighbor of the next.
+/// A line topology: each node is a neighbor of the next.
 pub(crate) fn row(seed: u64, configs: impl IntoIterator<Item = Config>) -> World {
     let mut world = watched(seed, Config::default());
     for config in configs {
@@ -83,7 +83,7 @@ fn probe(
 }
 
 #[test]
-fn both_sides_dial_at_once_and_the_overlay_learns_nothing() {
+fn simultaneous_dials_open_one_session_that_is_invisible_to_the_overlay() {
     for seed in tier::seeds(0..100) {
         let mut world = row(seed, vec![config(); 4]);
         let before = [0, 3].map(|node| world.notifications(node).len());
@@ -94,10 +94,11 @@ fn both_sides_dial_at_once_and_the_overlay_learns_nothing() {
         world.run_for(2 * SOON);
         for (from, to, before) in [(3, 0, before[0]), (0, 3, before[1])] {
             assert_eq!(received(&world, from, to), Vec::from_iter(0..20), "seed {seed}");
-            let told = world.notifications(to)[before..].iter().map(|(_, it)| it);
-            let told: Vec<_> =
-                told.filter(|it| !matches!(it, Notification::PeerRefused { .. })).collect();
-            assert!(told.is_empty(), "{told:?}");
+            let notifications = world.notifications(to)[before..].iter().map(|(_, it)| it);
+            let notifications: Vec<_> = notifications
+                .filter(|it| !matches!(it, Notification::PeerRefused { .. }))
+                .collect();
+            assert!(notifications.is_empty(), "{notifications:?}");
             let OnDemandCounters { opened, idle, lost, .. } = counters(&world, to);
             assert_eq!((opened, idle, lost, sessions(&world, to)), (1, 1, 0, 0), "seed {seed}");
         }
@@ -105,13 +106,13 @@ fn both_sides_dial_at_once_and_the_overlay_learns_nothing() {
     }
 }
 
-/// The pauses pass through the whole time in which a session ends.
+/// The gap between sends grows by 1 ms each time, so sends race with every phase of an idle close.
 #[test]
-fn what_crosses_an_idle_end_arrives_in_order_and_no_monitor_fires() {
+fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitor_fires() {
     for seed in tier::seeds(0..20) {
         let mut world = row(seed, vec![config(); 3]);
         let (server, served) = probe(&mut world, 2, |_| {});
-        // The server traps exits from its first step on.
+        // Let the server start, so that it traps the exit signals below.
         world.run_for(SOON);
         let mut logs = Vec::new();
         for number in 0..150u8 {
@@ -151,8 +152,10 @@ fn what_crosses_an_idle_end_arrives_in_order_and_no_monitor_fires() {
     }
 }
 
+/// A monitor opens a session on demand. A join turns it into an overlay link, and a removal turns
+/// it back, all without reconnecting.
 #[test]
-fn a_monitor_keeps_its_session_into_the_overlay_and_out_of_it_until_that_breaks() {
+fn a_monitor_survives_its_session_joining_and_leaving_the_overlay_and_fires_on_a_reset() {
     let mut world = row(0, vec![config(); 3]);
     let (target, _) = probe(&mut world, 2, |_| {});
     let (_, log) = probe(&mut world, 0, move |cx| _ = cx.monitor(target));
@@ -232,8 +235,10 @@ fn a_new_incarnation_is_found_at_its_new_address() {
     assert_eq!(counters(&world, 0).failed, 0);
 }
 
+/// Node 2 restarts without state and with a lower incarnation. Only node 0, which is not its
+/// neighbor, remembers the higher one. At the latest its second message must be acknowledged.
 #[test]
-fn a_node_whose_clock_went_back_learns_that_from_the_only_node_that_remembers_it() {
+fn a_node_whose_clock_went_back_is_corrected_by_the_only_node_that_remembers_it() {
     let mut world = row(0, vec![config(); 3]);
     let is_acknowledged = |world: &mut World, span| {
         let message = SendReliable::new(id(world, 0), vec![0]);
@@ -241,10 +246,11 @@ fn a_node_whose_clock_went_back_learns_that_from_the_only_node_that_remembers_it
         world.run_for(span);
         matches!(world.reply(2, ticket), Some(Ok(_)))
     };
-    // All nodes forget its broadcasts meanwhile.
+    // The long first wait lets all nodes expire their state about node 2's broadcasts.
     assert!(is_acknowledged(&mut world, 40 * TIMEOUT) && is_acknowledged(&mut world, SOON));
     [1, 2].into_iter().for_each(|node| world.crash(node));
-    world.turn_clock(2, false, 1_000 * TIMEOUT);
+    let ahead = false;
+    world.turn_clock(2, ahead, 1_000 * TIMEOUT);
     for node in [1, 2] {
         world.restart(node, Restart { keep_state: false, new_address: false });
     }
@@ -254,8 +260,10 @@ fn a_node_whose_clock_went_back_learns_that_from_the_only_node_that_remembers_it
     assert!(is_acknowledged(&mut world, TIMEOUT));
 }
 
+/// A forged `Outdated` message makes node 0 raise its incarnation. Node 1 must end up with a
+/// session to the new one.
 #[test]
-fn under_hyparview_a_node_that_takes_a_later_incarnation_keeps_no_session_of_the_old_one() {
+fn under_hyparview_raising_the_incarnation_closes_the_sessions_of_the_old_one() {
     let mut world =
         row(0, vec![Config { manager: HyParViewConfig::default().into(), ..config() }; 2]);
     let incarnation = world.hosts()[0].node().unwrap().instance().incarnation.next();
@@ -274,7 +282,7 @@ fn under_hyparview_a_node_that_takes_a_later_incarnation_keeps_no_session_of_the
 }
 
 #[test]
-fn a_node_that_stops_in_order_first_sends_what_waits_for_a_session() {
+fn a_graceful_shutdown_first_flushes_messages_that_wait_for_a_session() {
     let mut world = row(0, vec![config(); 3]);
     send(&mut world, 0, 2, 1).unwrap();
     world.shut_down(0, TIMEOUT);
@@ -283,7 +291,7 @@ fn a_node_that_stops_in_order_first_sends_what_waits_for_a_session() {
 }
 
 #[test]
-fn a_node_without_an_address_dials_the_node_that_asks_for_it() {
+fn a_node_without_an_address_dials_back_the_node_that_looks_it_up() {
     let mut world = row(0, vec![config(); 2]);
     world.tell_addresses(2, None);
     world.add_node_with(config().into(), None);
@@ -297,8 +305,10 @@ fn a_node_without_an_address_dials_the_node_that_asks_for_it() {
     assert_eq!(received(&world, 0, 2), [0, 1]);
 }
 
+/// Node 0 calls a dead node ten times per second for a minute. Each call fails, but the
+/// notifications, address lookups and dials stay bounded.
 #[test]
-fn a_dead_or_unknown_node_gives_one_error_and_asking_again_floods_nothing() {
+fn an_unreachable_node_is_reported_once_and_retries_do_not_flood_the_overlay() {
     for was_known in [false, true] {
         let mut world = row(0, vec![config(); 3]);
         let (target, _) = probe(&mut world, 2, |_| {});
@@ -328,10 +338,10 @@ fn a_dead_or_unknown_node_gives_one_error_and_asking_again_floods_nothing() {
             assert_eq!(*reason == ReachError::NotFound, !was_known);
         }
         assert!(matches!(world.reply(0, ticket), Some(Err(CommandError::Unreachable { .. }))));
-        let told = |(_, it): &&(_, _)| {
+        let notifications = |(_, it): &&(_, _)| {
             matches!(it, Notification::Unreachable { .. } | Notification::MessagesDropped { .. })
         };
-        assert_eq!(world.notifications(0).iter().filter(told).count(), 2);
+        assert_eq!(world.notifications(0).iter().filter(notifications).count(), 2);
         assert_eq!(world.violations(), []);
         let all = world.hosts()[0].node().unwrap().counters();
         assert!(
@@ -341,8 +351,10 @@ fn a_dead_or_unknown_node_gives_one_error_and_asking_again_floods_nothing() {
     }
 }
 
+/// Node 0 allows two sessions on demand. A third evicts the oldest. Once monitors pin both
+/// sessions, further ones fail in either direction.
 #[test]
-fn the_bound_ends_the_longest_idle_session_and_none_that_is_needed() {
+fn max_sessions_evicts_the_longest_idle_session_but_none_in_use() {
     let mut bounded = Config { on_demand: OnDemandConfig::enabled(), ..config() };
     let others = vec![bounded.clone(); 5];
     bounded.on_demand.max_sessions = 2;
@@ -367,9 +379,9 @@ fn the_bound_ends_the_longest_idle_session_and_none_that_is_needed() {
     assert_eq!(counters(&world, 0).lost, 0);
 }
 
-/// A node with the setting off sends and reads what a released version does.
+/// With sessions on demand disabled, a node uses the same wire messages as a released version.
 #[test]
-fn a_node_without_the_setting_passes_questions_on_and_gets_no_session() {
+fn a_node_with_on_demand_disabled_forwards_address_lookups_but_accepts_no_session() {
     let off = Config { on_demand: OnDemandConfig::default(), ..config() };
     let mut world = row(0, [config(), off.clone(), config(), off]);
     world.join(0, 3);
@@ -401,13 +413,13 @@ fn causal_messages_keep_their_order_while_one_waits_for_a_session() {
         world.command(0, Command::SendReliable(send.into()))
     });
     assert!(world.run_until(|world| !world.deliveries(1).is_empty(), SOON));
-    assert_eq!(sessions(&world, 0), 1, "the second has waited, and names the first");
+    assert_eq!(sessions(&world, 0), 1, "the second message waits for the first one's session");
     world.run_for(SOON);
     assert!(tickets.iter().all(|it| world.reply(0, *it) == Some(&Ok(Answer::Acknowledged))));
 }
 
 #[test]
-fn what_waits_for_a_session_is_bounded_and_a_call_times_out_there() {
+fn the_queue_for_an_opening_session_is_bounded_and_calls_time_out_in_it() {
     let mut config = config();
     config.calls.max_waiting_bytes = 64 << 10;
     let mut world = row(0, vec![config; 3]);
@@ -436,10 +448,11 @@ fn what_waits_for_a_session_is_bounded_and_a_call_times_out_there() {
     );
 }
 
-/// Sends a number from each live node to another, and calls there. Returns the logs of the callers.
-fn talk(world: &mut World, round: u8, seed: u64) -> Vec<Log> {
+/// Each live node sends `round` to another node and calls a process there. Returns the logs of the
+/// callers.
+fn exchange_messages(world: &mut World, round: u8, seed: u64) -> Vec<Log> {
     let live: Vec<usize> = world.live().collect();
-    let talk = |(place, from): (usize, &usize)| {
+    let exchange_messages = |(place, from): (usize, &usize)| {
         let to = live[(place + 1 + (seed as usize + usize::from(round / 2)) % (live.len() - 1))
             % live.len()];
         let (server, _) = probe(world, to, |_| {});
@@ -449,12 +462,12 @@ fn talk(world: &mut World, round: u8, seed: u64) -> Vec<Log> {
         };
         probe(world, *from, ask).1
     };
-    live.iter().enumerate().map(talk).collect()
+    live.iter().enumerate().map(exchange_messages).collect()
 }
 
 #[test]
 #[ignore = "long tier"]
-fn faults_reorder_nothing_and_leave_nothing_behind() {
+fn faults_reorder_no_messages_and_leak_no_sessions_or_calls() {
     const NODES: usize = 10;
     let strategy = StrategyConfig::ScampV2(ScampConfig::default());
     let scamp = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
@@ -467,7 +480,7 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
         let mut logs = Vec::new();
         (1..NODES).for_each(|node| _ = world.join(node, node / 2));
         for round in 0..60u8 {
-            logs.extend(talk(&mut world, round, seed));
+            logs.extend(exchange_messages(&mut world, round, seed));
             let dice = (seed + u64::from(round) + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
             let one = 1 + dice as usize % (NODES - 1);
             let other = (dice >> 8) as usize % NODES;
@@ -493,7 +506,7 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
         }
         world.run_for(30 * TIMEOUT);
         assert!(logs.iter().all(|log| log.lock().unwrap().len() <= 1));
-        let last = talk(&mut world, 60, seed);
+        let last = exchange_messages(&mut world, 60, seed);
         world.run_for(4 * TIMEOUT);
         for log in last {
             let log = log.lock().unwrap();
@@ -514,8 +527,9 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
     }
 }
 
+/// The handshakes of the lanes are delayed beyond the idle timeout. No message may be lost.
 #[test]
-fn a_refused_end_lets_no_sender_use_a_session_whose_lanes_still_open() {
+fn a_refused_idle_close_releases_no_sender_while_the_lanes_are_still_opening() {
     let mut world = row(1, vec![config(); 3]);
     world.rule(|flying: &InFlight<'_>| match flying.frame {
         Frame::Control(ControlMessage::Confirm(it)) if it.spec.is_none() => {
@@ -532,8 +546,8 @@ fn a_refused_end_lets_no_sender_use_a_session_whose_lanes_still_open() {
     assert_eq!((received(&world, 0, 2), received(&world, 2, 0)), (vec![0], vec![0, 1]));
 }
 
-/// Three nodes in a row, without sessions on demand.
-fn row_without(manager: ManagerConfig) -> World {
+/// Three nodes in a line, with sessions on demand disabled.
+fn line_without_on_demand(manager: ManagerConfig) -> World {
     row(1, vec![Config { manager, ..Config::default() }; 3])
 }
 
@@ -546,12 +560,12 @@ fn warnings(world: &World, node: usize) -> usize {
 }
 
 #[test]
-fn without_the_setting_a_node_warns_of_a_voter_that_it_cannot_reach() {
+fn with_on_demand_disabled_a_node_warns_of_an_unreachable_voter() {
     let partial = HyParViewConfig::default().into();
     for (manager, expected) in
         [(config().manager, [0, 0, 1]), (partial, [0, 1, 1]), (ManagerConfig::default(), [0; 3])]
     {
-        let mut world = row_without(manager);
+        let mut world = line_without_on_demand(manager);
         let options = LeaseOptions::new(&[world.hosts()[0].name().clone()]);
         for node in 0..3 {
             let server = ServerProcess::new(LeaseServer::new(options.clone()));
@@ -563,11 +577,11 @@ fn without_the_setting_a_node_warns_of_a_voter_that_it_cannot_reach() {
 }
 
 #[test]
-fn without_the_setting_a_caller_of_keyed_servers_warns_in_a_partial_view() {
+fn with_on_demand_disabled_a_keyed_client_warns_in_a_partial_view() {
     for (manager, expected) in
         [(HyParViewConfig::default().into(), 1), (ManagerConfig::default(), 0)]
     {
-        let mut world = row_without(manager);
+        let mut world = line_without_on_demand(manager);
         let router = KeyRouter::client(KeyedOptions::new("rooms").unwrap());
         world.spawn_with(0, Box::new(router), named("partisan-keyed-rooms"));
         world.run_for(TIMEOUT);
@@ -576,8 +590,8 @@ fn without_the_setting_a_caller_of_keyed_servers_warns_in_a_partial_view() {
 }
 
 #[test]
-fn without_the_setting_a_cast_to_a_node_that_is_no_neighbor_is_counted() {
-    let mut world = row_without(config().manager);
+fn with_on_demand_disabled_a_cast_to_a_non_neighbor_is_counted_as_lost() {
+    let mut world = line_without_on_demand(config().manager);
     let receivers = [1, 2].map(|node| probe(&mut world, node, |_| {}).0);
     probe(&mut world, 0, move |cx| {
         receivers.into_iter().for_each(|to| cx.send(&to.into(), vec![1].into()));

@@ -1,4 +1,5 @@
-//! Sessions on demand leave nothing behind: no one-sided link after a stray message, and no value for a dead node.
+//! Sessions on demand leak no state: an unexpected message leaves no asymmetric link, and values
+//! queued for a dead node expire.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -30,7 +31,7 @@ fn forge(world: &mut World, message: OnDemandMessage) {
 }
 
 #[test]
-fn neighbors_are_neighbors_again_after_any_stray_message() {
+fn neighbors_recover_from_any_unexpected_on_demand_message() {
     let messages = [
         OnDemandMessage::Released,
         OnDemandMessage::Admitted,
@@ -51,7 +52,7 @@ fn neighbors_are_neighbors_again_after_any_stray_message() {
 }
 
 #[test]
-fn a_monotonic_value_for_a_dead_node_is_dropped_and_its_dials_end() {
+fn a_monotonic_value_queued_for_a_dead_node_expires() {
     let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
     let channels = Channels::new([("default".parse().unwrap(), monotonic)]).unwrap();
     let config = Config { channels, ..config() };

@@ -1,5 +1,5 @@
-//! Tests of the simulator itself. The right checker must report behavior that is broken on purpose,
-//! and there must be no report in the same run without the break.
+//! Tests of the simulator's checkers. The right checker must report each deliberately injected bug,
+//! and nothing may be reported in the same run without it.
 
 use bytes::Bytes;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
@@ -35,7 +35,7 @@ fn kinds(world: &World) -> Vec<ViolationKind> {
     kinds
 }
 
-fn send_stamped(world: &mut World) {
+fn send_numbered_messages(world: &mut World) {
     let channel = ChannelId::DEFAULT;
     let key = Some(1);
     Work::Send { from: 0, to: 1, channel, key, relay: false, count: 20 }.perform(world);
@@ -48,9 +48,9 @@ fn is_app(frame: &Frame) -> bool {
 }
 
 #[test]
-fn a_run_without_a_break_has_no_violations() {
+fn a_run_without_an_injected_bug_has_no_violations() {
     let mut world = cluster();
-    send_stamped(&mut world);
+    send_numbered_messages(&mut world);
     assert_eq!(world.deliveries(1).len(), 20);
     assert_eq!(world.violations(), []);
 }
@@ -66,7 +66,7 @@ fn reordered_frames_are_reported() {
             false => Verdict::Pass,
         }
     });
-    send_stamped(&mut world);
+    send_numbered_messages(&mut world);
     assert_eq!(kinds(&world), [ViolationKind::Order]);
 }
 
@@ -74,7 +74,7 @@ fn reordered_frames_are_reported() {
 fn duplicated_frames_are_reported() {
     let mut world = cluster();
     world.rule(|frame| if is_app(frame.frame) { Verdict::Duplicate } else { Verdict::Pass });
-    send_stamped(&mut world);
+    send_numbered_messages(&mut world);
     assert_eq!(kinds(&world), [ViolationKind::Duplicate]);
 }
 
@@ -97,9 +97,9 @@ fn a_removal_that_does_not_spread_is_reported() {
     assert_eq!(stale(true).map(|violation| violation.kind), Some(ViolationKind::Membership));
 }
 
-/// Four nodes with static lists form a ring. A relayed message to the opposite node takes both
-/// ways. Returns the violations if a rule changes frames.
-fn relayed_round(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<ViolationKind> {
+/// Relays a message across a static ring of four nodes, so that a copy travels each way around.
+/// Returns the violations that are reported while `rule` tampers with frames.
+fn relay_around_ring(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<ViolationKind> {
     let manager = ManagerConfig::Static(StaticConfig::default());
     let config = std::sync::Arc::new(Config { manager, ..Config::default() });
     let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
@@ -118,8 +118,8 @@ fn relayed_round(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<Vi
     kinds(&world)
 }
 
-/// Changes relayed messages on their way from these nodes to another one.
-fn changed(
+/// A rule that applies `change` to relayed messages that a node in `from` sends to node `to`.
+fn rewrite_relayed(
     (from, to): (std::ops::Range<usize>, usize),
     change: impl Fn(&mut RelayHeader, &mut Bytes),
 ) -> impl FnMut(&InFlight<'_>) -> Verdict {
@@ -136,36 +136,37 @@ fn changed(
 
 #[test]
 fn broken_relayed_messages_are_reported() {
-    assert_eq!(relayed_round(|_| Verdict::Pass), []);
-    let renumbered = changed((3..4, 2), |header, _| header.id.sequence += 1);
+    assert_eq!(relay_around_ring(|_| Verdict::Pass), []);
+    let renumbered = rewrite_relayed((3..4, 2), |header, _| header.id.sequence += 1);
     assert_eq!(
-        relayed_round(renumbered),
+        relay_around_ring(renumbered),
         [ViolationKind::Duplicate],
         "each copy has another number"
     );
-    let spoilt = changed((1..4, 2), |_, payload| *payload = [&[0], &payload[1..]].concat().into());
-    assert_eq!(relayed_round(spoilt), [ViolationKind::Misdelivered]);
-    let third = "n3@sim".parse::<NodeName>().expect("a plain name").id();
-    let claimed = changed((1..4, 2), move |header, _| header.id.origin = third);
+    let corrupted =
+        rewrite_relayed((1..4, 2), |_, payload| *payload = [&[0], &payload[1..]].concat().into());
+    assert_eq!(relay_around_ring(corrupted), [ViolationKind::Misdelivered]);
+    let third = "n3@sim".parse::<NodeName>().expect("a valid name").id();
+    let wrong_origin = rewrite_relayed((1..4, 2), move |header, _| header.id.origin = third);
     assert_eq!(
-        relayed_round(claimed),
+        relay_around_ring(wrong_origin),
         [ViolationKind::Misdelivered],
         "the message claims to be from node 3"
     );
-    let first = "n1@sim".parse::<NodeName>().expect("a plain name").id();
-    let diverted = changed((0..1, 1), move |header, _| header.target = first);
+    let first = "n1@sim".parse::<NodeName>().expect("a valid name").id();
+    let diverted = rewrite_relayed((0..1, 1), move |header, _| header.target = first);
     assert_eq!(
-        relayed_round(diverted),
+        relay_around_ring(diverted),
         [ViolationKind::Misdelivered],
         "the message is delivered at node 1"
     );
-    let endless = changed((0..1, 1), |header, _| header.ttl += 1);
+    let raised_ttl = rewrite_relayed((0..1, 1), |header, _| header.ttl += 1);
     assert_eq!(
-        relayed_round(endless),
+        relay_around_ring(raised_ttl),
         [ViolationKind::Loop],
         "the message may take one hop too many"
     );
-    let failed = relayed_round(|frame| match frame.frame {
+    let failed = relay_around_ring(|frame| match frame.frame {
         Frame::Control(ControlMessage::Relay(RelayMessage::Found(notice))) => {
             let notice = notice.clone();
             let reason = RelayFailure::NoWay;
@@ -205,22 +206,22 @@ fn a_message_that_crosses_a_partition_is_reported() {
     assert_eq!(found(&[begins, crosses]), [ViolationKind::Partition]);
 }
 
-/// The error of a broken manager, one second after its start.
+/// The bug that a [`Broken`] manager exhibits.
 #[derive(Clone, Copy, Debug)]
-enum Break {
+enum Bug {
     Nothing,
     Resurrects,
     DownTwice,
     ForgetsItself,
     NeverAnswers,
     AnswersTwice,
-    PartsAgain,
-    TellsOfFailure,
+    ReinjectsPartition,
+    ReportsFalseFailure,
 }
 
-/// A manager without a protocol, which makes one error.
+/// A stub manager that runs no protocol and has one bug.
 #[derive(Debug)]
-struct Broken(Break, Option<Member>);
+struct Broken(Bug, Option<Member>);
 
 impl Manager for Broken {
     fn start(&mut self, cx: &mut Context<'_>) {
@@ -232,8 +233,8 @@ impl Manager for Broken {
 
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, _: Command) {
         let times = match self.0 {
-            Break::NeverAnswers => 0,
-            Break::AnswersTwice => 2,
+            Bug::NeverAnswers => 0,
+            Bug::AnswersTwice => 2,
             _ => 1,
         };
         for _ in 0..times {
@@ -253,12 +254,12 @@ impl Manager for Broken {
     }
 
     fn fire(&mut self, cx: &mut Context<'_>, _: Timer) {
-        let name: NodeName = "ghost@sim".parse().expect("a plain name");
+        let name: NodeName = "ghost@sim".parse().expect("a valid name");
         let node = name.id();
         let incarnation = Incarnation(1);
-        let address: Address = "10.9.9.9:9".parse().expect("a plain address");
+        let address: Address = "10.9.9.9:9".parse().expect("a valid address");
         let spec = NodeSpec::new(name, vec![address], &cx.config.channels, vec![]);
-        let spec = std::sync::Arc::new(spec.expect("a plain spec"));
+        let spec = std::sync::Arc::new(spec.expect("a valid spec"));
         let joined = Notification::MemberJoined { spec: spec.clone(), incarnation };
         let left = Notification::MemberLeft { node };
         let instance = Instance { node, incarnation };
@@ -272,14 +273,14 @@ impl Manager for Broken {
         let reason = RelayFailure::NoWay;
         let failed = Notification::RelayFailed { to: node, sequence: 1, reason };
         let told = match self.0 {
-            Break::Resurrects => vec![joined.clone(), left, joined],
-            Break::DownTwice => vec![up, down.clone(), down],
-            Break::PartsAgain => vec![injected.clone(), resolved, injected],
-            Break::TellsOfFailure => vec![failed],
+            Bug::Resurrects => vec![joined.clone(), left, joined],
+            Bug::DownTwice => vec![up, down.clone(), down],
+            Bug::ReinjectsPartition => vec![injected.clone(), resolved, injected],
+            Bug::ReportsFalseFailure => vec![failed],
             _ => vec![joined, left, up, down],
         };
         told.into_iter().for_each(|notification| cx.notify(notification));
-        if matches!(self.0, Break::ForgetsItself) {
+        if matches!(self.0, Bug::ForgetsItself) {
             self.1 = None;
         }
     }
@@ -299,25 +300,25 @@ impl Manager for Broken {
 
 #[test]
 fn the_right_checker_reports_each_broken_manager() {
-    let found = |broken: Break| {
+    let found = |broken: Bug| {
         let mut world = World::new(WorldOptions::default());
         check::watch(&mut world);
         let config = std::sync::Arc::new(Config::default());
         world.add_node_with(config, Some(std::rc::Rc::new(move || Box::new(Broken(broken, None)))));
-        let contact: Address = "10.9.9.9:9".parse().expect("a plain address");
+        let contact: Address = "10.9.9.9:9".parse().expect("a valid address");
         world.command(0, Command::Join(Contact::at(contact)));
         world.run_for(Duration::from_secs(2));
         world.check_end();
         kinds(&world)
     };
-    assert_eq!(found(Break::Nothing), []);
-    assert_eq!(found(Break::Resurrects), [ViolationKind::Resurrection]);
-    assert_eq!(found(Break::DownTwice), [ViolationKind::Alternation]);
-    assert_eq!(found(Break::ForgetsItself), [ViolationKind::NotSelf]);
-    assert_eq!(found(Break::NeverAnswers), [ViolationKind::Unanswered]);
-    assert_eq!(found(Break::AnswersTwice), [ViolationKind::AnsweredTwice]);
-    assert_eq!(found(Break::PartsAgain), [ViolationKind::Partition]);
-    assert_eq!(found(Break::TellsOfFailure), [ViolationKind::FalseFailure]);
+    assert_eq!(found(Bug::Nothing), []);
+    assert_eq!(found(Bug::Resurrects), [ViolationKind::Resurrection]);
+    assert_eq!(found(Bug::DownTwice), [ViolationKind::Alternation]);
+    assert_eq!(found(Bug::ForgetsItself), [ViolationKind::NotSelf]);
+    assert_eq!(found(Bug::NeverAnswers), [ViolationKind::Unanswered]);
+    assert_eq!(found(Bug::AnswersTwice), [ViolationKind::AnsweredTwice]);
+    assert_eq!(found(Bug::ReinjectsPartition), [ViolationKind::Partition]);
+    assert_eq!(found(Bug::ReportsFalseFailure), [ViolationKind::FalseFailure]);
 }
 
 fn hyparview_config() -> Config {
@@ -325,7 +326,8 @@ fn hyparview_config() -> Config {
     Config { manager: ManagerConfig::from(manager), ..Config::default() }
 }
 
-/// The problem of an overlay of eight nodes if these messages are lost and node 7 leaves.
+/// Forms an overlay of eight nodes and lets node 7 leave, while the messages that match `lost` are
+/// dropped. Returns the violation that the HyParView checker finds.
 fn overlay_without(lost: fn(&HyParViewMessage) -> bool) -> Option<Violation> {
     seeded_overlay_without(1, lost)
 }
@@ -351,7 +353,7 @@ fn seeded_overlay_without(seed: u64, lost: fn(&HyParViewMessage) -> bool) -> Opt
 }
 
 #[test]
-fn hyparview_without_a_break_has_no_problem() {
+fn hyparview_without_lost_messages_has_no_violation() {
     assert_eq!(overlay_without(|_| false), None);
 }
 
@@ -370,56 +372,56 @@ fn a_leave_that_is_not_announced_is_reported() {
 #[test]
 #[ignore = "long tier"]
 fn missing_replies_to_neighbor_requests_are_reported() {
-    let agrees = |message: &HyParViewMessage| matches!(message, HyParViewMessage::Accept(_));
-    // There are two possible problems: joins that never end, and a link with only one side until
-    // the other side gives up. Which one is found depends on the timing. Two nodes that ask each
-    // other at the same time need no reply, so with some seeds all nodes find neighbors.
-    let found = (1..=8).find_map(|seed| seeded_overlay_without(seed, agrees));
+    let is_accept = |message: &HyParViewMessage| matches!(message, HyParViewMessage::Accept(_));
+    // Depending on timing, the checker finds either a join that never completes, or a link that is
+    // asymmetric until a timeout. Two nodes that send each other a neighbor request at the same
+    // time need no reply, so with some seeds all nodes find neighbors.
+    let found = (1..=8).find_map(|seed| seeded_overlay_without(seed, is_accept));
     let found = found.expect("the problem is reported");
     assert!(matches!(found.kind, ViolationKind::Membership | ViolationKind::Leak), "{found}");
 }
 
-/// The error of a manager that pretends to be HyParView.
+/// The bug that a [`FakeHyParView`] manager exhibits.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Pretence {
+enum ViewBug {
     Nothing,
     OwnView,
     BothViews,
     TooMany,
-    OthersAreTold,
+    NeighborsDifferFromView,
     NoSession,
-    Endless,
-    OneSided,
+    NoDeadline,
+    Asymmetric,
 }
 
-/// A manager with views but without a protocol.
+/// A stub manager that reports HyParView views but runs no protocol.
 #[derive(Debug)]
-struct Pretender(Pretence, Option<Member>, Views);
+struct FakeHyParView(ViewBug, Option<Member>, Views);
 
-impl Pretender {
-    fn stranger(number: u64) -> NodeId {
-        let name: NodeName = format!("stranger{number}@sim").parse().expect("a plain name");
+impl FakeHyParView {
+    fn unknown_node(number: u64) -> NodeId {
+        let name: NodeName = format!("stranger{number}@sim").parse().expect("a valid name");
         name.id()
     }
 }
 
-impl Manager for Pretender {
+impl Manager for FakeHyParView {
     fn start(&mut self, cx: &mut Context<'_>) {
         let incarnation = cx.me.instance.incarnation;
         let spec = cx.me.spec.clone();
         let me = spec.id();
         self.1 = Some(Member { incarnation, spec });
-        let stranger = Self::stranger(0);
+        let unknown_node = Self::unknown_node(0);
         let (active, passive) = match self.0 {
-            Pretence::OwnView => (vec![], vec![me]),
-            Pretence::BothViews => (vec![stranger], vec![stranger]),
-            Pretence::TooMany => (vec![], (0..31).map(Self::stranger).collect()),
-            Pretence::OthersAreTold | Pretence::NoSession => (vec![stranger], vec![]),
-            _ => (vec![], vec![stranger]),
+            ViewBug::OwnView => (vec![], vec![me]),
+            ViewBug::BothViews => (vec![unknown_node], vec![unknown_node]),
+            ViewBug::TooMany => (vec![], (0..31).map(Self::unknown_node).collect()),
+            ViewBug::NeighborsDifferFromView | ViewBug::NoSession => (vec![unknown_node], vec![]),
+            _ => (vec![], vec![unknown_node]),
         };
         self.2 = Views { active, passive };
-        if self.0 == Pretence::NoSession {
-            cx.neighbor_up(Instance { node: stranger, incarnation });
+        if self.0 == ViewBug::NoSession {
+            cx.neighbor_up(Instance { node: unknown_node, incarnation });
         }
     }
 
@@ -430,7 +432,7 @@ impl Manager for Pretender {
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match *change {
             Change::Knock { connection, .. } => cx.change(Change::Admit { connection }),
-            Change::PeerUp { instance, .. } if self.0 != Pretence::Endless => {
+            Change::PeerUp { instance, .. } if self.0 != ViewBug::NoDeadline => {
                 cx.set_timer(Timer::Peer(instance.node), Duration::from_secs(3_600));
             }
             _ => {}
@@ -444,7 +446,7 @@ impl Manager for Pretender {
         message: ControlMessage,
     ) -> Result<(), Box<ControlMessage>> {
         let asks = matches!(&message, ControlMessage::HyParView(HyParViewMessage::Neighbor(_)));
-        if asks && self.0 == Pretence::OneSided {
+        if asks && self.0 == ViewBug::Asymmetric {
             let accept = NeighborAccept { seen: 0, exchange: Default::default() };
             let message = HyParViewMessage::Accept(accept.into());
             cx.send(from.node, ControlMessage::HyParView(message));
@@ -471,12 +473,12 @@ impl Manager for Pretender {
     }
 }
 
-/// Node 0 runs HyParView and joins node 1, whose manager pretends to.
-fn pretended(pretence: Pretence) -> World {
+/// Node 0 runs the real HyParView and joins node 1, which runs the fake with this bug.
+fn world_with_fake(bug: ViewBug) -> World {
     let mut world = World::new(WorldOptions::default());
     world.check(hyparview::SoundViews::default());
     let config = std::sync::Arc::new(hyparview_config());
-    let manager = move || Box::new(Pretender(pretence, None, Views::default())) as Box<dyn Manager>;
+    let manager = move || Box::new(FakeHyParView(bug, None, Views::default())) as Box<dyn Manager>;
     world.add_node_with(config.clone(), None);
     world.add_node_with(config, Some(std::rc::Rc::new(manager)));
     world.join(0, 1);
@@ -486,29 +488,28 @@ fn pretended(pretence: Pretence) -> World {
 
 #[test]
 fn each_invalid_view_is_reported_at_once() {
-    let found = |pretence| {
-        let world = pretended(pretence);
+    let found = |bug| {
+        let world = world_with_fake(bug);
         world.violations().first().map(|violation| (violation.kind, violation.to_string()))
     };
-    assert_eq!(found(Pretence::Nothing), None);
-    for (pretence, text) in [
-        (Pretence::OwnView, "is in one of its own views"),
-        (Pretence::BothViews, "in both views"),
-        (Pretence::TooMany, "has views of (0, 31)"),
-        (Pretence::OthersAreTold, "has the neighbors [] but the active view"),
-        (Pretence::NoSession, "in its active view but no session with it"),
-        (Pretence::Endless, "which is not a neighbor, without a deadline"),
+    assert_eq!(found(ViewBug::Nothing), None);
+    for (bug, text) in [
+        (ViewBug::OwnView, "is in one of its own views"),
+        (ViewBug::BothViews, "in both views"),
+        (ViewBug::TooMany, "has views of (0, 31)"),
+        (ViewBug::NeighborsDifferFromView, "has the neighbors [] but the active view"),
+        (ViewBug::NoSession, "in its active view but no session with it"),
+        (ViewBug::NoDeadline, "which is not a neighbor, without a deadline"),
     ] {
-        let (kind, found) =
-            found(pretence).unwrap_or_else(|| panic!("{pretence:?} is not reported"));
-        assert_eq!(kind, ViolationKind::Views, "{pretence:?}");
-        assert!(found.contains(text), "{pretence:?}: {found}");
+        let (kind, found) = found(bug).unwrap_or_else(|| panic!("{bug:?} is not reported"));
+        assert_eq!(kind, ViolationKind::Views, "{bug:?}");
+        assert!(found.contains(text), "{bug:?}: {found}");
     }
 }
 
 #[test]
-fn a_link_with_only_one_side_is_reported() {
-    let world = pretended(Pretence::OneSided);
+fn an_asymmetric_link_is_reported() {
+    let world = world_with_fake(ViewBug::Asymmetric);
     assert_eq!(world.violations(), [], "each node is correct by itself");
     let found = hyparview::problem(&world, &[]).expect("the problem is reported");
     assert_eq!(found.kind, ViolationKind::Membership);

@@ -1,6 +1,5 @@
 //! Tests of the checkers for processes, calls and reliable messages. The right checker must report
-//! behavior that is broken on purpose, and there must be no report in the same run without the
-//! break.
+//! each deliberately injected bug, and nothing may be reported in the same run without it.
 
 use std::sync::Arc;
 
@@ -52,11 +51,11 @@ fn deed(world: &mut World, node: usize, process: usize, deed: Deed<Aim>) {
     world.run_for(Duration::from_secs(1));
 }
 
-const fn there(pick: usize) -> Aim {
+const fn remote(pick: usize) -> Aim {
     Aim::Process { node: 1, pick, former: false }
 }
 
-/// The violations after some operations if a rule changes frames.
+/// Runs some operations while `rule` tampers with frames. Returns the reported violation kinds.
 fn found(
     rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static,
     deeds: impl FnOnce(&mut World),
@@ -74,9 +73,9 @@ fn found(
     kinds
 }
 
-/// The violations that a checker reports if node 0 gets these events and then requests these
-/// actions. This tests actions that a correct node never requests.
-fn judged(
+/// Feeds a checker a fabricated history in which node 0 handles `events` and then emits `actions`.
+/// Returns the violation kinds. This covers actions that a correct node never emits.
+fn check_history(
     checker: &mut dyn Checker,
     world: &World,
     events: &[Event],
@@ -118,7 +117,7 @@ fn repeated_and_unrequested_down_signals_are_reported() {
     let signal = Signal::Down { number, target, reason, tag: 0 };
     let down = Action::Signal { process: owner.serial, signal: signal.clone() };
     let found = |events: &[Event], actions: &[Action]| {
-        judged(&mut Monitors::new(truth.clone()), &world, events, actions)
+        check_history(&mut Monitors::new(truth.clone()), &world, events, actions)
     };
     let watched = [does(watch.clone())];
     assert_eq!(found(&watched, std::slice::from_ref(&down)), []);
@@ -129,11 +128,13 @@ fn repeated_and_unrequested_down_signals_are_reported() {
     // A signal that was already in the mailbox must not be handled either.
     let mut checker = Monitors::new(truth.clone());
     let mut late = Vec::new();
-    assert_eq!(judged(&mut checker, &world, &ended, &[]), []);
+    assert_eq!(check_history(&mut checker, &world, &ended, &[]), []);
     checker.on_input(&world, 0, (owner, &Input::Signal(signal)), &mut late);
     assert_eq!(late.len(), 1);
 }
 
+/// The name `free` is unregistered, but `p1` belongs to a live process, so its monitor must not
+/// fire.
 #[test]
 fn a_false_down_signal_for_a_name_is_reported() {
     let (world, truth) = cluster();
@@ -147,7 +148,7 @@ fn a_false_down_signal_for_a_name_is_reported() {
         let signal = Signal::Down { number: 1, target, reason, tag: 0 };
         let down = Action::Signal { process: owner, signal };
         let watch = Event::Process { process: owner, act: watch.into() };
-        judged(&mut Monitors::new(truth.clone()), &world, &[watch], &[down])
+        check_history(&mut Monitors::new(truth.clone()), &world, &[watch], &[down])
     };
     assert_eq!(found("free", ExitReason::NoProcess), []);
     assert_eq!(found("p1", ExitReason::NoProcess), [ViolationKind::Monitor]);
@@ -170,7 +171,7 @@ fn repeated_and_false_call_outcomes_are_reported() {
         };
         let answers: Vec<Action> = errors.iter().map(answer).collect();
         let ask = Event::Process { process: owner, act: ask.into() };
-        judged(&mut Outcomes::new(truth.clone()), &world, &[ask], &answers)
+        check_history(&mut Outcomes::new(truth.clone()), &world, &[ask], &answers)
     };
     let gone = CallError::Failed(Failure::NoProcess);
     assert_eq!(found(nobody(&world), std::slice::from_ref(&gone)), []);
@@ -178,18 +179,18 @@ fn repeated_and_false_call_outcomes_are_reported() {
     let named = Target::Name(world.hosts()[1].name().id(), ProcessName::new("p1").unwrap());
     assert_eq!(found(named, &[gone]), [ViolationKind::Call]);
     // No connection was lost, and no node is overloaded.
-    let there: Target = world.processes(1)[0].into();
-    assert_eq!(found(there.clone(), &[CallError::NoConnection]), [ViolationKind::Call]);
+    let remote: Target = world.processes(1)[0].into();
+    assert_eq!(found(remote.clone(), &[CallError::NoConnection]), [ViolationKind::Call]);
     let overloaded = CallError::Failed(Failure::Overloaded);
-    assert_eq!(found(there, &[overloaded]), [ViolationKind::Call]);
+    assert_eq!(found(remote, &[overloaded]), [ViolationKind::Call]);
 }
 
 #[test]
-fn a_message_for_a_process_of_an_earlier_run_is_reported_if_delivered() {
+fn a_message_for_a_process_of_an_earlier_incarnation_is_reported_if_delivered() {
     let found = |diverted: bool| {
         let (mut world, _) = cluster();
-        // The workload remembers only processes that it has met.
-        deed(&mut world, 0, 1, Deed::Send(there(1), ROAD, 1));
+        // The workload can address a former process only if it has addressed it before.
+        deed(&mut world, 0, 1, Deed::Send(remote(1), ROAD, 1));
         world.crash(1);
         world.restart(1, Restart { keep_state: true, new_address: false });
         world.run_for(Duration::from_secs(30));
@@ -213,7 +214,7 @@ fn a_message_for_a_process_of_an_earlier_run_is_reported_if_delivered() {
     assert_eq!(found(true), [ViolationKind::Misdelivered]);
 }
 
-fn clean(_: &InFlight<'_>) -> Verdict {
+fn pass_all(_: &InFlight<'_>) -> Verdict {
     Verdict::Pass
 }
 
@@ -221,14 +222,15 @@ fn rewrite(frame: Frame) -> Verdict {
     Verdict::Rewrite(Box::new(frame))
 }
 
+/// A monitored process exits. One rule falsifies the exit reason, and another drops all signals.
 #[test]
 fn false_and_missing_monitor_signals_are_reported() {
     let watch = |world: &mut World| {
-        deed(world, 0, 1, Deed::Watch(there(1), ROAD));
+        deed(world, 0, 1, Deed::Watch(remote(1), ROAD));
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
-    assert_eq!(found(clean, watch), []);
-    let lies = |frame: &InFlight<'_>| match frame.frame {
+    assert_eq!(found(pass_all, watch), []);
+    let falsify = |frame: &InFlight<'_>| match frame.frame {
         Frame::Signal(message) => match &**message {
             ProcessMessage::Down { monitor, .. } => {
                 let monitor = *monitor;
@@ -239,12 +241,12 @@ fn false_and_missing_monitor_signals_are_reported() {
         },
         _ => Verdict::Pass,
     };
-    assert_eq!(found(lies, watch), [ViolationKind::Monitor]);
-    let silent = |frame: &InFlight<'_>| match frame.frame {
+    assert_eq!(found(falsify, watch), [ViolationKind::Monitor]);
+    let drop_rule = |frame: &InFlight<'_>| match frame.frame {
         Frame::Signal(_) => Verdict::Drop,
         _ => Verdict::Pass,
     };
-    assert_eq!(found(silent, watch), [ViolationKind::Untold]);
+    assert_eq!(found(drop_rule, watch), [ViolationKind::Untold]);
 }
 
 fn signal_to(frame: &InFlight<'_>) -> Option<ProcessMessage> {
@@ -257,12 +259,12 @@ fn signal_to(frame: &InFlight<'_>) -> Option<ProcessMessage> {
 #[test]
 fn a_monitor_that_a_later_message_overtakes_is_reported() {
     let watch = |world: &mut World| {
-        Work::Deed { node: 0, process: 1, deed: Box::new(Deed::Watch(there(1), ROAD)) }
+        Work::Deed { node: 0, process: 1, deed: Box::new(Deed::Watch(remote(1), ROAD)) }
             .perform(world);
-        deed(world, 0, 1, Deed::Send(there(1), ROAD, 1));
+        deed(world, 0, 1, Deed::Send(remote(1), ROAD, 1));
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
-    assert_eq!(found(clean, watch), []);
+    assert_eq!(found(pass_all, watch), []);
     let late = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Monitor { .. }) => Verdict::Delay(Duration::from_secs(3)),
         _ => Verdict::Pass,
@@ -271,36 +273,36 @@ fn a_monitor_that_a_later_message_overtakes_is_reported() {
 }
 
 #[test]
-fn exit_signals_and_links_that_change_places_with_messages_are_reported() {
+fn exit_signals_and_links_reordered_with_messages_are_reported() {
     // The process sends messages before and after these signals.
-    let exit = |world: &mut World| deed(world, 0, 1, Deed::Exit { whom: there(1), kill: false });
-    let link = |world: &mut World| deed(world, 0, 1, Deed::Link(there(1)));
+    let exit = |world: &mut World| deed(world, 0, 1, Deed::Exit { whom: remote(1), kill: false });
+    let link = |world: &mut World| deed(world, 0, 1, Deed::Link(remote(1)));
     let late = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(_) => Verdict::Delay(Duration::from_millis(500)),
         None => Verdict::Pass,
     };
-    assert_eq!(found(clean, exit), []);
+    assert_eq!(found(pass_all, exit), []);
     assert_eq!(found(late, exit), [ViolationKind::Order]);
-    assert_eq!(found(clean, link), []);
+    assert_eq!(found(pass_all, link), []);
     assert_eq!(found(late, link), [ViolationKind::Order]);
     let mut first = true;
-    let late_note = move |frame: &InFlight<'_>| match frame.frame {
+    let late_message = move |frame: &InFlight<'_>| match frame.frame {
         Frame::App { .. } if std::mem::take(&mut first) => {
             Verdict::Delay(Duration::from_millis(500))
         }
         _ => Verdict::Pass,
     };
-    assert_eq!(found(late_note, exit), [ViolationKind::Order]);
+    assert_eq!(found(late_message, exit), [ViolationKind::Order]);
 }
 
 #[test]
 fn exits_without_a_cause_and_one_sided_links_are_reported() {
     let link = |world: &mut World| {
-        deed(world, 0, 1, Deed::Link(there(1)));
+        deed(world, 0, 1, Deed::Link(remote(1)));
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
-    assert_eq!(found(clean, link), []);
-    let lies = |frame: &InFlight<'_>| match signal_to(frame) {
+    assert_eq!(found(pass_all, link), []);
+    let falsify = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Exit { from, to, linked, .. }) => {
             let reason = ExitReason::other(b"no such thing").unwrap();
             let message = ProcessMessage::Exit { from, to, reason, linked };
@@ -308,25 +310,27 @@ fn exits_without_a_cause_and_one_sided_links_are_reported() {
         }
         _ => Verdict::Pass,
     };
-    assert_eq!(found(lies, link), [ViolationKind::Exit]);
-    let silent = |frame: &InFlight<'_>| match signal_to(frame) {
+    assert_eq!(found(falsify, link), [ViolationKind::Exit]);
+    let drop_rule = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Link { .. }) => Verdict::Drop,
         _ => Verdict::Pass,
     };
-    let only_link = |world: &mut World| deed(world, 0, 1, Deed::Link(there(1)));
-    assert_eq!(found(silent, only_link), [ViolationKind::Order, ViolationKind::Link]);
+    let only_link = |world: &mut World| deed(world, 0, 1, Deed::Link(remote(1)));
+    assert_eq!(found(drop_rule, only_link), [ViolationKind::Order, ViolationKind::Link]);
 }
 
+/// The server exits instead of replying. One rule turns that failure into a reply, and another
+/// drops it.
 #[test]
 fn wrong_and_missing_replies_are_reported() {
     let ask = |world: &mut World| {
         let manner = Manner::Ends;
         let timeout = None;
         let road = ROAD;
-        deed(world, 0, 1, Deed::Ask { whom: there(1), function: false, manner, timeout, road });
+        deed(world, 0, 1, Deed::Ask { whom: remote(1), function: false, manner, timeout, road });
     };
-    assert_eq!(found(clean, ask), []);
-    let lies = |frame: &InFlight<'_>| match frame.frame {
+    assert_eq!(found(pass_all, ask), []);
+    let falsify = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reply { header, .. } => {
             let mut header = header.clone();
             header.failure = None;
@@ -334,18 +338,18 @@ fn wrong_and_missing_replies_are_reported() {
         }
         _ => Verdict::Pass,
     };
-    assert_eq!(found(lies, ask), [ViolationKind::Call]);
-    let silent = |frame: &InFlight<'_>| match frame.frame {
+    assert_eq!(found(falsify, ask), [ViolationKind::Call]);
+    let drop_rule = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reply { .. } => Verdict::Drop,
         _ => Verdict::Pass,
     };
-    assert_eq!(found(silent, ask), [ViolationKind::Untold]);
+    assert_eq!(found(drop_rule, ask), [ViolationKind::Untold]);
 }
 
 #[test]
 fn misdelivered_reordered_and_duplicated_messages_are_reported() {
-    let tell = |world: &mut World| deed(world, 0, 1, Deed::Send(there(1), ROAD, 4));
-    assert_eq!(found(clean, tell), []);
+    let send_messages = |world: &mut World| deed(world, 0, 1, Deed::Send(remote(1), ROAD, 4));
+    assert_eq!(found(pass_all, send_messages), []);
     let diverts = |frame: &InFlight<'_>| match frame.frame {
         Frame::App { destination: Destination::Process(at), payload } => {
             let at = ProcessAt { serial: Serial(1), ..*at };
@@ -355,16 +359,17 @@ fn misdelivered_reordered_and_duplicated_messages_are_reported() {
         }
         _ => Verdict::Pass,
     };
-    assert_eq!(found(diverts, tell), [ViolationKind::Misdelivered]);
+    assert_eq!(found(diverts, send_messages), [ViolationKind::Misdelivered]);
     let is_app = |frame: &InFlight<'_>| matches!(frame.frame, Frame::App { .. });
-    let twice =
+    let duplicate =
         move |frame: &InFlight<'_>| if is_app(frame) { Verdict::Duplicate } else { Verdict::Pass };
-    assert_eq!(found(twice, tell), [ViolationKind::Duplicate]);
-    // Without a key the order is free, but duplicates are still violations.
+    assert_eq!(found(duplicate, send_messages), [ViolationKind::Duplicate]);
+    // Without an ordering key any order is allowed, but duplicates are still violations.
     let by_any_lane = Road { channel: 2, key: None };
-    let tell_so = |world: &mut World| deed(world, 0, 1, Deed::Send(there(1), by_any_lane, 4));
-    assert_eq!(found(clean, tell_so), []);
-    assert_eq!(found(twice, tell_so), [ViolationKind::Duplicate]);
+    let send_unordered =
+        |world: &mut World| deed(world, 0, 1, Deed::Send(remote(1), by_any_lane, 4));
+    assert_eq!(found(pass_all, send_unordered), []);
+    assert_eq!(found(duplicate, send_unordered), [ViolationKind::Duplicate]);
     let mut count = 0;
     let late = move |frame: &InFlight<'_>| {
         count += u32::from(is_app(frame));
@@ -373,10 +378,11 @@ fn misdelivered_reordered_and_duplicated_messages_are_reported() {
             false => Verdict::Pass,
         }
     };
-    assert_eq!(found(late, tell), [ViolationKind::Order]);
+    assert_eq!(found(late, send_messages), [ViolationKind::Order]);
 }
 
-fn parcels(world: &mut World, label: Option<u8>) {
+/// Sends one acknowledged message from node 0 to node 1 on each of two channels.
+fn send_reliable_messages(world: &mut World, label: Option<u8>) {
     for (channel, count) in [(ChannelId(1), 1), (ChannelId(2), 1)] {
         let key = Some(0);
         let expires = None;
@@ -386,8 +392,8 @@ fn parcels(world: &mut World, label: Option<u8>) {
 
 #[test]
 fn false_acknowledgements_and_repeated_deliveries_are_reported() {
-    let send = |world: &mut World| parcels(world, None);
-    assert_eq!(found(clean, send), []);
+    let send = |world: &mut World| send_reliable_messages(world, None);
+    assert_eq!(found(pass_all, send), []);
     let swaps = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reliable { header, .. } => {
             let header = header.clone();
@@ -396,7 +402,7 @@ fn false_acknowledgements_and_repeated_deliveries_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(swaps, send), [ViolationKind::Acknowledgement]);
-    // Without acknowledgements the message is sent again. The rule gives each copy a new number.
+    // Dropping the acknowledgements forces retransmissions. Each gets a new sequence number.
     let mut sequence = 0;
     let renumbers = move |frame: &InFlight<'_>| match frame.frame {
         Frame::Control(ControlMessage::Acknowledge(_)) => Verdict::Drop,
@@ -425,17 +431,19 @@ fn a_message_that_expires_too_early_is_reported() {
         let ticket = Ticket(1);
         let command = Command::SendReliable(send.into());
         let result = Err(CommandError::NotAcknowledged(to));
-        let given_up = Action::Reply { ticket, result };
+        let expired = Action::Reply { ticket, result };
         let sent = Event::Command { ticket, command };
-        judged(&mut Acknowledged::default(), &world, &[sent], &[given_up])
+        check_history(&mut Acknowledged::default(), &world, &[sent], &[expired])
     };
     assert_eq!(found(Some(Duration::ZERO)), []);
     assert_eq!(found(None), [ViolationKind::Acknowledgement]);
 }
 
+/// The first message is delayed. With `strips_order`, the second loses its causal dependency on it,
+/// and is delivered first.
 #[test]
 fn a_violated_causal_order_is_reported() {
-    let late_first = |forgetful: bool| {
+    let delay_first = |strips_order: bool| {
         move |frame: &InFlight<'_>| match frame.frame {
             Frame::Reliable { header, payload } => {
                 let causal = header.causal.as_ref().unwrap();
@@ -443,7 +451,7 @@ fn a_violated_causal_order_is_reported() {
                     return Verdict::Delay(Duration::from_millis(500));
                 }
                 let mut header = header.clone();
-                if let Some(causal) = header.causal.as_mut().filter(|_| forgetful) {
+                if let Some(causal) = header.causal.as_mut().filter(|_| strips_order) {
                     causal.after = Default::default();
                 }
                 let payload = payload.clone();
@@ -452,21 +460,21 @@ fn a_violated_causal_order_is_reported() {
             _ => Verdict::Pass,
         }
     };
-    let send = |world: &mut World| parcels(world, Some(0));
-    assert_eq!(found(late_first(false), send), []);
-    assert_eq!(found(late_first(true), send), [ViolationKind::Causality]);
+    let send = |world: &mut World| send_reliable_messages(world, Some(0));
+    assert_eq!(found(delay_first(false), send), []);
+    assert_eq!(found(delay_first(true), send), [ViolationKind::Causality]);
 }
 
 #[test]
 fn a_violated_lane_order_is_reported() {
-    let late_first = |forgetful: bool| {
+    let delay_first = |strips_order: bool| {
         move |frame: &InFlight<'_>| match frame.frame {
             Frame::Reliable { header, .. } if header.sequence == 1 => {
                 Verdict::Delay(Duration::from_millis(500))
             }
             Frame::Reliable { header, payload } => {
                 let mut header = header.clone();
-                if let Some(order) = header.terms.order.as_mut().filter(|_| forgetful) {
+                if let Some(order) = header.terms.order.as_mut().filter(|_| strips_order) {
                     (order.order, order.after) = (header.sequence, None);
                 }
                 let payload = payload.clone();
@@ -487,8 +495,8 @@ fn a_violated_lane_order_is_reported() {
         let key = Some(1);
         Work::Parcels { from, to, channel, key, label, expires, count }.perform(world);
     };
-    assert_eq!(found(late_first(false), send), []);
-    assert_eq!(found(late_first(true), send), [ViolationKind::Order]);
+    assert_eq!(found(delay_first(false), send), []);
+    assert_eq!(found(delay_first(true), send), [ViolationKind::Order]);
 }
 
 #[test]
@@ -511,7 +519,7 @@ fn repeated_and_late_node_signals_are_reported() {
         let filter = partisan_proto::interface::NodeFilter { tag: None, present: true };
         let act = ProcessAct::MonitorNodes(filter).into();
         let event = Event::Process { process, act };
-        judged(&mut NodeNews::new(truth.clone()), &world, &[event], actions)
+        check_history(&mut NodeNews::new(truth.clone()), &world, &[event], actions)
     };
     assert_eq!(found(&[up.clone(), down.clone(), up.clone()]), []);
     assert_eq!(found(&[up.clone(), up.clone()]), [ViolationKind::Alternation]);
@@ -519,7 +527,7 @@ fn repeated_and_late_node_signals_are_reported() {
     assert_eq!(found(&[up, down, late]), [ViolationKind::Alternation]);
 }
 
-/// Exit signals do not travel with the messages of their sender, and are late.
+/// Injects a bug: exit signals are delayed, so that later messages of their sender overtake them.
 fn delay_exits(world: &mut World) {
     world.rule(|flying| match flying.frame {
         Frame::Signal(message) if matches!(**message, ProcessMessage::Exit { .. }) => {

@@ -1,5 +1,6 @@
-//! Ordinary sweeps find the bugs that are planted in the protocol and in its driver, and shrink
-//! them. With `--nocapture` each test prints a row of the table in `docs/performance.md`.
+//! Mutation tests: an ordinary sweep over seeds must find each bug that is planted in the protocol
+//! or its driver, and shrink the failing run. With `--nocapture`, each test prints a row of the
+//! table in `docs/performance.md`.
 
 use std::time::Instant;
 
@@ -14,10 +15,10 @@ use partisan_sim::run::workload::Load;
 use partisan_sim::world::DriverError;
 use partisan_sim::{Scenario, World, tier};
 
-/// How many seeds a sweep may need.
+/// The maximum number of seeds that a sweep may take to find a bug.
 const SEEDS: u64 = 500;
 
-/// The runs of `partisan-sim sweep` with these arguments.
+/// The full-mesh scenario that `partisan-sim sweep` runs with these arguments.
 fn mesh(nodes: usize, load: Load, faults: &[FaultClass]) -> Scenario {
     Scenario { nodes, load, faults: faults.to_vec(), bootstrap: None, ..Scenario::default() }
 }
@@ -28,8 +29,9 @@ fn overlay(faults: &[FaultClass]) -> Scenario {
     Scenario { manager, ..mesh(8, Load::None, faults) }
 }
 
-/// Runs seeds from 0 until one fails, and in the long tier shrinks it to the `needed` faults.
-/// The quick tier starts at the seed of `runs`, to skip a long search. Returns the failing run.
+/// Tries seeds until one fails, and returns that run. The long tier starts at seed 0, and checks
+/// that the run shrinks to the `needed` faults. The quick tier starts at the seed of `runs`, to
+/// skip a long search.
 fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind, needed: &[&str]) -> Scenario {
     let twice = expected == ViolationKind::Nondeterminism;
     let run = if twice { Scenario::run_twice } else { Scenario::run };
@@ -128,7 +130,7 @@ fn a_mailbox_that_never_resumes_its_senders_is_found() {
 }
 
 #[test]
-fn a_receiver_that_compares_contents_is_found() {
+fn deduplication_by_payload_is_found() {
     let runs = mesh(3, Load::Processes, &[]);
     find(Bug::ComparesContents, &runs, ViolationKind::Acknowledgement, &[]);
 }
@@ -149,7 +151,7 @@ fn a_forgotten_causal_past_is_found() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_key_that_moves_to_another_lane_is_found() {
+fn an_ordering_key_that_moves_to_another_lane_is_found() {
     let runs = mesh(3, Load::Traffic, &[Cut, Refuse]);
     find(Bug::KeyAmongOpenLanes, &runs, ViolationKind::Order, &["cut lane"]);
 }
@@ -176,14 +178,14 @@ fn a_monitor_that_is_forgotten_early_is_found() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_late_answer_that_ends_another_call_is_found() {
+fn a_late_reply_that_completes_another_call_is_found() {
     let runs = Scenario { seed: 37, ..mesh(3, Load::Processes, &[]) };
     find(Bug::LateAnswerEndsNextCall, &runs, ViolationKind::Call, &[]);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_wait_between_dials_that_does_not_grow_is_found() {
+fn a_missing_dial_backoff_is_found() {
     let runs = mesh(3, Load::Traffic, &[Crash]);
     find(Bug::NoBackOff, &runs, ViolationKind::Impatient, &["crash"]);
 }

@@ -31,11 +31,11 @@ fn cluster() -> World {
     world
 }
 
-fn second(world: &mut World) {
+fn run_one_second(world: &mut World) {
     world.run_for(Duration::from_secs(1));
 }
 
-fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
+fn send_to(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
     let destination = Destination::of(&Target::Process(to));
     let to = to.node;
     let channel = ChannelId::DEFAULT;
@@ -44,55 +44,56 @@ fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
     world.command(from, Command::Send(send));
 }
 
-fn signals(told: &Log) -> Vec<Signal> {
-    let told = told.lock().unwrap();
-    let signals = told.iter().filter_map(|input| match input {
+fn signals(inputs: &Log) -> Vec<Signal> {
+    let inputs = inputs.lock().unwrap();
+    let signals = inputs.iter().filter_map(|input| match input {
         Input::Signal(signal) => Some(signal.clone()),
         _ => None,
     });
     signals.collect()
 }
 
+/// The new process has the same serial number as the old one, but must not get its messages.
 #[test]
-fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
+fn a_crash_kills_all_processes_and_a_restart_starts_new_ones() {
     let mut world = cluster();
-    let told = Log::default();
-    let heard = told.clone();
+    let inputs = Log::default();
+    let shared = inputs.clone();
     world.set_program(Rc::new(move |_, _| {
-        let probe = Probe::new(heard.clone(), |_| {});
+        let probe = Probe::new(shared.clone(), |_| {});
         vec![(Box::new(probe) as Box<dyn Actor>, SpawnOptions::default())]
     }));
     let (old, _) = Probe::spawn(&mut world, 1, |_| {});
-    second(&mut world);
+    run_one_second(&mut world);
     world.crash(1);
     assert_eq!(world.processes(1), []);
     world.restart(1, Restart { keep_state: true, new_address: false });
-    second(&mut world);
+    run_one_second(&mut world);
     assert!(world.run_until(|world| world.is_connected(0, 1), Duration::from_secs(60)));
     let new = world.processes(1)[0];
     assert_eq!((new.serial, old.serial), (Serial(1), Serial(1)));
-    tell(&mut world, 0, old, b"for the old one");
-    second(&mut world);
-    assert_eq!((told.lock().unwrap().len(), world.process_traffic(1).undeliverable), (0, 1));
-    tell(&mut world, 0, new, b"for the new one");
-    second(&mut world);
-    assert_eq!(told.lock().unwrap().len(), 1);
-    tell(&mut world, 0, new, b"end");
-    second(&mut world);
-    tell(&mut world, 0, new, b"too late");
-    second(&mut world);
+    send_to(&mut world, 0, old, b"for the old one");
+    run_one_second(&mut world);
+    assert_eq!((inputs.lock().unwrap().len(), world.process_traffic(1).undeliverable), (0, 1));
+    send_to(&mut world, 0, new, b"for the new one");
+    run_one_second(&mut world);
+    assert_eq!(inputs.lock().unwrap().len(), 1);
+    send_to(&mut world, 0, new, b"end");
+    run_one_second(&mut world);
+    send_to(&mut world, 0, new, b"too late");
+    run_one_second(&mut world);
     assert_eq!(world.processes(1), []);
     assert_eq!(world.process_traffic(1).undeliverable, 2);
     assert_eq!(world.violations(), []);
 }
 
 #[test]
-fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
+fn a_full_mailbox_applies_backpressure_rejects_requests_and_accepts_signals() {
     let mut world = cluster();
-    let (busy, told) = Probe::spawn(&mut world, 1, |_| {});
-    second(&mut world);
+    let (busy, inputs) = Probe::spawn(&mut world, 1, |_| {});
+    run_one_second(&mut world);
     for _ in 0..=MAILBOX {
-        tell(&mut world, 1, busy, b"x");
+        send_to(&mut world, 1, busy, b"x");
     }
     assert_eq!((world.process_traffic(1).delivered, world.waiting_sends(1)), (MAILBOX as u64, 1));
     let (_, answers) = Probe::spawn(&mut world, 1, move |cx| {
@@ -100,15 +101,15 @@ fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
         cx.exit(busy, ExitReason::Shutdown);
     });
     assert!(world.run_until(|world| world.processes(1).len() == 1, Duration::from_secs(1)));
-    second(&mut world);
+    run_one_second(&mut world);
     let refused = Err(CallError::Failed(Failure::Overloaded));
     let ended = Err(CallError::Failed(Failure::Exited(ExitReason::Shutdown)));
-    let told_so = signals(&answers);
+    let outcomes = signals(&answers);
     // Either outcome is correct, since the process may have read some of its mailbox by then.
     let outcome = |result| vec![Signal::Answer { number: 1, result }];
-    assert!(told_so == outcome(refused) || told_so == outcome(ended), "{told_so:?}");
+    assert!(outcomes == outcome(refused) || outcomes == outcome(ended), "{outcomes:?}");
     assert!(
-        told.lock().unwrap().len() < MAILBOX,
+        inputs.lock().unwrap().len() < MAILBOX,
         "the process has ended before it read all messages"
     );
 }
@@ -117,9 +118,9 @@ fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
 fn revoked_signals_are_removed_from_the_mailbox() {
     let mut world = cluster();
     let (server, _) = Probe::spawn(&mut world, 0, |_| {});
-    second(&mut world);
+    run_one_second(&mut world);
     // The node replies to both at once, so both signals are already in the mailbox.
-    let (_, told) = Probe::spawn(&mut world, 0, move |cx| {
+    let (_, inputs) = Probe::spawn(&mut world, 0, move |cx| {
         let nobody = ProcessId { serial: Serial(99), ..server };
         let watched = cx.monitor(nobody);
         let asked = cx.call(Server::Process(nobody.into()), "x".into(), None);
@@ -127,12 +128,12 @@ fn revoked_signals_are_removed_from_the_mailbox() {
         cx.abandon(asked);
         cx.send_after(Duration::from_millis(1), server, "x".into());
     });
-    second(&mut world);
-    assert_eq!(signals(&told), []);
+    run_one_second(&mut world);
+    assert_eq!(signals(&inputs), []);
 }
 
 #[test]
-fn an_answer_waits_for_the_end_of_an_injected_partition() {
+fn a_reply_is_held_until_an_injected_partition_is_resolved() {
     let mut world = cluster();
     let slow = Duration::from_millis(500);
     world.register_function(name("slow"), Rc::new(move |asked| (slow, Ok(asked.clone()))));
@@ -144,13 +145,13 @@ fn an_answer_waits_for_the_end_of_an_injected_partition() {
     let asked = |world: &World| world.hosts()[1].node().is_some_and(|node| node.calls().1 == 1);
     assert!(world.run_until(asked, Duration::from_secs(1)));
     world.command(1, Command::InjectPartition { ttl: 0 });
-    second(&mut world);
+    run_one_second(&mut world);
     assert_eq!(signals(&answers), []);
     let answered = world.hosts()[1].node().is_some_and(|node| node.calls().1 == 0);
     assert!(answered, "the function has replied");
     let id = world.partitions(1).first().copied().unwrap();
     world.command(1, Command::ResolvePartition(id));
-    second(&mut world);
+    run_one_second(&mut world);
     assert_eq!(signals(&answers), [Signal::Answer { number: 1, result: Ok("x".into()) }]);
 }
 
@@ -167,40 +168,40 @@ impl Protocol for Nobody {
 #[test]
 fn a_node_gets_the_result_of_its_own_call_unless_it_dies() {
     let mut world = cluster();
-    let heard = Rc::new(std::cell::Cell::new(0));
+    let shared = Rc::new(std::cell::Cell::new(0));
     let ask = |world: &mut World| {
-        let heard = heard.clone();
+        let shared = shared.clone();
         let there = world.hosts()[1].name().id();
         let server = ServerRef::<Nobody>::named(there, name("nobody"));
         world.ask(0, &server, &(), None, move |_, reply| {
             let none = AnswerError::Call(CallError::Failed(Failure::NoProcess));
             assert_eq!(reply, Err(none));
-            heard.set(heard.get() + 1);
+            shared.set(shared.get() + 1);
         });
     };
     ask(&mut world);
-    second(&mut world);
-    assert_eq!(heard.get(), 1);
+    run_one_second(&mut world);
+    assert_eq!(shared.get(), 1);
     ask(&mut world);
     world.crash(0);
-    second(&mut world);
+    run_one_second(&mut world);
     ask(&mut world);
-    second(&mut world);
-    assert_eq!(heard.get(), 1, "a dead node sends no calls and gets no results");
+    run_one_second(&mut world);
+    assert_eq!(shared.get(), 1, "a dead node sends no calls and gets no results");
 }
 
 #[test]
-fn the_output_of_an_actor_waits_for_a_full_mailbox_while_its_timers_go_on() {
+fn an_actors_timers_still_fire_while_its_output_is_under_backpressure() {
     const COUNT: usize = 3 * MAILBOX;
     for node in [0, 1] {
         let mut world = cluster();
         let (receiver, received) = Probe::spawn(&mut world, node, |_| {});
-        second(&mut world);
+        run_one_second(&mut world);
         let (_, signaled) = Probe::spawn(&mut world, 0, move |cx| {
             (0..COUNT).for_each(|number| cx.send(&receiver.into(), number.to_string().into()));
             cx.send_after(Duration::from_millis(1), cx.me(), Bytes::new());
         });
-        second(&mut world);
+        run_one_second(&mut world);
         assert_eq!(signals(&signaled).len(), 1);
         world.run_for(Duration::from_secs(120));
         let received = received.lock().unwrap();
@@ -210,12 +211,12 @@ fn the_output_of_an_actor_waits_for_a_full_mailbox_while_its_timers_go_on() {
 }
 
 #[test]
-fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
-    /// Sends this many numbered messages, ten in each step, and ends.
+fn a_full_mailbox_pauses_a_remote_sender_until_the_receiver_resumes() {
+    /// Sends a range of numbered messages, ten per step, and exits.
     #[derive(Debug)]
-    struct Counts(ProcessId, std::ops::Range<usize>);
+    struct CountingSender(ProcessId, std::ops::Range<usize>);
 
-    impl Actor for Counts {
+    impl Actor for CountingSender {
         fn start(&mut self, cx: &mut ActorContext<'_>) {
             for number in self.1.by_ref().take(10) {
                 cx.send(&self.0.into(), number.to_string().into());
@@ -236,7 +237,7 @@ fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
     let (receiver, received) = Probe::spawn(&mut world, 1, |_| {});
     let destination = Destination::of(&receiver.into());
     world.pause_receiver(1, &destination);
-    let sender = world.spawn(0, Counts(receiver, 0..COUNT)).unwrap();
+    let sender = world.spawn(0, CountingSender(receiver, 0..COUNT)).unwrap();
     world.run_for(Duration::from_secs(20));
     let waiting = world.mailbox_len(1, &destination);
     assert!((MAILBOX..MAILBOX + 100).contains(&waiting), "{waiting}");
@@ -254,15 +255,15 @@ fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
 }
 
 #[test]
-fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down() {
+fn a_remotely_spawned_process_is_registered_and_exits_when_its_node_shuts_down() {
     let mut world = cluster();
     let worker = ProcessName::new("worker").unwrap();
     let there = world.hosts()[1].name().id();
     let call = |world: &mut World, function: &str, argument: Bytes| {
         let server = Server::Function(there, ProcessName::new(function).unwrap());
-        let (_, told) = Probe::spawn(world, 0, move |cx| _ = cx.call(server, argument, None));
-        second(world);
-        match signals(&told).pop() {
+        let (_, inputs) = Probe::spawn(world, 0, move |cx| _ = cx.call(server, argument, None));
+        run_one_second(world);
+        match signals(&inputs).pop() {
             Some(Signal::Answer { result, .. }) => result.unwrap(),
             other => panic!("{other:?}"),
         }
@@ -281,10 +282,10 @@ fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down
     let spawned: ProcessId = read_whole(&call(&mut world, built_in::SPAWN, request)).unwrap();
     assert_eq!((whereis(&mut world), world.processes(1)), (Some(spawned), vec![spawned]));
 
-    let (_, told) = Probe::spawn(&mut world, 0, move |cx| _ = cx.monitor(spawned));
-    second(&mut world);
+    let (_, inputs) = Probe::spawn(&mut world, 0, move |cx| _ = cx.monitor(spawned));
+    run_one_second(&mut world);
     world.shut_down(1, Duration::from_secs(5));
-    second(&mut world);
-    assert!(matches!(signals(&told)[..], [Signal::Down { reason: ExitReason::Shutdown, .. }]));
+    run_one_second(&mut world);
+    assert!(matches!(signals(&inputs)[..], [Signal::Down { reason: ExitReason::Shutdown, .. }]));
     assert!(world.hosts()[1].node().is_some_and(|node| node.is_stopping()));
 }

@@ -1,4 +1,4 @@
-//! With the default settings, relayed messages reach the far end of a partial view, and none is lost.
+//! With the default settings, relayed messages cross a whole HyParView overlay without loss.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use partisan_sim::{World, WorldOptions, tier};
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Each node joins the one before it. Joins are faster than the walks that find more neighbors, so
-/// the last nodes form a line when the message is sent.
+/// Each node joins the one before it. Joins are faster than the random walks that find more
+/// neighbors, so the last nodes still form a line when the message is sent.
 #[test]
 fn a_relayed_message_crosses_a_cluster_that_has_just_formed() {
     let manager = HyParViewConfig::default().into();
@@ -29,10 +29,10 @@ fn a_relayed_message_crosses_a_cluster_that_has_just_formed() {
     }
 }
 
-/// The floods and their answers overtake each other, and each of them shows a path.
+/// Flooded requests and their replies overtake each other, and nodes learn routes from all of them.
 #[test]
 #[ignore = "long tier"]
-fn one_node_asks_all_others_at_once_and_gets_every_answer() {
+fn one_node_queries_all_others_at_once_and_gets_every_reply() {
     let manager = HyParViewConfig::default().into();
     let config = Arc::new(Config { manager, ..Config::default() });
     let nodes = tier::pick(50, 100);
@@ -51,16 +51,17 @@ fn one_node_asks_all_others_at_once_and_gets_every_answer() {
     }
 }
 
-/// Returns the number of answers.
+/// Relays a request from `asker` to every other node, and a reply back. Returns the number of
+/// replies that arrive within two seconds.
 fn ask_all(world: &mut World, asker: usize) -> usize {
     let before: Vec<usize> = world.live().map(|node| world.deliveries(node).len()).collect();
-    let mut silent: Vec<usize> = world.live().filter(|node| *node != asker).collect();
-    for node in &silent {
+    let mut pending: Vec<usize> = world.live().filter(|node| *node != asker).collect();
+    for node in &pending {
         world.relay(asker, *node, ChannelId::DEFAULT, None, "question");
     }
     let end = world.now() + Duration::from_secs(2);
     while world.advance(end) {
-        silent.retain(|&node| {
+        pending.retain(|&node| {
             let is_asked = world.deliveries(node).len() > before[node];
             if is_asked {
                 world.relay(node, asker, ChannelId::DEFAULT, None, "answer");

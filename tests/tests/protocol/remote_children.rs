@@ -16,7 +16,7 @@ use partisan_proto::{Config, Duration, ExitReason, Instant, NodeId, ProcessId};
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::{FaultClass, draw_faults};
 use partisan_sim::world::node_name;
-use partisan_sim::{Restart as Again, World, tier};
+use partisan_sim::{Restart as NodeRestart, World, tier};
 
 use crate::actors::{Killer, Worker};
 use crate::setup::{form_mesh, is_mesh, name, watched};
@@ -28,14 +28,14 @@ const CHILDREN: [&str; 3] = ["a", "b", "c"];
 const SPAN: Duration = Duration::from_secs(60);
 /// How long the recovery may take. A dead connection is noticed after at most 75 s and dialed again
 /// after 30 s.
-const PEACE: Duration = Duration::from_secs(200);
+const RECOVERY_TIME: Duration = Duration::from_secs(200);
 
 fn id(node: usize) -> NodeId {
     node_name(node).id()
 }
 
-/// One kind of worker traps exits, so it ends through its `terminate`. The others are killed at
-/// once.
+/// The worker `a` traps exits, so it stops through its `terminate` callback. The others are killed
+/// at once.
 fn worker(kind: &str) -> Option<ChildSpec> {
     let child = ChildSpec::new(kind, || ServerProcess::new(Worker::default())).name(name(kind));
     CHILDREN.contains(&kind).then(|| if kind == "a" { child.trap_exit() } else { child })
@@ -85,29 +85,32 @@ fn workers(world: &World) -> Vec<ProcessId> {
 /// The running children that the supervisor knows.
 fn known(world: &mut World) -> Vec<ProcessId> {
     let known: Rc<RefCell<Vec<ProcessId>>> = Rc::default();
-    let told = Rc::clone(&known);
+    let collected = Rc::clone(&known);
     let owner = ServerRef::<Supervisor>::named(id(0), name("owner"));
     world.ask(0, &owner, &Ask::WhichChildren, None, move |_, answer| {
         if let Ok(Answer::Children(children)) = answer {
-            told.borrow_mut().extend(children.iter().filter_map(|child| child.process));
+            collected.borrow_mut().extend(children.iter().filter_map(|child| child.process));
         }
     });
     world.run_for(Duration::from_secs(10));
     known.take()
 }
 
-/// Plans faults, and meanwhile kills workers.
-fn trouble(world: &mut World, seed: u64) {
+/// Injects random faults for `SPAN`, and kills random workers meanwhile.
+fn inject_faults(world: &mut World, seed: u64) {
     let began = world.now();
     for (at, fault) in draw_faults(seed, NODES, SPAN, &FaultClass::ALL) {
         world.plan_fault(began + at.since(Instant::ZERO), fault);
     }
     for round in 0..30 {
         let dice = draw(seed, Label::Application, 8, round);
-        let living = workers(world);
-        if !living.is_empty() {
-            let victim = living[dice as usize % living.len()];
-            world.spawn(dice as usize / 7 % NODES, Killer(victim.into(), dice >> 40 & 1 == 0));
+        let running_workers = workers(world);
+        if !running_workers.is_empty() {
+            let victim = running_workers[dice as usize % running_workers.len()];
+            world.spawn(
+                dice as usize / 7 % NODES,
+                Killer { victim: victim.into(), by_panic: dice >> 40 & 1 == 0 },
+            );
         }
         world.run_for(SPAN / 30);
     }
@@ -118,7 +121,7 @@ fn heal(world: &mut World) {
     world.forget_plans();
     for node in 0..NODES {
         if world.hosts()[node].node().is_none() {
-            world.restart(node, Again { keep_state: true, new_address: false });
+            world.restart(node, NodeRestart { keep_state: true, new_address: false });
         }
     }
     for _ in 0..20 {
@@ -127,7 +130,7 @@ fn heal(world: &mut World) {
             break;
         }
     }
-    world.run_for(PEACE);
+    world.run_for(RECOVERY_TIME);
 }
 
 #[test]
@@ -138,7 +141,7 @@ fn each_remote_child_runs_exactly_once_after_faults_and_ends_with_its_supervisor
         let mut world = cluster(seed);
         world.run_for(Duration::from_secs(10));
         assert_eq!(workers(&world).len(), CHILDREN.len(), "seed {seed}");
-        trouble(&mut world, seed);
+        inject_faults(&mut world, seed);
         heal(&mut world);
         let mut known = known(&mut world);
         known.sort_unstable();
@@ -149,7 +152,7 @@ fn each_remote_child_runs_exactly_once_after_faults_and_ends_with_its_supervisor
         moved += usize::from(known.iter().zip(1..).any(|(child, node)| child.node != id(node)));
         assert_eq!(world.violations(), [], "seed {seed}");
         world.crash(0);
-        world.run_for(PEACE);
+        world.run_for(RECOVERY_TIME);
         assert_eq!(workers(&world), [], "seed {seed}: their supervisor is dead");
     }
     assert!(moved > 0, "some children have moved to another node");

@@ -32,25 +32,25 @@ fn formed(
     world
 }
 
-/// The mean view according to the paper.
-fn by_the_paper(copies: usize, nodes: usize) -> f64 {
+/// The mean view size that the paper predicts: `(c + 1) ln n`.
+fn predicted_view_size(copies: usize, nodes: usize) -> f64 {
     (copies + 1) as f64 * (nodes as f64).ln()
 }
 
 /// The mean view, corrected for the first nodes. A new node can only be in the views of nodes that
 /// were there before it. So each of the first `2 (c + 1)` nodes adds one half to the mean view.
 /// Only after that does the view grow logarithmically.
-fn corrected(copies: usize, nodes: usize) -> f64 {
+fn corrected_view_size(copies: usize, nodes: usize) -> f64 {
     let first = 2.0 * (copies + 1) as f64;
     (copies + 1) as f64 * (1.0 + (nodes as f64 / first).ln())
 }
 
-/// The mean view of a cluster, which must be connected.
+/// Forms a cluster, checks that it is connected, and returns its mean view size.
 fn mean(nodes: usize, bootstrap: Bootstrap, config: &ScampConfig) -> f64 {
     let world = formed(1, nodes, bootstrap, StrategyConfig::ScampV2, config.clone());
     assert_eq!(scamp::parts(&world).len(), 1);
     let mean = scamp::mean_view(&world);
-    let ratio = mean / by_the_paper(config.copies, nodes);
+    let ratio = mean / predicted_view_size(config.copies, nodes);
     println!("{nodes} nodes, {bootstrap:?}, {config:?}: {mean:.2}, {ratio:.3} of (c+1) ln n");
     mean
 }
@@ -62,9 +62,9 @@ fn plain(copies: usize) -> ScampConfig {
 #[track_caller]
 fn check_random_contacts(nodes: usize, copies: usize) {
     let mean = mean(nodes, Bootstrap::Random, &plain(copies));
-    let expected = corrected(copies, nodes);
+    let expected = corrected_view_size(copies, nodes);
     assert!((mean / expected - 1.0).abs() < 0.1, "{mean} is not within 10 % of {expected}");
-    assert!(mean < by_the_paper(copies, nodes));
+    assert!(mean < predicted_view_size(copies, nodes));
 }
 
 #[test]
@@ -77,12 +77,13 @@ fn the_mean_view_grows_with_the_logarithm_of_the_cluster_size() {
 #[test]
 #[ignore = "long tier"]
 fn with_indirection_a_common_contact_works_like_random_contacts() {
-    let (nodes, copies) = (100, 5);
+    let nodes = 100;
+    let copies = 5;
     let one = |indirection| {
         let config = ScampConfig { indirection, ..plain(copies) };
         mean(nodes, Bootstrap::Contact, &config)
     };
-    let paper = by_the_paper(copies, nodes);
+    let paper = predicted_view_size(copies, nodes);
     assert!(one(0) > 1.3 * paper, "with one contact and no indirection the views are too large");
     assert!(one(ScampConfig::default().indirection) < 1.1 * paper);
 }
@@ -97,7 +98,7 @@ fn nightly_views_of_a_thousand_nodes() {
     // The first member in every view is the common contact, so all random walks return to it.
     let mean =
         mean(1_000, Bootstrap::Contact, &ScampConfig { copies: 2, ..ScampConfig::default() });
-    assert!(mean < 2.5 * by_the_paper(2, 1_000));
+    assert!(mean < 2.5 * predicted_view_size(2, 1_000));
 }
 
 /// After a third of the nodes died at once, the others are still connected.
@@ -119,11 +120,11 @@ fn the_overlay_survives_the_death_of_a_third() {
     }
 }
 
-/// A node leaves, loses its state, and joins again with an earlier clock. Much later it dials the
-/// first node that remembers the leave.
+/// With these seeds, a node leaves, loses its state, and rejoins with its clock set back. Much
+/// later it first dials a node that remembers the leave.
 #[test]
 #[ignore = "long tier"]
-fn an_old_removal_does_not_end_a_later_stay_of_a_node_whose_clock_went_back() {
+fn an_old_removal_does_not_cancel_a_later_join_of_a_node_whose_clock_went_back() {
     for (seed, nodes) in [(157, 5), (393, 8)] {
         let strategy = StrategyConfig::ScampV1(ScampConfig::default());
         let manager = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });

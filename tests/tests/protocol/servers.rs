@@ -1,4 +1,4 @@
-//! Servers in the simulator keep their promises during all kinds of faults.
+//! A `GenServer` keeps its call guarantees under crashes and partitions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,11 +17,11 @@ use crate::setup::{form_mesh, watched};
 
 const NODES: usize = 4;
 
-/// A bank with a sum. Each sum that it replies is greater than the previous one.
+/// A server that adds up deposits. Each sum that it replies is greater than the previous one.
 #[derive(Debug, Default)]
 struct Bank {
-    /// The number of the node's start to which the bank belongs.
-    life: u32,
+    /// Which start of its node this bank belongs to.
+    start_count: u32,
     sum: u64,
 }
 
@@ -44,7 +44,7 @@ impl GenServer for Bank {
         _: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         self.sum += more;
-        CallResult::reply((self.life, self.sum))
+        CallResult::reply((self.start_count, self.sum))
     }
 
     fn handle_cast(&mut self, Add(more): Add, _: &mut ActorContext<'_>) -> Next<Self> {
@@ -56,14 +56,14 @@ impl GenServer for Bank {
 /// A record of the customers' calls and replies.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// The replied sums, by the number of the bank's start.
-    answered: BTreeMap<u32, Vec<u64>>,
-    asked: u64,
+    /// The sums in the replies, by the start of the bank that sent them.
+    replies: BTreeMap<u32, Vec<u64>>,
+    sent: u64,
     /// How many calls have got a reply or have failed.
-    over: u64,
+    completed: u64,
 }
 
-/// A customer that repeatedly pays in one unit.
+/// A client that keeps depositing one unit.
 #[derive(Debug)]
 struct Customer {
     bank: ServerRef<Bank>,
@@ -77,7 +77,7 @@ impl Customer {
         self.bank.cast(cx, &Add(1)).unwrap();
         let timeout = Some(Duration::from_millis(700));
         self.waiting = Some(self.bank.call(cx, &Add(1), timeout).unwrap());
-        self.ledger.lock().unwrap().asked += 1;
+        self.ledger.lock().unwrap().sent += 1;
         Next::Wait
     }
 }
@@ -113,10 +113,10 @@ impl GenServer for Customer {
             return Next::Wait;
         };
         let mut ledger = self.ledger.lock().unwrap();
-        ledger.over += 1;
+        ledger.completed += 1;
         match answer {
-            Ok((life, sum)) => {
-                ledger.answered.entry(life).or_default().push(sum);
+            Ok((start_count, sum)) => {
+                ledger.replies.entry(start_count).or_default().push(sum);
                 drop(ledger);
                 self.pay(cx)
             }
@@ -135,9 +135,9 @@ fn cluster(seed: u64, ledger: &Arc<Mutex<Ledger>>) -> World {
     let ids: Arc<Mutex<Vec<NodeId>>> = Arc::default();
     let ledger = Arc::clone(ledger);
     let known = Arc::clone(&ids);
-    world.set_program(std::rc::Rc::new(move |node, life| {
+    world.set_program(std::rc::Rc::new(move |node, start_count| {
         if node == 0 {
-            let bank = ServerProcess::new(Bank { life, sum: 0 });
+            let bank = ServerProcess::new(Bank { start_count, sum: 0 });
             let options = SpawnOptions { name: Some(name()), ..SpawnOptions::default() };
             return vec![(Box::new(bank), options)];
         }
@@ -152,30 +152,30 @@ fn cluster(seed: u64, ledger: &Arc<Mutex<Ledger>>) -> World {
     world
 }
 
-/// Checks that each bank replied every sum only once, and that few calls are still open.
-fn judge(seed: u64, ledger: &Ledger, dead_customers: u64) {
-    for (life, sums) in &ledger.answered {
+/// Checks that no bank replied the same sum twice, and that few calls are still pending.
+fn check_ledger(seed: u64, ledger: &Ledger, dead_customers: u64) {
+    for (start_count, sums) in &ledger.replies {
         let mut once = sums.clone();
         once.sort_unstable();
         once.dedup();
-        assert_eq!(once.len(), sums.len(), "seed {seed}: bank {life} replied a sum twice");
+        assert_eq!(once.len(), sums.len(), "seed {seed}: bank {start_count} replied a sum twice");
     }
-    let waiting = ledger.asked - ledger.over;
+    let waiting = ledger.sent - ledger.completed;
     assert!(waiting <= (NODES as u64 - 1) + dead_customers, "seed {seed}: too many calls are open");
 }
 
 #[test]
 #[ignore = "long tier"]
 fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
-    let mut lives = 0;
+    let mut bank_starts = 0;
     let seeds = 0..tier::pick_with_nightly(6, 20, 60);
     for seed in seeds.clone() {
         let ledger = Arc::default();
         let mut world = cluster(seed, &ledger);
         let mut killed = 0;
-        for trouble in 0..6 {
+        for round in 0..6 {
             world.run_for(Duration::from_secs(3));
-            let dice = draw(seed, Label::Application, 99, trouble);
+            let dice = draw(seed, Label::Application, 99, round);
             let victim = (dice % NODES as u64) as usize;
             match dice >> 32 & 3 {
                 0 => world.partition(&[&[0, victim], &others(victim)]),
@@ -189,15 +189,15 @@ fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
             }
         }
         world.heal();
-        let before = ledger.lock().unwrap().over;
+        let before = ledger.lock().unwrap().completed;
         world.run_for(Duration::from_secs(120));
         assert_eq!(world.violations(), [], "seed {seed}");
         let ledger = ledger.lock().unwrap();
-        assert!(ledger.over > before + 100, "seed {seed}: too few calls after the faults");
-        judge(seed, &ledger, killed);
-        lives += ledger.answered.len();
+        assert!(ledger.completed > before + 100, "seed {seed}: too few calls after the faults");
+        check_ledger(seed, &ledger, killed);
+        bank_starts += ledger.replies.len();
     }
-    assert!(lives > seeds.count(), "some banks must have restarted: {lives}");
+    assert!(bank_starts > seeds.count(), "some banks must have restarted: {bank_starts}");
 }
 
 fn others(victim: usize) -> Vec<usize> {

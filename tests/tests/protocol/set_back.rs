@@ -1,8 +1,7 @@
-//! A virtual machine is set back to a snapshot, and its process continues with old memory.
+//! A virtual machine is rolled back to a snapshot, and its process continues with stale memory.
 //!
-//! The simulator's world cannot set a node back. But equal events produce equal nodes, so a second
-//! run of the same script recreates the earlier state. This needs a simple network that the test
-//! controls.
+//! `World` cannot roll a node back. But nodes are deterministic, so a second run of the same script
+//! recreates the earlier state. This needs a simple network that the test controls.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,8 +19,8 @@ const NODES: usize = 3;
 
 type End = (usize, ConnectionId);
 
-/// Complete nodes, and connections without latency.
-struct Net {
+/// Real node state machines, connected by a network without latency.
+struct TestNetwork {
     now: Instant,
     nodes: Vec<Node>,
     wakes: Vec<Option<Instant>>,
@@ -42,9 +41,9 @@ fn number(payload: &Bytes) -> u64 {
     u64::from_be_bytes(payload[..].try_into().unwrap())
 }
 
-impl Net {
-    /// Three nodes that have been a cluster for a while and have sent messages.
-    fn past() -> Self {
+impl TestNetwork {
+    /// The state at the snapshot: three nodes that have formed a cluster and exchanged messages.
+    fn at_snapshot() -> Self {
         let mut net = Self {
             now: Instant::from_secs(1),
             nodes: Vec::new(),
@@ -138,7 +137,7 @@ impl Net {
         }
     }
 
-    /// Both nodes get new random seeds for each connection, as the drivers do it.
+    /// Opens a connection. Both nodes get a new random seed for it, as they do from real drivers.
     fn open(&mut self, node: usize, connection: ConnectionId, addresses: &[Address]) {
         self.connections += 1;
         let mut seed = [0; 32];
@@ -194,35 +193,39 @@ impl Net {
     }
 
     /// The connections of the first node.
-    fn own_connections(&self) -> Vec<ConnectionId> {
+    fn first_nodes_connections(&self) -> Vec<ConnectionId> {
         let ends = self.links.iter().flat_map(|(one, other)| [*one, *other]);
         ends.filter(|(node, _)| *node == 0).map(|(_, connection)| connection).collect()
     }
 
-    /// Sets the first node back to its earlier state. Its connections are dead. The others notice
-    /// at once. The first node notices when it is told that its old connections, which are
-    /// returned, are closed.
-    fn set_back(&mut self) -> Vec<ConnectionId> {
-        let mut past = Self::past();
-        self.own_connections().into_iter().for_each(|connection| self.close((0, connection)));
-        self.nodes[0] = past.nodes.swap_remove(0);
-        self.wakes[0] = past.wakes[0];
+    /// Rolls the first node back to the snapshot, which breaks its connections. Its peers notice at
+    /// once. Returns the connections that the node had at the snapshot: it believes them to be open
+    /// until the caller reports them closed.
+    fn roll_back(&mut self) -> Vec<ConnectionId> {
+        let mut at_snapshot = Self::at_snapshot();
+        self.first_nodes_connections()
+            .into_iter()
+            .for_each(|connection| self.close((0, connection)));
+        self.nodes[0] = at_snapshot.nodes.swap_remove(0);
+        self.wakes[0] = at_snapshot.wakes[0];
         self.settle();
         (self.acknowledged, self.delivered, self.broadcast) = Default::default();
-        past.own_connections()
+        at_snapshot.first_nodes_connections()
     }
 }
 
+/// `undone` messages are sent between the snapshot and the rollback, and `unnoticed` ones after the
+/// rollback but before the sender notices its broken connections.
 #[test]
-fn acknowledged_messages_have_arrived_although_the_sender_was_set_back() {
+fn no_acknowledged_message_is_lost_after_the_sender_is_rolled_back() {
     for undone in [0, 1, 10, 60] {
         for unnoticed in [0, 1, 10, 30] {
-            // The undone period may include new sessions.
-            for parted in [false, true] {
-                let mut net = Net::past();
+            // With `reconnects`, new sessions begin in the period that is rolled back.
+            for reconnects in [false, true] {
+                let mut net = TestNetwork::at_snapshot();
                 for number in 100..100 + undone {
-                    if parted && number == 105 {
-                        let all = net.own_connections();
+                    if reconnects && number == 105 {
+                        let all = net.first_nodes_connections();
                         all.into_iter().for_each(|connection| {
                             let reason = CloseReason::Broken;
                             net.close((0, connection));
@@ -234,7 +237,7 @@ fn acknowledged_messages_have_arrived_although_the_sender_was_set_back() {
                     net.run_for(SECOND / 10);
                 }
                 net.run_for(SECOND);
-                let dead = net.set_back();
+                let dead = net.roll_back();
                 (200..200 + unnoticed).for_each(|number| net.send(number));
                 for connection in dead {
                     net.handle(0, Event::Closed { connection, reason: CloseReason::Broken });
@@ -242,7 +245,8 @@ fn acknowledged_messages_have_arrived_although_the_sender_was_set_back() {
                 net.run_for(40 * SECOND);
                 (300..320).for_each(|number| net.send(number));
                 net.run_for(90 * SECOND);
-                let case = format!("{undone} undone, {unnoticed} unnoticed, parted: {parted}");
+                let case =
+                    format!("{undone} undone, {unnoticed} unnoticed, reconnects: {reconnects}");
                 let reached: BTreeSet<u64> =
                     net.delivered.iter().map(|(_, number)| *number).collect();
                 let all: BTreeSet<u64> = (200..200 + unnoticed).chain(300..320).collect();

@@ -1,4 +1,4 @@
-//! What the tests share: worlds with checkers, meshes, and rules that drop or count frames.
+//! Shared test helpers: worlds with checkers, meshes, and rules that drop or count frames.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ pub(crate) fn is_mesh(world: &World) -> bool {
     mesh::problem(world, &[(0..world.hosts().len()).collect()]).is_none()
 }
 
-/// Drops the frames that `is_lost` accepts from now on.
+/// From now on, drops the frames that match `is_lost`.
 pub(crate) fn drop_frames(world: &mut World, is_lost: impl Fn(&InFlight<'_>) -> bool + 'static) {
     world.rule(move |sent: &InFlight<'_>| match is_lost(sent) {
         true => Verdict::Drop,
@@ -36,7 +36,7 @@ pub(crate) fn drop_frames(world: &mut World, is_lost: impl Fn(&InFlight<'_>) -> 
     });
 }
 
-/// Counts the frames that `is_counted` accepts from now on.
+/// From now on, counts the frames that match `is_counted`.
 pub(crate) fn count_frames(
     world: &mut World,
     is_counted: impl Fn(&InFlight<'_>) -> bool + 'static,

@@ -1,4 +1,4 @@
-//! Nodes notice a silent peer quickly. The cost does not grow with the square of the cluster size.
+//! Failure detection: nodes detect a silent peer quickly, with less than quadratic ping traffic.
 
 use std::sync::Arc;
 
@@ -35,15 +35,16 @@ fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
             |world: &World| (0..NODES).all(|node| node == 7 || !world.is_connected(node, 7));
         assert!(world.run_until(noticed, Duration::from_secs(10)), "seed {seed}");
         for node in (0..NODES).filter(|node| *node != 7) {
-            let told = world.notifications(node).iter().map(|(_, told)| told);
-            let about = |told: &&Notification| match told {
+            let notifications =
+                world.notifications(node).iter().map(|(_, notifications)| notifications);
+            let about = |notifications: &&Notification| match notifications {
                 Notification::PeerSuspected { instance, .. } => {
                     world.number(instance.node) == Some(7)
                 }
                 Notification::NodeDown { instance, .. } => world.number(instance.node) == Some(7),
                 _ => false,
             };
-            let about: Vec<_> = told.filter(about).collect();
+            let about: Vec<_> = notifications.filter(about).collect();
             let [Notification::PeerSuspected { .. }, Notification::NodeDown { .. }] = about[..]
             else {
                 panic!("seed {seed}, node {node}: {about:?}");
@@ -58,11 +59,11 @@ fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
 
 #[test]
 #[ignore = "long tier"]
-fn at_rest_a_node_pings_a_few_peers_often_and_the_others_rarely() {
+fn an_idle_node_pings_a_few_peers_often_and_the_others_rarely() {
     let mut world = mesh(1);
     let each = pings_in_a_minute(&mut world) / NODES as u64;
-    // Each node watches four peers closely, and about every 3 s one end of such a pair pings the
-    // other. In addition, one end pings each of the 29 peers, and as many other lanes, every 24 s.
+    // Each node closely monitors four peers: one end of each such pair pings about every 3 s. In
+    // addition, one end of each of the 29 sessions, and of as many other lanes, pings every 24 s.
     assert!((40..140).contains(&each), "{each} pings per node and minute");
     assert_eq!(world.violations(), []);
 }
@@ -74,8 +75,8 @@ fn all_peers_notice_a_hanging_node(world: &mut World) {
         let others = (0..nodes).filter(|node| *node != hanging);
         others.filter(|node| world.is_connected(*node, hanging)).collect()
     };
-    let most = (0..nodes).map(|node| peers(world, node).len()).max();
-    assert!(most > Some(8), "no node has many sessions: {most:?}");
+    let max_peers = (0..nodes).map(|node| peers(world, node).len()).max();
+    assert!(max_peers > Some(8), "no node has many sessions: {max_peers:?}");
     for hanging in 0..nodes {
         let peers = peers(world, hanging);
         world.pause(hanging);

@@ -10,7 +10,7 @@ use partisan_sim::{World, WorldOptions, check};
 
 const FOREVER: Duration = Duration::MAX;
 
-fn views() -> ManagerConfig {
+fn hyparview() -> ManagerConfig {
     let xbot = XBotConfig {
         interval: FOREVER,
         cost_memory: FOREVER,
@@ -60,7 +60,7 @@ fn broadcasts() -> BroadcastConfig {
 
 #[test]
 fn every_duration_may_be_the_maximum() {
-    for manager in [views(), mesh()] {
+    for manager in [hyparview(), mesh()] {
         let mut config = Config { manager, broadcast: broadcasts(), ..Config::default() };
         let connections = &mut config.connections;
         connections.dial_timeout = FOREVER;

@@ -1,8 +1,8 @@
-//! A star through the life of a deployment.
+//! A client-server (star) cluster under the operations of a real deployment.
 //!
-//! In the workload, the seed draws the number of clients and a series of operations: mass
-//! disconnections, rolling restarts, outages, and servers that are added or replaced. All clients
-//! must be back soon after each one, and spread evenly ten minutes after the last.
+//! The seed picks the number of clients and a series of operations: mass disconnections, rolling
+//! restarts, outages, and servers that are added or replaced. All clients must reconnect soon after
+//! each operation, and be evenly balanced over the servers ten minutes after the last.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEED=17 \
@@ -36,7 +36,7 @@ struct Star {
     world: World,
     config: Arc<Config>,
     ledger: broadcast::Ledger,
-    /// The servers that run.
+    /// The servers that are running.
     servers: Vec<usize>,
     clients: Vec<usize>,
 }
@@ -97,7 +97,7 @@ impl Star {
             Operation::ReplaceServers => {
                 for _ in 0..self.servers.len() {
                     self.add_server();
-                    // Nobody removes it, and its address answers no dial.
+                    // The old server is not removed from the membership, and dials to it time out.
                     let old = self.servers.remove(0);
                     self.world.crash(old);
                     self.world.run_for(Duration::from_millis(100));
@@ -109,6 +109,7 @@ impl Star {
         Ok(())
     }
 
+    /// Partitions the dead hosts from the live ones, so that dials to them time out.
     fn silence_dead_hosts(&mut self) {
         let (live, dead): (Vec<_>, Vec<_>) = (0..self.world.hosts().len())
             .partition(|node| self.world.hosts()[*node].node().is_some());
@@ -130,9 +131,10 @@ impl Star {
     fn losses_among_servers(&self) -> usize {
         let ids: Vec<_> =
             self.servers.iter().map(|it| self.world.hosts()[*it].name().id()).collect();
-        let news = self.servers.iter().flat_map(|server| self.world.notifications(*server));
-        let is_loss = |news: &Notification| matches!(news, Notification::NodeDown { instance, .. } if ids.contains(&instance.node));
-        news.filter(|(_, news)| is_loss(news)).count()
+        let notifications =
+            self.servers.iter().flat_map(|server| self.world.notifications(*server));
+        let is_loss = |notifications: &Notification| matches!(notifications, Notification::NodeDown { instance, .. } if ids.contains(&instance.node));
+        notifications.filter(|(_, notifications)| is_loss(notifications)).count()
     }
 
     fn servers_of(&self, client: usize) -> Vec<usize> {
@@ -154,24 +156,27 @@ impl Star {
         }
     }
 
-    fn shares(&self) -> Vec<usize> {
+    /// The number of connected clients of each server.
+    fn client_counts(&self) -> Vec<usize> {
         let share = |server: &usize| {
             self.clients.iter().filter(|it| self.world.is_connected(**it, *server)).count()
         };
         self.servers.iter().map(share).collect()
     }
 
-    /// Runs for ten minutes in which no client may lack a server, and checks the shares.
+    /// Runs for ten minutes, during which each client must keep two servers. Then checks that the
+    /// clients are balanced over the servers.
     fn check_balance(&mut self) -> Result<(), String> {
         (0..600).try_for_each(|_| self.await_clients(Duration::ZERO))?;
-        let shares = self.shares();
+        let client_counts = self.client_counts();
         let fair = 2 * self.clients.len() / self.servers.len();
-        if !shares.iter().all(|share| (fair / 2..=fair * 3 / 2).contains(share)) {
-            return Err(format!("the shares are {shares:?}, and {fair} is fair"));
+        if !client_counts.iter().all(|share| (fair / 2..=fair * 3 / 2).contains(share)) {
+            return Err(format!("the shares are {client_counts:?}, and {fair} is fair"));
         }
         let config = ClientServerConfig::default();
-        let is_crowded = |it: &&usize| star::kept(&self.world, **it).len() != config.servers;
-        match (self.clients.iter().find(is_crowded), self.world.violations()) {
+        let has_wrong_server_count =
+            |it: &&usize| star::kept(&self.world, **it).len() != config.servers;
+        match (self.clients.iter().find(has_wrong_server_count), self.world.violations()) {
             (None, []) => Ok(()),
             (client, violations) => Err(format!("surplus at {client:?}, or {violations:?}")),
         }
@@ -181,7 +186,7 @@ impl Star {
 fn run_workload(seed: u64) -> Result<(), String> {
     use Operation::*;
     let mut stream = Stream::new(seed, Label::Faults, 0);
-    // Large stars are rare, because they take long.
+    // Large clusters are chosen rarely, because they are slow to simulate.
     let max_clients = tier::pick(60, 2_000 >> stream.below(5));
     let clients = max_clients - stream.below(max_clients / 4);
     let mut operations = vec![MassDisconnection, RollingRestart, Outage, AddServer, ReplaceServers];
@@ -229,6 +234,7 @@ fn clients_return_to_servers_after_a_rolling_restart() {
     star.check_balance().unwrap();
 }
 
+/// All servers are replaced three times without being removed, so clients know many dead ones.
 #[test]
 fn a_failover_skips_the_servers_of_earlier_deployments() {
     for on_demand in [OnDemandConfig::default(), OnDemandConfig::enabled()] {
@@ -239,7 +245,8 @@ fn a_failover_skips_the_servers_of_earlier_deployments() {
     }
 }
 
-/// All servers that it believes to be up are gone, and no server is left to tell it so.
+/// All servers that the client believes to be up have crashed, so none is left to report that the
+/// first server has restarted.
 #[test]
 fn a_client_finds_a_server_that_it_believes_to_be_down() {
     let mut star = Star::new(1, 3, OnDemandConfig::default());
@@ -252,14 +259,14 @@ fn a_client_finds_a_server_that_it_believes_to_be_down() {
     star.world.restart(0, WITH_STATE);
     star.silence_dead_hosts();
     star.world.run_for(MINUTE);
-    assert_eq!(star.shares()[0], 3);
+    assert_eq!(star.client_counts()[0], 3);
 }
 
 #[test]
-fn moves_lose_no_message_and_no_broadcast() {
+fn rebalancing_clients_loses_no_message_and_no_broadcast() {
     let mut star = Star::new(1, 6, OnDemandConfig::enabled());
     (0..3).for_each(|_| star.add_server());
-    let before = star.shares();
+    let before = star.client_counts();
     let mut sent = 0;
     for turn in 0..tier::pick(240, 2_400) {
         for (index, client) in star.clients.iter().copied().enumerate() {
@@ -273,21 +280,21 @@ fn moves_lose_no_message_and_no_broadcast() {
         star.world.run_for(tier::pick(SECOND, SECOND / 10));
     }
     star.world.run_for(10 * SECOND);
-    assert_ne!(star.shares(), before);
+    assert_ne!(star.client_counts(), before);
     let delivered: usize = star.world.live().map(|node| star.world.deliveries(node).len()).sum();
     assert_eq!(delivered, sent);
     assert_eq!(broadcast::problem(&star.world, &star.ledger), None);
     assert_eq!(star.world.violations(), []);
 }
 
-/// Its application could not reach the former server any more.
+/// After a rebalancing, the client's application could no longer reach its former server.
 #[test]
-fn a_client_without_sessions_on_demand_does_not_move() {
+fn a_client_without_sessions_on_demand_is_not_rebalanced() {
     let mut star = Star::new(1, 6, OnDemandConfig::default());
-    let before = star.shares();
+    let before = star.client_counts();
     (0..3).for_each(|_| star.add_server());
     star.world.run_for(5 * MINUTE);
-    assert_eq!(star.shares(), [&before[..], &[0, 0, 0]].concat());
+    assert_eq!(star.client_counts(), [&before[..], &[0, 0, 0]].concat());
 }
 
 #[test]
@@ -302,7 +309,7 @@ fn a_client_keeps_as_many_servers_as_its_application_joins() {
 }
 
 #[test]
-fn a_move_spares_a_session_until_its_monitor_has_ended() {
+fn rebalancing_keeps_a_session_open_while_a_monitor_uses_it() {
     let mut star = Star::new(1, 8, OnDemandConfig::enabled());
     let (watched, _) = Probe::spawn(&mut star.world, 0, |_| {});
     let watch =
@@ -310,12 +317,12 @@ fn a_move_spares_a_session_until_its_monitor_has_ended() {
     let logs: Vec<_> = star.clients.iter().map(watch).collect();
     (0..3).for_each(|_| star.add_server());
     star.world.run_for(5 * MINUTE);
-    assert_eq!(star.shares()[0], 8);
+    assert_eq!(star.client_counts()[0], 8);
     assert!(logs.iter().all(|(_, log)| log.lock().unwrap().is_empty()));
 
     Probe::spawn(&mut star.world, 0, move |cx| cx.exit(watched, ExitReason::Kill));
     star.world.run_for(MINUTE);
-    assert!(star.shares()[0] < 8);
+    assert!(star.client_counts()[0] < 8);
     star.clients.iter().for_each(|client| assert_eq!(star.servers_of(*client).len(), 2));
     assert_eq!(star.world.violations(), []);
 }

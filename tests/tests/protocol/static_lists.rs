@@ -1,4 +1,4 @@
-//! What a node of the static manager lists after its configuration has changed.
+//! The member list of the static manager after a node's configuration has changed.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::setup::watched;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn listing(peers: &[usize], refuse_unlisted: bool) -> Arc<Config> {
+fn config_with_peers(peers: &[usize], refuse_unlisted: bool) -> Arc<Config> {
     let peer =
         |node: &usize| StaticPeer { name: node_name(*node), addresses: vec![address(*node)] };
     let peers = peers.iter().map(peer).collect();
@@ -22,8 +22,8 @@ fn listing(peers: &[usize], refuse_unlisted: bool) -> Arc<Config> {
 
 /// Four nodes. Nodes 0 to 2 list each other, and node 3 lists nobody.
 fn cluster() -> World {
-    let mut world = watched(1, Config::clone(&listing(&[], false)));
-    (0..3).for_each(|_| _ = world.add_node_with(listing(&[0, 1, 2], false), None));
+    let mut world = watched(1, Config::clone(&config_with_peers(&[], false)));
+    (0..3).for_each(|_| _ = world.add_node_with(config_with_peers(&[0, 1, 2], false), None));
     world.add_node();
     world.run_for(MINUTE);
     world
@@ -39,15 +39,17 @@ fn restart_first(world: &mut World, config: Arc<Config>) {
 fn failed_dials_in_a_minute(world: &mut World) -> usize {
     let before = world.notifications(0).len();
     world.run_for(MINUTE);
-    let news = world.notifications(0)[before..].iter();
-    news.filter(|(_, news)| matches!(news, Notification::DialFailed { .. })).count()
+    let notifications = world.notifications(0)[before..].iter();
+    notifications
+        .filter(|(_, notifications)| matches!(notifications, Notification::DialFailed { .. }))
+        .count()
 }
 
 #[test]
 fn a_peer_that_was_deleted_from_the_configuration_is_neither_a_member_nor_dialed() {
     let mut world = cluster();
     world.crash(2);
-    restart_first(&mut world, listing(&[0, 1], false));
+    restart_first(&mut world, config_with_peers(&[0, 1], false));
     assert_eq!(world.members(0), [0, 1].into());
     assert_eq!(failed_dials_in_a_minute(&mut world), 0);
     assert_eq!(world.violations(), []);
@@ -56,7 +58,7 @@ fn a_peer_that_was_deleted_from_the_configuration_is_neither_a_member_nor_dialed
 #[test]
 fn refuse_unlisted_refuses_a_peer_that_was_deleted_from_the_configuration() {
     let mut world = cluster();
-    restart_first(&mut world, listing(&[0, 1], true));
+    restart_first(&mut world, config_with_peers(&[0, 1], true));
     assert!(world.is_connected(0, 1));
     assert!(!world.is_connected(0, 2));
 }
@@ -67,12 +69,12 @@ fn a_joined_peer_stays_until_the_configuration_has_listed_and_dropped_it() {
     world.join(0, 3);
     world.run_for(MINUTE);
     for _ in 0..2 {
-        restart_first(&mut world, listing(&[1], true));
+        restart_first(&mut world, config_with_peers(&[1], true));
         assert_eq!(world.members(0), [0, 1, 3].into());
         assert!(world.is_connected(0, 3));
     }
-    restart_first(&mut world, listing(&[1, 3], true));
-    restart_first(&mut world, listing(&[1], true));
+    restart_first(&mut world, config_with_peers(&[1, 3], true));
+    restart_first(&mut world, config_with_peers(&[1], true));
     assert_eq!(world.members(0), [0, 1].into());
 }
 

@@ -1,4 +1,4 @@
-//! How often a node with many members writes its state.
+//! A node with many members limits the rate at which it persists its state.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ fn spec(name: &str, role: &str) -> NodeSpec {
     NodeSpec::new(name.parse().unwrap(), vec![], &Channels::default(), tags).unwrap()
 }
 
-/// The state of a server that knows so many clients.
+/// The stored state of a server that knows this many clients.
 fn snapshot(server: &NodeSpec, clients: usize) -> Snapshot {
     let entry = |number| {
         let spec = Arc::new(spec(&format!("client{number}@test"), "client"));
@@ -29,8 +29,8 @@ fn snapshot(server: &NodeSpec, clients: usize) -> Snapshot {
     Snapshot { name: server.name().clone(), incarnation: FIRST, joined: FIRST, entries }
 }
 
-/// Removes a client every 50 ms for four seconds, and then stops the server or lets it rest. Returns
-/// the bytes that it wrote during the removals, and the clients in its last write.
+/// Removes a client every 50 ms for four seconds, and then stops the server or leaves it idle.
+/// Returns the bytes that it wrote during the removals, and the client count of its last write.
 fn churn(clients: usize, stops: bool) -> (usize, usize) {
     let spec = spec("server@test", "server");
     let snapshot = snapshot(&spec, clients);
@@ -70,7 +70,7 @@ fn writes(out: &Outbox) -> impl Iterator<Item = &[u8]> {
 }
 
 #[test]
-fn a_large_state_is_written_at_the_rate_of_a_small_one_and_no_change_is_lost() {
+fn a_large_state_is_written_at_the_byte_rate_of_a_small_one_and_no_change_is_lost() {
     let (small, _) = churn(500, false);
     for stops in [false, true] {
         let (large, stored) = churn(5_000, stops);

@@ -105,7 +105,7 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
             let target = world.hosts()[node].name().id();
             let from = (dice >> 32) as usize % NODES;
             let panics = dice >> 40 & 1 == 0 && whom != "below";
-            world.spawn(from, Killer((target, name(whom)).into(), panics));
+            world.spawn(from, Killer { victim: (target, name(whom)).into(), by_panic: panics });
             if dice >> 44 & 7 == 0 {
                 *failing.lock().unwrap() = (dice >> 48) as u32 % 4;
             }

@@ -1,5 +1,5 @@
-//! Topics and presence, in a full mesh and under HyParView: subscribers miss nothing untold, and
-//! all nodes know the same values.
+//! Topics and presence, in a full mesh and under HyParView. Subscribers are notified of every
+//! publication that they miss, and all nodes converge on the same presence values.
 
 mod disturbed;
 mod far;
@@ -41,26 +41,31 @@ const RESTART: Restart = Restart { keep_state: true, new_address: false };
 /// A publisher, and the number of one of its publications.
 type Publication = (ProcessId, u64);
 
-/// What the users did and saw.
+/// A record of what the [`User`] processes did and observed.
 #[derive(Debug, Default)]
 struct Ledger {
-    /// When each publication was asked for, and its topic.
+    /// When each publication was requested, and its topic.
     published: BTreeMap<Publication, (Instant, TopicName)>,
     subscribers: BTreeMap<ProcessId, Subscription>,
     /// The last value of each member.
     values: BTreeMap<ProcessId, Value>,
-    /// The group, as each follower was told it.
+    /// The group as each follower sees it.
     followed: BTreeMap<ProcessId, BTreeMap<ProcessId, Option<Value>>>,
 }
 
 #[derive(Debug)]
 struct Subscription {
     topic: TopicName,
-    /// When the server answered.
+    /// When the server confirmed the subscription.
     since: Option<Instant>,
     events: Vec<(Instant, TopicEvent<Publication>)>,
 }
 
+/// The topic named `topic N`.
+#[derive(Clone, Copy)]
+struct Topic(u64);
+
+/// The application under test: it spawns users, and checks what they observed.
 #[derive(Clone, Debug, Default)]
 struct Trial(Arc<Mutex<Ledger>>);
 
@@ -69,10 +74,10 @@ struct Trial(Arc<Mutex<Ledger>>);
 #[derive(Debug)]
 struct User {
     trial: Trial,
-    reads: TopicName,
-    writes: TopicName,
+    subscribed_topic: TopicName,
+    published_topic: TopicName,
     rounds: u64,
-    ends: bool,
+    exits: bool,
     subscribing: Option<Pending<TopicReply>>,
     publishing: Vec<(Pending<TopicReply>, u64, Instant)>,
     joining: Option<(Pending<MemberReply>, Value)>,
@@ -89,7 +94,7 @@ fn topic_server() -> ProcessName {
 impl Actor for User {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
-        let topic = self.reads.clone();
+        let topic = self.subscribed_topic.clone();
         let subscribe = TopicCall::Subscribe(topic.clone(), me, WhenFull::Miss);
         self.subscribing = TopicServer::on(me.node).call(cx, &subscribe, None).ok();
         let subscription = Subscription { topic, since: None, events: Vec::new() };
@@ -123,7 +128,7 @@ impl Actor for User {
                     ledger.subscribers.get_mut(&me).unwrap().since = Some(cx.now());
                 }
                 for (_, number, at) in self.publishing.iter().filter(|(call, ..)| done(call)) {
-                    ledger.published.insert((me, *number), (*at, self.writes.clone()));
+                    ledger.published.insert((me, *number), (*at, self.published_topic.clone()));
                 }
                 if let Some((call, value)) = &self.joining
                     && call.answer(&signal) == Some(Ok(MemberReply::Done))
@@ -140,14 +145,15 @@ impl User {
     fn next_round(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         if self.rounds == 0 {
-            if self.ends {
+            if self.exits {
                 cx.end(ExitReason::Normal);
             }
             return;
         }
         self.rounds -= 1;
         let number = self.publishing.len() as u64;
-        let publish = TopicCall::publish(&self.writes, ChannelId::DEFAULT, &(me, number)).unwrap();
+        let publish =
+            TopicCall::publish(&self.published_topic, ChannelId::DEFAULT, &(me, number)).unwrap();
         let call = TopicServer::on(me.node).call(cx, &publish, None).unwrap();
         self.publishing.push((call, number, cx.now()));
         let value = Value::new(&number).unwrap();
@@ -171,24 +177,21 @@ impl Application for Trial {
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
         if dice.is_multiple_of(3) {
             let dice = dice / 3;
-            self.spawn(
-                world,
-                node,
-                [dice % 3, dice / 3 % 3],
-                dice / 9 % 12,
-                !(dice / 108).is_multiple_of(3),
-            );
+            let topics = [dice % 3, dice / 3 % 3];
+            let rounds = dice / 9 % 12;
+            let exits = !(dice / 108).is_multiple_of(3);
+            self.spawn(world, node, topics, rounds, exits);
         }
     }
 
-    /// Topics and values need no messages at rest.
+    /// Topics and presence add no traffic to that of groups when the cluster is idle.
     fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
         groups::Trial::default().frames_at_rest(nodes, seconds)
     }
 
     fn settle(self: Rc<Self>, world: &mut World) {
         world.run_for(10 * SECOND);
-        // Nodes give up those that they cannot reach after 180 s at the latest.
+        // Unreachable nodes are declared dead after at most 180 s.
         let end = world.now() + 200 * SECOND;
         while let Some((node, text)) = self.problem(world) {
             if world.now() >= end {
@@ -204,16 +207,41 @@ impl Trial {
         self.0.lock().unwrap()
     }
 
-    fn spawn(&self, world: &mut World, node: usize, topics: [u64; 2], rounds: u64, ends: bool) {
-        let [reads, writes] = topics.map(|it| TopicName::new(&format!("topic {it}")).unwrap());
+    /// Spawns a user that subscribes to `topic` and publishes nothing.
+    fn spawn_subscriber(&self, world: &mut World, node: usize, Topic(topic): Topic) {
+        let rounds = 0;
+        let exits = false;
+        self.spawn(world, node, [topic, topic], rounds, exits);
+    }
+
+    /// Spawns a user that publishes `count` messages to `topic`. It subscribes to topic 1.
+    fn spawn_publisher(&self, world: &mut World, node: usize, Topic(topic): Topic, count: u64) {
+        let exits = false;
+        self.spawn(world, node, [1, topic], count, exits);
+    }
+
+    /// Spawns a user that subscribes to the first of `topics`, and publishes to the second.
+    fn spawn(&self, world: &mut World, node: usize, topics: [u64; 2], rounds: u64, exits: bool) {
+        let [subscribed_topic, published_topic] =
+            topics.map(|it| TopicName::new(&format!("topic {it}")).unwrap());
         let trial = self.clone();
         let subscribing = None;
         let publishing = Vec::new();
         let joining = None;
-        let user = User { trial, reads, writes, rounds, ends, subscribing, publishing, joining };
+        let user = User {
+            trial,
+            subscribed_topic,
+            published_topic,
+            rounds,
+            exits,
+            subscribing,
+            publishing,
+            joining,
+        };
         world.spawn(node, user);
     }
 
+    /// The first violation of the guarantees, with the node on which it was found.
     fn problem(&self, world: &mut World) -> Option<(usize, String)> {
         let values = MemberRequest::Values(room()).into();
         let known = ask_all::<MemberProtocol>(world, &groups::server_name(), &values, 5 * SECOND);
@@ -226,18 +254,18 @@ impl Trial {
             let followed: BTreeMap<_, _> =
                 values.iter().cloned().map(|(it, value)| (it, Some(value))).collect();
             for node in part.iter().copied() {
-                let is_whole = |it: &TopicReply| matches!(it, TopicReply::Counts(it) if it.nodes + 1 == part.len());
-                if !counts.get(&node).is_some_and(is_whole) {
+                let knows_all_nodes = |it: &TopicReply| matches!(it, TopicReply::Counts(it) if it.nodes + 1 == part.len());
+                if !counts.get(&node).is_some_and(knows_all_nodes) {
                     return Some((node, format!("{:?} in {part:?}", counts.get(&node))));
                 }
                 if known.get(&node) != Some(&MemberReply::Values(values.clone())) {
                     return Some((node, format!("{:?} instead of {values:?}", known.get(&node))));
                 }
                 for user in world.processes(node) {
-                    if let Some(told) = ledger.followed.get(&user).filter(|it| **it != followed) {
-                        return Some((node, format!("told {told:?} instead of {values:?}")));
+                    if let Some(view) = ledger.followed.get(&user).filter(|it| **it != followed) {
+                        return Some((node, format!("told {view:?} instead of {values:?}")));
                     }
-                    if let Some(text) = ledger.untold(user, &alive) {
+                    if let Some(text) = ledger.unreported_losses(user, &alive) {
                         return Some((node, text));
                     }
                 }
@@ -248,8 +276,8 @@ impl Trial {
 }
 
 impl Ledger {
-    /// Describes what a subscriber has missed untold, or got out of order.
-    fn untold(&self, user: ProcessId, alive: &BTreeSet<ProcessId>) -> Option<String> {
+    /// Describes publications that a subscriber missed without notice, or received out of order.
+    fn unreported_losses(&self, user: ProcessId, alive: &BTreeSet<ProcessId>) -> Option<String> {
         let Subscription { topic, since, events } = self.subscribers.get(&user)?;
         let Some(since) = *since else { return Some("a subscription has no answer".into()) };
         let mut got = BTreeSet::new();
@@ -266,15 +294,16 @@ impl Ledger {
                 other => return Some(format!("{other:?} in {events:?}")),
             }
         }
-        let runs: BTreeMap<_, _> = alive.iter().map(|it| (it.node, it.birth)).collect();
+        let incarnations: BTreeMap<_, _> = alive.iter().map(|it| (it.node, it.birth)).collect();
         let of_topic = self.published.iter().filter(|(_, (_, other))| other == topic);
         let lost = of_topic.filter(|(it, (at, _))| {
-            // A node that is back has told of its gap at the end of it.
-            let is_told = match runs.get(&it.0.node) {
+            // A later `Gap` reports the loss. If the publisher's incarnation is gone, any `Gap`
+            // counts, and none is needed if the subscriber never heard from that publisher.
+            let is_reported = match incarnations.get(&it.0.node) {
                 Some(run) if *run == it.0.birth || last.contains_key(&it.0) => gap >= Some(*at),
                 _ => gap.is_some() || !last.contains_key(&it.0),
             };
-            *at > since && !got.contains(*it) && !is_told
+            *at > since && !got.contains(*it) && !is_reported
         });
         let lost: Vec<_> = lost.collect();
         (lost.len() as u64 > missed).then(|| format!("{user:?} lacks {lost:?} after {events:?}"))
@@ -285,7 +314,7 @@ fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
     for seed in 0..partisan_sim::tier::pick(1, seeds) {
         let prepare: fn(&mut World) = |world| {
             world.run_application(Rc::<Trial>::default(), 0);
-            // These nodes have started with the program for groups alone.
+            // These nodes have already started, with only a group server.
             for node in world.live().collect::<Vec<_>>() {
                 let (actor, options) =
                     process(topic_server(), ServerProcess::new(TopicServer::default()));
@@ -304,19 +333,19 @@ fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
 
 #[test]
 #[ignore = "long tier"]
-fn keep_their_promises_in_a_full_mesh_under_all_faults() {
+fn guarantees_hold_in_a_full_mesh_under_all_faults() {
     sweep(&ManagerConfig::default(), 4, 20);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn keep_their_promises_under_hyparview_and_all_faults() {
+fn guarantees_hold_under_hyparview_and_all_faults() {
     sweep(&HyParViewConfig::default().into(), 9, 5);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn keep_their_promises_under_all_faults_where_most_nodes_are_no_neighbors() {
+fn guarantees_hold_under_all_faults_when_most_nodes_are_not_neighbors() {
     sweep(&HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 12, 3);
 }
 
@@ -328,13 +357,13 @@ fn subscribed() -> (World, Rc<Trial>) {
     world.add_nodes(3);
     (1..3).for_each(|node| _ = world.join(node, 0));
     world.run_for(10 * SECOND);
-    [1, 1].into_iter().for_each(|node| trial.spawn(&mut world, node, [0, 0], 0, false));
+    [1, 1].into_iter().for_each(|node| trial.spawn_subscriber(&mut world, node, Topic(0)));
     world.run_for(SECOND);
     (world, trial)
 }
 
-fn is_publication(flying: &InFlight<'_>) -> bool {
-    matches!(flying.frame, Frame::App { payload, .. } if payload.windows(7).any(|it| it == b"topic 0") && payload[0] == 0x70)
+fn is_publication(sent: &InFlight<'_>) -> bool {
+    matches!(sent.frame, Frame::App { payload, .. } if payload.windows(7).any(|it| it == b"topic 0") && payload[0] == 0x70)
 }
 
 #[test]
@@ -342,13 +371,13 @@ fn a_publication_goes_once_to_each_node_with_a_subscriber_and_to_no_other() {
     let (mut world, trial) = subscribed();
     let copies = Rc::new(Cell::new([0; 3]));
     let counted = copies.clone();
-    world.rule(move |flying: &InFlight<'_>| {
+    world.rule(move |sent: &InFlight<'_>| {
         let mut copies = counted.get();
-        copies[flying.to] += u32::from(is_publication(flying));
+        copies[sent.to] += u32::from(is_publication(sent));
         counted.set(copies);
         Verdict::Pass
     });
-    trial.spawn(&mut world, 0, [1, 0], 5, false);
+    trial.spawn_publisher(&mut world, 0, Topic(0), 5);
     world.run_for(10 * SECOND);
     assert_eq!((copies.get(), trial.problem(&mut world)), ([0, 5, 0], None));
     let ledger = trial.ledger();
@@ -356,10 +385,11 @@ fn a_publication_goes_once_to_each_node_with_a_subscriber_and_to_no_other() {
     assert_eq!(events.filter(|(_, it)| matches!(it, TopicEvent::Message(_))).count(), 10);
 }
 
+/// The last two of three publications are dropped, so no later one reveals the loss.
 #[test]
-fn the_loss_of_the_last_publications_is_told_and_the_checker_notices_until_it_is() {
+fn trailing_losses_are_reported_as_missed_and_the_checker_fails_until_then() {
     let (mut world, trial) = subscribed();
-    trial.spawn(&mut world, 0, [1, 0], 3, false);
+    trial.spawn_publisher(&mut world, 0, Topic(0), 3);
     world.run_for(SECOND / 2);
     drop_frames(&mut world, is_publication);
     world.run_for(SECOND / 2);
@@ -371,8 +401,9 @@ fn the_loss_of_the_last_publications_is_told_and_the_checker_notices_until_it_is
     assert_eq!(last.collect::<Vec<_>>(), [TopicEvent::Missed(2), TopicEvent::Missed(2)]);
 }
 
+/// Node 0 publishes behind a partition, and crashes before the partition heals.
 #[test]
-fn a_gap_follows_what_a_node_published_while_it_was_cut_off_although_it_has_restarted() {
+fn publications_lost_in_a_partition_cause_a_gap_even_if_the_publisher_restarts() {
     for subscriber_restarts in [false, true] {
         let (mut world, trial) = subscribed();
         world.partition(&[&[0], &[1, 2]]);
@@ -380,10 +411,10 @@ fn a_gap_follows_what_a_node_published_while_it_was_cut_off_although_it_has_rest
         if subscriber_restarts {
             world.crash(1);
             world.restart(1, RESTART);
-            trial.spawn(&mut world, 1, [0, 0], 0, false);
+            trial.spawn_subscriber(&mut world, 1, Topic(0));
         }
         world.run_for(10 * SECOND);
-        trial.spawn(&mut world, 0, [1, 0], 1, false);
+        trial.spawn_publisher(&mut world, 0, Topic(0), 1);
         world.run_for(SECOND);
         world.crash(0);
         let crashed = world.now();
@@ -393,13 +424,17 @@ fn a_gap_follows_what_a_node_published_while_it_was_cut_off_although_it_has_rest
         let ledger = trial.ledger();
         let here = world.processes(1).into_iter().filter_map(|it| ledger.subscribers.get(&it));
         let last: Vec<_> = here.map(|it| it.events.last().cloned()).collect();
-        let is_told = |it: &Option<_>| matches!(it, Some((at, TopicEvent::Gap)) if *at > crashed);
-        assert!(!last.is_empty() && last.iter().all(is_told), "{subscriber_restarts}: {last:?}");
+        let is_reported =
+            |it: &Option<_>| matches!(it, Some((at, TopicEvent::Gap)) if *at > crashed);
+        assert!(
+            !last.is_empty() && last.iter().all(is_reported),
+            "{subscriber_restarts}: {last:?}"
+        );
     }
 }
 
-/// The group server of a released node: it has two members, and knows only the released messages.
-/// It keeps all others.
+/// Mimics the group server of a released version. It announces two members, understands only the
+/// released messages, and records any others.
 #[derive(Debug)]
 struct Released(Arc<Mutex<Vec<Info>>>);
 
@@ -447,12 +482,11 @@ impl GenServer for Released {
 }
 
 #[test]
-fn a_released_node_gets_one_call_about_topics_from_each_node_and_no_message_that_it_cannot_read() {
+fn an_old_version_gets_one_topic_call_from_each_node_and_no_unreadable_message() {
     let (mut world, trial) = subscribed();
     let unknown = Arc::default();
-    let frames = count_frames(&mut world, |flying| {
-        flying.to == 3
-            && (is_publication(flying) || format!("{:?}", flying.frame).contains(TOPIC_SERVER))
+    let frames = count_frames(&mut world, |sent| {
+        sent.to == 3 && (is_publication(sent) || format!("{:?}", sent.frame).contains(TOPIC_SERVER))
     });
     world.set_program(Rc::new(|_, _| Vec::new()));
     let old = world.add_node();
@@ -461,7 +495,7 @@ fn a_released_node_gets_one_call_about_topics_from_each_node_and_no_message_that
     let (actor, options) =
         process(groups::server_name(), ServerProcess::new(Released(Arc::clone(&unknown))));
     let server = world.spawn_with(old, actor, options).unwrap();
-    [0, 0].into_iter().for_each(|node| trial.spawn(&mut world, node, [1, 0], 3, false));
+    [0, 0].into_iter().for_each(|node| trial.spawn_publisher(&mut world, node, Topic(0), 3));
     world.run_for(30 * SECOND);
     assert_eq!((frames.get(), world.processes(old).contains(&server)), (3, true));
     assert!(unknown.lock().unwrap().is_empty(), "{unknown:?}");

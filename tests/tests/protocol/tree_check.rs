@@ -1,4 +1,4 @@
-//! The check of the broadcast tree in an overlay that never comes to rest.
+//! The broadcast tree checker in an overlay whose links never stop changing.
 
 use clap::ValueEnum;
 use partisan_proto::Duration;
@@ -7,11 +7,11 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
 use partisan_sim::{Scenario, tier};
 
-/// With these settings noise in the round trips is a gain, and the 16 nodes of the long run exchange
-/// neighbors several times a second.
+/// With these settings X-BOT takes round-trip jitter for an improvement, so the 16 nodes of the
+/// long tier swap neighbors several times a second.
 #[test]
 #[ignore = "long tier"]
-fn the_tree_is_whole_once_endless_exchanges_pause() {
+fn the_tree_spans_all_nodes_once_continuous_xbot_swaps_pause() {
     let interval = Duration::from_secs(1);
     let least_gain = 0;
     let least_saving = 0;

@@ -15,17 +15,17 @@ use partisan_proto::{ChannelId, Command, Config, Duration, Send, Target};
 use partisan_sim::network::rules::{InFlight, Verdict};
 use partisan_sim::tier;
 use partisan_tests::{Cluster, Simulated};
-use protocols::{FANOUT, Protocol, Rumor, Rumors, Teller, name, new};
+use protocols::{FANOUT, Gossiper, Protocol, Rumor, Rumors, name, new};
 
 const NODES: usize = 4;
 /// The rumor of the tests. Node 0 learns it first.
 const RUMOR: Rumor = 7;
-/// Within this time all nodes have the rumor, according to the original's model.
+/// The time within which all nodes have the rumor, according to Erlang Partisan's model.
 const BOUND: Duration = Duration::from_secs(5);
 /// Within this time every retransmission has arrived.
 const LONG: Duration = Duration::from_secs(65);
-/// Only the first messages, up to this number, are lost.
-const FIRST: usize = 9;
+/// Only this many messages, the first ones sent, are candidates for loss.
+const LOSSY_MESSAGES: usize = 9;
 
 /// The faults of a trial.
 #[derive(Clone, Debug, Default)]
@@ -38,22 +38,23 @@ struct Faults {
     crash: bool,
 }
 
-/// A cluster in which node 0 was told a rumor a moment ago.
+/// A cluster in which node 0 has just learned a rumor.
 struct Trial {
     cluster: Simulated,
-    heard: Vec<Rumors>,
+    known_rumors: Vec<Rumors>,
 }
 
 impl Trial {
     /// The live nodes that have the rumor after this time.
     fn reached(mut self, after: Duration) -> BTreeSet<usize> {
         self.cluster.world.run_for(after);
-        let knows = |node: &usize| self.heard[*node].lock().expect("sound").contains(&RUMOR);
+        let knows =
+            |node: &usize| self.known_rumors[*node].lock().expect("not poisoned").contains(&RUMOR);
         self.cluster.world.live().filter(knows).collect()
     }
 
     /// Whether all nodes have the rumor in time.
-    fn reaches_all_soon(self) -> bool {
+    fn reaches_all_in_time(self) -> bool {
         self.reached(BOUND).len() == NODES
     }
 
@@ -63,19 +64,19 @@ impl Trial {
     }
 }
 
-/// Gives a rumor to node 0 of a full mesh, and causes the faults.
+/// Gives a rumor to node 0 of a full mesh, and injects the faults.
 fn trial(protocol: Protocol, seed: u64, faults: &Faults) -> Trial {
     let mut cluster = Simulated::new(seed);
     cluster.form(NODES, &Config::default());
     let all: Vec<_> = (0..NODES).map(|node| cluster.id(node)).collect();
-    let heard: Vec<Rumors> = (0..NODES).map(|_| Rumors::default()).collect();
-    for (node, heard) in heard.iter().enumerate() {
+    let known_rumors: Vec<Rumors> = (0..NODES).map(|_| Rumors::default()).collect();
+    for (node, known_rumors) in known_rumors.iter().enumerate() {
         let draws = seed * NODES as u64 + node as u64 + 1;
-        let teller = Teller::new(protocol, all.clone(), heard.clone(), draws);
+        let gossiper = Gossiper::new(protocol, all.clone(), known_rumors.clone(), draws);
         let options = SpawnOptions { name: Some(name()), ..SpawnOptions::default() };
-        cluster.world.spawn_with(node, Box::new(teller), options).expect("the node is alive");
+        cluster.world.spawn_with(node, Box::new(gossiper), options).expect("the node is alive");
     }
-    lose(&mut cluster, faults.clone());
+    drop_messages(&mut cluster, faults.clone());
     let destination = Destination::of(&Target::Name(all[0], name()));
     let channel = ChannelId::DEFAULT;
     let payload = new(RUMOR);
@@ -85,11 +86,11 @@ fn trial(protocol: Protocol, seed: u64, faults: &Faults) -> Trial {
         cluster.world.run_for(Duration::from_secs(1));
         cluster.crash(0);
     }
-    Trial { cluster, heard }
+    Trial { cluster, known_rumors }
 }
 
-/// Drops the lost messages.
-fn lose(cluster: &mut Simulated, faults: Faults) {
+/// Installs a rule that drops the messages that `faults` marks as lost.
+fn drop_messages(cluster: &mut Simulated, faults: Faults) {
     let sent = Arc::new(AtomicUsize::new(0));
     cluster.world.rule(move |flight: &InFlight<'_>| {
         let Frame::App { destination: Destination::Name(_), .. } = flight.frame else {
@@ -106,15 +107,15 @@ fn lose(cluster: &mut Simulated, faults: Faults) {
     });
 }
 
-/// The smallest set of up to `most` lost messages that leads to a bad outcome.
+/// The smallest set of up to `max_lost` lost messages that leads to a bad outcome.
 fn counterexample(
     (protocol, seed): (Protocol, u64),
-    most: usize,
+    max_lost: usize,
     bad: impl Fn(Trial) -> bool,
 ) -> Option<BTreeSet<usize>> {
-    let mut sets: Vec<BTreeSet<usize>> = (0..1_u32 << FIRST)
-        .map(|bits| (0..FIRST).filter(|bit| bits >> bit & 1 == 1).collect())
-        .filter(|set: &BTreeSet<usize>| set.len() <= most)
+    let mut sets: Vec<BTreeSet<usize>> = (0..1_u32 << LOSSY_MESSAGES)
+        .map(|bits| (0..LOSSY_MESSAGES).filter(|bit| bits >> bit & 1 == 1).collect())
+        .filter(|set: &BTreeSet<usize>| set.len() <= max_lost)
         .collect();
     sets.sort_by_key(BTreeSet::len);
     sets.into_iter().find(|lost| {
@@ -123,19 +124,20 @@ fn counterexample(
     })
 }
 
-/// One lost message is enough for the counterexample.
+/// Counterexample 1: with direct mail, one lost message keeps the rumor from a node forever.
 #[test]
-fn direct_mail_finds_ce1() {
+fn direct_mail_fails_after_one_lost_message() {
     for seed in 0..4 {
         let found = counterexample((Protocol::DirectMail, seed), 2, |trial| !trial.reaches_all());
         assert_eq!(found.map(|lost| lost.len()), Some(1));
     }
 }
 
-/// A few lost messages are not enough for the counterexample, but a permanently broken link is.
+/// Counterexample 2: acknowledged mail survives a few lost messages, but not a permanently broken
+/// link.
 #[test]
 #[ignore = "long tier"]
-fn acked_finds_ce2() {
+fn acked_mail_fails_only_if_a_link_stays_broken() {
     let acked = Protocol::AckedMail;
     for seed in 0..2 {
         assert_eq!(counterexample((acked, seed), 2, |trial| !trial.reaches_all()), None);
@@ -147,10 +149,10 @@ fn acked_finds_ce2() {
     }
 }
 
-/// The sender dies before it retransmits a lost message. Some nodes have the rumor, and others
-/// never get it.
+/// Counterexample 3: the sender crashes before it retransmits a lost message. Some nodes have the
+/// rumor, and others never get it.
 #[test]
-fn acked_finds_ce3() {
+fn acked_mail_fails_if_the_sender_crashes_before_it_retransmits() {
     for seed in 0..4 {
         let faults = |lost: &[usize]| {
             let lost = lost.iter().copied().collect();
@@ -165,19 +167,19 @@ fn acked_finds_ce3() {
     }
 }
 
-/// All nodes have the rumor in the end, whichever few messages are lost, but not always in time.
+/// With anti-entropy all nodes eventually get the rumor, but a few lost messages break the bound.
 #[test]
-fn anti_entropy_finds_latency() {
+fn anti_entropy_converges_late_after_lost_messages() {
     let mut late = 0;
     for seed in 0..8 {
         if late >= tier::pick(1, 8) {
             break;
         }
         let one = (Protocol::AntiEntropy, seed);
-        if !trial(one.0, seed, &Faults::default()).reaches_all_soon() {
+        if !trial(one.0, seed, &Faults::default()).reaches_all_in_time() {
             continue;
         }
-        let Some(found) = counterexample(one, 4, |trial| !trial.reaches_all_soon()) else {
+        let Some(found) = counterexample(one, 4, |trial| !trial.reaches_all_in_time()) else {
             continue;
         };
         let late_one = trial(one.0, seed, &Faults { lost: found, ..Faults::default() });
@@ -196,7 +198,7 @@ fn rumor_mongering_dies_out_with_the_calculated_probability() {
     let dead: Vec<u64> = (0..TRIALS)
         .filter(|seed| !trial(Protocol::RumorMongering, *seed, &Faults::default()).reaches_all())
         .collect();
-    let expected = chance_of_death();
+    let expected = extinction_probability();
     let deviation = (expected * (1.0 - expected) / TRIALS as f64).sqrt();
     let found = dead.len() as f64 / TRIALS as f64;
     assert!((found - expected).abs() < 3.0 * deviation, "{found} of {expected}");
@@ -207,8 +209,8 @@ fn rumor_mongering_dies_out_with_the_calculated_probability() {
 }
 
 /// The probability that some node is not reached from node 0 if each node sends the rumor to
-/// [`FANOUT`] random nodes. Calculated over all possible draws.
-fn chance_of_death() -> f64 {
+/// [`FANOUT`] random nodes. Calculated by enumerating all possible choices.
+fn extinction_probability() -> f64 {
     let draws: Vec<u32> =
         (0..1_u32 << NODES).filter(|set| set.count_ones() as usize == FANOUT).collect();
     let ways = draws.len().pow(NODES as u32);
@@ -216,8 +218,8 @@ fn chance_of_death() -> f64 {
         let drawn = |node: usize| draws[way / draws.len().pow(node as u32) % draws.len()];
         let mut reached = 1_u32;
         for _ in 0..NODES {
-            let tellers = (0..NODES).filter(|node| reached >> node & 1 == 1);
-            reached |= tellers.map(drawn).fold(0, |all, set| all | set);
+            let senders = (0..NODES).filter(|node| reached >> node & 1 == 1);
+            reached |= senders.map(drawn).fold(0, |all, set| all | set);
         }
         reached.count_ones() as usize != NODES
     });

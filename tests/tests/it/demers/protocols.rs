@@ -1,4 +1,4 @@
-//! The protocols, as one process on each node without I/O of its own.
+//! The epidemic protocols, implemented as one sans-IO process on each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -32,25 +32,25 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    const fn compares(self) -> bool {
+    const fn uses_anti_entropy(self) -> bool {
         matches!(self, Self::AntiEntropy | Self::RumorWithAntiEntropy)
     }
 
-    const fn mongers(self) -> bool {
+    const fn uses_rumor_mongering(self) -> bool {
         matches!(self, Self::RumorMongering | Self::RumorWithAntiEntropy)
     }
 }
 
 // The first byte of a message. The rumors follow.
 const NEW: u8 = 0;
-const TOLD: u8 = 1;
-const ACKNOWLEDGED: u8 = 2;
-/// All rumors of the sender. The receiver answers with those that the sender lacks.
-const COMPARED: u8 = 3;
+const PUSH: u8 = 1;
+const ACK: u8 = 2;
+/// Carries all rumors of the sender. The receiver replies with those that the sender lacks.
+const DIGEST: u8 = 3;
 
 /// The registered name of the process on each node.
 pub(super) fn name() -> ProcessName {
-    ProcessName::new("rumours").expect("a good name")
+    ProcessName::new("rumours").expect("a valid name")
 }
 
 /// The message that gives a new rumor to a node's process.
@@ -63,24 +63,29 @@ pub(super) type Rumors = Arc<Mutex<BTreeSet<Rumor>>>;
 
 /// The process of a node.
 #[derive(Debug)]
-pub(super) struct Teller {
+pub(super) struct Gossiper {
     protocol: Protocol,
     /// All nodes, including this one: a random choice may select it, as in the original.
     all: Vec<NodeId>,
-    heard: Rumors,
+    known_rumors: Rumors,
     /// The nodes that have not acknowledged a rumor yet.
-    owed: BTreeMap<Rumor, BTreeSet<NodeId>>,
+    unacked: BTreeMap<Rumor, BTreeSet<NodeId>>,
     random: u64,
 }
 
-impl Teller {
-    pub(super) fn new(protocol: Protocol, all: Vec<NodeId>, heard: Rumors, seed: u64) -> Self {
+impl Gossiper {
+    pub(super) fn new(
+        protocol: Protocol,
+        all: Vec<NodeId>,
+        known_rumors: Rumors,
+        seed: u64,
+    ) -> Self {
         // Consecutive seeds must lead to different choices.
         let random = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
-        Self { protocol, all, heard, owed: BTreeMap::new(), random }
+        Self { protocol, all, known_rumors, unacked: BTreeMap::new(), random }
     }
 
-    fn draw(&mut self) -> NodeId {
+    fn random_node(&mut self) -> NodeId {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -88,69 +93,71 @@ impl Teller {
     }
 
     /// Chooses different random nodes, perhaps including this one.
-    fn draw_some(&mut self) -> BTreeSet<NodeId> {
+    fn random_nodes(&mut self) -> BTreeSet<NodeId> {
         let mut drawn = BTreeSet::new();
         while drawn.len() < FANOUT.min(self.all.len()) {
-            drawn.insert(self.draw());
+            drawn.insert(self.random_node());
         }
         drawn
     }
 
-    fn tell(cx: &mut ActorContext<'_>, to: NodeId, what: u8, rumors: &[Rumor]) {
+    fn send_rumors(cx: &mut ActorContext<'_>, to: NodeId, what: u8, rumors: &[Rumor]) {
         if to != cx.me().node {
             cx.send(&Target::Name(to, name()), [&[what], rumors].concat().into());
         }
     }
 
     /// Records a rumor. If it is new, spreads it according to the protocol.
-    fn hear(&mut self, cx: &mut ActorContext<'_>, rumor: Rumor, first_hand: bool) {
-        if !self.heard.lock().expect("sound").insert(rumor) {
+    fn on_rumor(&mut self, cx: &mut ActorContext<'_>, rumor: Rumor, is_origin: bool) {
+        if !self.known_rumors.lock().expect("not poisoned").insert(rumor) {
             return;
         }
-        if self.protocol.mongers() {
-            for to in self.draw_some() {
-                Self::tell(cx, to, TOLD, &[rumor]);
+        if self.protocol.uses_rumor_mongering() {
+            for to in self.random_nodes() {
+                Self::send_rumors(cx, to, PUSH, &[rumor]);
             }
-        } else if first_hand && !self.protocol.compares() {
+        } else if is_origin && !self.protocol.uses_anti_entropy() {
             let me = cx.me().node;
             let others: BTreeSet<NodeId> = self.all.iter().copied().filter(|n| *n != me).collect();
             for to in &others {
-                Self::tell(cx, *to, TOLD, &[rumor]);
+                Self::send_rumors(cx, *to, PUSH, &[rumor]);
             }
             if self.protocol == Protocol::AckedMail {
-                self.owed.insert(rumor, others);
+                self.unacked.insert(rumor, others);
             }
         }
     }
 
-    fn compare(&mut self, cx: &mut ActorContext<'_>, from: NodeId, theirs: &[Rumor]) {
+    fn on_digest(&mut self, cx: &mut ActorContext<'_>, from: NodeId, theirs: &[Rumor]) {
         for rumor in theirs {
-            self.hear(cx, *rumor, false);
+            self.on_rumor(cx, *rumor, false);
         }
-        let heard = self.heard.lock().expect("sound").clone();
-        let lacking: Vec<Rumor> = heard.into_iter().filter(|one| !theirs.contains(one)).collect();
+        let known_rumors = self.known_rumors.lock().expect("not poisoned").clone();
+        let lacking: Vec<Rumor> =
+            known_rumors.into_iter().filter(|one| !theirs.contains(one)).collect();
         if !lacking.is_empty() {
-            Self::tell(cx, from, TOLD, &lacking);
+            Self::send_rumors(cx, from, PUSH, &lacking);
         }
     }
 
-    /// Handles the end of a period.
-    fn repeat(&mut self, cx: &mut ActorContext<'_>) {
+    /// Handles the periodic timer: retransmits unacknowledged rumors and runs anti-entropy.
+    fn on_timer(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         cx.send_after(PERIOD, me, Bytes::new());
-        for (rumor, owed) in &self.owed {
-            owed.iter().for_each(|to| Self::tell(cx, *to, TOLD, &[*rumor]));
+        for (rumor, unacked) in &self.unacked {
+            unacked.iter().for_each(|to| Self::send_rumors(cx, *to, PUSH, &[*rumor]));
         }
-        if self.protocol.compares() {
-            let heard: Vec<Rumor> = self.heard.lock().expect("sound").iter().copied().collect();
-            for to in self.draw_some() {
-                Self::tell(cx, to, COMPARED, &heard);
+        if self.protocol.uses_anti_entropy() {
+            let known_rumors: Vec<Rumor> =
+                self.known_rumors.lock().expect("not poisoned").iter().copied().collect();
+            for to in self.random_nodes() {
+                Self::send_rumors(cx, to, DIGEST, &known_rumors);
             }
         }
     }
 }
 
-impl Actor for Teller {
+impl Actor for Gossiper {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         cx.send_after(PERIOD, me, Bytes::new());
@@ -159,28 +166,28 @@ impl Actor for Teller {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let (from, payload) = match input {
             Input::Message { from, payload, .. } => (from, payload),
-            Input::Signal(Signal::Timer { .. }) => return self.repeat(cx),
+            Input::Signal(Signal::Timer { .. }) => return self.on_timer(cx),
             _ => return,
         };
         let Some((what, rumors)) = payload.split_first() else {
             return;
         };
         match *what {
-            NEW => rumors.iter().for_each(|one| self.hear(cx, *one, true)),
-            TOLD => {
-                rumors.iter().for_each(|one| self.hear(cx, *one, false));
+            NEW => rumors.iter().for_each(|one| self.on_rumor(cx, *one, true)),
+            PUSH => {
+                rumors.iter().for_each(|one| self.on_rumor(cx, *one, false));
                 if self.protocol == Protocol::AckedMail {
-                    Self::tell(cx, from, ACKNOWLEDGED, rumors);
+                    Self::send_rumors(cx, from, ACK, rumors);
                 }
             }
-            ACKNOWLEDGED => {
+            ACK => {
                 for rumor in rumors {
-                    if let Some(owed) = self.owed.get_mut(rumor) {
-                        owed.remove(&from);
+                    if let Some(unacked) = self.unacked.get_mut(rumor) {
+                        unacked.remove(&from);
                     }
                 }
             }
-            _ => self.compare(cx, from, rumors),
+            _ => self.on_digest(cx, from, rumors),
         }
     }
 }

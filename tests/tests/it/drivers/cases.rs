@@ -1,4 +1,4 @@
-//! The cases. A client on node 0 logs what it gets.
+//! The test cases that run under every driver. A client on node 0 logs the inputs that it receives.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::{Case, WAITER};
 pub(super) const MAX_SERVED: usize = 4;
 pub(super) const MAX_ASKED: usize = 6;
 
-const MOMENT: Duration = Duration::from_millis(20);
+const SHORT_DELAY: Duration = Duration::from_millis(20);
 
 fn at(node: NodeId, text: &str) -> Target {
     Target::Name(node, name(text))
@@ -44,7 +44,7 @@ fn answer<T: DeserializeOwned>(input: Option<Input>) -> T {
     read_whole(&payload).unwrap()
 }
 
-/// Answers a request with its payload, ignores `wait`, and ends at `end`.
+/// Replies to a request with its payload, except that it ignores `wait` and exits on `end`.
 fn echo() -> Scripted {
     Scripted::on_input(|cx, input| match input {
         Input::Request { payload, .. } if payload == "wait" => {}
@@ -62,7 +62,7 @@ pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         let (server, payload) = wait(node);
         steps = steps
             .then(move |cx, _| call(cx, at(node, "echo"), "hello"))
-            .then(move |cx, _| cx.call(server, payload, Some(MOMENT)))
+            .then(move |cx, _| cx.call(server, payload, Some(SHORT_DELAY)))
             .then(move |cx, _| call(cx, at(node, "echo"), "end"))
             .then(move |cx, _| call(cx, at(node, "nobody"), "hello"))
             .then(move |cx, _| call_function(cx, node, "nothing", &()));
@@ -77,7 +77,7 @@ pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected, stops: None }
 }
 
-/// A node serves a limited number of calls for each peer, and makes a limited number.
+/// A node limits both the concurrent calls that it serves for each peer and those that it makes.
 pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     let client = Steps::default()
         .then(move |cx, _| (0..=MAX_SERVED).for_each(|_| _ = call(cx, at(b, "echo"), "wait")))
@@ -105,16 +105,18 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected, stops: None }
 }
 
-/// A server skips the requests whose callers have gone, unless they have no timeout or it asks for them.
+/// A server skips requests whose callers have given up, unless the request has no timeout or the
+/// server opts in with `carry_out_late_requests`.
 pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const LONG: Duration = Duration::from_secs(600);
-    // It takes no request until the client has called a process of its node, behind the withdrawals.
+    // The server reads no request until a later call to its node has returned. By then the
+    // cancellations, which were sent before that call, have arrived.
     let server = |takes_late: bool, is_awake: Arc<AtomicBool>| {
         let was_woken = Arc::clone(&is_awake);
         let log = log.clone();
         let server = Scripted::new(move |cx, input| match input {
             None => {
-                cx.send_after(MOMENT, cx.me(), Bytes::new());
+                cx.send_after(SHORT_DELAY, cx.me(), Bytes::new());
                 if takes_late {
                     cx.carry_out_late_requests();
                 }
@@ -124,7 +126,7 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                 cx.reply(reply_to, Ok(payload));
             }
             Some(Input::Signal(_)) if was_woken.load(Ordering::SeqCst) => {}
-            Some(Input::Signal(_)) => _ = cx.send_after(MOMENT, cx.me(), Bytes::new()),
+            Some(Input::Signal(_)) => _ = cx.send_after(SHORT_DELAY, cx.me(), Bytes::new()),
             Some(request) => log.push(describe(&request)),
         });
         server.full_while(move || !is_awake.load(Ordering::SeqCst))
@@ -136,7 +138,8 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         let ask = move |cx: &mut ActorContext<'_>, payload: &'static str, timeout| {
             cx.call(Server::Process(at(node, text)), payload.into(), timeout)
         };
-        // A request that is dropped before its session opens is never sent. The monitor keeps that open.
+        // A request that is abandoned before its session opens is never sent. So open the session
+        // first, and keep it open with a monitor.
         steps = steps.then(move |cx, _| {
             cx.monitor(at(node, "echo"));
             call(cx, at(node, "echo"), "ahead")
@@ -146,7 +149,7 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                 let number = ask(cx, payload, timeout);
                 cx.abandon(number);
             }
-            ask(cx, "expired", Some(MOMENT))
+            ask(cx, "expired", Some(SHORT_DELAY))
         });
         let is_awake = Arc::new(AtomicBool::new(false));
         processes.push((index, text, server(text == "erlang", Arc::clone(&is_awake))));
@@ -166,7 +169,7 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected, stops: None }
 }
 
-/// Senders wait for a full mailbox and lose nothing. A call to it is refused.
+/// A full mailbox applies backpressure to senders without losing messages, and rejects calls.
 pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     /// Each sender sends more than the mailbox holds.
     const COUNT: u32 = 300;
@@ -196,12 +199,12 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
         }
         Some(Input::Request { .. }) => {}
         _ if is_reading.load(Ordering::SeqCst) => {}
-        _ => _ = cx.send_after(MOMENT, cx.me(), Bytes::new()),
+        _ => _ = cx.send_after(SHORT_DELAY, cx.me(), Bytes::new()),
     });
     let refusal = log.clone();
     let prober = Scripted::new(move |cx, input| match input.as_ref().map(describe).as_deref() {
         None | Some("Timeout") => {
-            cx.call(Server::Process(at(b, "slow")), Bytes::new(), Some(5 * MOMENT));
+            cx.call(Server::Process(at(b, "slow")), Bytes::new(), Some(5 * SHORT_DELAY));
         }
         Some(outcome) => {
             refusal.push(outcome);
@@ -215,7 +218,7 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected: vec!["Overloaded", all, all], stops: None }
 }
 
-/// A name belongs to one process until that ends, and other nodes can ask for it.
+/// A name belongs to one process until that process exits, and other nodes can look it up.
 pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     let rival = || {
         Scripted::on_input(|cx, input| {
@@ -245,7 +248,9 @@ pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
         (1, "second", rival()),
         (0, "client", client.client(log)),
     ];
-    let (none, some, yes) = ("answer 0", "answer a value", "answer 1");
+    let none = "answer 0";
+    let some = "answer a value";
+    let yes = "answer 1";
     let expected =
         vec!["exited Other", some, yes, "exited shutdown", none, "answer registered", none, some];
     Case { processes, expected, stops: None }
@@ -274,7 +279,7 @@ pub(super) fn spawn([_, b, c]: [NodeId; 3], log: &Log) -> Case {
     Case { processes: vec![(0, "client", client.client(log))], expected, stops: None }
 }
 
-/// Messages, a call and the news of the end of one sender arrive in the order of sending.
+/// A sender's messages, its call and its `Down` signal arrive in the order in which they were sent.
 pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const COUNT: usize = 500;
     let sender = Scripted::on_input(move |cx, _| {
@@ -300,7 +305,7 @@ pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     Case { processes: vec![(1, "sender", sender), (0, "client", client)], expected, stops: None }
 }
 
-/// A node that stops lets its processes end, and sends their last messages before its goodbye.
+/// In a graceful shutdown, processes exit and their last messages are sent before the goodbye.
 pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     let worker = Scripted::new(move |cx, input| match input {
         None => cx.trap_exit(true),

@@ -1,4 +1,4 @@
-//! Cases about the output that waits, and about the ends of actors.
+//! Cases about output under backpressure, and about actors that exit or panic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,8 @@ fn at(node: NodeId, text: &str) -> Target {
     Target::Name(node, name(text))
 }
 
-/// A crash is known although the output waits for a receiver that never reads. None follows the news.
+/// A crash is reported even while the actor's output is blocked by a receiver that does not read.
+/// None of that output arrives after the `Down` signal.
 pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const COUNT: usize = 1_000;
     let is_known = Arc::new(AtomicBool::new(false));
@@ -26,8 +27,9 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         }
         panic!("a bug");
     });
-    // A connection of `World` takes all messages of one step, so only the near receiver must lose some.
-    let slow = |most: usize| {
+    // A connection in `World` accepts all messages of one step, so only the local receiver is sure
+    // to lose some.
+    let slow = |max_count: usize| {
         let log = log.clone();
         let reads = Arc::clone(&is_known);
         let is_full = Arc::clone(&is_known);
@@ -47,7 +49,7 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             Some(Input::Signal(Signal::Answer { .. })) => {
                 log.push(format!(
                     "as many as fit: {}, after down: {}",
-                    count <= most,
+                    count <= max_count,
                     at_down != Some(count)
                 ));
             }
@@ -58,23 +60,24 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     };
     let near = slow(COUNT - 1);
     let far = slow(COUNT);
-    let tells = Arc::clone(&is_known);
+    let known_flag = Arc::clone(&is_known);
     let watcher = Steps::default()
         .then(move |cx, _| cx.monitor(at(a, "server")))
         .then(|_, _| ())
         .then(move |cx, _| cx.send(&at(a, "server"), Bytes::new()))
-        .then(move |_, _| tells.store(true, Ordering::SeqCst));
+        .then(move |_, _| known_flag.store(true, Ordering::SeqCst));
     let processes = vec![
         (0, "server", server),
         (0, "watcher", watcher.client(log)),
         (0, "slow", near),
         (1, "slow", far),
     ];
-    let (ready, end) = ("message nothing", "as many as fit: true, after down: false");
+    let ready = "message nothing";
+    let end = "as many as fit: true, after down: false";
     Case { processes, expected: vec![ready, ready, "down panicked: a bug", end, end], stops: None }
 }
 
-/// Messages that wait for one lane leave in their order, whatever their destinations.
+/// Messages queued for one lane are sent in FIFO order, whatever their destinations.
 pub(super) fn oldest_first([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const COUNT: u8 = 200;
     const NAMES: [&str; 5] = ["one", "one", "one", "two", "three"];
@@ -99,8 +102,8 @@ pub(super) fn oldest_first([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected: vec!["in order"], stops: None }
 }
 
-/// Panics in the method that has this name, from its first input on. Ends at that input if it panics
-/// in `drop`.
+/// An actor that panics in the method named by the first field, once the second field is set. Its
+/// first input sets that field, and makes it exit if the method is `drop`.
 #[derive(Debug)]
 struct Panics(&'static str, bool);
 
@@ -142,7 +145,7 @@ impl Drop for Panics {
     }
 }
 
-/// A panic in any method of an actor ends at most that actor.
+/// A panic in any method of an actor kills at most that actor.
 pub(super) fn panics(_: [NodeId; 3], log: &Log) -> Case {
     let mut steps = Steps::default();
     for method in ["drop", "is_full", "is_waiting", "backlog"] {
@@ -174,13 +177,13 @@ pub(super) fn panics(_: [NodeId; 3], log: &Log) -> Case {
     Case { processes: vec![(0, "client", steps.client(log))], expected, stops: None }
 }
 
-/// An actor that waits for something outside its context takes one more step when its node stops.
+/// An actor that waits for external work is polled once more when its node shuts down.
 pub(super) fn last_step([a, ..]: [NodeId; 3], log: &Log) -> Case {
-    /// Its outside work is done once the client has logged a line, and wakes nothing.
+    /// Its external work completes once the client has logged a line, without waking the actor.
     #[derive(Debug)]
-    struct Waits(Target, Log);
+    struct ExternalWaiter(Target, Log);
 
-    impl Actor for Waits {
+    impl Actor for ExternalWaiter {
         fn start(&mut self, cx: &mut ActorContext<'_>) {
             cx.send(&self.0, "started".into());
         }
@@ -200,8 +203,8 @@ pub(super) fn last_step([a, ..]: [NodeId; 3], log: &Log) -> Case {
     }
 
     let own = log.clone();
-    let parent =
-        Steps::default().then(move |cx, _| cx.spawn(Box::new(Waits(at(a, "client"), own))));
+    let parent = Steps::default()
+        .then(move |cx, _| cx.spawn(Box::new(ExternalWaiter(at(a, "client"), own))));
     let processes =
         vec![(0, "client", Steps::default().client(log)), (1, "parent", parent.client(log))];
     let expected = vec!["message started", "resumed", "message done"];

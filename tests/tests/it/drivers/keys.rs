@@ -1,4 +1,4 @@
-//! The case of keyed servers.
+//! The test case for keyed servers.
 
 use bytes::Bytes;
 use partisan_proto::interface::SpawnOptions;
@@ -18,20 +18,20 @@ use super::scripted::{Log, Scripted, name};
 use super::{Case, DEADLINE};
 
 const LEASE: Duration = Duration::from_secs(2);
-/// The pause between two calls.
-const PAUSE: Duration = Duration::from_millis(2);
+/// The delay between two calls.
+const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Answers with its fencing number and its node.
+/// A server that replies with its fencing token and its node.
 #[derive(Debug)]
-struct Witness(Activation);
+struct TokenServer(Activation);
 
-impl Protocol for Witness {
+impl Protocol for TokenServer {
     type Call = ();
     type Reply = (u64, NodeId);
     type Cast = Never;
 }
 
-impl GenServer for Witness {
+impl GenServer for TokenServer {
     type Continue = ();
 
     fn handle_call(
@@ -48,8 +48,8 @@ impl GenServer for Witness {
     }
 }
 
-/// A key runs beside a node without keyed servers. That node then becomes a host, and the first host
-/// stops. The key moves with a greater fencing number, and no call fails.
+/// A key is active on host `b`, while node `c` runs no keyed servers. Then `c` becomes a host and
+/// `b` shuts down. The key must move to `c` with a higher fencing token, and no call may fail.
 pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     // `LeaseOptions::new` takes names, and a case knows only identifiers.
     let voters: LeaseOptions = read_whole(&write_whole(&(vec![a], LEASE)).unwrap()).unwrap();
@@ -69,7 +69,7 @@ pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
             None => start(cx, &voters, KeyRouter::client(options())),
             Some(Input::Signal(Signal::Timer { .. })) => {
                 let call = KeyedCall { key: "a".into(), timeout: DEADLINE, call: () };
-                return pending = options().router::<Witness>(a).call(cx, &call, None).ok();
+                return pending = options().router::<TokenServer>(a).call(cx, &call, None).ok();
             }
             Some(Input::Signal(signal)) => match (pending.unwrap().answer(&signal), first_fence) {
                 (Some(Ok(Ok((fence, node)))), None) if node == b => {
@@ -85,7 +85,7 @@ pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
             },
             Some(input) => panic!("{input:?}"),
         }
-        cx.send_after(PAUSE, cx.me(), Bytes::new());
+        cx.send_after(INTERVAL, cx.me(), Bytes::new());
     });
     let processes = vec![(2, "later", later_host), (1, "first", first_host), (0, "client", client)];
     Case { processes, expected: vec!["runs", "has moved"], stops: Some(1) }
@@ -96,7 +96,7 @@ fn options() -> KeyedOptions {
 }
 
 fn host() -> KeyRouter {
-    KeyRouter::new(options(), |activation| ServerProcess::new(Witness(activation)))
+    KeyRouter::new(options(), |activation| ServerProcess::new(TokenServer(activation)))
 }
 
 /// Spawns a lease server and a router.

@@ -1,6 +1,6 @@
-//! One suite of cases with three nodes, under every driver: the protocol simulator, endpoints in
-//! memory, the service simulator, and TCP with one thread and with two; and under every overlay. The
-//! cases are actors, so no driver gets a variant of them.
+//! A conformance suite of three-node cases that runs under every overlay and every driver: the
+//! protocol simulator, in-memory endpoints, the service simulator, and TCP with one or two threads.
+//! The cases are written as actors, so all drivers run exactly the same code.
 
 mod cases;
 mod ends;
@@ -28,15 +28,15 @@ use self::scripted::{Log, Scripted, name};
 /// How long a case may take.
 const DEADLINE: Duration = Duration::from_secs(60);
 const GRACE: Duration = Duration::from_secs(5);
-/// The program that other nodes may spawn. It ends at its first input.
+/// The program that other nodes may spawn. It exits on its first input.
 const WAITER: &str = "waiter";
 
-/// What runs on the nodes, and what it must log.
+/// A test case: the processes to run, and the lines that they must log.
 #[derive(Default)]
 struct Case {
     /// The node, the name and the actor of each process, in the order of their starts.
     processes: Vec<(usize, &'static str, Scripted)>,
-    /// This node stops in order once the first line is logged.
+    /// The node to shut down gracefully once the first line is logged.
     stops: Option<usize>,
     expected: Vec<&'static str>,
 }
@@ -92,7 +92,7 @@ fn waiter() -> Box<dyn Actor> {
     Box::new(Scripted::on_input(|cx, _| cx.end(partisan_proto::ExitReason::Normal)))
 }
 
-/// Shows the lines from the first one that differs.
+/// Compares a log with the expected lines. A failure shows three lines from the first difference.
 #[track_caller]
 fn assert_lines(lines: &[String], expected: &[&str], driver: &str) {
     let same = lines.iter().zip(expected).take_while(|(line, expected)| line == expected).count();
@@ -100,7 +100,8 @@ fn assert_lines(lines: &[String], expected: &[&str], driver: &str) {
     assert_eq!(lines, expected[same..expected.len().min(same + 3)], "{driver}, line {same}");
 }
 
-/// The overlays for a case: in the quick tier the mesh, and one that its name picks.
+/// The overlays to run a case on. The quick tier takes the mesh and one more, chosen by a hash of
+/// the case's name.
 fn overlays(case: &str) -> Vec<Overlay> {
     let other = 1 + case.bytes().map(usize::from).sum::<usize>() % (Overlay::ALL.len() - 1);
     tier::pick(vec![Overlay::Mesh, Overlay::ALL[other]], Overlay::ALL.to_vec())
@@ -128,7 +129,7 @@ fn run_world(overlay: Overlay, seed: u64, make: MakeCase) -> (Vec<String>, Vec<&
         world.run_until(|_| log.len() > 0, DEADLINE);
         world.shut_down(nodes[node], GRACE);
     }
-    // Each step of a process takes time here.
+    // The deadline is longer here, because each step of a process takes virtual time in `World`.
     world.run_until(|_| log.len() >= case.expected.len(), 20 * DEADLINE);
     (log.lines(), case.expected)
 }

@@ -1,4 +1,4 @@
-//! The clusters in which the cases run. Outside a mesh, the three nodes of a case are no neighbors.
+//! The clusters in which the cases run. Except in a mesh, no two nodes of a case are neighbors.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use partisan_tokio::{DriverConfig, Node, Settings, View};
 use super::{DEADLINE, cases};
 use crate::overlay::star::Star;
 
-/// So short that sessions on demand end within the cases.
+/// The idle timeout of sessions on demand, short enough that they close during a case.
 pub(super) const IDLE: Duration = Duration::from_millis(30);
-const BETWEEN_JOINS: Duration = Duration::from_millis(200);
-const SETTLING: Duration = Duration::from_secs(10);
+const JOIN_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overlay {
@@ -35,7 +35,7 @@ impl Overlay {
     pub(super) const ALL: [Self; 6] =
         [Self::Mesh, Self::HyParView, Self::Scamp, Self::ClientServer, Self::Static, Self::Custom];
 
-    /// Returns a world, and the three nodes of a case.
+    /// Forms this overlay in a `World`. Also returns the three nodes on which a case runs.
     pub(super) fn world(self, seed: u64, prepare: impl FnOnce(&mut World)) -> (World, [usize; 3]) {
         let config = Arc::new(self.config());
         let options = WorldOptions { seed, config: config.clone(), ..WorldOptions::default() };
@@ -49,14 +49,14 @@ impl Overlay {
         }
         for (node, contact) in self.joins() {
             world.join(node, contact);
-            world.run_for(BETWEEN_JOINS);
+            world.run_for(JOIN_INTERVAL);
         }
-        world.run_for(SETTLING);
+        world.run_for(SETTLE_TIME);
         let three = self.choose(|one, other| world.members(one).contains(&other));
         (world, three)
     }
 
-    /// Returns endpoints, and the three of a case.
+    /// Forms this overlay from in-memory endpoints. Also returns the three on which a case runs.
     pub(super) fn endpoints(self) -> (Network, [usize; 3]) {
         let mut network = match self {
             Self::Custom => Network::with_manager(Star::create),
@@ -64,22 +64,23 @@ impl Overlay {
         };
         for node in 0..self.size() {
             let change = |options: &mut EndpointOptions| {
-                (options.config, options.tags) = (self.config(), self.tags(node));
+                options.config = self.config();
+                options.tags = self.tags(node);
             };
             network.start(change).unwrap();
         }
         for (node, contact) in self.joins() {
             let now = network.now();
             network[node].join(now, Contact::at(Network::address(contact))).unwrap();
-            network.run_for(BETWEEN_JOINS);
+            network.run_for(JOIN_INTERVAL);
         }
-        network.run_for(SETTLING);
+        network.run_for(SETTLE_TIME);
         let three = self
             .choose(|one, other| network[one].node().routes().peer(network[other].id()).is_some());
         (network, three)
     }
 
-    /// Returns all nodes, and the three of a case.
+    /// Forms this overlay from tokio nodes. Also returns the three on which a case runs.
     pub(super) async fn nodes(
         self,
         driver: &DriverConfig,
@@ -142,7 +143,8 @@ impl Overlay {
         let enabled = self != Self::Mesh;
         let on_demand = OnDemandConfig { enabled, idle: IDLE, ..OnDemandConfig::default() };
         let mut config = Config { manager, on_demand, ..Config::default() };
-        (config.calls.max_served, config.calls.max_asked) = (cases::MAX_SERVED, cases::MAX_ASKED);
+        config.calls.max_served = cases::MAX_SERVED;
+        config.calls.max_asked = cases::MAX_ASKED;
         config
     }
 

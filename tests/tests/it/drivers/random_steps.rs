@@ -1,8 +1,10 @@
-//! Seeded random steps of several effects. Every driver must show what one run of `World` shows.
+//! A differential test: a step with several random effects must be atomic under every driver, and
+//! give the same result as a reference run in `World`.
 //!
-//! In each round a new actor, the subject, takes one step. Its children, and the probers that it writes to,
-//! write to all its names and aliases at once. Calls to every process then flush what is under way, and
-//! each survivor tells its inputs by sender. That result depends on no schedule if the step is one unit.
+//! In each round a new actor, the *subject*, takes one step. Its children, and the probers that it
+//! messages, immediately send to all its names and aliases. Calls to every process then flush the
+//! messages in flight, and each survivor reports its inputs, grouped by sender. If the step is
+//! atomic, that report does not depend on scheduling.
 
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -21,14 +23,14 @@ use super::{Case, run_world};
 static REFERENCE: LazyLock<Vec<String>> =
     LazyLock::new(|| run_world(Overlay::Mesh, 1_000, rounds).0);
 
-/// What the processes of the present round share.
+/// The state that the processes of the current round share.
 #[derive(Default)]
 struct Round {
     number: u64,
     /// The subject, a prober, a worker that traps exits, one that has a name, and the children.
     processes: Vec<ProcessId>,
     aliases: Vec<Alias>,
-    /// The children that end by themselves.
+    /// The children that crash as soon as they start.
     crashing: Vec<ProcessId>,
     started: Vec<usize>,
 }
@@ -36,9 +38,9 @@ struct Round {
 type Shared = Arc<Mutex<Round>>;
 
 /// SplitMix64.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -69,7 +71,7 @@ impl Round {
         }
     }
 
-    /// An input as `sender: what`.
+    /// Formats an input as `sender: what`.
     fn note(&self, input: &Input) -> String {
         let about = match input {
             Input::Message { payload, .. } => return String::from_utf8_lossy(payload).into_owned(),
@@ -115,13 +117,14 @@ fn rounds([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     let far = Target::Name(b, name("far"));
     let processes = vec![
         (1, "far", prober(&shared, "far")),
-        (0, "conductor", conductor(&shared, far, count, log.clone())),
+        (0, "conductor", coordinator(&shared, far, count, log.clone())),
     ];
     Case { processes, expected: vec![""; count as usize], stops: None }
 }
 
-/// Calls the subject, then all processes twice, and logs their second answers as one line.
-fn conductor(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
+/// Runs the rounds. In each, it triggers the subject's step, calls every process twice, and logs
+/// the second replies as one line.
+fn coordinator(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
     let shared = Arc::clone(shared);
     let mut calls = 0;
     let mut line = String::new();
@@ -134,9 +137,9 @@ fn conductor(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
                 return line.insert_str(0, &format!("ended: {}; ", describe(down)));
             }
             Some(Input::Signal(Signal::Answer { result, .. })) if calls > all.len() => {
-                let told =
+                let report =
                     result.as_deref().map_or_else(|_| "gone".into(), String::from_utf8_lossy);
-                line.push_str(&format!("[{told}]"));
+                line.push_str(&format!("[{report}]"));
             }
             _ => {}
         }
@@ -171,7 +174,8 @@ fn prober(shared: &Shared, sender: &'static str) -> Scripted {
     })
 }
 
-/// Notes its inputs, and tells them by sender. Runs `act` at its start, or at the request `step`.
+/// An actor that records its inputs, and replies to a request with them, grouped by sender. It runs
+/// `act` at its start and on every input.
 fn worker(
     shared: &Shared,
     mut act: impl FnMut(&mut ActorContext<'_>, Option<&Input>) + Send + 'static,
@@ -196,9 +200,9 @@ fn subject(shared: &Shared, far: Target) -> Scripted {
     worker(shared, move |cx, input| {
         if matches!(input, Some(Input::Request { payload, .. }) if payload == "step") {
             let mut round = own.lock().unwrap();
-            let mut dice = Dice(round.number << 32);
-            for index in 0..2 + dice.below(9) {
-                effect(cx, &own, &mut round, &mut dice, &far, index);
+            let mut rng = Rng(round.number << 32);
+            for index in 0..2 + rng.below(9) {
+                effect(cx, &own, &mut round, &mut rng, &far, index);
             }
         }
     })
@@ -208,27 +212,27 @@ fn effect(
     cx: &mut ActorContext<'_>,
     shared: &Shared,
     round: &mut Round,
-    dice: &mut Dice,
+    rng: &mut Rng,
     far: &Target,
     index: usize,
 ) {
     let nobody = ProcessId { serial: Serial(u64::MAX), ..cx.me() };
-    let other = dice.pick(&round.processes[2..]);
-    let address = dice.pick(&round.addresses());
+    let other = rng.pick(&round.processes[2..]);
+    let address = rng.pick(&round.addresses());
     let text = format!("step: {index}");
     let handler = HandlerId::of(&"default".parse().unwrap());
-    match dice.below(26) {
+    match rng.below(26) {
         0 | 1 => cx.send(&round.processes[1].into(), Bytes::new()),
         2 | 3 => cx.send(far, Bytes::new()),
         4 | 5 => cx.send(&address, text.into()),
         6 => cx.send(&other.into(), text.into()),
-        7..=11 => spawn(cx, shared, round, dice),
-        12 => round.named(dice.below(4).min(1)).name.into_iter().for_each(|it| cx.register(it)),
+        7..=11 => spawn(cx, shared, round, rng),
+        12 => round.named(rng.below(4).min(1)).name.into_iter().for_each(|it| cx.register(it)),
         13 | 14 => round.aliases.push(cx.alias()),
         15 => round.aliases.last().into_iter().for_each(|alias| cx.unalias(*alias)),
         16 | 17 => cx.trap_exit(true),
-        18 => cx.link(dice.pick(&[round.processes[3], round.processes[3], nobody])),
-        19 => _ = cx.monitor(dice.pick(&[other, nobody])),
+        18 => cx.link(rng.pick(&[round.processes[3], round.processes[3], nobody])),
+        19 => _ = cx.monitor(rng.pick(&[other, nobody])),
         20 => cx.exit(other, ExitReason::Kill),
         21 => cx.exit(address, ExitReason::Shutdown),
         22 => {
@@ -242,15 +246,15 @@ fn effect(
             cx.cancel_timer(timer);
         }
         24 => _ = cx.await_members(None),
-        _ => cx.exit(dice.pick(&[cx.me(), other]), ExitReason::Kill),
+        _ => cx.exit(rng.pick(&[cx.me(), other]), ExitReason::Kill),
     }
 }
 
 /// Spawns a child that probes, or a linked one that crashes.
-fn spawn(cx: &mut ActorContext<'_>, shared: &Shared, round: &mut Round, dice: &mut Dice) {
+fn spawn(cx: &mut ActorContext<'_>, shared: &Shared, round: &mut Round, rng: &mut Rng) {
     let own = Arc::clone(shared);
     let index = round.processes.len();
-    let child = if dice.below(3) == 0 {
+    let child = if rng.below(3) == 0 {
         let crashes = Scripted::new(|cx, _| cx.end(ExitReason::from_text("crashed")));
         round.crashing.push(cx.spawn_link(Box::new(crashes)));
         round.crashing[round.crashing.len() - 1]
@@ -262,7 +266,7 @@ fn spawn(cx: &mut ActorContext<'_>, shared: &Shared, round: &mut Round, dice: &m
                 round.probe(cx, &format!("child {index}"));
             }
         });
-        let options = dice.pick(&[SpawnOptions::default(), round.named(0), round.named(1)]);
+        let options = rng.pick(&[SpawnOptions::default(), round.named(0), round.named(1)]);
         cx.spawn_with(Box::new(probes), options)
     };
     round.processes.push(child);

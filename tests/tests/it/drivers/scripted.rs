@@ -26,7 +26,7 @@ impl Log {
         self.0.borrow().clone()
     }
 
-    /// Returns at the deadline too. The caller then reports which lines are missing.
+    /// Waits for `count` lines, or until the deadline. The caller reports any missing lines.
     pub(super) async fn await_lines(&self, count: usize, deadline: Duration) {
         let mut changes = self.0.subscribe();
         _ = tokio::time::timeout(deadline, changes.wait_for(|lines| lines.len() >= count)).await;
@@ -55,7 +55,7 @@ impl Scripted {
         Self::new(move |cx, input| input.into_iter().for_each(|input| handler(cx, input)))
     }
 
-    /// Makes the actor take no messages and requests while a condition holds.
+    /// Makes the actor accept no messages or requests while a condition holds.
     pub(super) fn full_while(self, is_full: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { is_full: Arc::new(is_full), ..self }
     }
@@ -104,7 +104,7 @@ impl Steps {
     }
 }
 
-/// An input in words that do not depend on the driver.
+/// Describes an input in a form that does not depend on the driver.
 pub(super) fn describe(input: &Input) -> String {
     let text = |bytes: &[u8]| match bytes {
         [] => "nothing".to_owned(),

@@ -1,4 +1,4 @@
-//! The cases of monitors that last, groups, cluster names and topics.
+//! The cases for long-lived monitors, groups, cluster names and topics.
 
 use bytes::Bytes;
 use partisan_proto::interface::Server;
@@ -14,7 +14,7 @@ use super::Case;
 use super::overlays::IDLE;
 use super::scripted::{Log, Scripted, Steps, describe, name};
 
-const PAUSE: Duration = Duration::from_millis(20);
+const INTERVAL: Duration = Duration::from_millis(20);
 
 fn wake_after(cx: &mut ActorContext<'_>, span: Duration) {
     cx.send_after(span, cx.me(), Bytes::new());
@@ -26,7 +26,7 @@ fn start(cx: &mut ActorContext<'_>, services: impl IntoIterator<Item = Service>)
     }
 }
 
-/// A monitor and a link are silent for longer than a session may be idle, and then tell the true end.
+/// A monitor and a link outlast the session's idle timeout, and then report the real exit reason.
 pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
     let ends = |cx: &mut ActorContext<'_>, _| cx.end(ExitReason::Shutdown);
     let client = Steps::default()
@@ -39,7 +39,8 @@ pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
             let me = write_whole(&cx.me()).unwrap();
             cx.send(&Target::Name(c, name("watched")), me);
         });
-    // The linker sets its own timer. One of the client could overtake a message that waits for a session.
+    // The linker sets its own timer, because a timer message from the client could overtake a
+    // message that is waiting for the session to open.
     let linker = Scripted::on_input(move |cx, input| match input {
         Input::Message { payload, .. } => {
             cx.link(read_whole(&payload).unwrap());
@@ -74,11 +75,11 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
     let client = Scripted::new(move |cx, input| match &input {
         None => {
             start(cx, [Service::Groups]);
-            wake_after(cx, PAUSE);
+            wake_after(cx, INTERVAL);
         }
         Some(input @ Input::Signal(Signal::Answer { number, .. })) if calling == Some(*number) => {
             log.push(describe(input));
-            wake_after(cx, PAUSE);
+            wake_after(cx, INTERVAL);
         }
         Some(Input::Signal(Signal::Answer { result, .. })) => {
             let found = match ServerRef::<GroupServer>::read_reply(result.as_ref().unwrap()) {
@@ -88,7 +89,7 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
             };
             calling = found.map(|it| cx.call(Server::Process(it.into()), Bytes::new(), None));
             if calling.is_none() {
-                wake_after(cx, PAUSE);
+                wake_after(cx, INTERVAL);
             }
         }
         Some(_) => {
@@ -105,15 +106,15 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
     Case { processes, expected: vec!["answer member", "answer holder"], stops: None }
 }
 
-/// Once a subscriber has got a publication, it gets the next ones in order, also after silences in which
-/// sessions end.
+/// After its first publication, a subscriber receives all later ones in order, even across idle
+/// periods in which sessions close.
 pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     let topic = || TopicName::new("news").unwrap();
     let mut number = 0_u32;
     let publisher = Scripted::new(move |cx, input| match input {
         None => {
             start(cx, [Service::Groups, Service::Topics]);
-            wake_after(cx, PAUSE);
+            wake_after(cx, INTERVAL);
         }
         Some(Input::Signal(Signal::Answer { .. })) => wake_after(cx, IDLE * (number % 4)),
         Some(_) => {
@@ -138,7 +139,7 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                     last = Some(number);
                     log.push("the next");
                 }
-                // The publisher began before it knew of the subscription.
+                // The publisher started before it learned of the subscription.
                 (TopicEvent::Gap, _) if !has_gap => has_gap = true,
                 (event, before) => log.push(format!("{event:?} after {before:?}")),
             }

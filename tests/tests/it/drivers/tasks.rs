@@ -1,4 +1,5 @@
-//! What tasks do through a `Node`, under every overlay. The nodes have no session when a feature begins.
+//! The async API of `Node` under every overlay. Before each feature is tested, any session on
+//! demand between the two nodes has closed.
 
 use std::error::Error;
 
@@ -16,15 +17,15 @@ use super::scripted::name;
 
 type Outcome = Result<(), Box<dyn Error>>;
 
-/// Waits for a time in which an idle session ends. Nothing may arrive meanwhile.
-async fn silence(node: &Node) -> Outcome {
+/// Waits long enough for an idle session to close.
+async fn wait_for_idle_close(node: &Node) -> Outcome {
     let mut listener = node.attach(SpawnOptions::default()).await?;
     assert!(timeout(4 * IDLE, listener.receive()).await.is_err());
     Ok(())
 }
 
 async fn messages(a: &Node, b: &Node) -> Outcome {
-    // The receiver holds the sender all the time.
+    // The mailbox is so small that the sender is under constant backpressure.
     let mut receiver = b.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await?;
     let to = receiver.id();
     let send = async {
@@ -32,7 +33,7 @@ async fn messages(a: &Node, b: &Node) -> Outcome {
         for number in 1..200_u32 {
             a.send_to(to, &number, &SendOptions::default()).await?;
             if number % 70 == 0 {
-                silence(a).await?;
+                wait_for_idle_close(a).await?;
             }
         }
         Outcome::Ok(())
@@ -66,7 +67,7 @@ async fn stream(a: &Node, b: &Node) -> Outcome {
         let mut writer =
             a.open_stream((b.id(), name("files")), &(), CallOptions::default()).await?;
         writer.write_all(&[1; 100_000]).await?;
-        silence(a).await?;
+        wait_for_idle_close(a).await?;
         writer.write_all(&[2; 100_000]).await?;
         Outcome::Ok(writer.finish().await?)
     };
@@ -101,11 +102,11 @@ async fn lease(a: &Node, b: &Node) -> Outcome {
         match here.hold("writer", holder.id()).await {
             Ok(lease) => break lease,
             // The voter has just started.
-            Err(LeaseError::Unavailable) => silence(a).await?,
+            Err(LeaseError::Unavailable) => wait_for_idle_close(a).await?,
             Err(error) => return Err(error.into()),
         }
     };
-    silence(a).await?;
+    wait_for_idle_close(a).await?;
     lease.fence().await?;
     assert_eq!(there.holder("writer").await?, Some(holder.id()));
     Ok(())
@@ -115,7 +116,7 @@ async fn all_features(overlay: Overlay, driver: DriverConfig) -> Outcome {
     let (_all, [a, b, _]) = overlay.nodes(&driver).await?;
     macro_rules! each {
         ($($feature:ident),*) => {$(
-            silence(&a).await?;
+            wait_for_idle_close(&a).await?;
             let outcome = timeout(DEADLINE, $feature(&a, &b)).await;
             let is_done = matches!(outcome, Ok(Ok(())));
             assert!(is_done, "{overlay:?}, {}: {outcome:?}", stringify!($feature));
@@ -138,6 +139,7 @@ async fn over_tcp() {
     futures_util::future::try_join_all(runs).await.unwrap();
 }
 
+/// `b` restarts on a new port, while a listener that never responds takes the old one.
 #[tokio::test]
 async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> Outcome {
     let (all, [a, b, _]) = Overlay::Static.nodes(&DriverConfig::default()).await?;

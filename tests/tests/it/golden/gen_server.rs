@@ -1,4 +1,4 @@
-//! The traces of `gen_server`. Events run in the state machine alone, and calls on a real node.
+//! The recorded `gen_server` traces. Casts and timeouts run without a node, calls on a real one.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,13 +23,13 @@ use super::{Golden, golden, part};
 struct Recorded {
     log: Arc<Mutex<Vec<String>>>,
     ignores: bool,
-    owed: Option<Caller<String>>,
+    deferred_caller: Option<Caller<String>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Do {
     Nothing,
-    /// Answer with the next cast, whose label is the reply.
+    /// Defer the reply until the next cast, whose label becomes the reply.
     AnswerLater,
     Reply(String),
     Timeout(u64),
@@ -75,7 +75,7 @@ impl GenServer for Recorded {
         match what {
             Do::Reply(reply) => CallResult::reply(reply),
             Do::AnswerLater => {
-                self.owed = Some(from);
+                self.deferred_caller = Some(from);
                 CallResult::later()
             }
             what => CallResult::NoReply(self.next(what)),
@@ -87,7 +87,7 @@ impl GenServer for Recorded {
         (label, what): (String, Do),
         cx: &mut ActorContext<'_>,
     ) -> Next<Self> {
-        if let Some(caller) = self.owed.take() {
+        if let Some(caller) = self.deferred_caller.take() {
             caller.reply(cx, &label);
         }
         self.write(format!("{{cast,{label}}}"));
@@ -112,12 +112,12 @@ impl GenServer for Recorded {
     }
 
     fn terminate(&mut self, reason: &ExitReason, _: &mut ActorContext<'_>) {
-        self.write(format!("{{terminate,{}}}", shown(reason)));
+        self.write(format!("{{terminate,{}}}", erlang_reason(reason)));
     }
 }
 
 /// A reason in Erlang's notation.
-fn shown(reason: &ExitReason) -> String {
+fn erlang_reason(reason: &ExitReason) -> String {
     match reason {
         ExitReason::Other(bytes) => String::from_utf8_lossy(bytes.as_bytes()).into_owned(),
         reason => reason.to_string(),
@@ -130,11 +130,11 @@ enum Arrival {
     Info(&'static str),
 }
 
-/// Messages for the state machine alone.
+/// A test that delivers these messages to a server that runs without a node.
 struct Mailbox(Vec<Arrival>);
 
 impl Golden for Mailbox {
-    fn meets(self, recorded: &str) {
+    fn assert_matches(self, recorded: &str) {
         let mut solo = Solo::start(ServerProcess::new(Recorded::default()));
         for arrival in self.0 {
             match arrival {
@@ -151,11 +151,11 @@ impl Golden for Mailbox {
     }
 }
 
-/// A caller on a real node. The test compares its result, and the log of the server.
-struct Seen<F>(fn(Node, Recorded) -> F);
+/// A test that runs a caller on a real node, and compares its result and the server's log.
+struct OnNode<F>(fn(Node, Recorded) -> F);
 
-impl<F: Future<Output = String>> Golden for Seen<F> {
-    fn meets(self, recorded: &str) {
+impl<F: Future<Output = String>> Golden for OnNode<F> {
+    fn assert_matches(self, recorded: &str) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let (outcome, log) = runtime.block_on(async {
             let settings = Settings::new(NodeName::new("golden@127.0.0.1").unwrap());
@@ -167,16 +167,15 @@ impl<F: Future<Output = String>> Golden for Seen<F> {
             node.shutdown().await;
             (outcome, format!("[{log}]"))
         });
-        assert_eq!(outcome, essence(&Term::first_of(recorded)));
+        assert_eq!(outcome, without_call_site(&Term::first_of(recorded)));
         let recorded = part(recorded, "log").to_string();
         // The recording has no log for some traces.
         assert!(recorded == "none" || recorded == log, "{recorded} is not {log}");
     }
 }
 
-/// The recorded result without the place of the call: `{'EXIT',{Reason,{M,F,A}}}` becomes `EXIT
-/// Reason`.
-fn essence(outcome: &Term) -> String {
+/// Strips the call site from a recorded result: `{'EXIT',{Reason,{M,F,A}}}` becomes `EXIT Reason`.
+fn without_call_site(outcome: &Term) -> String {
     let Term::Tuple(parts) = outcome else {
         return outcome.to_string();
     };
@@ -191,7 +190,7 @@ async fn started(node: &Node, server: Recorded) -> ServerHandle<Recorded> {
     node.start_server(server).await.unwrap()
 }
 
-fn nope(node: &Node) -> ServerHandle<Recorded> {
+fn missing_server(node: &Node) -> ServerHandle<Recorded> {
     node.server(Target::Name(node.id(), ProcessName::new("nope").unwrap()))
 }
 
@@ -204,7 +203,9 @@ fn exit<T>(outcome: Result<T, RequestError>) -> String {
         Ok(_) => return "answered".to_owned(),
         Err(RequestError::Call(CallError::Timeout)) => "timeout".to_owned(),
         Err(RequestError::Call(CallError::Failed(Failure::NoProcess))) => "noproc".to_owned(),
-        Err(RequestError::Call(CallError::Failed(Failure::Exited(reason)))) => shown(&reason),
+        Err(RequestError::Call(CallError::Failed(Failure::Exited(reason)))) => {
+            erlang_reason(&reason)
+        }
         Err(other) => other.to_string(),
     };
     format!("EXIT {reason}")
@@ -224,26 +225,26 @@ golden! {
         Mailbox(vec![Arrival::Cast("a", Do::Timeout(20)), Arrival::Info("i")]);
     continue_runs_before_mailbox => "continue runs before mailbox",
         casts([("a", Do::Continue("c1".to_owned())), ("b", Do::Nothing)]);
-    call_timeout => "call timeout", Seen(|node, server| async move {
+    call_timeout => "call timeout", OnNode(|node, server| async move {
         let server = started(&node, server).await;
         exit(server.call_with(&ask(Do::Nothing), Duration::from_millis(50)).await)
     });
     call_stop_no_reply_caller_exits_with_reason =>
-        "call {stop,R,S} no reply: caller exits with R", Seen(|node, server| async move {
+        "call {stop,R,S} no reply: caller exits with R", OnNode(|node, server| async move {
             exit(started(&node, server).await.call(&ask(Do::Stop(ExitReason::Shutdown))).await)
         });
-    call_exit => "call exit", Seen(|node, server| async move {
+    call_exit => "call exit", OnNode(|node, server| async move {
         let boom = ExitReason::other(b"boom").unwrap();
         exit(started(&node, server).await.call(&ask(Do::Stop(boom))).await)
     });
-    call_noproc_name => "call noproc name", Seen(|node, _| async move {
-        exit(nope(&node).call(&ask(Do::Nothing)).await)
+    call_noproc_name => "call noproc name", OnNode(|node, _| async move {
+        exit(missing_server(&node).call(&ask(Do::Nothing)).await)
     });
-    call_name_local_node => "call {Name, local node}", Seen(|node, _| async move {
-        exit(nope(&node).call(&ask(Do::Nothing)).await)
+    call_name_local_node => "call {Name, local node}", OnNode(|node, _| async move {
+        exit(missing_server(&node).call(&ask(Do::Nothing)).await)
     });
     late_reply_after_timeout_is_dropped_alias =>
-        "late reply after timeout is dropped (alias)", Seen(|node, server| async move {
+        "late reply after timeout is dropped (alias)", OnNode(|node, server| async move {
             let server = started(&node, server).await;
             let late = server.call_with(&ask(Do::AnswerLater), Duration::from_millis(1)).await;
             assert_eq!(exit(late), "EXIT timeout");
@@ -253,13 +254,13 @@ golden! {
                 other => format!("{other:?}"),
             }
         });
-    init_ignore => "init ignore", Seen(|node, server| async move {
+    init_ignore => "init ignore", OnNode(|node, server| async move {
         match node.start_server(Recorded { ignores: true, ..server }).await {
             Err(ServerStartError::Ignored) => "ignore".to_owned(),
             other => format!("{other:?}"),
         }
     });
-    init_timeout => "init timeout", Seen(|node, server| async move {
+    init_timeout => "init timeout", OnNode(|node, server| async move {
         let options = StartOptions::default().timeout(Duration::ZERO);
         match node.start_server_with(options, ServerProcess::new(server)).await {
             Err(ServerStartError::Timeout) => "error timeout".to_owned(),
@@ -267,7 +268,7 @@ golden! {
         }
     });
     wait_response_timeout_keeps_request =>
-        "wait_response timeout keeps request", Seen(|node, server| async move {
+        "wait_response timeout keeps request", OnNode(|node, server| async move {
             let server = started(&node, server).await;
             let options = CallOptions::default().no_timeout();
             let mut request =
@@ -277,12 +278,12 @@ golden! {
             server.cast(&("z".to_owned(), Do::Nothing)).await;
             format!("{{timeout,{{reply,{}}}}}", request.answer().await.unwrap())
         });
-    send_request_to_dead => "send_request to dead", Seen(|node, _| async move {
-        let request = nope(&node).send_request(&ask(Do::Nothing), CallOptions::default()).await;
+    send_request_to_dead => "send_request to dead", OnNode(|node, _| async move {
+        let request = missing_server(&node).send_request(&ask(Do::Nothing), CallOptions::default()).await;
         exit(request.unwrap().answer().await).replace("EXIT", "error")
     });
-    stop_noproc => "stop noproc", Seen(|node, _| async move {
-        match nope(&node).stop(ExitReason::Normal, None).await {
+    stop_noproc => "stop noproc", OnNode(|node, _| async move {
+        match missing_server(&node).stop(ExitReason::Normal, None).await {
             Err(StopError::NoProcess) => "EXIT noproc".to_owned(),
             other => format!("{other:?}"),
         }

@@ -15,15 +15,15 @@ pub(super) use State::{S, T, U};
 /// The state machine with state enter calls, as in the recording.
 pub(super) type Entering = Machine<true>;
 
-/// A state machine and the events that it gets.
-pub(super) struct Course {
+/// A run of a state machine, built up by the events that it receives.
+pub(super) struct Run {
     machine: Solo<StatemProcess<Entering>>,
 }
 
 /// Longer than every timeout in these tests.
 const LONG: Duration = Duration::from_secs(1);
 
-impl Course {
+impl Run {
     pub(super) fn new(manners: Manners) -> Self {
         Self { machine: Solo::start(StatemProcess::new(Machine::new(manners))) }
     }
@@ -41,12 +41,12 @@ impl Course {
         self
     }
 
-    pub(super) fn passes(mut self, millis: u64) -> Self {
+    pub(super) fn advance_millis(mut self, millis: u64) -> Self {
         self.machine.advance(Duration::from_millis(millis));
         self
     }
 
-    /// Lets all timeouts pass. Returns the result in the notation of the recording: `{State, Log}`.
+    /// Fires all timeouts. Returns the result in the notation of the recording: `{State, Log}`.
     pub(super) fn trace(mut self) -> String {
         self.machine.advance(LONG);
         let engine = self.machine.actor().engine();
@@ -68,23 +68,23 @@ fn lower(state: State) -> String {
     format!("{state:?}").to_lowercase()
 }
 
-pub(super) fn course<const N: usize>(notes: [Note; N]) -> Course {
-    Course::new(Manners::default()).casts(notes)
+pub(super) fn run<const N: usize>(notes: [Note; N]) -> Run {
+    Run::new(Manners::default()).casts(notes)
 }
 
-/// An event on which the machine does this in its first state.
-pub(super) fn does(label: &str, deeds: impl IntoIterator<Item = Deed>) -> Note {
+/// An event on which the machine, in its initial state, keeps its state and takes these actions.
+pub(super) fn keep_state(label: &str, deeds: impl IntoIterator<Item = Deed>) -> Note {
     Note::new(label).when(S, Move::Keep, deeds)
 }
 
 /// An event on which the machine changes from the first state to another.
-pub(super) fn goes(label: &str, to: State, deeds: impl IntoIterator<Item = Deed>) -> Note {
+pub(super) fn transition(label: &str, to: State, deeds: impl IntoIterator<Item = Deed>) -> Note {
     Note::new(label).when(S, Move::Next(to), deeds)
 }
 
 /// An event that is postponed in the first state.
-pub(super) fn put_off(label: &str) -> Note {
-    does(label, [Deed::Postpone(true)])
+pub(super) fn postponed(label: &str) -> Note {
+    keep_state(label, [Deed::Postpone(true)])
 }
 
 pub(super) fn plain(label: &str) -> Note {
@@ -99,17 +99,17 @@ pub(super) fn start(kind: Kind, millis: u64, label: &str) -> Deed {
     Deed::Start(kind, Delay::After(millis), plain(label))
 }
 
-impl Golden for Course {
-    fn meets(self, recorded: &str) {
+impl Golden for Run {
+    fn assert_matches(self, recorded: &str) {
         assert_eq!(self.trace(), Term::first_of(recorded).to_string());
     }
 }
 
-/// A state machine that ends.
-struct Ends(Course);
+/// A run in which the state machine terminates.
+struct Terminates(Run);
 
-impl Golden for Ends {
-    fn meets(mut self, recorded: &str) {
+impl Golden for Terminates {
+    fn assert_matches(mut self, recorded: &str) {
         self.0.machine.advance(LONG);
         let mut log = self.0.log();
         let terminate = log.pop().unwrap_or_default();
@@ -128,36 +128,36 @@ golden! {
     "gen_statem.txt",
     next_event_order_first_in_list_first_before_queued_mailbox =>
         "next_event order: first in list first; before queued mailbox",
-        course([does("a", [insert("n1"), insert("n2")]), plain("b")]);
+        run([keep_state("a", [insert("n1"), insert("n2")]), plain("b")]);
     next_event_and_state_change_next_event_before_postponed =>
         "next_event + state change: next_event before postponed",
-        course([put_off("p1"), goes("go", T, [insert("ne")]), plain("late")]);
+        run([postponed("p1"), transition("go", T, [insert("ne")]), plain("late")]);
     postponed_not_retried_on_keep_repeat_same_next_state =>
         "postponed not retried on keep/repeat/same next_state",
-        course([put_off("p1"), again("r"), goes("n", S, []), plain("k")]);
+        run([postponed("p1"), again("r"), transition("n", S, []), plain("k")]);
     event_timeout_0_cancelled_by_next_event => "event timeout 0 cancelled by next_event",
-        course([does("a", [start(Kind::Event, 0, "never"), insert("ne")]), plain("late")]);
+        run([keep_state("a", [start(Kind::Event, 0, "never"), insert("ne")]), plain("late")]);
     event_timeout_20_cancelled_by_any_event_info =>
         "event timeout 20 cancelled by any event (info)",
-        course([does("a", [start(Kind::Event, 20, "never")])]).info("i");
+        run([keep_state("a", [start(Kind::Event, 20, "never")])]).info("i");
     state_timeout_survives_keep_repeat_same_next =>
         "state_timeout survives keep/repeat/same next",
-        course([does("a", [start(Kind::State, 20, "st")]), again("r"), goes("n", S, [])]);
+        run([keep_state("a", [start(Kind::State, 20, "st")]), again("r"), transition("n", S, [])]);
     state_timeout_set_while_changing_state_belongs_to_new_state =>
         "state_timeout set while changing state belongs to new state",
-        course([goes("n", T, [start(Kind::State, 20, "st")])]);
+        run([transition("n", T, [start(Kind::State, 20, "st")])]);
     restart_same_generic_timeout_replaces => "restart same generic timeout replaces",
-        course([does("a", [start(Kind::G, 20, "g1")]), does("b", [start(Kind::G, 40, "g2")])]);
+        run([keep_state("a", [start(Kind::G, 20, "g1")]), keep_state("b", [start(Kind::G, 40, "g2")])]);
     cancel_generic => "cancel generic",
-        course([does("a", [start(Kind::G, 20, "g1")]), does("b", [Deed::Cancel(Kind::G)])]);
+        run([keep_state("a", [start(Kind::G, 20, "g1")]), keep_state("b", [Deed::Cancel(Kind::G)])]);
     update_running_generic_changes_content => "update running generic changes content",
-        course([
-            does("a", [start(Kind::G, 20, "g1")]),
-            does("b", [Deed::Update(Kind::G, plain("g2"))]),
+        run([
+            keep_state("a", [start(Kind::G, 20, "g1")]),
+            keep_state("b", [Deed::Update(Kind::G, plain("g2"))]),
         ]);
     several_zero_timeouts_in_list_order => "several zero timeouts in list order",
-        course([
-            does("a", [
+        run([
+            keep_state("a", [
                 start(Kind::X, 0, "x"),
                 start(Kind::State, 0, "st"),
                 start(Kind::Y, 0, "y"),
@@ -166,46 +166,46 @@ golden! {
         ]);
     zero_state_timeout_cancelled_by_state_change_from_next_event =>
         "zero state_timeout cancelled by state change from next_event",
-        course([
-            does("a", [start(Kind::State, 0, "never"), Deed::Insert(goes("ne", T, []))]),
+        run([
+            keep_state("a", [start(Kind::State, 0, "never"), Deed::Insert(transition("ne", T, []))]),
             plain("late"),
         ]);
     enter_actions_state_timeout_from_enter_call =>
         "enter actions: state_timeout from enter call",
         entering(T, false, [start(Kind::State, 10, "from_enter")])
-            .casts([goes("c", T, [start(Kind::State, 20, "from_event")])]);
+            .casts([transition("c", T, [start(Kind::State, 20, "from_event")])]);
     init_actions_next_event_before_mailbox_and_after_initial_enter =>
         "init actions next_event before mailbox and after initial enter",
-        Course::new(Manners { init: vec![insert("from_init")], ..Manners::default() })
+        Run::new(Manners { init: vec![insert("from_init")], ..Manners::default() })
             .casts([plain("m")]);
     timeout_event_can_be_postponed_and_is_retried_with_its_content =>
         "timeout event can be postponed and is retried with its content",
-        course([does("a", [Deed::Start(Kind::G, Delay::After(20), put_off("gt"))])])
-            .passes(30)
-            .casts([goes("c", T, []), plain("late")]);
+        run([keep_state("a", [Deed::Start(Kind::G, Delay::After(20), postponed("gt"))])])
+            .advance_millis(30)
+            .casts([transition("c", T, []), plain("late")]);
     state_change_inside_retry_remaining_retried_after_newly_postponed =>
         "state change inside retry: remaining retried after newly postponed",
-        course([
-            put_off("p1").when(T, Move::Next(U), []),
-            put_off("p2"),
-            goes("c", T, []),
+        run([
+            postponed("p1").when(T, Move::Next(U), []),
+            postponed("p2"),
+            transition("c", T, []),
             plain("late"),
         ]);
     abs_timeout_in_past_fires => "abs timeout in past fires",
-        course([]).passes(10).casts([
-            does("a", [Deed::Start(Kind::G, Delay::At(5), plain("ab"))]),
+        run([]).advance_millis(10).casts([
+            keep_state("a", [Deed::Start(Kind::G, Delay::At(5), plain("ab"))]),
             plain("late"),
         ]);
     start_then_cancel_in_the_same_list_last_wins_cancel =>
         "start then cancel in the same list: last wins (cancel)",
-        course([does("a", [start(Kind::G, 20, "never"), Deed::Cancel(Kind::G)])]);
+        run([keep_state("a", [start(Kind::G, 20, "never"), Deed::Cancel(Kind::G)])]);
     shorthand_integer_is_event_timeout_with_content_time =>
         "shorthand integer = event timeout with content = time",
-        course([does("a", [start(Kind::Event, 20, "20")])]);
+        run([keep_state("a", [start(Kind::Event, 20, "20")])]);
     err_enter_call_next_event => "ERR enter call next_event",
         DoesNotCompile("bad_state_enter_action_from_state_function");
     err_enter_call_stop => "ERR enter call stop",
-        Ends(entering(T, true, []).casts([goes("c", T, [])]));
+        Terminates(entering(T, true, []).casts([transition("c", T, [])]));
     err_bad_return => "ERR bad return",
         DoesNotCompile("bad_return_from_state_function");
 }
@@ -215,7 +215,7 @@ pub(super) fn again(label: &str) -> Note {
     Note::new(label).when(S, Move::Repeat, [])
 }
 
-pub(super) fn entering(state: State, stops: bool, deeds: impl IntoIterator<Item = Deed>) -> Course {
+pub(super) fn entering(state: State, stops: bool, deeds: impl IntoIterator<Item = Deed>) -> Run {
     let entry = Entry { repeats: 0, stops, deeds: deeds.into_iter().collect() };
-    Course::new(Manners { enter: [(state, entry)].into(), ..Manners::default() })
+    Run::new(Manners { enter: [(state, entry)].into(), ..Manners::default() })
 }

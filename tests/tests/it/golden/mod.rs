@@ -48,7 +48,7 @@ fn part(text: &str, key: &str) -> Term {
 }
 
 /// Checks that each trace of a file has a test, in the same order.
-fn are_all_tested(file: &str, tested: &[&str]) {
+fn assert_all_tested(file: &str, tested: &[&str]) {
     let names: Vec<String> = traces(file).into_iter().map(|trace| trace.name).collect();
     assert_eq!(names, tested, "{file}: each trace needs a test, in the same order");
 }
@@ -56,14 +56,14 @@ fn are_all_tested(file: &str, tested: &[&str]) {
 /// A test run whose result is compared with a trace.
 trait Golden {
     /// Panics if the result differs from the trace.
-    fn meets(self, recorded: &str);
+    fn assert_matches(self, recorded: &str);
 }
 
-/// A mistake that does not compile here. The recorded server ends with this reason.
+/// A mistake that Rust's types rule out. In the recorded trace, the server exits with this reason.
 struct DoesNotCompile(&'static str);
 
 impl Golden for DoesNotCompile {
-    fn meets(self, recorded: &str) {
+    fn assert_matches(self, recorded: &str) {
         let terminate = part(recorded, "terminate");
         assert_eq!(terminate.parts()[0].parts()[0].word(), self.0);
     }
@@ -75,13 +75,13 @@ macro_rules! golden {
         $(
             #[test]
             fn $test() {
-                $crate::golden::Golden::meets($run, &$crate::golden::recorded($file, $name));
+                $crate::golden::Golden::assert_matches($run, &$crate::golden::recorded($file, $name));
             }
         )*
 
         #[test]
         fn each_trace_has_a_test() {
-            $crate::golden::are_all_tested($file, &[$($name),*]);
+            $crate::golden::assert_all_tested($file, &[$($name),*]);
         }
     };
 }

@@ -1,4 +1,4 @@
-//! Clients as values, the timeouts of handles, and servers with a name.
+//! Typed clients as owned values, timeouts on handles, and named servers.
 
 use futures_util::future::try_join_all;
 use partisan_proto::processes::client::ServiceError;
@@ -28,15 +28,15 @@ fn a_client_is_kept_cloned_and_moved_to_other_tasks() {
 }
 
 #[test]
-fn the_timeout_of_a_handle_holds_unless_a_client_states_another() {
+fn the_timeout_of_a_handle_applies_unless_a_client_overrides_it() {
     Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let (host, devices) = host(&simulation).await?;
         let slow = devices.with_timeout(20 * SECOND).by_messages();
         assert_eq!(slow.client_for("a").wait(7).await, Ok(()));
         assert_eq!(slow.clone().key("a").wait(7).await, Ok(()));
         assert!(slow.call("a", &old::DeviceCall::Wait { seconds: 7 }).await.is_ok());
-        let hasty = slow.client_for("a").with_timeout(SECOND);
-        assert_eq!(hasty.wait(2).await, Err(KeyedError::Timeout));
+        let short_timeout = slow.client_for("a").with_timeout(SECOND);
+        assert_eq!(short_timeout.wait(2).await, Err(KeyedError::Timeout));
         assert_eq!(devices.client_for("b").wait(7).await, Err(KeyedError::Timeout));
 
         let server = host.node().start_async_server(old::Sensor::default()).await?;
@@ -78,7 +78,7 @@ fn a_server_with_an_interface_is_called_by_its_name_from_another_node() {
 }
 
 #[tokio::test]
-async fn the_crate_may_have_another_name() {
+async fn the_macro_works_when_the_crate_is_renamed() {
     use partisan_tokio as renamed;
 
     #[interface(crate = "renamed", name = "Device")]

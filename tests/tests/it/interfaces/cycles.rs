@@ -1,4 +1,4 @@
-//! A cycle of keyed calls on an endpoint. `partisan-tokio/tests/reports.rs` has one by handles.
+//! Cyclic keyed calls on an endpoint. `partisan-tokio/tests/reports.rs` tests them through handles.
 
 use std::pin::pin;
 
@@ -14,7 +14,7 @@ use super::{Result, SECOND, endpoint};
 trait Relay {
     /// Calls the last key of the path with the rest.
     async fn pass(&self, path: Vec<String>, cx: &AsyncContext);
-    /// Calls its own key, and cancels that after so many milliseconds.
+    /// Calls its own key, and cancels the call after `after` milliseconds.
     async fn cancel(&self, after: u32, cx: &AsyncContext);
 }
 
@@ -53,7 +53,7 @@ fn a_nested_call_that_times_out_is_reported_with_both_keys() -> Result<()> {
 }
 
 #[test]
-fn a_nested_call_that_is_canceled_is_reported_unless_that_is_quick() -> Result<()> {
+fn a_canceled_nested_call_is_reported_unless_it_is_canceled_quickly() -> Result<()> {
     let mut network = endpoint()?;
     let now = network.now();
     let hops = network[0].start_keyed(now, KeyedOptions::new("hops")?, |_| Hop)?;

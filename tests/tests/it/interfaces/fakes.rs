@@ -1,4 +1,4 @@
-//! A server that calls, publishes and joins, in a unit test.
+//! Unit-testing a server with fakes for the keyed calls, topics and groups that it uses.
 
 use partisan_sim::services::TestServer;
 use partisan_tokio::behaviour::interface;
@@ -60,7 +60,7 @@ async fn a_test_sees_what_a_server_publishes_and_joins() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_misuse_of_a_fake_is_named() -> Result<()> {
+async fn misusing_a_fake_gives_a_descriptive_error() -> Result<()> {
     let error = PubSub::fake().topic::<u32>("news").await?.subscribe().await.unwrap_err();
     assert!(error.to_string().contains("use the service simulator"), "{error}");
     let devices = Keyed::<DeviceProtocol>::fake(|_, _| Ok(DeviceReply::Wait(())));

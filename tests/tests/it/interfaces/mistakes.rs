@@ -1,14 +1,14 @@
 //! The compile errors of `#[interface]`. In `mistakes.txt`, `//~` precedes the error of its line.
 //!
-//! The test calls rustc with the library that is already built, because a build by cargo would take minutes.
+//! The test runs rustc against the library that is already built, because cargo would take minutes.
 
 use std::any::TypeId;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The build of the driver that this program was linked with. Builds with other features, profiles
-/// or compilers are in the same directory, and may come from older sources.
+/// Finds the `partisan-tokio` rlib that this test was linked with. Builds with other features,
+/// profiles or compilers are in the same directory, and may come from older sources.
 fn library(scratch: &Path) -> PathBuf {
     let program = env::current_exe().unwrap();
     let files = fs::read_dir(program.parent().unwrap()).unwrap().map(|it| it.unwrap().path());

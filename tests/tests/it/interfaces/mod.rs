@@ -1,4 +1,4 @@
-//! Typed interfaces: two versions of one, under every transport.
+//! Typed interfaces: an old and a new version of one interface, over every transport.
 
 mod clients;
 mod cycles;
@@ -56,13 +56,14 @@ mod old {
     }
 }
 
-/// Adds, reorders and renames, which is compatible. It also changes `label` and `serial`, which is not.
+/// The next version. It adds, reorders and renames methods and arguments, which is compatible. It
+/// also changes the types in `label` and `serial`, which is not.
 mod new {
     use super::*;
 
     #[interface(name = "Device")]
     pub(super) trait Gadget {
-        /// The arguments have names that the expansion uses too.
+        /// The argument names collide on purpose with names in the macro's expansion.
         async fn reboot(&mut self, cx: u8, call: u8, r#type: u8) -> [u8; 3];
         async fn label(&mut self, text: u32);
         async fn serial(&self) -> String;
@@ -80,7 +81,7 @@ mod new {
 #[derive(Debug)]
 struct NewSensor;
 
-/// By its path, and with none of the generated names in scope.
+/// Implements the trait by its path, with none of the generated names in scope.
 #[interface]
 impl new::Gadget for NewSensor {
     async fn reboot(&mut self, cx: u8, call: u8, r#type: u8) -> [u8; 3] {

@@ -1,4 +1,4 @@
-//! A sweep in which handlers panic, and whose test does not notice.
+//! How a sweep reports handler panics that the test body ignores.
 
 use std::process::Command;
 
@@ -40,7 +40,7 @@ fn a_strict_sweep_fails_at_a_panic_of_blocking_work() {
 }
 
 #[test]
-fn a_sweep_that_passes_warns_despite_the_capture_of_output() {
+fn a_sweep_that_passes_warns_of_panics_even_when_output_is_captured() {
     const IS_CHILD: &str = "IS_THE_SWEEP";
     if std::env::var_os(IS_CHILD).is_some() {
         return assert!(Sweep::new(4..6).first_failure(ignores_its_errors).is_none());

@@ -1,4 +1,4 @@
-//! Arguments and results arrive as they were sent, and bytes travel as bytes.
+//! Arguments and results round-trip unchanged, and `Vec<u8>` is encoded as a byte string.
 
 use bytes::Bytes;
 use partisan_proto::erlang::term::{Term, from_term, to_term};
@@ -48,12 +48,12 @@ enum OldCall {
     Resize {},
 }
 
-fn pass<T: serde::de::DeserializeOwned>(value: &impl Serialize) -> T {
+fn round_trip<T: serde::de::DeserializeOwned>(value: &impl Serialize) -> T {
     read_whole(&write_whole(value).unwrap()).unwrap()
 }
 
 #[test]
-fn bytes_take_their_own_size_wherever_they_are_spelled_as_bytes() {
+fn byte_vectors_are_encoded_compactly_even_inside_options_and_vectors() {
     let data = vec![200; 100_000];
     let calls = [
         FilesCall::Put { data: data.clone(), preview: None },
@@ -62,28 +62,30 @@ fn bytes_take_their_own_size_wherever_they_are_spelled_as_bytes() {
         FilesCall::Share { data: data.clone().into() },
     ];
     for call in calls {
-        assert!(write_whole(&call).unwrap().len() < 100_100 && pass::<FilesCall>(&call) == call);
+        assert!(
+            write_whole(&call).unwrap().len() < 100_100 && round_trip::<FilesCall>(&call) == call
+        );
     }
     let reply = FilesReply::Get(Ok(Some(data.clone())));
     assert!(write_whole(&reply).unwrap().len() < 100_100);
-    assert!(matches!(pass(&reply), FilesReply::Get(Ok(Some(read))) if read == data));
+    assert!(matches!(round_trip(&reply), FilesReply::Get(Ok(Some(read))) if read == data));
 }
 
 #[test]
-fn bytes_and_arrays_of_numbers_are_read_as_each_other_and_options_may_be_missing() {
+fn byte_strings_and_integer_arrays_are_interchangeable_and_options_may_be_missing() {
     let old = SelfDescribing(OldCall::Put { data: vec![1, 200] });
     let new = FilesCall::Put { data: vec![1, 200], preview: None };
-    assert_eq!(pass::<FilesCall>(&old), new);
-    assert_eq!(pass::<SelfDescribing<OldCall>>(&new), old);
-    let resize = pass::<FilesCall>(&SelfDescribing(OldCall::Resize {}));
+    assert_eq!(round_trip::<FilesCall>(&old), new);
+    assert_eq!(round_trip::<SelfDescribing<OldCall>>(&new), old);
+    let resize = round_trip::<FilesCall>(&SelfDescribing(OldCall::Resize {}));
     assert_eq!(resize, FilesCall::Resize { size: None, by: 0 });
 }
 
 #[test]
-fn bytes_that_look_like_a_deep_message_are_sent() {
+fn bytes_that_look_like_a_deeply_nested_message_round_trip() {
     let data = [&b"\xd9\xd9\xf7"[..], &[0x81; 200]].concat();
     let call = FilesCall::Put { data, preview: None };
-    assert_eq!(pass::<FilesCall>(&call), call);
+    assert_eq!(round_trip::<FilesCall>(&call), call);
 }
 
 #[test]
@@ -96,11 +98,11 @@ fn a_call_with_bytes_is_read_within_a_tagged_message() {
 
     let call = FilesCall::Put { data: vec![1, 200], preview: None };
     let envelope = SelfDescribing(Envelope::Forward { call });
-    assert_eq!(pass::<SelfDescribing<Envelope>>(&envelope), envelope);
+    assert_eq!(round_trip::<SelfDescribing<Envelope>>(&envelope), envelope);
 }
 
 #[test]
-fn other_formats_get_what_serde_writes() {
+fn other_serde_formats_get_the_default_representation() {
     let call = FilesCall::Put { data: vec![1, 2], preview: None };
     let term = to_term(&call).unwrap();
     assert!(!format!("{term:?}").contains(&format!("{:?}", Term::Binary(vec![1, 2]))));
@@ -110,7 +112,7 @@ fn other_formats_get_what_serde_writes() {
 }
 
 #[test]
-fn a_some_of_nothing_arrives_and_a_value_that_is_too_deep_says_so() {
+fn some_none_round_trips_and_excessive_nesting_is_an_error() {
     #[interface]
     trait Echo {
         async fn echo(&self, patch: Patch) -> Patch;

@@ -23,7 +23,7 @@ fn check<T: Term>(name: &str, value: &T) {
 }
 
 #[test]
-fn calls_replies_and_refusals_keep_their_bytes() {
+fn calls_replies_and_refusals_match_the_golden_vectors() {
     check("call", &DeviceCall::Heartbeat { battery: 80 });
     check("call_without_arguments", &DeviceCall::Serial {});
     check("call_with_option", &GadgetCall::CheckIn { signal: None, charge: 80 });

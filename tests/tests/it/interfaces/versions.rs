@@ -12,7 +12,7 @@ use super::{NewSensor, Result, SECOND, endpoint, host, new, old, service};
 const NO_REBOOT: &str = "`Device` has no method `reboot`";
 
 #[test]
-fn an_error_of_the_application_stays_apart_from_a_failed_call() {
+fn an_application_error_is_distinct_from_a_failed_call() {
     Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let (_host, devices) = host(&simulation).await?;
         let device = devices.key("a");
@@ -25,7 +25,7 @@ fn an_error_of_the_application_stays_apart_from_a_failed_call() {
 }
 
 #[test]
-fn an_old_host_serves_a_new_client_and_names_what_it_refuses() {
+fn an_old_host_serves_a_new_client_and_explains_incompatible_calls() {
     Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let (host, _) = host(&simulation).await?;
         let client = service(&simulation, "client@two").await?;
@@ -78,7 +78,7 @@ fn a_new_server_without_a_key_serves_an_old_client() {
 }
 
 #[test]
-fn an_endpoint_sends_typed_requests_and_reports_few_refusals() -> Result<()> {
+fn an_endpoint_sends_typed_requests_and_limits_its_reports_of_refusals() -> Result<()> {
     let mut network = endpoint()?;
     let now = network.now();
     let options = KeyedOptions::new("devices")?;

@@ -1,4 +1,5 @@
-//! A planted overlay that cannot fail over: a node dials its contact for ever, and no other node.
+//! A deliberately flawed overlay without failover: a node redials its contact forever, and never
+//! dials another node.
 
 use std::collections::BTreeMap;
 

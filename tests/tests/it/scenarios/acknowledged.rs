@@ -17,7 +17,7 @@ on_both! {
     messages_to_a_removed_member_fail: 4;
 }
 
-fn all_acknowledged(cluster: &mut impl Cluster, asked: Vec<Asked>) {
+fn assert_all_acknowledged(cluster: &mut impl Cluster, asked: Vec<Asked>) {
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     }
@@ -31,7 +31,7 @@ fn send_and_check(cluster: &mut impl Cluster, pairs: &[(usize, usize)], relay: b
             asked.push(cluster.send_reliable_by(from, to, relay, &number.to_string()));
         }
     }
-    all_acknowledged(cluster, asked);
+    assert_all_acknowledged(cluster, asked);
     cluster.rest();
     for (from, to) in pairs.iter().copied() {
         let mut texts = cluster.texts(to, from);
@@ -51,7 +51,7 @@ fn between_clients_through_servers(cluster: &mut impl Cluster) {
     let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
     let config = Config { manager, ..Config::default() };
     for tag in ["server", "server", "client", "client"] {
-        cluster.add_tagged(config.clone(), vec![Tag::new(tag).expect("a good tag")]);
+        cluster.add_tagged(config.clone(), vec![Tag::new(tag).expect("a valid tag")]);
     }
     (1..4).for_each(|node| _ = cluster.join(node, 0));
     cluster.wait("servers known to all", |cluster| {
@@ -66,6 +66,7 @@ fn between_clients_through_servers(cluster: &mut impl Cluster) {
     assert!(from_client.into_iter().all(|one| one.relayed));
 }
 
+/// The sender disconnects three times while it sends 60 messages. Each must arrive exactly once.
 fn exactly_once_over_lost_connections(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let mut asked = Vec::new();
@@ -78,7 +79,7 @@ fn exactly_once_over_lost_connections(cluster: &mut impl Cluster) {
             _ = cluster.wait_for_answer(cut);
         }
     }
-    all_acknowledged(cluster, asked);
+    assert_all_acknowledged(cluster, asked);
     cluster.rest();
     let mut texts = cluster.texts(1, 0);
     texts.sort_unstable();
@@ -90,20 +91,20 @@ fn messages_wait_for_a_restarted_node(cluster: &mut impl Cluster) {
     cluster.crash(1);
     let asked = Vec::from_iter((0..3).map(|_| cluster.send_reliable(0, 1, None, "kept")));
     cluster.restart(1, Restart { keep_state: true, new_address: false });
-    all_acknowledged(cluster, asked);
+    assert_all_acknowledged(cluster, asked);
     assert_eq!(cluster.texts(1, 0), ["kept"; 3]);
 }
 
 fn outstanding_table_empties(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let asked = Vec::from_iter((0..100).map(|_| cluster.send_reliable(0, 1, None, "x")));
-    all_acknowledged(cluster, asked);
+    assert_all_acknowledged(cluster, asked);
     let counters = cluster.counters(0).delivery;
     assert_eq!((counters.sent, counters.acknowledged), (100, 100));
 }
 
-/// In the original Partisan, messages that a removed member never acknowledged are sent forever.
-/// Here they fail as soon as the sender learns of the removal.
+/// Erlang's Partisan retransmits forever to a removed member. Here the messages fail as soon as the
+/// sender learns of the removal.
 fn messages_to_a_removed_member_fail(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     cluster.crash(1);

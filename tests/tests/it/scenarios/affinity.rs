@@ -1,4 +1,4 @@
-//! Messages with the same key arrive in the order of sending.
+//! Messages with the same ordering key arrive in FIFO order.
 
 use partisan_proto::{Answer, ChannelId};
 use partisan_tests::{Cluster, Simulated, simulated, with_channels};
@@ -9,7 +9,7 @@ on_both! {
     basic: 8;
 }
 
-/// The basic exchange, with the same key for every message.
+/// The basic exchange, with the same ordering key for every message.
 fn basic(cluster: &mut impl Cluster) {
     cluster.form(4, &with_channels(&[("default", 2)]));
     cluster.exchange(&[0, 1, 2, 3], (ChannelId::DEFAULT, Some(1)));
@@ -18,16 +18,16 @@ fn basic(cluster: &mut impl Cluster) {
 
 fn same_key_fifo(cluster: &mut impl Cluster) {
     cluster.form(2, &with_channels(&[("default", 4)]));
-    in_order(cluster, Some(42));
+    assert_fifo(cluster, Some(42));
 }
 
 fn one_lane_fifo(cluster: &mut impl Cluster) {
     cluster.form(2, &with_channels(&[("default", 1)]));
-    in_order(cluster, None);
+    assert_fifo(cluster, None);
 }
 
 /// Both nodes send 100 messages in turn. Each must receive exactly these, in order.
-fn in_order(cluster: &mut impl Cluster, key: Option<u64>) {
+fn assert_fifo(cluster: &mut impl Cluster, key: Option<u64>) {
     let mut expected = Vec::new();
     for number in 0..100 {
         let text = format!("{number}");
@@ -37,23 +37,23 @@ fn in_order(cluster: &mut impl Cluster, key: Option<u64>) {
         }
         expected.push(text);
     }
-    let all = |cluster: &_, count| count_of(cluster) == count;
+    let all = |cluster: &_, count| delivery_count(cluster) == count;
     cluster.wait("all messages", |cluster| all(cluster, 200));
     assert_eq!(cluster.texts(0, 1), expected);
     assert_eq!(cluster.texts(1, 0), expected);
 }
 
-fn count_of(cluster: &impl Cluster) -> usize {
+fn delivery_count(cluster: &impl Cluster) -> usize {
     cluster.deliveries(0).len() + cluster.deliveries(1).len()
 }
 
-/// Messages with one key use one connection, so they arrive in order. The test observes the
-/// network.
+/// Messages with one ordering key use one connection, so they arrive in order. The test records
+/// the connection of each frame.
 #[test]
 fn same_key_same_connection_fifo() {
     simulated(0..16, |cluster: &mut Simulated| {
         cluster.form(2, &with_channels(&[("default", 4)]));
-        let ways = super::parallelism::record(cluster);
+        let connections = super::parallelism::record(cluster);
         let mut expected = Vec::new();
         for number in 0..100 {
             let text = format!("key {number}");
@@ -61,8 +61,8 @@ fn same_key_same_connection_fifo() {
             assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
             expected.push(text);
         }
-        cluster.wait("all", |cluster| cluster.deliveries(1).len() == 100);
+        cluster.wait("all messages", |cluster| cluster.deliveries(1).len() == 100);
         assert_eq!(cluster.texts(1, 0), expected);
-        assert_eq!(ways.borrow()["key"].len(), 1);
+        assert_eq!(connections.borrow()["key"].len(), 1);
     });
 }

@@ -8,48 +8,49 @@ use partisan_proto::{
 use partisan_tests::{Cluster, Tcp, over_tcp};
 
 on_both! {
-    another_cluster: 8;
-    another_secret: 8;
-    no_secret: 8;
-    an_unneeded_secret: 8;
-    the_same_secret: 8;
+    another_cluster_name_is_refused: 8;
+    a_wrong_secret_is_refused: 8;
+    a_missing_secret_is_refused: 8;
+    an_unexpected_secret_is_refused: 8;
+    the_same_secret_is_accepted: 8;
 }
 
 fn with_secret(secret: Option<&str>) -> Config {
     Config { secret: secret.map(|text| Secret(text.into())), ..Config::default() }
 }
 
-const GOOD: Option<&str> = Some("correct horse battery staple");
+const SECRET: Option<&str> = Some("correct horse battery staple");
 
-fn another_cluster(cluster: &mut impl Cluster) {
-    let stranger = Config { cluster: ClusterName::new("elsewhere").unwrap(), ..Config::default() };
-    is_refused(cluster, &Config::default(), stranger, Refusal::Cluster);
+fn another_cluster_name_is_refused(cluster: &mut impl Cluster) {
+    let outsider = Config { cluster: ClusterName::new("elsewhere").unwrap(), ..Config::default() };
+    assert_refused(cluster, &Config::default(), outsider, Refusal::Cluster);
 }
 
-fn another_secret(cluster: &mut impl Cluster) {
-    let stranger = with_secret(Some("correct horse battery stable"));
-    is_refused(cluster, &with_secret(GOOD), stranger, Refusal::Secret);
+fn a_wrong_secret_is_refused(cluster: &mut impl Cluster) {
+    let outsider = with_secret(Some("correct horse battery stable"));
+    assert_refused(cluster, &with_secret(SECRET), outsider, Refusal::Secret);
 }
 
-fn no_secret(cluster: &mut impl Cluster) {
-    is_refused(cluster, &with_secret(GOOD), with_secret(None), Refusal::Secret);
+fn a_missing_secret_is_refused(cluster: &mut impl Cluster) {
+    assert_refused(cluster, &with_secret(SECRET), with_secret(None), Refusal::Secret);
 }
 
-fn an_unneeded_secret(cluster: &mut impl Cluster) {
-    is_refused(cluster, &with_secret(None), with_secret(GOOD), Refusal::Secret);
+fn an_unexpected_secret_is_refused(cluster: &mut impl Cluster) {
+    assert_refused(cluster, &with_secret(None), with_secret(SECRET), Refusal::Secret);
 }
 
-fn the_same_secret(cluster: &mut impl Cluster) {
-    cluster.form(3, &with_secret(GOOD));
+fn the_same_secret_is_accepted(cluster: &mut impl Cluster) {
+    cluster.form(3, &with_secret(SECRET));
     cluster.exchange(&[0, 1, 2], (ChannelId::DEFAULT, None));
 }
 
-/// A foreign node and a member try to join each other and are refused. The cluster is not affected.
-fn is_refused(cluster: &mut impl Cluster, ours: &Config, theirs: Config, refusal: Refusal) {
+/// Checks that an outsider with the configuration `theirs` and a member cannot join each other, and
+/// that the attempts do not affect the cluster.
+fn assert_refused(cluster: &mut impl Cluster, ours: &Config, theirs: Config, refusal: Refusal) {
     cluster.form(2, ours);
-    let stranger = cluster.add(theirs);
+    let outsider = cluster.add(theirs);
     let before = (cluster.counters(0).sessions, cluster.counters(1).sessions);
-    let joins = [(stranger, 0), (1, stranger)];
+    let joins = [(outsider, 0), (1, outsider)];
     for asked in joins.map(|(node, other)| cluster.sync_join(node, other, Duration::from_secs(3))) {
         let last = Some(JoinError::Refused(refusal));
         let answer = cluster.wait_for_answer(asked);
@@ -59,24 +60,27 @@ fn is_refused(cluster: &mut impl Cluster, ours: &Config, theirs: Config, refusal
         let counters = cluster.counters(node);
         counters.refused + counters.refused_by_peer
     };
-    assert!(refusals(0) > 0 && refusals(1) > 0 && refusals(stranger) > 1);
+    assert!(refusals(0) > 0 && refusals(1) > 0 && refusals(outsider) > 1);
     assert_eq!((cluster.counters(0).sessions, cluster.counters(1).sessions), before);
-    assert!(cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[stranger]));
+    assert!(cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[outsider]));
     cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
 }
 
 /// Another node starts with the name of a member and joins the cluster. The older one is notified
-/// of the duplicate and gives way. The cluster knows one node of this name, and other nodes are not
+/// of the duplicate and yields. The cluster knows one node of this name, and other nodes are not
 /// affected.
 #[test]
 fn a_duplicate_name_alive_elsewhere() {
     over_tcp(|cluster: &mut Tcp| {
         cluster.form(3, &Config::default());
-        let double = cluster.add_named("n2@127.0.0.1", Config::default());
-        cluster.join(double, 0);
-        let told = |note: &Notification| matches!(note, Notification::DuplicateName { .. });
+        let duplicate = cluster.add_named("n2@127.0.0.1", Config::default());
+        cluster.join(duplicate, 0);
+        let is_duplicate_name =
+            |note: &Notification| matches!(note, Notification::DuplicateName { .. });
         cluster.wait("the notification of the duplicate", |cluster| {
-            [2, double].iter().any(|node| cluster.notifications(*node).iter().any(told))
+            [2, duplicate]
+                .iter()
+                .any(|node| cluster.notifications(*node).iter().any(is_duplicate_name))
         });
         cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
         for node in [0, 1] {

@@ -13,6 +13,8 @@ on_both! {
     connections_per_channel_equals_parallelism: 8;
 }
 
+/// In a full mesh, each node lists all members, sorted by name and with their current
+/// specifications.
 fn membership_full(cluster: &mut impl Cluster) {
     cluster.form(6, &Config::default());
     for node in 0..6 {

@@ -1,5 +1,5 @@
 //! Broadcasts: the cases of Partisan's suites that send to all nodes (`demers`,
-//! `reliable_broadcast`), handlers that a node lacks, Plumtree's tree at rest, and recovery after
+//! `reliable_broadcast`), handlers that a node lacks, Plumtree's stable tree, and recovery after
 //! losses.
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ const DEFAULT: &str = "default";
 
 /// Whether exactly these texts from `from` were delivered once to each of these nodes, in any
 /// order.
-fn have_heard(cluster: &impl Cluster, nodes: &[usize], from: usize, texts: &[&str]) -> bool {
+fn have_delivered(cluster: &impl Cluster, nodes: &[usize], from: usize, texts: &[&str]) -> bool {
     let mut expected = Vec::from_iter(texts.iter().map(|text| (*text).to_owned()));
     expected.sort_unstable();
     nodes.iter().all(|node| {
@@ -44,12 +44,12 @@ fn have_heard(cluster: &impl Cluster, nodes: &[usize], from: usize, texts: &[&st
 
 /// Each node broadcasts once. Each message must be delivered once to all nodes, and not again
 /// later.
-fn tell_each_other(cluster: &mut impl Cluster, nodes: &[usize]) {
+fn broadcast_from_each(cluster: &mut impl Cluster, nodes: &[usize]) {
     for from in nodes {
         cluster.broadcast(*from, DEFAULT, &format!("of {from}"));
     }
     let all = |cluster: &_| {
-        nodes.iter().all(|from| have_heard(cluster, nodes, *from, &[&format!("of {from}")]))
+        nodes.iter().all(|from| have_delivered(cluster, nodes, *from, &[&format!("of {from}")]))
     };
     cluster.wait("every message everywhere", all);
     cluster.rest();
@@ -60,9 +60,9 @@ fn demers_direct_mail_full(cluster: &mut impl Cluster) {
     cluster.form(4, &Config::default());
     cluster.broadcast(1, DEFAULT, "hello");
     let nodes = [0, 1, 2, 3];
-    cluster.wait("hello", |cluster| have_heard(cluster, &nodes, 1, &["hello"]));
+    cluster.wait("hello", |cluster| have_delivered(cluster, &nodes, 1, &["hello"]));
     cluster.rest();
-    assert!(have_heard(cluster, &nodes, 1, &["hello"]));
+    assert!(have_delivered(cluster, &nodes, 1, &["hello"]));
 }
 
 /// Two messages with the same content are different messages.
@@ -72,22 +72,22 @@ fn demers_two_broadcasts_same_node(cluster: &mut impl Cluster) {
     let second = cluster.broadcast(2, DEFAULT, "hello");
     assert_ne!(first, second);
     let nodes = [0, 1, 2, 3];
-    cluster.wait("both", |cluster| have_heard(cluster, &nodes, 2, &["hello", "hello"]));
+    cluster.wait("both", |cluster| have_delivered(cluster, &nodes, 2, &["hello", "hello"]));
 }
 
-/// A node that joins later gets earlier broadcasts, as long as other nodes keep them.
+/// A node that joins later gets earlier broadcasts, as long as other nodes still cache them.
 fn demers_anti_entropy(cluster: &mut impl Cluster) {
     let config = Config::default();
     cluster.form(3, &config);
     cluster.broadcast(0, DEFAULT, "one");
     cluster.broadcast(1, DEFAULT, "two");
     let heard = |cluster: &_, nodes: &[usize]| {
-        have_heard(cluster, nodes, 0, &["one"]) && have_heard(cluster, nodes, 1, &["two"])
+        have_delivered(cluster, nodes, 0, &["one"]) && have_delivered(cluster, nodes, 1, &["two"])
     };
     cluster.wait("both", |cluster| heard(cluster, &[0, 1, 2]));
     cluster.add(config);
     cluster.join(3, 2);
-    cluster.wait("both at the newcomer", |cluster| heard(cluster, &[0, 1, 2, 3]));
+    cluster.wait("both on the new node", |cluster| heard(cluster, &[0, 1, 2, 3]));
 }
 
 fn reliable_broadcast(cluster: &mut impl Cluster) {
@@ -96,14 +96,14 @@ fn reliable_broadcast(cluster: &mut impl Cluster) {
     (1..4).for_each(|node| _ = cluster.join(node, 0));
     let nodes = [0, 1, 2, 3];
     cluster.wait("members", |cluster| cluster.agree(&nodes));
-    tell_each_other(cluster, &nodes);
+    broadcast_from_each(cluster, &nodes);
 }
 
 fn with_handler(name: &str) -> Config {
     let mut config = with_channels(&[("bulk", 2)]);
-    let channel = "bulk".parse().expect("a good name");
+    let channel = "bulk".parse().expect("a valid name");
     let options = HandlerOptions { channel, ..HandlerOptions::default() };
-    let name = HandlerName::new(name).expect("a good name");
+    let name = HandlerName::new(name).expect("a valid name");
     config.broadcast.handlers.insert(name, options);
     config
 }
@@ -123,11 +123,12 @@ fn broadcast_handler_missing_on_one_node(cluster: &mut impl Cluster) {
     cluster.broadcast(0, "news", "first");
     cluster.broadcast(2, "news", "second");
     cluster.wait("both", |cluster| {
-        have_heard(cluster, &[0, 2], 0, &["first"]) && have_heard(cluster, &[0, 2], 2, &["second"])
+        have_delivered(cluster, &[0, 2], 0, &["first"])
+            && have_delivered(cluster, &[0, 2], 2, &["second"])
     });
     assert!(cluster.broadcasts(1).is_empty());
     cluster.wait("both counted", |cluster| cluster.counters(1).broadcast.unhandled == 2);
-    tell_each_other(cluster, &[1]);
+    broadcast_from_each(cluster, &[1]);
 }
 
 fn broadcast_many_messages_of_several_handlers_arrive_once(cluster: &mut impl Cluster) {
@@ -138,7 +139,7 @@ fn broadcast_many_messages_of_several_handlers_arrive_once(cluster: &mut impl Cl
         sent.insert(cluster.broadcast(number % 4, handler, &format!("number {number}")));
     }
     let all = |cluster: &_, node| Cluster::broadcasts(cluster, node).len() >= 60;
-    cluster.wait("all", |cluster| (0..4).all(|node| all(cluster, node)));
+    cluster.wait("all messages", |cluster| (0..4).all(|node| all(cluster, node)));
     for node in 0..4 {
         let broadcasts = cluster.broadcasts(node);
         assert_eq!(broadcasts.len(), 60, "once each");
@@ -149,32 +150,34 @@ fn broadcast_many_messages_of_several_handlers_arrive_once(cluster: &mut impl Cl
 /// If one survivor has a message, all survivors get it.
 fn broadcast_outlives_its_sender(cluster: &mut impl Cluster) {
     cluster.form(5, &Config::default());
-    tell_each_other(cluster, &[0, 1, 2, 3, 4]);
+    broadcast_from_each(cluster, &[0, 1, 2, 3, 4]);
     cluster.broadcast(4, DEFAULT, "the last");
-    cluster.wait("it at one", |cluster| cluster.heard(1, 4).len() == 2);
+    cluster.wait("delivery on one node", |cluster| cluster.heard(1, 4).len() == 2);
     cluster.crash(4);
     let survivors = [0, 1, 2, 3];
-    cluster.wait("it at all", |cluster| have_heard(cluster, &survivors, 4, &["of 4", "the last"]));
+    cluster.wait("delivery on all nodes", |cluster| {
+        have_delivered(cluster, &survivors, 4, &["of 4", "the last"])
+    });
 }
 
 /// A restarted node gets the messages that it missed, and those that it sent before the restart.
 fn broadcast_to_a_restarted_node(cluster: &mut impl Cluster) {
     cluster.form(4, &Config::default());
     (1..4).for_each(|from| _ = cluster.broadcast(from, DEFAULT, &format!("of {from}")));
-    cluster.wait("all", |cluster| {
-        (1..4).all(|from| have_heard(cluster, &[0, 1, 2, 3], from, &[&format!("of {from}")]))
+    cluster.wait("all messages", |cluster| {
+        (1..4).all(|from| have_delivered(cluster, &[0, 1, 2, 3], from, &[&format!("of {from}")]))
     });
     cluster.crash(3);
     cluster.broadcast(0, DEFAULT, "meanwhile");
-    cluster.wait("it", |cluster| have_heard(cluster, &[1, 2], 0, &["meanwhile"]));
+    cluster.wait("delivery", |cluster| have_delivered(cluster, &[1, 2], 0, &["meanwhile"]));
     cluster.restart(3, Restart { keep_state: true, new_address: false });
-    cluster.wait("all of it", |cluster| {
-        have_heard(cluster, &[3], 0, &["meanwhile"])
-            && (1..4).all(|from| have_heard(cluster, &[3], from, &[&format!("of {from}")]))
+    cluster.wait("all messages", |cluster| {
+        have_delivered(cluster, &[3], 0, &["meanwhile"])
+            && (1..4).all(|from| have_delivered(cluster, &[3], from, &[&format!("of {from}")]))
     });
 }
 
-/// Each node lists only the next one. Links work in both directions all the same.
+/// Each node lists only the next one, but broadcasts still use each link in both directions.
 fn broadcast_in_a_line_of_static_nodes(cluster: &mut impl Cluster) {
     let manager = ManagerConfig::Static(StaticConfig::default());
     cluster.start(5, &Config { manager, ..Config::default() });
@@ -184,20 +187,20 @@ fn broadcast_in_a_line_of_static_nodes(cluster: &mut impl Cluster) {
             cluster.is_connected(node, node + 1) && cluster.is_connected(node + 1, node)
         })
     });
-    tell_each_other(cluster, &[0, 1, 2, 3, 4]);
+    broadcast_from_each(cluster, &[0, 1, 2, 3, 4]);
 }
 
 fn broadcast_between_clients(cluster: &mut impl Cluster) {
     let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
     let config = Config { manager, ..Config::default() };
     for tag in ["server", "server", "client", "client"] {
-        cluster.add_tagged(config.clone(), vec![Tag::new(tag).expect("a good tag")]);
+        cluster.add_tagged(config.clone(), vec![Tag::new(tag).expect("a valid tag")]);
     }
     (1..4).for_each(|node| _ = cluster.join(node, 0));
     cluster.wait("servers known to all", |cluster| {
         (0..4).all(|node| cluster.knows(node, 0) && cluster.knows(node, 1))
     });
-    tell_each_other(cluster, &[0, 1, 2, 3]);
+    broadcast_from_each(cluster, &[0, 1, 2, 3]);
 }
 
 fn broadcast_over_partial_views(cluster: &mut impl Cluster) {
@@ -208,7 +211,7 @@ fn broadcast_over_partial_views(cluster: &mut impl Cluster) {
         let asked = cluster.sync_join(node, node - 1, Duration::from_secs(30));
         cluster.wait_for_answer(asked).expect("it can be joined");
     }
-    tell_each_other(cluster, &[0, 1, 2, 3, 4, 5]);
+    broadcast_from_each(cluster, &[0, 1, 2, 3, 4, 5]);
 }
 
 /// The links that are eager for messages of `root`, as pairs of the node and its neighbor.
@@ -228,10 +231,10 @@ fn is_tree(cluster: &impl Cluster, nodes: usize, root: usize) -> bool {
     let eager = eager(cluster, nodes, root);
     let symmetric = eager.iter().all(|(one, other)| eager.contains(&(*other, *one)));
     let mut reached = BTreeSet::from([root]);
-    let mut border = vec![root];
-    while let Some(node) = border.pop() {
+    let mut frontier = vec![root];
+    while let Some(node) = frontier.pop() {
         let next = eager.iter().filter(|(one, _)| *one == node).map(|(_, other)| *other);
-        border.extend(next.filter(|other| reached.insert(*other)));
+        frontier.extend(next.filter(|other| reached.insert(*other)));
     }
     let lazy: usize = (0..nodes).map(|node| cluster.tree(node, root).lazy.len()).sum();
     let links = nodes * (nodes - 1);
@@ -241,7 +244,7 @@ fn is_tree(cluster: &impl Cluster, nodes: usize, root: usize) -> bool {
         && lazy == links - eager.len()
 }
 
-mod plumtree_at_rest_is_a_tree {
+mod plumtree_converges_to_a_spanning_tree {
     use partisan_sim::{Latency, tier};
     use partisan_tests::Simulated;
 
@@ -253,7 +256,7 @@ mod plumtree_at_rest_is_a_tree {
         let steady = [Latency::LAN, Latency::WAN, Latency::regions()];
         for (seed, latency) in (0..tier::pick(3, 12)).zip(steady.into_iter().cycle()) {
             let mut cluster = Simulated::with_latency(seed, latency);
-            super::plumtree_at_rest_is_a_tree(&mut cluster);
+            super::plumtree_converges_to_a_spanning_tree(&mut cluster);
             cluster.world.check_end();
             assert_eq!(cluster.world.violations(), [], "seed {seed}");
         }
@@ -261,11 +264,11 @@ mod plumtree_at_rest_is_a_tree {
 
     #[test]
     fn over_tcp() {
-        partisan_tests::over_tcp(super::plumtree_at_rest_is_a_tree);
+        partisan_tests::over_tcp(super::plumtree_converges_to_a_spanning_tree);
     }
 }
 
-fn plumtree_at_rest_is_a_tree(cluster: &mut impl Cluster) {
+fn plumtree_converges_to_a_spanning_tree(cluster: &mut impl Cluster) {
     let mut config = Config::default();
     config.broadcast.own_trees = OwnTrees::Never;
     cluster.form(6, &config);
@@ -274,7 +277,7 @@ fn plumtree_at_rest_is_a_tree(cluster: &mut impl Cluster) {
     let mut send = |cluster: &mut _| {
         texts.push("again");
         Cluster::broadcast(cluster, 2, DEFAULT, "again");
-        Cluster::wait(cluster, "it", |cluster| have_heard(cluster, &nodes, 2, &texts));
+        Cluster::wait(cluster, "it", |cluster| have_delivered(cluster, &nodes, 2, &texts));
         Cluster::rest(cluster);
     };
     (0..3).for_each(|_| send(cluster));
@@ -286,13 +289,13 @@ fn plumtree_at_rest_is_a_tree(cluster: &mut impl Cluster) {
         })
     };
     // A message should cost five payloads, one for each other node, and no grafts or prunes.
-    // Latencies vary, so a node may sometimes request a message that is on its way.
-    let frugal = (0..10).filter(|_| {
+    // Latencies vary, so a node may sometimes request a message that is still in flight.
+    let optimal = (0..10).filter(|_| {
         let before = sum(cluster);
         send(cluster);
         let after = sum(cluster);
         [0, 1, 2].map(|what| after[what] - before[what]) == [5, 0, 0]
     });
-    let frugal = frugal.count();
-    assert!(frugal >= 8, "{frugal} of 10 messages took one payload for each node");
+    let optimal = optimal.count();
+    assert!(optimal >= 8, "{optimal} of 10 messages took one payload for each node");
 }

@@ -1,4 +1,4 @@
-//! Calls, in the simulator and over TCP. Each call ends exactly once.
+//! Calls, in the simulator and over TCP. Each call completes exactly once.
 
 use bytes::Bytes;
 use partisan_proto::interface::Server;
@@ -7,6 +7,8 @@ use partisan_proto::types::{CallError, Failure, ReplyTo};
 use partisan_proto::{Config, Duration, ExitReason, ProcessName, Signal, Target};
 use partisan_tests::{Cluster, Probe};
 
+use super::NO_TRAP_EXIT;
+
 on_both! {
     call_returns: 8;
     deferred_reply: 4;
@@ -14,7 +16,7 @@ on_both! {
     late_replies_are_dropped: 4;
     no_process: 4;
     no_function: 2;
-    the_server_ends_first: 4;
+    a_call_fails_if_the_server_exits_before_it_replies: 4;
     nodedown_during_call: 4;
     an_abandoned_call_has_no_outcome: 4;
 }
@@ -39,7 +41,7 @@ fn outcome(cluster: &mut impl Cluster, client: &Probe, before: usize) -> (u64, O
     }
 }
 
-/// The last request that a server received.
+/// Waits until a server has `count` inputs, and returns the reply address of the last request.
 fn request(cluster: &mut impl Cluster, server: &Probe, count: usize) -> ReplyTo {
     match server.wait(cluster, count).pop() {
         Some(Input::Request { reply_to, payload }) => {
@@ -57,9 +59,9 @@ fn reply(cluster: &mut impl Cluster, by: &Probe, to: ReplyTo, text: &'static str
 fn call_returns(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     for node in [0, 1] {
-        let client = Probe::spawn(cluster, 0, false);
-        let server = Probe::spawn(cluster, node, false);
-        let called = ProcessName::new("server").expect("a good name");
+        let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+        let server = Probe::spawn(cluster, node, NO_TRAP_EXIT);
+        let called = ProcessName::new("server").expect("a valid name");
         let registered = called.clone();
         server.order(cluster, move |cx| cx.register(registered));
         let by_name = Target::from((server.id.node, called));
@@ -76,7 +78,7 @@ fn call_returns(cluster: &mut impl Cluster) {
 /// A reply may come later, and from another process on another node.
 fn deferred_reply(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
-    let [client, server, other] = [0, 1, 2].map(|node| Probe::spawn(cluster, node, false));
+    let [client, server, other] = [0, 1, 2].map(|node| Probe::spawn(cluster, node, NO_TRAP_EXIT));
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 1);
     reply(cluster, &server, request, "first");
@@ -90,16 +92,16 @@ fn deferred_reply(cluster: &mut impl Cluster) {
 
 fn timeout(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
-    let server = Probe::spawn(cluster, 1, false);
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, Some(Duration::from_millis(50)));
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
 }
 
 fn late_replies_are_dropped(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
-    let server = Probe::spawn(cluster, 1, false);
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, Some(Duration::from_secs(2)));
     let late = request(cluster, &server, 1);
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
@@ -113,9 +115,9 @@ fn late_replies_are_dropped(cluster: &mut impl Cluster) {
 
 fn no_process(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     for node in [0, 1] {
-        let nobody = (cluster.id(node), ProcessName::new("nobody").expect("a good name"));
+        let nobody = (cluster.id(node), ProcessName::new("nobody").expect("a valid name"));
         let number = call(cluster, &client, nobody, None);
         let failed = Err(CallError::Failed(Failure::NoProcess));
         assert_eq!(outcome(cluster, &client, node), (number, failed));
@@ -124,20 +126,20 @@ fn no_process(cluster: &mut impl Cluster) {
 
 fn no_function(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
-    let name = ProcessName::new("nothing").expect("a good name");
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let name = ProcessName::new("nothing").expect("a valid name");
     let server = Server::Function(cluster.id(1), name);
     let number = client.order(cluster, move |cx| cx.call(server, Bytes::new(), None));
     let failed = Err(CallError::Failed(Failure::NoFunction));
     assert_eq!(outcome(cluster, &client, 0), (number, failed));
 }
 
-fn the_server_ends_first(cluster: &mut impl Cluster) {
+fn a_call_fails_if_the_server_exits_before_it_replies(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let reason = ExitReason::other(b"end").expect("short enough");
     for node in [0, 1] {
-        let client = Probe::spawn(cluster, 0, false);
-        let server = Probe::spawn(cluster, node, false);
+        let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+        let server = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         let number = call(cluster, &client, server.id, None);
         request(cluster, &server, 1);
         server.end(cluster, reason.clone());
@@ -148,8 +150,8 @@ fn the_server_ends_first(cluster: &mut impl Cluster) {
 
 fn nodedown_during_call(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
-    let server = Probe::spawn(cluster, 1, false);
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, None);
     request(cluster, &server, 1);
     cluster.crash(1);
@@ -158,8 +160,8 @@ fn nodedown_during_call(cluster: &mut impl Cluster) {
 
 fn an_abandoned_call_has_no_outcome(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let client = Probe::spawn(cluster, 0, false);
-    let server = Probe::spawn(cluster, 1, false);
+    let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 1);
     client.order(cluster, move |cx| cx.abandon(number));

@@ -18,10 +18,10 @@ on_both! {
 }
 
 fn label(name: &str) -> LabelName {
-    LabelName::new(name).expect("a good name")
+    LabelName::new(name).expect("a valid name")
 }
 
-fn labelled() -> Config {
+fn config_with_labels() -> Config {
     let mut config = Config::default();
     config.delivery.labels = vec![label("a"), label("b")];
     config
@@ -33,7 +33,7 @@ fn a() -> Option<LabelId> {
 
 /// Partisan's `basic_test` with a causal label.
 fn basic(cluster: &mut impl Cluster) {
-    cluster.form(3, &labelled());
+    cluster.form(3, &config_with_labels());
     for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (0, 2), (2, 0)] {
         for number in 0..3 {
             // A session may be interrupted for a moment.
@@ -51,7 +51,7 @@ fn basic(cluster: &mut impl Cluster) {
 }
 
 /// Applies a verdict to the first acknowledged message from `from` to `to`.
-fn judge_first(cluster: &mut impl Cluster, from: usize, to: usize, verdict: Verdict) {
+fn intercept_first(cluster: &mut impl Cluster, from: usize, to: usize, verdict: Verdict) {
     let peer: NodeId = cluster.id(to);
     let mut first = true;
     cluster.interpose(from, "hold up", move |passing: &Passing<'_>| {
@@ -66,8 +66,8 @@ fn judge_first(cluster: &mut impl Cluster, from: usize, to: usize, verdict: Verd
 
 /// Partisan's `causal_test`.
 fn two_messages_reordered(cluster: &mut impl Cluster) {
-    cluster.form(2, &labelled());
-    judge_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
+    cluster.form(2, &config_with_labels());
+    intercept_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
     let asked = ["1", "2", "3"].map(|text| cluster.send_reliable(0, 1, a(), text));
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -78,8 +78,8 @@ fn two_messages_reordered(cluster: &mut impl Cluster) {
 /// Node 0 sends to node 2, and then to node 1. Node 1's message to node 2 must arrive after the
 /// first one. The original Partisan does not guarantee this.
 fn transitive_three_nodes(cluster: &mut impl Cluster) {
-    cluster.form(3, &labelled());
-    judge_first(cluster, 0, 2, Verdict::Delay(Duration::from_millis(800)));
+    cluster.form(3, &config_with_labels());
+    intercept_first(cluster, 0, 2, Verdict::Delay(Duration::from_millis(800)));
     let late = cluster.send_reliable(0, 2, a(), "cause");
     let asked = cluster.send_reliable(0, 1, a(), "news");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -93,8 +93,8 @@ fn transitive_three_nodes(cluster: &mut impl Cluster) {
 }
 
 fn lost_then_retransmitted_in_order(cluster: &mut impl Cluster) {
-    cluster.form(2, &labelled());
-    judge_first(cluster, 0, 1, Verdict::Drop);
+    cluster.form(2, &config_with_labels());
+    intercept_first(cluster, 0, 1, Verdict::Drop);
     let asked = ["1", "2", "3"].map(|text| cluster.send_reliable(0, 1, a(), text));
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -103,8 +103,8 @@ fn lost_then_retransmitted_in_order(cluster: &mut impl Cluster) {
 }
 
 fn labels_do_not_wait_for_each_other(cluster: &mut impl Cluster) {
-    cluster.form(2, &labelled());
-    judge_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
+    cluster.form(2, &config_with_labels());
+    intercept_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
     let late = cluster.send_reliable(0, 1, a(), "a");
     let other = Some(LabelId::of(&label("b")));
     let asked = [other, None].map(|label| cluster.send_reliable(0, 1, label, "soon"));
@@ -119,8 +119,8 @@ fn labels_do_not_wait_for_each_other(cluster: &mut impl Cluster) {
 /// Node 0 sends a slow message to node 2, and then one to node 1. Node 1 stores its causal past,
 /// dies and restarts. Its next message to node 2 must still arrive after node 0's.
 fn a_stored_causal_past_survives_a_restart(cluster: &mut impl Cluster) {
-    cluster.form(3, &labelled());
-    judge_first(cluster, 0, 2, Verdict::Delay(Duration::from_secs(4)));
+    cluster.form(3, &config_with_labels());
+    intercept_first(cluster, 0, 2, Verdict::Delay(Duration::from_secs(4)));
     let late = cluster.send_reliable(0, 2, a(), "cause");
     let asked = cluster.send_reliable(0, 1, a(), "news");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));

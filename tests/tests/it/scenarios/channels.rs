@@ -8,10 +8,12 @@ on_both! {
     counts: 12;
     default_always_present: 8;
     different_channels_are_negotiated: 8;
-    a_channel_that_is_down_is_not_replaced: 16;
+    a_channel_that_is_down_does_not_fall_back_to_another: 16;
     another_configuration_after_a_restart: 12;
 }
 
+/// Each channel has its own connection to each peer, and messages arrive on the channel they were
+/// sent on.
 fn counts(cluster: &mut impl Cluster) {
     let config = with_channels(&[("vnode", 1), ("gossip", 1), ("rpc", 1)]);
     cluster.form(4, &config);
@@ -45,18 +47,18 @@ fn default_always_present(cluster: &mut impl Cluster) {
 /// A session uses the channels that both nodes have, each with the lower number of lanes. Messages
 /// for other channels use `default`, or fail if this fallback is disabled.
 fn different_channels_are_negotiated(cluster: &mut impl Cluster) {
-    let rich = with_channels(&[("default", 4), ("bulk", 4), ("only-here", 2)]);
-    let mut strict = rich.clone();
+    let three_channels = with_channels(&[("default", 4), ("bulk", 4), ("only-here", 2)]);
+    let mut strict = three_channels.clone();
     strict.connections.channel_fallback = false;
-    let poor = with_channels(&[("default", 2), ("bulk", 8)]);
-    for config in [&rich, &strict, &poor] {
+    let two_channels = with_channels(&[("default", 2), ("bulk", 8)]);
+    for config in [&three_channels, &strict, &two_channels] {
         cluster.add(config.clone());
     }
     cluster.join(1, 0);
     cluster.join(2, 0);
     cluster.wait_for_mesh(&[0, 1, 2]);
-    let bulk = rich.channels.id("bulk").unwrap();
-    let only = rich.channels.id("only-here").unwrap();
+    let bulk = three_channels.channels.id("bulk").unwrap();
+    let only = three_channels.channels.id("only-here").unwrap();
     assert_eq!(cluster.lanes(0, 2, ChannelId::DEFAULT), 2);
     assert_eq!(cluster.lanes(0, 2, bulk), 4);
     assert_eq!(cluster.lanes(0, 2, only), 0);
@@ -72,9 +74,9 @@ fn different_channels_are_negotiated(cluster: &mut impl Cluster) {
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::UnknownChannel(9)));
 }
 
-/// Messages with a key on a channel never arrive out of order through another channel, whatever
-/// happens to its lanes. Accepted messages may be missing, but nothing else may go wrong.
-fn a_channel_that_is_down_is_not_replaced(cluster: &mut impl Cluster) {
+/// Messages with an ordering key never fall back to another channel while their lanes are down,
+/// because that could reorder them. Accepted messages may be lost, but not reordered or duplicated.
+fn a_channel_that_is_down_does_not_fall_back_to_another(cluster: &mut impl Cluster) {
     let config = with_channels(&[("bulk", 2)]);
     let bulk = config.channels.id("bulk").unwrap();
     cluster.form(2, &config);
@@ -102,7 +104,7 @@ fn a_channel_that_is_down_is_not_replaced(cluster: &mut impl Cluster) {
 }
 
 /// A node restarts with more lanes, fewer lanes or other channels. Both sides must use the same
-/// lanes. The changed specification must not make the node a stranger or remove any member.
+/// lanes, and must still recognize the node despite its changed specification.
 fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
     cluster.form(3, &with_channels(&[("default", 2), ("bulk", 2)]));
     for named in [&[("default", 1), ("bulk", 4)][..], &[("default", 2), ("new", 1)], &[]] {
@@ -111,9 +113,9 @@ fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
         cluster.reconfigure(1, config.clone());
         cluster.restart(1, Restart { keep_state: true, new_address: false });
         cluster.wait_for_mesh(&[0, 1, 2]);
-        let lanes = |name: &str, most: usize| {
+        let lanes = |name: &str, max_lanes: usize| {
             let own = config.channels.id(name).and_then(|id| config.channels.options(id));
-            own.map_or(0, |own| most.min(own.parallelism.into()))
+            own.map_or(0, |own| max_lanes.min(own.parallelism.into()))
         };
         let expected = 1 + lanes("default", 2) + lanes("bulk", 2);
         for other in [0, 2] {
@@ -131,7 +133,7 @@ fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
 mod isolation_head_of_line {
     use super::*;
 
-    /// Megabytes wait on one channel. A message on another channel does not wait for them.
+    /// A backlog on one channel does not delay a message on another channel.
     #[test]
     fn simulated() {
         super::simulated(0..8, |cluster: &mut Simulated| {

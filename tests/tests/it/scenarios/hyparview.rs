@@ -1,5 +1,5 @@
-//! HyParView: the cases of the original's suites (`hpv`, `xbot`), but with the configured view
-//! sizes in effect, and failures that users of the original reported.
+//! HyParView: the cases of Erlang Partisan's suites (`hpv`, `xbot`), but with the configured view
+//! sizes in effect, and failures that its users reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ on_both! {
     hpv_a_whole_cluster_restarts_without_contacts: 12;
     hpv_members_come_and_go_with_the_active_view: 12;
     #[ignore = "long tier"]
-    hpv_a_new_overlay_survives_the_death_of_two_fifths: 12;
+    hpv_a_new_overlay_survives_the_crash_of_40_percent: 12;
     xbot_high_active_connected_symmetric_evict: 12;
     xbot_low_active_connected_symmetric_evict: 12;
     xbot_twelve_nodes_connected_symmetric_evict: 12;
@@ -33,12 +33,12 @@ fn with(hyparview: HyParViewConfig) -> Config {
     Config { manager: ManagerConfig::from(hyparview), ..Config::default() }
 }
 
-fn sized(active_size: usize) -> Config {
+fn with_active_size(active_size: usize) -> Config {
     with(HyParViewConfig { active_size, ..HyParViewConfig::default() })
 }
 
 /// X-BOT with exchanges as often as possible.
-fn exchanging(active_size: usize) -> Config {
+fn with_eager_xbot(active_size: usize) -> Config {
     let xbot = XBotConfig {
         interval: Duration::from_secs(1),
         least_gain: 0,
@@ -57,15 +57,15 @@ fn active(cluster: &impl Cluster, node: usize) -> BTreeSet<usize> {
 }
 
 /// Whether these nodes form one overlay: views are symmetric, contain only these nodes and up to
-/// `most` of them, and each link has a session.
-fn is_overlay(cluster: &impl Cluster, nodes: &[usize], most: usize) -> bool {
+/// `max_active` of them, and each link has a session.
+fn is_overlay(cluster: &impl Cluster, nodes: &[usize], max_active: usize) -> bool {
     let views: BTreeMap<_, _> = nodes.iter().map(|node| (*node, active(cluster, *node))).collect();
-    let sound = |(node, view): (&usize, &BTreeSet<usize>)| {
+    let is_valid = |(node, view): (&usize, &BTreeSet<usize>)| {
         let mutual = |peer| views.get(peer).is_some_and(|theirs| theirs.contains(node));
-        view.len() <= most
+        view.len() <= max_active
             && view.iter().all(|peer| mutual(peer) && cluster.is_connected(*node, *peer))
     };
-    if !views.iter().all(sound) {
+    if !views.iter().all(is_valid) {
         return false;
     }
     let mut reached = BTreeSet::from([nodes[0]]);
@@ -76,84 +76,107 @@ fn is_overlay(cluster: &impl Cluster, nodes: &[usize], most: usize) -> bool {
     reached.len() == nodes.len()
 }
 
-fn form(cluster: &mut impl Cluster, count: usize, config: &Config, most: usize) {
+fn form(cluster: &mut impl Cluster, count: usize, config: &Config, max_active: usize) {
     cluster.start(count, config);
     for node in 1..count {
         cluster.join(node, 0);
     }
     let all = Vec::from_iter(0..count);
-    cluster.wait("an overlay", |cluster| is_overlay(cluster, &all, most));
+    cluster.wait("an overlay", |cluster| is_overlay(cluster, &all, max_active));
+}
+
+/// Forms an overlay of `count` nodes, each with at most `max_active` neighbors.
+fn form_with_active_size(cluster: &mut impl Cluster, count: usize, max_active: usize) {
+    form(cluster, count, &with_active_size(max_active), max_active);
 }
 
 /// Sends a message over each link. Each must arrive exactly once.
 fn exchange_over_links(cluster: &mut impl Cluster, nodes: &[usize]) {
     for node in nodes {
         for peer in active(cluster, *node) {
-            // X-BOT may replace a link at any time. A message that is sent after its end may be
-            // lost.
+            // X-BOT may replace a link at any time, and a message sent after that may be lost.
             if !cluster.knows(*node, peer) {
                 continue;
             }
             let before = cluster.texts(peer, *node).len();
             let asked = cluster.send(*node, peer, (ChannelId::DEFAULT, None), "over a link");
             if cluster.wait_for_answer(asked) == Ok(Answer::Done) {
-                cluster.wait("it", |cluster| cluster.texts(peer, *node).len() == before + 1);
+                cluster.wait("delivery", |cluster| cluster.texts(peer, *node).len() == before + 1);
             }
         }
     }
 }
 
-/// The common case of the original's suites: messages over the links of an overlay, and one killed
-/// node.
+/// The case that Erlang Partisan's suites share: forms a connected, symmetric overlay and sends a
+/// message over each link. Then kills one node, and checks that the others evict it and recover.
 fn connected_symmetric_evict(
     cluster: &mut impl Cluster,
     count: usize,
-    (config, most): (&Config, usize),
+    (config, max_active): (&Config, usize),
     killed: usize,
 ) {
-    form(cluster, count, config, most);
+    form(cluster, count, config, max_active);
     let all = Vec::from_iter(0..count);
     exchange_over_links(cluster, &all);
     let lost = cluster.id(killed);
     let neighbor = active(cluster, killed).into_iter().next().expect("it has neighbors");
     cluster.crash(killed);
-    let rest: Vec<usize> = all.into_iter().filter(|node| *node != killed).collect();
+    let survivors: Vec<usize> = all.into_iter().filter(|node| *node != killed).collect();
     cluster.wait("an overlay of the others", |cluster| {
-        is_overlay(cluster, &rest, most) && rest.iter().all(|node| !cluster.knows(*node, killed))
+        is_overlay(cluster, &survivors, max_active)
+            && survivors.iter().all(|node| !cluster.knows(*node, killed))
     });
     cluster.wait_for_note(neighbor, "its end", |note| is_down(note, lost));
-    exchange_over_links(cluster, &rest);
+    exchange_over_links(cluster, &survivors);
 }
 
 fn hpv_high_active_connected_symmetric_evict(cluster: &mut impl Cluster) {
-    connected_symmetric_evict(cluster, 4, (&sized(5), 5), 2);
+    let nodes = 4;
+    let max_active = 5;
+    let killed = 2;
+    connected_symmetric_evict(cluster, nodes, (&with_active_size(max_active), max_active), killed);
 }
 
 fn hpv_low_active_connected_symmetric_evict(cluster: &mut impl Cluster) {
-    connected_symmetric_evict(cluster, 12, (&sized(3), 3), 5);
+    let nodes = 12;
+    let max_active = 3;
+    let killed = 5;
+    connected_symmetric_evict(cluster, nodes, (&with_active_size(max_active), max_active), killed);
 }
 
 fn hpv_twelve_nodes_connected_symmetric_evict(cluster: &mut impl Cluster) {
     // The killed node was the contact of all others.
-    connected_symmetric_evict(cluster, 12, (&sized(5), 5), 0);
+    let nodes = 12;
+    let max_active = 5;
+    let killed = 0;
+    connected_symmetric_evict(cluster, nodes, (&with_active_size(max_active), max_active), killed);
 }
 
 fn xbot_high_active_connected_symmetric_evict(cluster: &mut impl Cluster) {
-    connected_symmetric_evict(cluster, 4, (&exchanging(5), 5), 2);
+    let nodes = 4;
+    let max_active = 5;
+    let killed = 2;
+    connected_symmetric_evict(cluster, nodes, (&with_eager_xbot(max_active), max_active), killed);
 }
 
 fn xbot_low_active_connected_symmetric_evict(cluster: &mut impl Cluster) {
-    connected_symmetric_evict(cluster, 12, (&exchanging(3), 3), 5);
+    let nodes = 12;
+    let max_active = 3;
+    let killed = 5;
+    connected_symmetric_evict(cluster, nodes, (&with_eager_xbot(max_active), max_active), killed);
 }
 
 fn xbot_twelve_nodes_connected_symmetric_evict(cluster: &mut impl Cluster) {
-    connected_symmetric_evict(cluster, 12, (&exchanging(5), 5), 0);
+    let nodes = 12;
+    let max_active = 5;
+    let killed = 0;
+    connected_symmetric_evict(cluster, nodes, (&with_eager_xbot(max_active), max_active), killed);
 }
 
 /// Nine nodes join one contact at the same time. In the original Partisan, they could form separate
 /// islands.
 fn hpv_simultaneous_join_leaves_no_islands(cluster: &mut impl Cluster) {
-    cluster.start(10, &sized(3));
+    cluster.start(10, &with_active_size(3));
     let asked: Vec<_> =
         (1..10).map(|node| cluster.sync_join(node, 0, Duration::from_secs(60))).collect();
     for asked in asked {
@@ -163,9 +186,9 @@ fn hpv_simultaneous_join_leaves_no_islands(cluster: &mut impl Cluster) {
     cluster.wait("one overlay", |cluster| is_overlay(cluster, &all, 3));
 }
 
-/// A lost session must not leave a link that only one side knows.
+/// A lost session must not leave an asymmetric link.
 fn hpv_views_stay_symmetric_when_a_session_is_lost(cluster: &mut impl Cluster) {
-    form(cluster, 8, &sized(3), 3);
+    form_with_active_size(cluster, 8, 3);
     for node in 0..8 {
         let Some(peer) = active(cluster, node).into_iter().next() else { continue };
         let id = cluster.id(peer);
@@ -180,7 +203,7 @@ fn hpv_views_stay_symmetric_when_a_session_is_lost(cluster: &mut impl Cluster) {
 
 /// Two parts of a cluster have removed each other. A join from one to the other must merge them.
 fn hpv_parts_merge_after_mutual_removal(cluster: &mut impl Cluster) {
-    form(cluster, 4, &sized(5), 5);
+    form_with_active_size(cluster, 4, 5);
     for (node, other) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
         cluster.remove(node, other);
     }
@@ -201,7 +224,7 @@ fn hpv_parts_merge_after_mutual_removal(cluster: &mut impl Cluster) {
 }
 
 fn hpv_partition_is_known_to_all_and_resolved_everywhere(cluster: &mut impl Cluster) {
-    form(cluster, 4, &sized(5), 5);
+    form_with_active_size(cluster, 4, 5);
     let all = Vec::from_iter(0..4);
     cluster.wait("a mesh", |cluster| {
         is_overlay(cluster, &all, 5) && all.iter().all(|node| active(cluster, *node).len() == 3)
@@ -224,24 +247,24 @@ fn hpv_partition_is_known_to_all_and_resolved_everywhere(cluster: &mut impl Clus
 }
 
 fn hpv_all_forget_a_node_that_left_and_it_may_return(cluster: &mut impl Cluster) {
-    form(cluster, 8, &sized(3), 3);
+    form_with_active_size(cluster, 8, 3);
     let asked = cluster.ask(3, Command::Leave);
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
-    let rest = [0, 1, 2, 4, 5, 6, 7];
+    let survivors = [0, 1, 2, 4, 5, 6, 7];
     cluster.wait("an overlay without it", |cluster| {
-        is_overlay(cluster, &rest, 3) && cluster.members(3).len() == 1
+        is_overlay(cluster, &survivors, 3) && cluster.members(3).len() == 1
     });
     cluster.rest();
-    assert!(rest.iter().all(|node| !cluster.knows(*node, 3)), "it does not return by itself");
+    assert!(survivors.iter().all(|node| !cluster.knows(*node, 3)), "it does not return by itself");
     cluster.join(3, 0);
     let all = Vec::from_iter(0..8);
     cluster.wait("an overlay with it", |cluster| is_overlay(cluster, &all, 3));
 }
 
-/// No node knew the removed one, so the removal must not count for its later stay.
+/// No node knew the target of the removal, so the removal must not apply to its later join.
 fn hpv_a_node_that_was_removed_before_it_joined_stays(cluster: &mut impl Cluster) {
-    form(cluster, 7, &sized(3), 3);
-    cluster.start(1, &sized(3));
+    form_with_active_size(cluster, 7, 3);
+    cluster.start(1, &with_active_size(3));
     cluster.remove(0, 7);
     cluster.rest();
     cluster.join(7, 0);
@@ -253,7 +276,7 @@ fn hpv_a_node_that_was_removed_before_it_joined_stays(cluster: &mut impl Cluster
 }
 
 fn hpv_a_restarted_node_rejoins_the_overlay(cluster: &mut impl Cluster) {
-    form(cluster, 8, &sized(3), 3);
+    form_with_active_size(cluster, 8, 3);
     let all = Vec::from_iter(0..8);
     for new_address in [false, true] {
         cluster.crash(5);
@@ -273,7 +296,7 @@ fn hpv_a_restarted_node_rejoins_the_overlay(cluster: &mut impl Cluster) {
 }
 
 fn hpv_a_whole_cluster_restarts_without_contacts(cluster: &mut impl Cluster) {
-    form(cluster, 6, &sized(3), 3);
+    form_with_active_size(cluster, 6, 3);
     let all = Vec::from_iter(0..6);
     cluster.rest();
     all.iter().for_each(|node| cluster.crash(*node));
@@ -285,15 +308,15 @@ fn hpv_a_whole_cluster_restarts_without_contacts(cluster: &mut impl Cluster) {
 
 /// The member notifications of a node match its active view at all times.
 fn hpv_members_come_and_go_with_the_active_view(cluster: &mut impl Cluster) {
-    form(cluster, 8, &sized(3), 3);
+    form_with_active_size(cluster, 8, 3);
     let all = Vec::from_iter(0..8);
     cluster.crash(2);
     cluster.crash(6);
-    let rest = [0, 1, 3, 4, 5, 7];
-    cluster.wait("an overlay", |cluster| is_overlay(cluster, &rest, 3));
+    let survivors = [0, 1, 3, 4, 5, 7];
+    cluster.wait("an overlay", |cluster| is_overlay(cluster, &survivors, 3));
     cluster.rest();
-    cluster.wait("told", |cluster| {
-        rest.iter().all(|node| {
+    cluster.wait("matching notifications", |cluster| {
+        survivors.iter().all(|node| {
             let notes = cluster.notifications(*node);
             let count = |of: &dyn Fn(&Notification) -> bool| notes.iter().filter(|n| of(n)).count();
             all.iter().filter(|peer| *peer != node).all(|peer| {
@@ -309,7 +332,7 @@ fn hpv_members_come_and_go_with_the_active_view(cluster: &mut impl Cluster) {
 
 /// Each node has just joined through the previous one. Nodes with few neighbors must already know
 /// other nodes in case all their neighbors die together.
-fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster) {
+fn hpv_a_new_overlay_survives_the_crash_of_40_percent(cluster: &mut impl Cluster) {
     cluster.start(50, &with(HyParViewConfig::default()));
     for node in 1..50 {
         let asked = cluster.sync_join(node, node - 1, Duration::from_secs(60));
@@ -321,22 +344,22 @@ fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster
     let mut by_degree: Vec<_> = all.iter().map(|node| (active(cluster, *node), *node)).collect();
     by_degree.sort_by_key(|(peers, _)| peers.len());
     let mut dead = BTreeSet::new();
-    let mut bereft = BTreeSet::new();
+    let mut orphaned = BTreeSet::new();
     for (peers, node) in by_degree {
-        let apart = !dead.contains(&node) && peers.is_disjoint(&bereft);
+        let apart = !dead.contains(&node) && peers.is_disjoint(&orphaned);
         if apart && dead.union(&peers).count() <= 20 {
             dead.extend(peers);
-            bereft.insert(node);
+            orphaned.insert(node);
         }
     }
     dead.iter().for_each(|node| cluster.crash(*node));
-    let rest: Vec<usize> = all.into_iter().filter(|node| !dead.contains(node)).collect();
-    for node in &bereft {
+    let survivors: Vec<usize> = all.into_iter().filter(|node| !dead.contains(node)).collect();
+    for node in &orphaned {
         cluster.broadcast(*node, "default", "who is there?");
     }
-    cluster.wait("it at all", |cluster| {
+    cluster.wait("delivery on all nodes", |cluster| {
         let heard = |node, from| !cluster.heard(node, from).is_empty();
-        rest.iter().all(|node| bereft.iter().all(|from| heard(*node, *from)))
+        survivors.iter().all(|node| orphaned.iter().all(|from| heard(*node, *from)))
     });
 }
 

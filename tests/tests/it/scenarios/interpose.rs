@@ -15,10 +15,10 @@ on_both! {
     delay_reenqueues_and_delivers: 8;
     duplicate: 8;
     rewrite: 8;
-    several_in_order: 4;
+    interposers_run_in_the_order_of_registration: 4;
     a_dropped_acknowledged_message_is_retransmitted: 8;
     exactly_once_when_acknowledgements_are_lost: 8;
-    messages_of_a_node_to_itself_are_not_shown: 2;
+    local_messages_bypass_interposers: 2;
 }
 
 const PLAIN: (ChannelId, Option<u64>) = (ChannelId::DEFAULT, None);
@@ -37,7 +37,7 @@ fn always(side: Side, verdict: Verdict) -> impl FnMut(&Passing<'_>) -> Verdict {
     }
 }
 
-fn tell(cluster: &mut impl Cluster, from: usize, to: usize, text: &str) {
+fn send_text(cluster: &mut impl Cluster, from: usize, to: usize, text: &str) {
     let asked = cluster.send(from, to, PLAIN, text);
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
 }
@@ -57,14 +57,14 @@ fn drop_on_send_then_remove(cluster: &mut impl Cluster) {
             false => Verdict::Pass,
         }
     });
-    tell(cluster, 0, 1, "lost");
-    tell(cluster, 0, 2, "to another");
-    tell(cluster, 2, 1, "of another");
+    send_text(cluster, 0, 1, "lost");
+    send_text(cluster, 0, 2, "to another");
+    send_text(cluster, 2, 1, "of another");
     wait_for(cluster, 2, 0, &["to another"]);
     wait_for(cluster, 1, 2, &["of another"]);
     cluster.rest();
     assert!(cluster.remove_interposer(0, "drop") && !cluster.remove_interposer(0, "drop"));
-    tell(cluster, 0, 1, "after");
+    send_text(cluster, 0, 1, "after");
     wait_for(cluster, 1, 0, &["after"]);
 }
 
@@ -79,12 +79,12 @@ fn drop_on_receive_by_peer(cluster: &mut impl Cluster) {
             false => Verdict::Pass,
         }
     });
-    tell(cluster, 0, 1, "lost");
-    tell(cluster, 2, 1, "of another");
+    send_text(cluster, 0, 1, "lost");
+    send_text(cluster, 2, 1, "of another");
     wait_for(cluster, 1, 2, &["of another"]);
     cluster.rest();
     cluster.remove_interposer(1, "drop");
-    tell(cluster, 0, 1, "after");
+    send_text(cluster, 0, 1, "after");
     wait_for(cluster, 1, 0, &["after"]);
 }
 
@@ -101,19 +101,20 @@ fn delay_reenqueues_and_delivers(cluster: &mut impl Cluster) {
             }
         });
         let before = cluster.texts(1, 0).len();
-        tell(cluster, 0, 1, "late");
-        tell(cluster, 0, 1, "not late");
+        send_text(cluster, 0, 1, "late");
+        send_text(cluster, 0, 1, "not late");
         cluster.wait("both", |cluster| cluster.texts(1, 0).len() == before + 2);
         assert_eq!(cluster.texts(1, 0)[before..], ["not late", "late"]);
         cluster.remove_interposer(node, "delay");
     }
 }
 
+/// Duplicating on both the sending and the receiving side delivers a plain message four times.
 fn duplicate(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.interpose(0, "twice", always(Side::Sending, Verdict::Duplicate));
     cluster.interpose(1, "twice", always(Side::Receiving, Verdict::Duplicate));
-    tell(cluster, 0, 1, "x");
+    send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["x"; 4]);
     // An acknowledged message is still delivered only once.
     let asked = cluster.send_reliable(0, 1, None, "once");
@@ -122,15 +123,16 @@ fn duplicate(cluster: &mut impl Cluster) {
     assert_eq!(cluster.texts(1, 0), ["x", "x", "x", "x", "once"]);
 }
 
+/// An interposer can replace the payload on either side.
 fn rewrite(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let instead = |text| Verdict::Rewrite(Bytes::from_static(text));
     cluster.interpose(0, "other", always(Side::Sending, instead(b"sent otherwise")));
-    tell(cluster, 0, 1, "x");
+    send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["sent otherwise"]);
     cluster.remove_interposer(0, "other");
     cluster.interpose(1, "other", always(Side::Receiving, instead(b"read otherwise")));
-    tell(cluster, 0, 1, "x");
+    send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["sent otherwise", "read otherwise"]);
     let asked = cluster.send_reliable(0, 1, None, "x");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -139,7 +141,7 @@ fn rewrite(cluster: &mut impl Cluster) {
 
 /// The first interposer sees the original message, and the last one sees the message that is sent.
 /// This replaces Partisan's `pre` and `post` hooks.
-fn several_in_order(cluster: &mut impl Cluster) {
+fn interposers_run_in_the_order_of_registration(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let seen = [0, 1].map(|_| Arc::new(AtomicUsize::new(0)));
     for (name, count) in ["before", "after"].into_iter().zip(&seen) {
@@ -156,7 +158,7 @@ fn several_in_order(cluster: &mut impl Cluster) {
             Verdict::Pass
         });
     }
-    tell(cluster, 0, 1, "sent");
+    send_text(cluster, 0, 1, "sent");
     wait_for(cluster, 1, 0, &["travels"]);
     assert_eq!(seen.map(|count| count.load(Ordering::Relaxed)), [1, 1]);
 }
@@ -203,9 +205,9 @@ fn exactly_once_when_acknowledgements_are_lost(cluster: &mut impl Cluster) {
     assert!(cluster.counters(1).delivery.duplicates > 0);
 }
 
-fn messages_of_a_node_to_itself_are_not_shown(cluster: &mut impl Cluster) {
+fn local_messages_bypass_interposers(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.interpose(0, "drop", |_: &Passing<'_>| Verdict::Drop);
-    tell(cluster, 0, 0, "to myself");
+    send_text(cluster, 0, 0, "to myself");
     wait_for(cluster, 0, 0, &["to myself"]);
 }

@@ -107,7 +107,7 @@ fn join_is_canceled_by_removing_the_contact(cluster: &mut impl Cluster) {
     let named = Contact::from(&*cluster.spec(0));
     cluster.ask(1, Command::Join(named));
     cluster.remove(1, 0);
-    cancelled(cluster);
+    assert_join_canceled(cluster);
 }
 
 fn join_is_canceled_by_leaving(cluster: &mut impl Cluster) {
@@ -117,11 +117,11 @@ fn join_is_canceled_by_leaving(cluster: &mut impl Cluster) {
     cluster.ask(1, Command::Leave);
     let error = CommandError::Join(JoinError::Cancelled);
     assert_eq!(cluster.wait_for_answer(asked), Err(error));
-    cancelled(cluster);
+    assert_join_canceled(cluster);
 }
 
-/// Checks that node 1 has given up its join through node 0, which is dead, and does not resume it.
-fn cancelled(cluster: &mut impl Cluster) {
+/// Checks that node 1 has canceled its join through node 0, which is dead, and does not resume it.
+fn assert_join_canceled(cluster: &mut impl Cluster) {
     let result = Err(JoinError::Cancelled);
     let note = Notification::JoinEnded { result };
     cluster.wait_for_note(1, "the end", |found| *found == note);
@@ -182,11 +182,11 @@ fn a_contact_with_another_name_is_refused(cluster: &mut impl Cluster) {
 fn an_address_of_another_node_is_recognized(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.start(1, &Config::default());
-    let misled = Contact {
+    let wrong_address = Contact {
         name: Some(cluster.spec(1).name().clone()),
         addresses: cluster.spec(0).addresses().to_vec(),
     };
-    cluster.ask(2, Command::Join(misled));
+    cluster.ask(2, Command::Join(wrong_address));
     let refused =
         |note: &Notification| matches!(note, Notification::DialFailed { node: None | Some(_), .. });
     cluster.wait_for_note(2, "a failure", refused);

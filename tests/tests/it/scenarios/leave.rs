@@ -26,8 +26,8 @@ fn remote_leave_converges(cluster: &mut impl Cluster) {
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait_for_mesh(&[0, 1, 2, 3]);
     cluster.wait_for_mesh(&[4]);
-    let told = |note: &Notification| matches!(note, Notification::Removed { .. });
-    cluster.wait_for_note(4, "news of the removal", told);
+    let is_removal = |note: &Notification| matches!(note, Notification::Removed { .. });
+    cluster.wait_for_note(4, "the removal notification", is_removal);
     let id = cluster.id(4);
     let old = before.iter().find(|member| member.spec.id() == id);
     let alone = cluster.members(4);
@@ -51,7 +51,7 @@ fn no_resurrection_by_stale_gossip(cluster: &mut impl Cluster) {
     cluster.rest();
     cluster.crash(2);
     let gone = cluster.id(2);
-    cluster.wait_for_note(0, "a down", |note| is_down(note, gone));
+    cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, gone));
     cluster.ask(3, Command::Leave);
     cluster.wait("the leave", |cluster| (0..2).all(|node| !cluster.knows(node, 3)));
     cluster.restart(2, Restart { keep_state: true, new_address: false });
@@ -114,8 +114,8 @@ fn nodes_that_left_are_not_dialed(cluster: &mut impl Cluster) {
     assert!(cluster.connections(3).is_empty());
 }
 
-/// Messages that a node sends before it leaves arrive on every lane. News of the leave may arrive
-/// earlier, from the node itself or from others.
+/// Messages that a node sends before it leaves arrive on every lane, even if the announcement of
+/// the leave overtakes them, directly or through other nodes.
 fn messages_sent_before_leaving_arrive(cluster: &mut impl Cluster) {
     let bulk = ChannelOptions::lanes(2);
     let channels = Channels::new([("bulk".parse().unwrap(), bulk)]).unwrap();
@@ -142,8 +142,8 @@ fn dials(cluster: &impl Cluster, node: usize) -> u64 {
     cluster.counters(node).dialled
 }
 
-/// As `no_resurrection_by_stale_gossip`, with a member that was paused and still has old gossip on
-/// its way.
+/// As `no_resurrection_by_stale_gossip`, with a member that was paused and still has stale gossip
+/// in flight.
 #[test]
 fn no_resurrection_by_a_slow_node() {
     simulated(0..24, |cluster: &mut Simulated| {

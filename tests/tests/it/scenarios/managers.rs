@@ -1,5 +1,5 @@
-//! The common behavior of all membership managers, and the guarantees of single ones: servers and
-//! clients (`cs`), fixed lists, and partial views.
+//! The behavior that all membership managers share, and the guarantees of specific ones:
+//! client-server (`cs`), static, and SCAMP.
 
 use std::collections::BTreeSet;
 
@@ -48,12 +48,12 @@ fn star() -> Config {
     with(ManagerConfig::ClientServer(ClientServerConfig::default()))
 }
 
-fn fixed(refuse_unlisted: bool) -> Config {
+fn static_config(refuse_unlisted: bool) -> Config {
     with(ManagerConfig::Static(StaticConfig { refuse_unlisted, ..StaticConfig::default() }))
 }
 
 fn add(cluster: &mut impl Cluster, config: Config, tags: &[&str]) -> usize {
-    let tags = tags.iter().map(|tag| Tag::new(tag).expect("a good tag")).collect();
+    let tags = tags.iter().map(|tag| Tag::new(tag).expect("a valid tag")).collect();
     cluster.add_tagged(config, tags)
 }
 
@@ -66,10 +66,10 @@ fn form_star(cluster: &mut impl Cluster, servers: usize, clients: usize) {
             cluster.join(node, 0);
         }
     }
-    cluster.wait("views", |cluster| star_is_formed(cluster, servers, clients));
+    cluster.wait("views", |cluster| is_star_formed(cluster, servers, clients));
 }
 
-fn star_is_formed(cluster: &impl Cluster, servers: usize, clients: usize) -> bool {
+fn is_star_formed(cluster: &impl Cluster, servers: usize, clients: usize) -> bool {
     let all = 0..servers + clients;
     all.clone().all(|node| {
         let known =
@@ -81,6 +81,7 @@ fn star_is_formed(cluster: &impl Cluster, servers: usize, clients: usize) -> boo
     })
 }
 
+/// A client knows all servers, but no other client.
 fn cs_membership_views(cluster: &mut impl Cluster) {
     form_star(cluster, 2, 3);
     let specs: BTreeSet<_> = (0..2).map(|server| cluster.id(server)).collect();
@@ -117,34 +118,36 @@ fn cs_client_to_client_requires_relay_or_error(cluster: &mut impl Cluster) {
     let asked = cluster.ask(2, Command::Send(send));
     let answer = cluster.wait_for_answer(asked);
     assert!(matches!(answer, Ok(Answer::Relayed(_) | Answer::Done)), "{answer:?}");
-    cluster.wait("it", |cluster| !cluster.texts(3, 2).is_empty());
+    cluster.wait("delivery", |cluster| !cluster.texts(3, 2).is_empty());
     cluster.rest();
     assert_eq!(cluster.texts(3, 2), ["by a server"]);
 }
 
+/// A client that joins through another client is referred to the servers.
 fn cs_a_client_is_referred_by_a_client(cluster: &mut impl Cluster) {
     form_star(cluster, 2, 1);
-    let newcomer = add(cluster, star(), &["client"]);
-    cluster.join(newcomer, 2);
-    cluster.wait("views", |cluster| star_is_formed(cluster, 2, 2));
+    let new_client = add(cluster, star(), &["client"]);
+    cluster.join(new_client, 2);
+    cluster.wait("views", |cluster| is_star_formed(cluster, 2, 2));
     let joined = |note: &Notification| matches!(note, Notification::JoinEnded { result: Ok(_) });
-    cluster.wait_for_note(newcomer, "the end of the join", joined);
+    cluster.wait_for_note(new_client, "the end of the join", joined);
     cluster.wait("no connection between clients", |cluster| {
-        cluster.routes(newcomer).peer(cluster.id(2)).is_none()
+        cluster.routes(new_client).peer(cluster.id(2)).is_none()
     });
 }
 
 fn cs_a_client_asks_again_if_its_contact_named_a_dead_server(cluster: &mut impl Cluster) {
     form_star(cluster, 1, 1);
     cluster.crash(0);
-    let newcomer = add(cluster, star(), &["client"]);
-    cluster.join(newcomer, 1);
+    let new_client = add(cluster, star(), &["client"]);
+    cluster.join(new_client, 1);
     cluster.rest();
     let server = add(cluster, star(), &["server"]);
     cluster.join(1, server);
-    cluster.wait("the other server", |cluster| cluster.is_connected(newcomer, server));
+    cluster.wait("the other server", |cluster| cluster.is_connected(new_client, server));
 }
 
+/// When one of its two servers crashes, a client connects to the third.
 fn cs_failover(cluster: &mut impl Cluster) {
     form_star(cluster, 3, 1);
     let lost = (0..3).find(|server| cluster.is_connected(3, *server)).expect("has a server");
@@ -157,7 +160,7 @@ fn cs_failover(cluster: &mut impl Cluster) {
 }
 
 fn static_lists_only_joined_nodes(cluster: &mut impl Cluster) {
-    cluster.start(3, &fixed(false));
+    cluster.start(3, &static_config(false));
     cluster.join(0, 1);
     cluster.join(1, 2);
     cluster.wait("both links", |cluster| {
@@ -172,7 +175,7 @@ fn static_lists_only_joined_nodes(cluster: &mut impl Cluster) {
 }
 
 fn static_refuses_unlisted_nodes(cluster: &mut impl Cluster) {
-    cluster.start(2, &fixed(true));
+    cluster.start(2, &static_config(true));
     let asked = cluster.sync_join(0, 1, Duration::from_secs(3));
     let last = Some(JoinError::Refused(Refusal::NotWanted));
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::JoinTimeout { last }));
@@ -225,7 +228,7 @@ fn scamp2_unsubscribe(cluster: &mut impl Cluster) {
     scamp_unsubscribe(cluster, StrategyConfig::ScampV2);
 }
 
-/// A mistake in a settings file. The join must report the reason, and the two nodes must not keep
+/// Two nodes have different managers by mistake. The join must report why, and they must not keep
 /// reconnecting at a high rate.
 fn a_join_with_another_manager_reports_the_reason(cluster: &mut impl Cluster) {
     let managers = [Config::default(), scamp(StrategyConfig::ScampV2), hyparview(None)];
@@ -257,13 +260,13 @@ fn a_join_with_another_manager_reports_the_reason(cluster: &mut impl Cluster) {
     }
 }
 
-/// An application disconnects all peers at once, again and again. With every manager, the nodes
-/// must not reconnect at a high rate.
+/// An application keeps disconnecting its peers as soon as they connect. With every manager, the
+/// nodes must back off instead of reconnecting at a high rate.
 #[test]
-fn peers_that_disconnect_at_once_are_dialed_less_often() {
+fn peers_that_disconnect_immediately_are_redialed_with_backoff() {
     let scamps = [scamp(StrategyConfig::ScampV1), scamp(StrategyConfig::ScampV2)];
     let views = [hyparview(None), hyparview(Some(XBotConfig::default()))];
-    let others = [Config::default(), fixed(false)];
+    let others = [Config::default(), static_config(false)];
     for (number, config) in scamps.iter().chain(&views).chain(&others).enumerate() {
         for nodes in [2, 4] {
             let mut cluster = Simulated::new(nodes as u64);
@@ -277,9 +280,9 @@ fn peers_that_disconnect_at_once_are_dialed_less_often() {
                 }
             }
             let sessions = cluster.counters(1).sessions;
-            let most = 60 * (nodes as u64 - 1);
+            let max_sessions = 60 * (nodes as u64 - 1);
             assert!(
-                (1..=most).contains(&sessions),
+                (1..=max_sessions).contains(&sessions),
                 "manager {number}: {sessions} sessions in a minute"
             );
         }
@@ -292,7 +295,7 @@ fn every_manager_supports_the_common_commands(cluster: &mut impl Cluster) {
         (Config::default(), [""; 2]),
         (scamp(StrategyConfig::ScampV1), [""; 2]),
         (scamp(StrategyConfig::ScampV2), [""; 2]),
-        (fixed(false), [""; 2]),
+        (static_config(false), [""; 2]),
         (hyparview(None), [""; 2]),
         (hyparview(Some(XBotConfig::default())), [""; 2]),
         (star(), ["server", "client"]),
@@ -302,11 +305,11 @@ fn every_manager_supports_the_common_commands(cluster: &mut impl Cluster) {
             let tags: &[&str] = if tag.is_empty() { &[] } else { &[tag] };
             add(cluster, config.clone(), tags)
         });
-        conforms(cluster, pair);
+        check_common_commands(cluster, pair);
     }
 }
 
-fn conforms(cluster: &mut impl Cluster, [one, other]: [usize; 2]) {
+fn check_common_commands(cluster: &mut impl Cluster, [one, other]: [usize; 2]) {
     let own = cluster.contact(other);
     let asked = cluster.ask(other, Command::Join(own));
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::SelfJoin));

@@ -1,7 +1,7 @@
 //! Scenarios. Each is written once and runs in the simulator with many seeds, and with real nodes
 //! over TCP.
 //!
-//! Scenarios from Partisan's own suites have the names that they have there, and are stricter: each
+//! Scenarios ported from Erlang Partisan's suites keep their original names, but are stricter: each
 //! message is sent once and must arrive exactly once, and no check passes merely because there are
 //! no peers.
 
@@ -78,3 +78,7 @@ mod processes;
 mod removal;
 mod sim;
 mod update;
+
+// The values of the `trap_exit` argument of `Probe::spawn`.
+const TRAP_EXIT: bool = true;
+const NO_TRAP_EXIT: bool = false;

@@ -25,15 +25,15 @@ fn config() -> Config {
         ("compressed", compressed),
         ("both", both),
     ];
-    let named = named.map(|(name, options)| (ChannelName::new(name).expect("good"), options));
-    let mut config = Config { channels: Channels::new(named).expect("good"), ..Config::default() };
-    config.delivery.labels = vec![LabelName::new("a").expect("good")];
+    let named = named.map(|(name, options)| (ChannelName::new(name).expect("valid"), options));
+    let mut config = Config { channels: Channels::new(named).expect("valid"), ..Config::default() };
+    config.delivery.labels = vec![LabelName::new("a").expect("valid")];
     config
 }
 
 /// The options of a message.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct Combination {
     channel: ChannelId,
     key: Option<u64>,
     acknowledged: bool,
@@ -41,7 +41,7 @@ struct Asked {
     relay: bool,
 }
 
-fn combinations(config: &Config) -> Vec<Asked> {
+fn combinations(config: &Config) -> Vec<Combination> {
     let mut all = Vec::new();
     let channels = ["default", "plain", "wide", "monotonic", "compressed", "both", "membership"];
     for channel in channels.map(|name| config.channels.id(name).expect("configured")) {
@@ -50,7 +50,7 @@ fn combinations(config: &Config) -> Vec<Asked> {
                 let [acknowledged, causal, relay] = [1, 2, 4].map(|bit| bits & bit != 0);
                 // Causal messages are always acknowledged.
                 if acknowledged || !causal {
-                    all.push(Asked { channel, key, acknowledged, causal, relay });
+                    all.push(Combination { channel, key, acknowledged, causal, relay });
                 }
             }
         }
@@ -58,21 +58,21 @@ fn combinations(config: &Config) -> Vec<Asked> {
     all
 }
 
-fn expected(config: &Config, asked: Asked) -> Answered {
-    let monotonic = config.channels.is_monotonic(asked.channel);
+fn expected(config: &Config, combination: Combination) -> Answered {
+    let monotonic = config.channels.is_monotonic(combination.channel);
     let refused = |why| Err(CommandError::NotSupported(why));
-    match asked {
-        Asked { channel: ChannelId::MEMBERSHIP, .. } => Err(CommandError::ReservedChannel),
-        Asked { acknowledged: true, .. } if monotonic => {
+    match combination {
+        Combination { channel: ChannelId::MEMBERSHIP, .. } => Err(CommandError::ReservedChannel),
+        Combination { acknowledged: true, .. } if monotonic => {
             refused("acknowledgements on monotonic channels; use another channel")
         }
-        Asked { causal: true, relay: true, .. } => {
+        Combination { causal: true, relay: true, .. } => {
             refused("relays of causal messages; leave out the label or the relay")
         }
-        Asked { relay: true, .. } if monotonic => {
+        Combination { relay: true, .. } if monotonic => {
             refused("relays of messages of monotonic channels; use another channel")
         }
-        Asked { acknowledged: true, .. } => Ok(Answer::Acknowledged),
+        Combination { acknowledged: true, .. } => Ok(Answer::Acknowledged),
         _ => Ok(Answer::Done),
     }
 }
@@ -83,10 +83,10 @@ fn every_combination_works_or_is_refused(cluster: &mut impl Cluster) {
     let label = LabelId::of(&config.delivery.labels[0]);
     let to = cluster.id(1);
     let mut sent = Vec::new();
-    for (number, asked) in combinations(&config).into_iter().enumerate() {
+    for (number, combination) in combinations(&config).into_iter().enumerate() {
         // Long enough for compression.
         let payload = Bytes::from(format!("{number} ").repeat(400));
-        let Asked { channel, key, acknowledged, causal, relay } = asked;
+        let Combination { channel, key, acknowledged, causal, relay } = combination;
         let destination = Destination::Inbox;
         let command = match acknowledged {
             true => {
@@ -105,13 +105,13 @@ fn every_combination_works_or_is_refused(cluster: &mut impl Cluster) {
                 Command::Send(Send { to, channel, key, destination, relay, payload })
             }
         };
-        let given = cluster.ask(0, command);
-        let answer = cluster.wait_for_answer(given);
-        assert_eq!(answer, expected(&config, asked), "{asked:?}");
+        let ticket = cluster.ask(0, command);
+        let answer = cluster.wait_for_answer(ticket);
+        assert_eq!(answer, expected(&config, combination), "{combination:?}");
         if answer.is_ok() {
             sent.push((channel, payload));
             let count = sent.len();
-            cluster.wait("it", |cluster| cluster.deliveries(1).len() == count);
+            cluster.wait("delivery", |cluster| cluster.deliveries(1).len() == count);
         }
     }
     let deliveries = cluster.deliveries(1);

@@ -57,6 +57,7 @@ fn are_linked(cluster: &impl Cluster, one: usize, other: usize) -> bool {
     linked(one, other) && linked(other, one)
 }
 
+/// Sends a message that may be relayed, and waits for the result of the command.
 fn relay(
     cluster: &mut impl Cluster,
     from: usize,
@@ -82,26 +83,28 @@ fn transitive_reaches_non_neighbor(cluster: &mut impl Cluster) {
     assert_eq!(error, Err(CommandError::UnknownNode(cluster.id(3))));
     for (from, to) in [(0, 3), (3, 0), (1, 3), (0, 2)] {
         relay(cluster, from, to, "relayed").unwrap();
-        cluster.wait("it", |cluster| cluster.texts(to, from) == ["relayed"]);
+        cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["relayed"]);
         let delivery = cluster.deliveries(to).pop().expect("just arrived");
         assert!(delivery.relayed, "the delivery is marked as relayed");
     }
     // A message to a connected node goes directly, even if it may be relayed.
     assert_eq!(relay(cluster, 0, 1, "straight"), Ok(Answer::Done));
-    cluster.wait("it", |cluster| cluster.texts(1, 0) == ["straight"]);
+    cluster.wait("delivery", |cluster| cluster.texts(1, 0) == ["straight"]);
     assert!(!cluster.deliveries(1).pop().expect("just arrived").relayed);
 }
 
+/// With a TTL of 2, a relayed message passes at most two intermediate nodes.
 fn transitive_ttl_bound(cluster: &mut impl Cluster) {
     form_line(cluster, 5, 2);
     relay(cluster, 0, 4, "too far").unwrap();
     relay(cluster, 0, 3, "near enough").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(3, 0) == ["near enough"]);
+    cluster.wait("delivery", |cluster| cluster.texts(3, 0) == ["near enough"]);
     cluster.rest();
     assert!(cluster.texts(4, 0).is_empty());
     assert_eq!(cluster.counters(2).relay.ended, 1);
 }
 
+/// A relayed message does not circulate in a ring, and is delivered only once.
 fn transitive_no_loop(cluster: &mut impl Cluster) {
     // A ring, and a target that is not connected to it.
     form_line(cluster, 5, 30);
@@ -110,13 +113,14 @@ fn transitive_no_loop(cluster: &mut impl Cluster) {
     let nobody = cluster.add(line_config(30));
     relay(cluster, 0, nobody, "nowhere").unwrap();
     relay(cluster, 0, 2, "there").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(2, 0) == ["there"]);
+    cluster.wait("delivery", |cluster| cluster.texts(2, 0) == ["there"]);
     cluster.rest();
     assert_eq!(cluster.texts(2, 0), ["there"], "copies on both sides, delivered once");
     let transmitted: u64 = (0..5).map(|node| cluster.counters(node).relay.transmitted).sum();
     assert!(transmitted <= 2 * 2 * 5, "at most once each way over each connection: {transmitted}");
 }
 
+/// Clients relay through a server, without flooding.
 fn transitive_between_clients(cluster: &mut impl Cluster) {
     let star = || Config {
         manager: ManagerConfig::ClientServer(ClientServerConfig::default()),
@@ -124,7 +128,7 @@ fn transitive_between_clients(cluster: &mut impl Cluster) {
     };
     for node in 0..4 {
         let tag = if node < 2 { "server" } else { "client" };
-        cluster.add_tagged(star(), vec![Tag::new(tag).expect("a good tag")]);
+        cluster.add_tagged(star(), vec![Tag::new(tag).expect("a valid tag")]);
         if node > 0 {
             cluster.join(node, 0);
         }
@@ -135,21 +139,21 @@ fn transitive_between_clients(cluster: &mut impl Cluster) {
     });
     for (from, to) in [(2, 3), (3, 2)] {
         relay(cluster, from, to, "by a server").unwrap();
-        cluster.wait("it", |cluster| cluster.texts(to, from) == ["by a server"]);
+        cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["by a server"]);
     }
     let transmitted: u64 = (0..4).map(|node| cluster.counters(node).relay.transmitted).sum();
     assert_eq!(transmitted, 4, "nothing was flooded");
 }
 
-/// Each server has one client. A message passes both servers, and after one has died only the
-/// other.
+/// Each server has one client. A message passes through both servers, and after one has crashed,
+/// only through the other.
 fn transitive_between_clients_of_two_servers(cluster: &mut impl Cluster) {
     let star = ClientServerConfig { servers: 1, ..ClientServerConfig::default() };
     let manager = ManagerConfig::ClientServer(star);
     for (node, contact) in [(0, 0), (1, 0), (2, 0), (3, 1)] {
         let tag = if node < 2 { "server" } else { "client" };
         let config = Config { manager: manager.clone(), ..Config::default() };
-        cluster.add_tagged(config, vec![Tag::new(tag).expect("a good tag")]);
+        cluster.add_tagged(config, vec![Tag::new(tag).expect("a valid tag")]);
         if node > 0 {
             cluster.join(node, contact);
         }
@@ -162,7 +166,7 @@ fn transitive_between_clients_of_two_servers(cluster: &mut impl Cluster) {
     for text in &texts {
         relay(cluster, 2, 3, text).unwrap();
     }
-    cluster.wait("all", |cluster| cluster.texts(3, 2).len() >= texts.len());
+    cluster.wait("all messages", |cluster| cluster.texts(3, 2).len() >= texts.len());
     assert_eq!(cluster.texts(3, 2), texts);
     cluster.crash(1);
     cluster.wait("the other server", |cluster| {
@@ -172,7 +176,7 @@ fn transitive_between_clients_of_two_servers(cluster: &mut impl Cluster) {
     // The server needs some time to report where its clients are.
     cluster.rest();
     relay(cluster, 2, 3, "by the other").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(3, 2).len() > texts.len());
+    cluster.wait("delivery", |cluster| cluster.texts(3, 2).len() > texts.len());
     assert_eq!(cluster.texts(3, 2)[texts.len()..], ["by the other"]);
 }
 
@@ -181,7 +185,7 @@ fn transitive_to_a_restarted_target(cluster: &mut impl Cluster) {
     form_line(cluster, 4, 5);
     for (from, to) in [(0, 3), (3, 0)] {
         relay(cluster, from, to, "first").unwrap();
-        cluster.wait("it", |cluster| cluster.texts(to, from) == ["first"]);
+        cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["first"]);
     }
     cluster.crash(3);
     let lost = cluster.id(3);
@@ -190,9 +194,9 @@ fn transitive_to_a_restarted_target(cluster: &mut impl Cluster) {
     link(cluster, 2, 3);
     cluster.wait("a line", |cluster| are_linked(cluster, 2, 3));
     relay(cluster, 3, 0, "second").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(0, 3).len() > 1);
+    cluster.wait("delivery", |cluster| cluster.texts(0, 3).len() > 1);
     relay(cluster, 0, 3, "second").unwrap();
-    cluster.wait("it", |cluster| !cluster.texts(3, 0).is_empty());
+    cluster.wait("delivery", |cluster| !cluster.texts(3, 0).is_empty());
     cluster.rest();
     assert_eq!(
         cluster.texts(0, 3),
@@ -221,7 +225,7 @@ fn transitive_every_pair_of_a_partial_view(cluster: &mut impl Cluster) {
     for (from, to) in &pairs {
         relay(cluster, *from, *to, "hello").unwrap();
     }
-    cluster.wait("all", |cluster| {
+    cluster.wait("all messages", |cluster| {
         pairs.iter().all(|(from, to)| !cluster.texts(*to, *from).is_empty())
     });
     cluster.rest();
@@ -238,15 +242,15 @@ fn transitive_to_a_new_neighbor(cluster: &mut impl Cluster) {
     let id = cluster.id(new);
     cluster.wait("a session", |cluster| cluster.routes(1).peer(id).is_some());
     relay(cluster, 0, new, "early").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(new, 0) == ["early"]);
+    cluster.wait("delivery", |cluster| cluster.texts(new, 0) == ["early"]);
 }
 
 fn transitive_failure_is_reported(cluster: &mut impl Cluster) {
     form_line(cluster, 4, 5);
     relay(cluster, 0, 3, "1").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(3, 0) == ["1"]);
+    cluster.wait("delivery", |cluster| cluster.texts(3, 0) == ["1"]);
     relay(cluster, 3, 0, "back").unwrap();
-    cluster.wait("it", |cluster| cluster.texts(0, 3) == ["back"]);
+    cluster.wait("delivery", |cluster| cluster.texts(0, 3) == ["back"]);
     cluster.crash(3);
     let lost = cluster.id(3);
     cluster.wait("its end", |cluster| cluster.routes(2).peer(lost).is_none());
@@ -267,7 +271,7 @@ fn transitive_many_messages_arrive_once(cluster: &mut impl Cluster) {
     for text in &texts {
         relay(cluster, 0, 3, text).unwrap();
     }
-    cluster.wait("all", |cluster| cluster.texts(3, 0).len() >= texts.len());
+    cluster.wait("all messages", |cluster| cluster.texts(3, 0).len() >= texts.len());
     assert_eq!(cluster.texts(3, 0), texts, "with one key on one path, messages keep their order");
 }
 
@@ -277,10 +281,10 @@ fn inject(cluster: &mut impl Cluster, at: usize, ttl: u8) -> PartitionId {
     id
 }
 
-/// The nodes to which a node sends nothing because of a partition.
-fn marked(cluster: &impl Cluster, node: usize) -> BTreeSet<usize> {
-    let marked = cluster.partitions(node);
-    let is = |other: &usize| marked.iter().any(|(_, id)| *id == cluster.id(*other));
+/// The peers to which an injected partition blocks a node's messages.
+fn blocked_peers(cluster: &impl Cluster, node: usize) -> BTreeSet<usize> {
+    let blocked_peers = cluster.partitions(node);
+    let is = |other: &usize| blocked_peers.iter().any(|(_, id)| *id == cluster.id(*other));
     (0..cluster.size()).filter(is).collect()
 }
 
@@ -289,13 +293,14 @@ fn send(cluster: &mut impl Cluster, from: usize, to: usize) -> Result<Answer, Co
     cluster.wait_for_answer(asked)
 }
 
+/// An injected partition spreads only as many hops as its TTL allows.
 fn partition_flood_ttl(cluster: &mut impl Cluster) {
     form_line(cluster, 5, 5);
     inject(cluster, 0, 2);
-    cluster.wait("three nodes", |cluster| marked(cluster, 2) == BTreeSet::from([1, 3]));
-    assert_eq!(marked(cluster, 0), BTreeSet::from([1]));
-    assert_eq!(marked(cluster, 1), BTreeSet::from([0, 2]));
-    assert_eq!(marked(cluster, 3), BTreeSet::new());
+    cluster.wait("three nodes", |cluster| blocked_peers(cluster, 2) == BTreeSet::from([1, 3]));
+    assert_eq!(blocked_peers(cluster, 0), BTreeSet::from([1]));
+    assert_eq!(blocked_peers(cluster, 1), BTreeSet::from([0, 2]));
+    assert_eq!(blocked_peers(cluster, 3), BTreeSet::new());
     for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3)] {
         let partitioned = CommandError::Partitioned(cluster.id(to));
         assert_eq!(send(cluster, from, to), Err(partitioned), "{from} to {to}");
@@ -305,16 +310,20 @@ fn partition_flood_ttl(cluster: &mut impl Cluster) {
     assert!(cluster.is_connected(0, 1), "only application messages are affected");
 }
 
+/// Any node can resolve an injected partition for all nodes.
 fn resolve_partition_clears_everywhere(cluster: &mut impl Cluster) {
     form_line(cluster, 5, 5);
     for at in [0, 2, 4] {
         let id = inject(cluster, 1, 3);
-        cluster.wait("all of them", |cluster| (0..5).all(|node| !marked(cluster, node).is_empty()));
+        cluster.wait("all of them", |cluster| {
+            (0..5).all(|node| !blocked_peers(cluster, node).is_empty())
+        });
         let asked = cluster.ask(at, Command::ResolvePartition(id));
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
-        cluster.wait("the end", |cluster| (0..5).all(|node| marked(cluster, node).is_empty()));
-        let over = |note: &Notification| *note == Notification::PartitionResolved { id };
-        cluster.wait_for_note(4, "its end", over);
+        cluster
+            .wait("the end", |cluster| (0..5).all(|node| blocked_peers(cluster, node).is_empty()));
+        let is_resolved = |note: &Notification| *note == Notification::PartitionResolved { id };
+        cluster.wait_for_note(4, "its end", is_resolved);
         assert_eq!(send(cluster, 0, 1), Ok(Answer::Done));
     }
 }
@@ -322,9 +331,9 @@ fn resolve_partition_clears_everywhere(cluster: &mut impl Cluster) {
 fn partition_in_a_full_mesh(cluster: &mut impl Cluster) {
     cluster.form(4, &Config::default());
     let id = inject(cluster, 0, 1);
-    cluster.wait("everybody", |cluster| (0..4).all(|node| marked(cluster, node).len() == 3));
+    cluster.wait("everybody", |cluster| (0..4).all(|node| blocked_peers(cluster, node).len() == 3));
     cluster.ask(3, Command::ResolvePartition(id));
-    cluster.wait("the end", |cluster| (0..4).all(|node| marked(cluster, node).is_empty()));
+    cluster.wait("the end", |cluster| (0..4).all(|node| blocked_peers(cluster, node).is_empty()));
     cluster.exchange(&[0, 1, 2, 3], (ChannelId::DEFAULT, None));
 }
 
@@ -345,7 +354,9 @@ fn partition_on_every_manager(cluster: &mut impl Cluster) {
         link(cluster, one, other);
         cluster.wait("neighbors", |cluster| are_linked(cluster, one, other));
         let id = inject(cluster, one, 1);
-        cluster.wait("both", |cluster| pair.iter().all(|node| marked(cluster, *node).len() == 1));
+        cluster.wait("both", |cluster| {
+            pair.iter().all(|node| blocked_peers(cluster, *node).len() == 1)
+        });
         for (from, to) in [(one, other), (other, one)] {
             let partitioned = Err(CommandError::Partitioned(cluster.id(to)));
             assert_eq!(send(cluster, from, to), partitioned);
@@ -353,7 +364,7 @@ fn partition_on_every_manager(cluster: &mut impl Cluster) {
         }
         let asked = cluster.ask(other, Command::ResolvePartition(id));
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
-        cluster.wait("the end", |cluster| marked(cluster, one).is_empty());
+        cluster.wait("the end", |cluster| blocked_peers(cluster, one).is_empty());
         cluster.exchange(&pair, (ChannelId::DEFAULT, None));
     }
 }

@@ -38,13 +38,13 @@ fn connections(cluster: &mut impl Cluster, lanes: u8) {
     }
 }
 
-/// The connections that carried the messages of each key. The first word of a message is its key.
-type Ways = BTreeMap<String, BTreeSet<ConnectionId>>;
+/// The connections that carried the messages of each ordering key, named by a message's first word.
+type ConnectionsByKey = BTreeMap<String, BTreeSet<ConnectionId>>;
 
 /// Records the connection of each message to the inbox.
-pub(super) fn record(cluster: &mut Simulated) -> Rc<RefCell<Ways>> {
-    let ways: Rc<RefCell<Ways>> = Rc::default();
-    let record = Rc::clone(&ways);
+pub(super) fn record(cluster: &mut Simulated) -> Rc<RefCell<ConnectionsByKey>> {
+    let by_key: Rc<RefCell<ConnectionsByKey>> = Rc::default();
+    let record = Rc::clone(&by_key);
     cluster.world.rule(move |frame| {
         if let Frame::App { payload, .. } = frame.frame {
             let text = String::from_utf8_lossy(payload);
@@ -54,16 +54,16 @@ pub(super) fn record(cluster: &mut Simulated) -> Rc<RefCell<Ways>> {
         }
         Verdict::Pass
     });
-    ways
+    by_key
 }
 
-/// Each key uses one connection. All keys together use all connections, and so do messages without
-/// a key.
+/// Each ordering key uses one connection. All keys together use all connections, and so do messages
+/// without a key.
 #[test]
 fn partition_key_affinity() {
     simulated(0..8, |cluster: &mut Simulated| {
         cluster.form(2, &with_channels(&[("default", 4)]));
-        let ways = record(cluster);
+        let by_key = record(cluster);
         for _ in 0..10 {
             let asked = cluster.send(0, 1, (ChannelId::DEFAULT, None), "any");
             assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
@@ -75,12 +75,12 @@ fn partition_key_affinity() {
                 assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
             }
         }
-        cluster.wait("all", |cluster| cluster.deliveries(1).len() == 650);
-        let mut ways = ways.borrow().clone();
-        assert_eq!(ways.remove("any").unwrap().len(), 4);
-        assert_eq!(ways.len(), 64);
-        assert!(ways.values().all(|connections| connections.len() == 1));
-        let used = BTreeSet::from_iter(ways.into_values().flatten());
+        cluster.wait("all messages", |cluster| cluster.deliveries(1).len() == 650);
+        let mut by_key = by_key.borrow().clone();
+        assert_eq!(by_key.remove("any").unwrap().len(), 4);
+        assert_eq!(by_key.len(), 64);
+        assert!(by_key.values().all(|connections| connections.len() == 1));
+        let used = BTreeSet::from_iter(by_key.into_values().flatten());
         assert_eq!(used.len(), 4);
     });
 }

@@ -79,8 +79,8 @@ fn sides_that_removed_each_other_can_join_again() {
     });
 }
 
-/// Connections that die unnoticed, at one end or at both, are detected and replaced. Each end sends
-/// one notification of the loss.
+/// Connections that are reset, or die silently at one or both ends, are detected and replaced. Each
+/// node emits one `NodeDown`.
 #[test]
 fn members_are_connected_again_after_any_cut() {
     simulated(0..24, |cluster: &mut Simulated| {
@@ -88,8 +88,8 @@ fn members_are_connected_again_after_any_cut() {
         let how = [Cut::Reset, Cut::Silent, Cut::OneSide][(cluster.seed() / 4 % 3) as usize];
         cluster.world.cut(0, 1, how);
         let (zero, one) = (cluster.id(0), cluster.id(1));
-        cluster.wait_for_note(0, "a down", |note| is_down(note, one));
-        cluster.wait_for_note(1, "a down", |note| is_down(note, zero));
+        cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, one));
+        cluster.wait_for_note(1, "a NodeDown", |note| is_down(note, zero));
         cluster.wait_for_mesh(&[0, 1, 2]);
         cluster.rest();
         for (node, other) in [(0, one), (1, zero)] {

@@ -8,11 +8,13 @@ use partisan_proto::{
 };
 use partisan_tests::{Cluster, Probe};
 
+use super::{NO_TRAP_EXIT, TRAP_EXIT};
+
 on_both! {
-    linked_processes_end_together: 8;
+    linked_processes_exit_together: 8;
     a_process_that_traps_exits_gets_a_signal: 8;
     an_unlinked_process_continues: 4;
-    the_end_of_a_node_ends_links: 4;
+    a_node_crash_breaks_links: 4;
     a_name_is_reached_from_everywhere: 4;
     address_in_payload_is_routable: 4;
     an_alias_works_until_it_is_removed: 4;
@@ -20,7 +22,7 @@ on_both! {
     timers_fire_once_unless_canceled: 4;
 }
 
-fn why(text: &str) -> ExitReason {
+fn exit_reason(text: &str) -> ExitReason {
     ExitReason::other(text.as_bytes()).expect("short enough")
 }
 
@@ -42,22 +44,22 @@ fn link(cluster: &mut impl Cluster, a: &Probe, b: &Probe) {
     a.order(cluster, move |cx| cx.link(other));
 }
 
-fn linked_processes_end_together(cluster: &mut impl Cluster) {
+fn linked_processes_exit_together(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    for (node, reason) in [(0, why("end")), (1, why("end"))] {
-        let a = Probe::spawn(cluster, 0, false);
-        let b = Probe::spawn(cluster, node, false);
-        let watcher = Probe::spawn(cluster, 0, false);
+    for (node, reason) in [(0, exit_reason("end")), (1, exit_reason("end"))] {
+        let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+        let b = Probe::spawn(cluster, node, NO_TRAP_EXIT);
+        let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
         watch(cluster, &watcher, &a);
         link(cluster, &a, &b);
         b.end(cluster, reason.clone());
-        // The process may have ended before it was linked.
-        let told = reason_of(cluster, &watcher, 0);
-        assert!(told == reason || told == ExitReason::NoProcess, "{told:?}");
+        // The process may have exited before it was linked.
+        let reported = reason_of(cluster, &watcher, 0);
+        assert!(reported == reason || reported == ExitReason::NoProcess, "{reported:?}");
     }
-    // A normal end does not end linked processes.
-    let a = Probe::spawn(cluster, 0, false);
-    let b = Probe::spawn(cluster, 1, false);
+    // A normal exit does not propagate to linked processes.
+    let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     link(cluster, &a, &b);
     cluster.rest();
     b.end(cluster, ExitReason::Normal);
@@ -68,13 +70,13 @@ fn linked_processes_end_together(cluster: &mut impl Cluster) {
 fn a_process_that_traps_exits_gets_a_signal(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     for node in [0, 1] {
-        let a = Probe::spawn(cluster, 0, true);
-        let b = Probe::spawn(cluster, node, false);
+        let a = Probe::spawn(cluster, 0, TRAP_EXIT);
+        let b = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         link(cluster, &a, &b);
         cluster.rest();
-        b.end(cluster, why("end"));
-        assert_eq!(a.signal(cluster, 0), Signal::Exit { from: b.id, reason: why("end") });
-        // A link to a process that has ended causes a signal at once.
+        b.end(cluster, exit_reason("end"));
+        assert_eq!(a.signal(cluster, 0), Signal::Exit { from: b.id, reason: exit_reason("end") });
+        // A link to a process that has exited causes a signal at once.
         link(cluster, &a, &b);
         let gone = Signal::Exit { from: b.id, reason: ExitReason::NoProcess };
         assert_eq!(a.signal(cluster, 1), gone);
@@ -83,20 +85,20 @@ fn a_process_that_traps_exits_gets_a_signal(cluster: &mut impl Cluster) {
 
 fn an_unlinked_process_continues(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let a = Probe::spawn(cluster, 0, false);
-    let b = Probe::spawn(cluster, 1, false);
+    let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     link(cluster, &a, &b);
     let other = b.id;
     a.order(cluster, move |cx| cx.unlink(other));
-    b.end(cluster, why("end"));
+    b.end(cluster, exit_reason("end"));
     cluster.rest();
     a.order(cluster, |_| ());
 }
 
-fn the_end_of_a_node_ends_links(cluster: &mut impl Cluster) {
+fn a_node_crash_breaks_links(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let a = Probe::spawn(cluster, 0, true);
-    let b = Probe::spawn(cluster, 1, false);
+    let a = Probe::spawn(cluster, 0, TRAP_EXIT);
+    let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     link(cluster, &a, &b);
     cluster.rest();
     cluster.crash(1);
@@ -115,12 +117,12 @@ fn messages(probe: &Probe, cluster: &mut impl Cluster, count: usize) -> Vec<Byte
 
 fn a_name_is_reached_from_everywhere(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
-    let named = Probe::spawn(cluster, 1, false);
-    let store = || ProcessName::new("store").expect("a good name");
+    let named = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
+    let store = || ProcessName::new("store").expect("a valid name");
     named.order(cluster, move |cx| cx.register(store()));
     let target = Target::from((cluster.id(1), store()));
     for node in [0, 1, 2] {
-        let sender = Probe::spawn(cluster, node, false);
+        let sender = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         let target = target.clone();
         sender.order(cluster, move |cx| cx.send(&target, vec![node as u8].into()));
     }
@@ -133,7 +135,7 @@ fn a_name_is_reached_from_everywhere(cluster: &mut impl Cluster) {
 /// as text.
 fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
-    let probes = [0, 1, 2].map(|node| Probe::spawn(cluster, node, false));
+    let probes = [0, 1, 2].map(|node| Probe::spawn(cluster, node, NO_TRAP_EXIT));
     let text = Reference::Process(probes[0].id).to_string();
     for to in [1, 2] {
         let target = Target::from(probes[to].id);
@@ -150,8 +152,8 @@ fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
 
 fn timers_fire_once_unless_canceled(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let a = Probe::spawn(cluster, 0, false);
-    let b = Probe::spawn(cluster, 1, false);
+    let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let me = a.id;
     let other = b.id;
     let number = a.order(cluster, move |cx| {
@@ -178,10 +180,10 @@ impl Actor for Idle {
 
 fn spawning_with_a_taken_name_is_reported(cluster: &mut impl Cluster) {
     cluster.form(1, &Config::default());
-    // It does not trap exits. A process that was never started must not end it.
-    let a = Probe::spawn(cluster, 0, false);
-    let b = Probe::spawn(cluster, 0, false);
-    let name = ProcessName::new("shop").expect("a good name");
+    // `a` does not trap exits, and the failed linked spawn must not kill it.
+    let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let b = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let name = ProcessName::new("shop").expect("a valid name");
     let theirs = name.clone();
     let ours = name.clone();
     b.order(cluster, move |cx| cx.register(theirs));
@@ -201,15 +203,15 @@ fn spawning_with_a_taken_name_is_reported(cluster: &mut impl Cluster) {
 
 fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let a = Probe::spawn(cluster, 0, false);
-    let b = Probe::spawn(cluster, 1, false);
+    let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
+    let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let alias = a.order(cluster, |cx| cx.alias());
     cluster.rest();
     let to = Target::from(alias);
     let reached = Bytes::from_static(b"reached");
     let target = to.clone();
-    let said = reached.clone();
-    b.order(cluster, move |cx| cx.send(&target, said));
+    let message = reached.clone();
+    b.order(cluster, move |cx| cx.send(&target, message));
     let payload = |input: &Input| match input {
         Input::Message { payload, .. } => Some(payload.clone()),
         _ => None,
@@ -219,8 +221,8 @@ fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     cluster.rest();
     let late = Bytes::from_static(b"too late");
     let target = to;
-    let said = late.clone();
-    b.order(cluster, move |cx| cx.send(&target, said));
+    let message = late.clone();
+    b.order(cluster, move |cx| cx.send(&target, message));
     cluster.rest();
     a.order(cluster, |_| ());
     assert!(!a.seen().iter().filter_map(payload).any(|it| it == late));

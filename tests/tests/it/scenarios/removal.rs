@@ -6,7 +6,7 @@ use partisan_tests::{Cluster, Restart, Simulated, is_down, simulated};
 on_both! {
     a_removed_dead_node_stays_out_until_it_joins: 16;
     a_removed_node_without_state_may_join: 8;
-    removing_a_foreign_node_has_no_effect: 4;
+    removing_a_non_member_has_no_effect: 4;
 }
 
 fn a_removed_dead_node_stays_out_until_it_joins(cluster: &mut impl Cluster) {
@@ -14,7 +14,7 @@ fn a_removed_dead_node_stays_out_until_it_joins(cluster: &mut impl Cluster) {
     cluster.rest();
     stop_and_remove(cluster, 3);
     cluster.restart(3, Restart { keep_state: true, new_address: true });
-    cluster.wait_for_note(3, "news of the removal", |note| {
+    cluster.wait_for_note(3, "the removal notification", |note| {
         matches!(note, Notification::Removed { .. })
     });
     cluster.wait_for_mesh(&[3]);
@@ -41,12 +41,12 @@ fn stop_and_remove(cluster: &mut impl Cluster, last: usize) {
     assert!(cluster.wait_for_answer(asked).is_ok());
     cluster.crash(last);
     let id = cluster.id(last);
-    cluster.wait_for_note(0, "a down", |note| is_down(note, id));
+    cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, id));
     cluster.remove(0, last);
     cluster.wait_for_mesh(&Vec::from_iter(0..last));
 }
 
-fn removing_a_foreign_node_has_no_effect(cluster: &mut impl Cluster) {
+fn removing_a_non_member_has_no_effect(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.start(1, &Config::default());
     let asked = cluster.remove(0, 2);
@@ -72,8 +72,8 @@ fn a_node_removed_during_a_partition_is_notified_after_it() {
         cluster.wait_for_mesh(&[3]);
         cluster.rest();
         assert!(cluster.is_mesh(&[0, 1, 2]) && cluster.is_mesh(&[3]));
-        let told = |note: &Notification| matches!(note, Notification::Removed { .. });
-        assert!(cluster.notifications(3).iter().any(told));
+        let is_removal = |note: &Notification| matches!(note, Notification::Removed { .. });
+        assert!(cluster.notifications(3).iter().any(is_removal));
     });
 }
 
@@ -87,8 +87,8 @@ fn simultaneous_removals_and_joins_end_in_agreement() {
         cluster.form(3, &Config::default());
         cluster.remove(0, 2);
         cluster.world.run_for(milliseconds(seed * 7));
-        let told = |note: &Notification| matches!(note, Notification::Removed { .. });
-        let knew = cluster.notifications(2).iter().any(told);
+        let is_removal = |note: &Notification| matches!(note, Notification::Removed { .. });
+        let knew = cluster.notifications(2).iter().any(is_removal);
         cluster.join(2, 1);
         cluster.wait("agreement", |cluster| {
             let both = cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[2]);

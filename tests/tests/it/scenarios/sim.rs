@@ -41,12 +41,12 @@ fn with_delay(delayed: impl Fn(usize, usize) -> bool) {
         }
         let count =
             |cluster: &Simulated, to| cluster.texts(to, if to == SLOW { 0 } else { 2 }).len();
-        cluster.wait("them", |cluster| count(cluster, SLOW) == 2 && count(cluster, 0) == 2);
+        cluster.wait("all messages", |cluster| count(cluster, SLOW) == 2 && count(cluster, 0) == 2);
         for (from, to) in [(0, SLOW), (SLOW, 0), (0, 1)] {
             let (arrived, _) = cluster.world.deliveries(to).last().unwrap();
             let took = arrived.since(sent);
-            let least = Duration::from_millis(span(from, to).into());
-            assert!(took >= least && took < least * 2, "{from} to {to}: {took:?}");
+            let min_latency = Duration::from_millis(span(from, to).into());
+            assert!(took >= min_latency && took < min_latency * 2, "{from} to {to}: {took:?}");
         }
         assert_eq!(cluster.world.violations(), []);
     }
@@ -54,15 +54,18 @@ fn with_delay(delayed: impl Fn(usize, usize) -> bool) {
 
 /// The number of nodes that receive the storm.
 const LISTENERS: usize = 20;
-/// The number of messages in the storm, the size of each in bytes, and the interval between them.
-const STORM: (usize, usize, Duration) = (300, 8 << 10, Duration::from_millis(20));
+/// The number of messages in the storm.
+const STORM_COUNT: usize = 300;
+/// The size of each message in bytes.
+const STORM_SIZE: usize = 8 << 10;
+const STORM_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time between the start of the slowdown and the storm.
 const BEFORE: Duration = Duration::from_millis(100);
 
-/// Sends a storm of broadcasts from node 0. Returns the delays with which they were delivered at
-/// each node. Messages that arrive more than five seconds after the last one was sent have no
-/// entry.
+/// Sends a storm of broadcasts from node 0, optionally with the links to `SLOW` limited to `slow`
+/// bytes per second. Returns the delivery latencies at each node. Messages that arrive more than
+/// five seconds after the last one was sent have no entry.
 fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
     let mut cluster = Simulated::new(seed);
     let config = Config { manager: HyParViewConfig::default().into(), ..Config::default() };
@@ -73,22 +76,21 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
     for from in (0..LISTENERS).filter(|from| *from != SLOW) {
         if let Some(bytes_per_second) = slow {
             let to = SLOW;
-            let span = STORM.2 * STORM.0 as u32 * 3;
+            let span = STORM_INTERVAL * STORM_COUNT as u32 * 3;
             cluster.world.plan_fault(now, Fault::Slow { from, to, bytes_per_second, span });
         }
     }
     let first = now + BEFORE;
-    let (count, size, pause) = STORM;
     cluster.world.run_for(BEFORE);
-    for _ in 0..count {
-        cluster.world.broadcast(0, vec![7; size]);
-        cluster.world.run_for(pause);
+    for _ in 0..STORM_COUNT {
+        cluster.world.broadcast(0, vec![7; STORM_SIZE]);
+        cluster.world.run_for(STORM_INTERVAL);
     }
     cluster.world.run_for(Duration::from_secs(5));
     let delays = |node: usize| {
         let heard = cluster.world.hosts()[node].observed().broadcasts.iter();
         let delay = |(at, message): &(Instant, Arc<BroadcastMessage>)| {
-            at.since(first + pause * (message.id.sequence as u32 - 1))
+            at.since(first + STORM_INTERVAL * (message.id.sequence as u32 - 1))
         };
         heard.map(delay).collect()
     };
@@ -107,22 +109,22 @@ fn a_slow_consumer_does_not_delay_others() {
         let (mut cluster, delays) = storm(seed, Some(20_000));
         let others = || (0..LISTENERS).filter(|node| *node != SLOW);
         assert!(
-            others().all(|node| delays[node].len() == STORM.0),
+            others().all(|node| delays[node].len() == STORM_COUNT),
             "all other nodes have all messages"
         );
         let worst = |delays: &[Vec<Duration>]| {
-            others().filter_map(|n| delays[n][STORM.0 / 2..].iter().max()).max().copied()
+            others().filter_map(|n| delays[n][STORM_COUNT / 2..].iter().max()).max().copied()
         };
         assert!(worst(&delays) <= worst(&undisturbed).map(|span| span * 2), "seed {seed}");
         assert!(
-            delays[SLOW].len() < STORM.0,
+            delays[SLOW].len() < STORM_COUNT,
             "the slow node cannot have received all messages yet"
         );
         let held_back =
             others().map(|node| cluster.counters(node).broadcast.held_back).sum::<u64>();
         assert!(held_back > 0, "some messages were announced instead of sent");
         cluster.world.run_for(Duration::from_secs(60));
-        assert_eq!(cluster.broadcasts(SLOW).len(), STORM.0);
+        assert_eq!(cluster.broadcasts(SLOW).len(), STORM_COUNT);
         assert_eq!(cluster.world.violations(), []);
     }
 }

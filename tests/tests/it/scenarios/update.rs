@@ -102,7 +102,7 @@ fn a_node_without_an_address_does_not_stop_other_joins(cluster: &mut impl Cluste
     cluster.wait_for_mesh(&[0, 2]);
 }
 
-/// A list may be as long as the limit of joins at once.
+/// The list may name as many new nodes as the limit on concurrent joins allows.
 #[test]
 #[ignore = "long tier"]
 fn sixty_joiners_at_once() {

@@ -1,4 +1,4 @@
-//! Nodes that return changed, or fall silent together, under every manager.
+//! Nodes that restart with an earlier clock or at another address, or that hang together.
 
 mod clock;
 mod moved;
@@ -17,6 +17,9 @@ use partisan_sim::{Restart, World, WorldOptions, check};
 const SECOND: Duration = Duration::from_secs(1);
 const WITH_STATE: Restart = Restart { keep_state: true, new_address: false };
 const WITHOUT_STATE: Restart = Restart { keep_state: false, new_address: false };
+
+/// An `is_client` argument of [`cluster`] that makes every node a server.
+const ALL_SERVERS: fn(usize) -> bool = |_| false;
 
 /// All managers with their names. The static one is the last.
 fn managers() -> [(&'static str, ManagerConfig); 6] {
@@ -54,18 +57,18 @@ fn cluster(
         world.run_for(SECOND / 5);
     }
     world.run_for(30 * SECOND);
-    assert_eq!(part(&world, 0).len(), joined);
+    assert_eq!(component(&world, 0).len(), joined);
     world
 }
 
-/// The nodes that a node reaches by way of neighbors, itself included.
-fn part(world: &World, first: usize) -> BTreeSet<usize> {
-    let mut part = BTreeSet::new();
+/// The connected component of the overlay that contains the node `first`.
+fn component(world: &World, first: usize) -> BTreeSet<usize> {
+    let mut component = BTreeSet::new();
     let mut next = vec![first];
     while let Some(number) = next.pop() {
-        if let Some(node) = world.hosts()[number].node().filter(|_| part.insert(number)) {
+        if let Some(node) = world.hosts()[number].node().filter(|_| component.insert(number)) {
             next.extend(node.neighbors().iter().filter_map(|peer| world.number(peer.node)));
         }
     }
-    part
+    component
 }

@@ -1,9 +1,9 @@
-//! Nodes return with their stored state at each other's addresses, and join nobody.
+//! Nodes restart with their stored state at each other's addresses, without an explicit join.
 
 use partisan_proto::config::ManagerConfig;
 use partisan_sim::{World, tier};
 
-use super::{SECOND, WITH_STATE, cluster, managers, part};
+use super::{ALL_SERVERS, SECOND, WITH_STATE, cluster, component, managers};
 
 /// Restarts these nodes. Each gets the address of the next one.
 fn rotate(world: &mut World, nodes: &[usize]) {
@@ -26,41 +26,42 @@ fn nodes_that_all_return_at_each_others_addresses_are_one_cluster_again() {
             for round in 0..2 {
                 rotate(&mut world, &all);
                 let is_mesh = manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_));
-                let is_united = |world: &World| {
+                let is_reunited = |world: &World| {
                     let has_all = |a: &usize| (0..*a).all(|b| world.is_connected(*a, b));
-                    part(world, 0).len() == nodes && (!is_mesh || all.iter().all(has_all))
+                    component(world, 0).len() == nodes && (!is_mesh || all.iter().all(has_all))
                 };
                 let case = format!("{name}, {nodes} nodes, seed {seed}, round {round}");
-                assert!(world.run_until(is_united, 25 * SECOND), "{case}");
+                assert!(world.run_until(is_reunited, 25 * SECOND), "{case}");
                 world.run_for(40 * SECOND);
-                assert!(is_united(&world), "{case}");
+                assert!(is_reunited(&world), "{case}");
                 assert_eq!(world.violations(), [], "{case}");
             }
         }
     }
 }
 
+/// Node 3 leaves, and then restarts at an address that the members remember for one of their own.
 #[test]
 fn a_node_that_has_left_stays_alone_at_the_address_of_a_member() {
     for (name, manager) in &managers()[..5] {
-        let mut world = cluster(manager, 0, (4, 0), |_| false);
+        let mut world = cluster(manager, 0, (4, 0), ALL_SERVERS);
         world.leave(3);
         world.run_for(5 * SECOND);
         rotate(&mut world, &[0, 1, 2, 3]);
         world.run_for(90 * SECOND);
-        assert_eq!(part(&world, 0), [0, 1, 2].into(), "{name}");
+        assert_eq!(component(&world, 0), [0, 1, 2].into(), "{name}");
         assert_eq!(world.members(3), [3].into(), "{name}");
     }
 }
 
 #[test]
-fn a_node_that_knows_its_members_joins_no_stranger_at_the_address_of_one() {
+fn a_node_does_not_join_an_unknown_node_that_took_over_a_members_address() {
     let [mesh, star, .., fixed] = managers();
     for (name, manager) in [mesh, star, fixed] {
-        let mut world = cluster(&manager, 0, (3, 1), |_| false);
+        let mut world = cluster(&manager, 0, (3, 1), ALL_SERVERS);
         rotate(&mut world, &[0, 1, 2, 3]);
         world.run_for(90 * SECOND);
-        assert_eq!(part(&world, 0), [0, 1, 2].into(), "{name}");
+        assert_eq!(component(&world, 0), [0, 1, 2].into(), "{name}");
         assert_eq!(world.members(3), [3].into(), "{name}");
     }
 }

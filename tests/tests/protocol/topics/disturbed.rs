@@ -1,4 +1,4 @@
-//! Publishers that stop and return, and processes that take the names of the library.
+//! Topics when publishers stop and restart, and when other processes take the library's names.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Broadcast, Config, HandlerId, ProcessId};
 use partisan_sim::{Cut, Restart, World, WorldOptions};
 
-use super::{RESTART, SECOND, Trial, topic_server};
+use super::{RESTART, SECOND, Topic, Trial, topic_server};
 
 pub(super) fn start_services(world: &mut World, services: &'static [fn() -> Service]) {
     world.set_program(Rc::new(|_, _| services.iter().map(|service| service().program()).collect()));
@@ -38,14 +38,14 @@ pub(super) fn subscribed_with(config: Config, nodes: usize) -> (World, Trial) {
         world.run_for(SECOND / 5);
     }
     world.run_for(10 * SECOND);
-    trial.spawn(&mut world, 1, [0, 0], 0, false);
+    trial.spawn_subscriber(&mut world, 1, Topic(0));
     world.run_for(SECOND);
     (world, trial)
 }
 
 /// A process of the node publishes the numbers below `count` to topic 0.
 pub(super) fn publish(world: &mut World, trial: &Trial, node: usize, count: u32) {
-    trial.spawn(world, node, [1, 0], count.into(), false);
+    trial.spawn_publisher(world, node, Topic(0), count.into());
     world.run_for(count * SECOND);
 }
 
@@ -55,7 +55,7 @@ pub(super) fn stop(world: &mut World, node: usize) {
     world.crash(node);
 }
 
-/// What the subscribers of topic 0 have got.
+/// The events that the subscribers of topic 0 have received.
 pub(super) fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
     let ledger = trial.ledger();
     let subscribers = ledger.subscribers.values().filter(|it| it.topic.as_str() == "topic 0");
@@ -68,10 +68,12 @@ pub(super) fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
     subscribers.flat_map(|it| &it.events).map(number).collect()
 }
 
+/// The direct link breaks, so two publications are relayed through node 2, whose link to the
+/// subscriber is stalled. Once they are reported as missed, they must not arrive late.
 #[test]
-fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_publisher() {
+fn publications_delayed_at_a_relay_are_not_delivered_after_their_publisher_stops() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
-    trial.spawn(&mut world, 0, [1, 0], 3, false);
+    trial.spawn_publisher(&mut world, 0, Topic(0), 3);
     world.run_for(SECOND / 2);
     world.clog(2, 1, true);
     [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
@@ -85,27 +87,31 @@ fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_pub
     assert_eq!(events(&trial), [Message(0), Missed(2)]);
 }
 
+/// With `runs_between`, the publisher runs once more behind a partition, unseen by the subscriber.
 #[test]
 #[ignore = "long tier"]
-fn an_orderly_restart_leaves_a_gap_unless_stored_state_shows_that_no_run_lies_between() {
+fn a_graceful_restart_causes_a_gap_unless_stored_state_rules_out_a_missed_incarnation() {
     let partial = HyParViewConfig::default().into();
     for (manager, nodes) in [(ManagerConfig::default(), 3), (partial, 12)] {
         for (keep_state, runs_between) in [(true, false), (true, true), (false, false)] {
             let (mut world, trial) = subscribed(manager.clone(), nodes);
-            let far = (2..nodes).find(|node| !world.is_connected(1, *node)).unwrap_or(2);
-            publish(&mut world, &trial, far, 1);
-            stop(&mut world, far);
+            let non_neighbor = (2..nodes).find(|node| !world.is_connected(1, *node)).unwrap_or(2);
+            publish(&mut world, &trial, non_neighbor, 1);
+            stop(&mut world, non_neighbor);
             if runs_between {
-                world.partition(&[&[far], &Vec::from_iter((0..nodes).filter(|it| *it != far))]);
-                world.restart(far, RESTART);
-                publish(&mut world, &trial, far, 1);
-                stop(&mut world, far);
+                world.partition(&[
+                    &[non_neighbor],
+                    &Vec::from_iter((0..nodes).filter(|it| *it != non_neighbor)),
+                ]);
+                world.restart(non_neighbor, RESTART);
+                publish(&mut world, &trial, non_neighbor, 1);
+                stop(&mut world, non_neighbor);
                 world.heal();
             }
             let case = format!("{nodes} nodes, state: {keep_state}, between: {runs_between}");
             assert_eq!(events(&trial), [Message(0)], "{case}");
-            world.restart(far, Restart { keep_state, ..RESTART });
-            world.join(far, 0);
+            world.restart(non_neighbor, Restart { keep_state, ..RESTART });
+            world.join(non_neighbor, 0);
             world.run_for(20 * SECOND);
             let gap = (runs_between || !keep_state).then_some(Gap);
             assert_eq!(events(&trial)[1..], *gap.as_slice(), "{case}");
@@ -114,7 +120,7 @@ fn an_orderly_restart_leaves_a_gap_unless_stored_state_shows_that_no_run_lies_be
 }
 
 #[test]
-fn a_gap_follows_a_run_that_was_cut_off_also_if_the_run_before_or_after_it_has_no_topics() {
+fn a_partitioned_incarnation_causes_a_gap_even_if_the_previous_or_next_one_has_no_topics() {
     for [before, after] in [[BOTH, &[]], [&[], BOTH]] {
         let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
         start_services(&mut world, before);
@@ -136,12 +142,12 @@ fn a_gap_follows_a_run_that_was_cut_off_also_if_the_run_before_or_after_it_has_n
     }
 }
 
-/// Answers nothing. With `true` it says that it is in the group of the topic servers, as a node of 0.1.2
-/// does for any process that joins a group of that name.
+/// A process that never replies. With `true`, it announces that it is in the topic servers' group,
+/// as version 0.1.2 does for any process that joins a group of that name.
 #[derive(Debug)]
-struct Guest(bool);
+struct Impostor(bool);
 
-impl Actor for Guest {
+impl Actor for Impostor {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         let ProcessId { node, birth, serial } = cx.me();
         let state =
@@ -157,15 +163,15 @@ impl Actor for Guest {
     fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
 }
 
-/// Whether a new subscription on node 1 is answered within a second.
+/// Whether a new subscription on node 1 is confirmed within a second.
 fn can_subscribe(world: &mut World, trial: &Trial) -> bool {
-    trial.spawn(world, 1, [2, 2], 0, false);
+    trial.spawn_subscriber(world, 1, Topic(2));
     world.run_for(SECOND);
     trial.ledger().subscribers.values().all(|it| it.since.is_some())
 }
 
 #[test]
-fn a_guest_that_an_old_node_lists_among_the_topic_servers_holds_up_no_subscription() {
+fn an_impostor_that_an_old_node_lists_as_a_topic_server_delays_no_subscription() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
     start_services(&mut world, &[]);
     let node = world.add_node();
@@ -173,20 +179,20 @@ fn a_guest_that_an_old_node_lists_among_the_topic_servers_holds_up_no_subscripti
     world.spawn_with(node, actor, options);
     world.join(node, 0);
     world.run_for(5 * SECOND);
-    world.spawn(node, Guest(true));
+    world.spawn(node, Impostor(true));
     world.run_for(SECOND);
     assert!(can_subscribe(&mut world, &trial));
 }
 
 #[test]
-fn a_process_with_the_name_of_the_topic_server_holds_up_subscriptions_only_at_first() {
+fn an_impostor_with_the_topic_servers_name_delays_subscriptions_only_at_first() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
     start_services(&mut world, &[]);
     let node = world.add_node();
     let name = Some(topic_server());
     world.spawn_with(
         node,
-        Box::new(Guest(false)),
+        Box::new(Impostor(false)),
         SpawnOptions { name, ..SpawnOptions::default() },
     );
     world.join(node, 0);
@@ -199,6 +205,7 @@ fn partial_view() -> (World, Trial) {
     subscribed(HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 8)
 }
 
+/// A new node publishes behind a partition, and restarts before it ever reaches the cluster.
 #[test]
 fn under_a_partial_view_a_gap_follows_a_publisher_that_restarted_before_the_first_contact() {
     for (contact, has_restarted) in [(1, true), (7, true), (7, false)] {

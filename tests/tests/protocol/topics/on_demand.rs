@@ -1,4 +1,4 @@
-//! Publications by sessions on demand.
+//! Publications that travel over sessions on demand.
 
 use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message, Missed};
@@ -7,13 +7,13 @@ use partisan_proto::{Config, HandlerId};
 use partisan_sim::{InFlight, World};
 
 use super::disturbed::{events, publish, subscribed_with};
-use super::{SECOND, Trial, is_publication};
+use super::{SECOND, Topic, Trial, is_publication};
 use crate::setup::{count_frames, drop_frames};
 
 const NODES: usize = 12;
 
-/// Node 1 has a subscriber of topic 0. Returns a node that is no neighbor of it. Sessions on demand end
-/// between two publications.
+/// Node 1 has a subscriber of topic 0. Also returns a node that is not its neighbor. The idle
+/// timeout is so short that sessions on demand close between two publications.
 fn cluster() -> (World, Trial, usize) {
     bounded_cluster(NODES)
 }
@@ -22,8 +22,8 @@ fn bounded_cluster(max_sessions: usize) -> (World, Trial, usize) {
     let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
     let on_demand = OnDemandConfig { max_sessions, idle: SECOND / 10, ..OnDemandConfig::enabled() };
     let (world, trial) = subscribed_with(Config { manager, on_demand, ..Config::default() }, NODES);
-    let far = (2..NODES).find(|node| !world.is_connected(1, *node)).unwrap();
-    (world, trial, far)
+    let non_neighbor = (2..NODES).find(|node| !world.is_connected(1, *node)).unwrap();
+    (world, trial, non_neighbor)
 }
 
 fn is_relayed_publication(sent: &InFlight<'_>) -> bool {
@@ -32,14 +32,14 @@ fn is_relayed_publication(sent: &InFlight<'_>) -> bool {
 
 #[test]
 #[ignore = "long tier"]
-fn publications_need_no_relay_and_no_question_for_an_address_and_idle_ends_lose_none() {
-    let (mut world, trial, far) = cluster();
+fn publications_need_no_relay_or_address_lookup_and_survive_idle_closes() {
+    let (mut world, trial, non_neighbor) = cluster();
     let relayed = count_frames(&mut world, is_relayed_publication);
     let broadcasts = count_frames(
         &mut world,
         |sent| matches!(sent.frame, Frame::Broadcast(it) if it.handler == HandlerId::of(&"partisan.addresses".parse().unwrap())),
     );
-    publish(&mut world, &trial, far, 6);
+    publish(&mut world, &trial, non_neighbor, 6);
     world.run_for(5 * SECOND);
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
     assert_eq!((relayed.get(), broadcasts.get()), (0, 0));
@@ -47,15 +47,15 @@ fn publications_need_no_relay_and_no_question_for_an_address_and_idle_ends_lose_
 
 #[test]
 #[ignore = "long tier"]
-fn a_publisher_that_crashes_after_its_session_has_ended_leaves_a_gap() {
-    let (mut world, trial, far) = cluster();
-    trial.spawn(&mut world, far, [1, 0], 2, false);
+fn a_publisher_that_crashes_after_its_session_has_closed_causes_a_gap() {
+    let (mut world, trial, non_neighbor) = cluster();
+    trial.spawn_publisher(&mut world, non_neighbor, Topic(0), 2);
     world.run_for(SECOND / 2);
     drop_frames(&mut world, is_publication);
     world.run_for(SECOND * 3 / 4);
     let sessions = |node: usize| world.hosts()[node].node().unwrap().routes().on_demand().count();
     assert_eq!((sessions(1), events(&trial)), (0, vec![Message(0)]));
-    world.crash(far);
+    world.crash(non_neighbor);
     world.run_for(30 * SECOND);
     assert_eq!(events(&trial)[..2], [Message(0), Gap]);
 }
@@ -63,9 +63,9 @@ fn a_publisher_that_crashes_after_its_session_has_ended_leaves_a_gap() {
 #[test]
 #[ignore = "long tier"]
 fn publications_are_relayed_while_their_node_cannot_be_dialed() {
-    let (mut world, trial, far) = cluster();
+    let (mut world, trial, non_neighbor) = cluster();
     world.network_mut().refuse_dials(1, true);
-    trial.spawn(&mut world, far, [1, 0], 70, false);
+    trial.spawn_publisher(&mut world, non_neighbor, Topic(0), 70);
     world.run_for(12 * SECOND);
     let got = events(&trial);
     assert!(matches!(got[..], [Gap | Missed(_), Message(_), .., Message(17)]), "{got:?}");
@@ -80,12 +80,13 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
 
 #[test]
 #[ignore = "long tier"]
-fn the_server_relays_publications_whose_session_has_no_room() {
-    let (mut world, trial, far) = bounded_cluster(1);
-    let opened = |world: &World| world.hosts()[far].node().unwrap().counters().on_demand.opened;
+fn publications_are_relayed_when_max_sessions_allows_no_session_for_them() {
+    let (mut world, trial, non_neighbor) = bounded_cluster(1);
+    let opened =
+        |world: &World| world.hosts()[non_neighbor].node().unwrap().counters().on_demand.opened;
     let before = opened(&world);
     let relayed = count_frames(&mut world, is_relayed_publication);
-    publish(&mut world, &trial, far, 6);
+    publish(&mut world, &trial, non_neighbor, 6);
     world.run_for(5 * SECOND);
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
     assert!(relayed.get() >= 6);
