@@ -51,6 +51,7 @@ fn deed(world: &mut World, node: usize, process: usize, deed: Deed<Aim>) {
     world.run_for(Duration::from_secs(1));
 }
 
+/// Addresses the process with this index on node 1.
 const fn remote(pick: usize) -> Aim {
     Aim::Process { node: 1, pick, former: false }
 }

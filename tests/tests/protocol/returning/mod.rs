@@ -35,8 +35,8 @@ fn managers() -> [(&'static str, ManagerConfig); 6] {
     ]
 }
 
-/// A cluster of `joined` nodes, and `alone` further nodes. The nodes for which `is_client` holds are
-/// clients, all others are servers. With the static manager each node lists all others.
+/// A cluster of `joined` nodes, plus `alone` nodes that have not joined. `is_client` selects the
+/// clients, and the rest are servers. With the static manager each node lists all others.
 fn cluster(
     manager: &ManagerConfig,
     seed: u64,
