@@ -1,5 +1,4 @@
-//! What a node allocates: nothing for a plain message, and no more without end for nodes that come
-//! and go.
+//! A node's memory use: plain messages do not allocate, and memory stays bounded under node churn.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -21,7 +20,7 @@ thread_local! {
     static BYTES: Cell<isize> = const { Cell::new(0) };
 }
 
-// SAFETY: everything is passed on to the system's allocator as it is.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
@@ -65,9 +64,9 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
     assert!(*warm < 100, "allocations for each 1,000 messages: {rounds:?}");
 }
 
-/// The bytes that a node with small bounds holds after visits of this many different nodes. The visitors
-/// broadcast once, and leave, stop and crash in turn.
-async fn held_after(visits: usize) -> isize {
+/// Returns the heap size of a node with small limits after `visits` distinct nodes have joined it.
+/// Each visitor broadcasts once, and then leaves, shuts down or crashes, in rotation.
+async fn heap_size_after(visits: usize) -> isize {
     let network = SimulatedNetwork::new(1);
     let start = async |text: &str| {
         let mut settings = Settings::new(name(text));
@@ -75,7 +74,7 @@ async fn held_after(visits: usize) -> isize {
         settings.config.manager = ManagerConfig::Pluggable(mesh);
         settings.config.broadcast.max_origins = 16;
         settings.driver.network = Some(network.clone());
-        // The slots of this queue keep their last events.
+        // A small queue, because its slots retain the last event that they held.
         settings.driver.event_queue = 16;
         Node::start(settings).await.unwrap()
     };
@@ -101,9 +100,9 @@ async fn held_after(visits: usize) -> isize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_come_and_go_leave_only_their_names_once_the_bounds_are_reached() {
-    let (early, late) = (held_after(48).await, held_after(108).await);
+async fn node_churn_retains_only_node_names_once_the_limits_are_reached() {
+    let (early, late) = (heap_size_after(48).await, heap_size_after(108).await);
     assert!(early > 10_000, "the measurement sees the node: {early}");
-    // The table of names has a bound of its own, and takes about 80 bytes for each.
+    // The name table has a separate limit, and takes about 80 bytes per name.
     assert!(late - early < 60 * 120, "{early} bytes, and {late} after 60 more visits");
 }

@@ -1,5 +1,5 @@
-//! Reports of behaviours in the log and in the counters. This test has a process of its own, since
-//! `tracing` decides for all threads at once whether anybody listens to an event.
+//! Reports of behaviours in the log and in the counters. These tests have their own binary, because
+//! `tracing` caches for all threads whether an event has a subscriber.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -23,7 +23,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// An event of the log: its level, and its fields in their order.
+/// A log event: its level, and its fields in order.
 type Line = (Level, Vec<(&'static str, String)>);
 
 /// Records all reports.
@@ -79,7 +79,7 @@ impl Subscriber for Log {
     fn exit(&self, _: &Id) {}
 }
 
-/// Ends with the reason that it receives.
+/// Exits with the reason that is cast to it.
 #[derive(Debug)]
 struct Mortal;
 
@@ -101,7 +101,8 @@ impl GenServer for Mortal {
     }
 }
 
-/// Starts a supervisor whose child fails, is started again and gets a message that it does not expect.
+/// Starts a supervisor whose child fails, is started again and gets a message that it does not
+/// expect.
 async fn run_supervisor(node: &Node) {
     let name = ProcessName::new("mortal").unwrap();
     let child = ChildSpec::new("m", || ServerProcess::new(Mortal)).name(name.clone());
@@ -152,9 +153,9 @@ async fn reports_are_logged_at_their_levels_and_counted() {
 
 #[interface]
 trait Relay {
-    /// Calls the last key of the path with the rest.
+    /// Pops the last key from `path`, and calls it with the remaining path.
     async fn pass(&self, path: Vec<String>);
-    /// Calls the key `a`, and cancels that after so many milliseconds.
+    /// Calls the key `a`, and cancels the call after `after` milliseconds.
     async fn cancel(&self, after: u64);
 }
 

@@ -13,20 +13,23 @@ async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {
         Err(StartError::NothingToAdvertise { .. }) => return,
         Err(error) => panic!("{error}"),
     };
-    let told = a.spec().addresses().to_vec();
-    assert!(!told.is_empty() && told.iter().all(|told| !told.to_string().starts_with("127.")));
+    let advertised = a.spec().addresses().to_vec();
+    assert!(
+        !advertised.is_empty()
+            && advertised.iter().all(|advertised| !advertised.to_string().starts_with("127."))
+    );
     let b = start("b@127.0.0.1").await;
-    assert_eq!(b.sync_join(Contact::at(told[0].clone()), DEADLINE).await.unwrap(), a.id());
+    assert_eq!(b.sync_join(Contact::at(advertised[0].clone()), DEADLINE).await.unwrap(), a.id());
 }
 
 #[tokio::test]
-async fn a_node_is_reached_at_every_address_of_a_name_and_by_name() {
+async fn a_node_is_reachable_by_host_name_and_at_every_address_it_resolves_to() {
     let a = Node::start(settings("a@127.0.0.1").listen([address("localhost:0")])).await.unwrap();
-    let told = a.spec().addresses().to_vec();
-    let port = told[0].port;
-    assert!(told.iter().all(|told| told.port == port), "{told:?}");
+    let advertised = a.spec().addresses().to_vec();
+    let port = advertised[0].port;
+    assert!(advertised.iter().all(|advertised| advertised.port == port), "{advertised:?}");
     let by_name = address(&format!("localhost:{port}"));
-    for (number, contact) in told.into_iter().chain([by_name]).enumerate() {
+    for (number, contact) in advertised.into_iter().chain([by_name]).enumerate() {
         let b = start(&format!("b{number}@127.0.0.1")).await;
         assert_eq!(b.sync_join(Contact::at(contact), DEADLINE).await.unwrap(), a.id());
     }
@@ -48,14 +51,14 @@ async fn a_link_local_address_is_reached_with_its_zone_and_without() {
     let Some((ip, zone)) = link_local() else { return };
     let zoned = settings("a@127.0.0.1").listen([address(&format!("[{ip}%{zone}]:0"))]);
     let a = Node::start(zoned).await.unwrap();
-    let told = a.spec().addresses()[0].clone();
+    let advertised = a.spec().addresses()[0].clone();
     assert_eq!(
-        told.to_string(),
-        format!("[{ip}]:{}", told.port),
+        advertised.to_string(),
+        format!("[{ip}]:{}", advertised.port),
         "a zone has no meaning on other machines"
     );
-    let zoned = address(&format!("[{ip}%{zone}]:{}", told.port));
-    for (name, contact) in [("b@127.0.0.1", zoned), ("c@127.0.0.1", told)] {
+    let zoned = address(&format!("[{ip}%{zone}]:{}", advertised.port));
+    for (name, contact) in [("b@127.0.0.1", zoned), ("c@127.0.0.1", advertised)] {
         let node = start(name).await;
         assert_eq!(node.sync_join(Contact::at(contact), DEADLINE).await.unwrap(), a.id());
     }

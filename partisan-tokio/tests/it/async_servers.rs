@@ -1,4 +1,4 @@
-//! Servers whose handlers wait, on tokio.
+//! Servers with async handlers, on tokio.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 
 use crate::support::{pair, soon, start};
 
-/// How long [`Next`] waits before it asks.
+/// How long the handlers of these tests sleep.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Asks a [`Doubler`], and adds one.
+/// Calls a [`Doubler`], and adds one to its reply.
 #[derive(Debug)]
 struct Next(ServerRef<Doubler>);
 
@@ -33,7 +33,7 @@ impl AsyncServer for Next {
 }
 
 #[tokio::test]
-async fn handlers_wait_for_servers_of_other_nodes() {
+async fn a_handler_can_await_a_call_to_a_server_on_another_node() {
     let (a, b) = pair().await;
     let doubler = a.start_async_server(Doubler).await.unwrap();
     let next = b.start_async_server(Next(doubler.reference().clone())).await.unwrap();
@@ -50,7 +50,7 @@ async fn handlers_wait_for_servers_of_other_nodes() {
 /// The cast for which [`Awaiter`] awaits a timer of tokio.
 const TIMER: u32 = 100;
 
-/// Awaits something else for each cast, and counts them.
+/// Awaits a different kind of future for each cast value, and counts the casts.
 #[derive(Debug)]
 struct Awaiter {
     doubler: ServerRef<Doubler>,
@@ -127,14 +127,14 @@ impl AsyncServer for Awaiter {
 }
 
 #[tokio::test]
-async fn handlers_await_any_future_and_senders_wait_for_a_busy_server() {
+async fn handlers_await_any_future_and_a_busy_server_applies_backpressure() {
     let (a, b) = pair().await;
     let doubler = a.start_async_server(Doubler).await.unwrap().reference().clone();
     for node in [&a, &b] {
         let awaiter = Awaiter { doubler: doubler.clone(), handled: 0 };
         let server = a.start_async_server(awaiter).await.unwrap();
         let server = node.server::<Awaiter>(server.reference().clone());
-        // More casts than the server holds and its mailbox takes, behind the slow ones.
+        // Queue more casts behind the slow ones than the server and its mailbox can buffer.
         for kind in (0..24).map(|number| number % 8).chain([8; 4_000]) {
             soon(server.cast(&kind)).await;
         }

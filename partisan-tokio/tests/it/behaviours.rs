@@ -85,7 +85,7 @@ async fn a_child_whose_name_is_taken_reports_the_name_and_its_holder() {
 }
 
 #[tokio::test]
-async fn children_are_added_and_ended_from_another_node() {
+async fn children_are_started_and_terminated_from_another_node() {
     let (a, b) = pair().await;
     let (supervisor, mut ends) = counters(Strategy::OneForAll);
     let here = a.start_supervisor(supervisor).await.unwrap();
@@ -110,7 +110,7 @@ async fn supervisors_supervise_supervisors() {
     let inner = children(&outer).await[0].process.unwrap();
     let first = node.whereis("first").unwrap();
     node.exit(inner, ExitReason::Kill).await.unwrap();
-    // The children of a killed supervisor end through their links.
+    // The children of a killed supervisor exit because they are linked to it.
     let mut ended = [soon(ends.recv()).await.unwrap(), soon(ends.recv()).await.unwrap()];
     ended.sort();
     assert_eq!(ended, [("first", ExitReason::Killed), ("second", ExitReason::Killed)]);
@@ -131,7 +131,7 @@ enum State {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Ask {
-    /// Answered when the door is open.
+    /// Postponed until the door is open.
     Enter,
     IsOpen,
 }
@@ -190,7 +190,7 @@ async fn a_state_machine_postpones_calls_and_its_timeout_fires() {
     assert!(status.state.contains("state: Some(Locked)"), "{}", status.state);
 }
 
-/// The events of the tests.
+/// An event bus that carries strings.
 #[derive(Debug)]
 struct News;
 
@@ -220,8 +220,12 @@ fn news() -> EventManager<News> {
     EventManager::new().kind("memory", |_, _| Ok(Memory::default()))
 }
 
-/// Lets a process add a handler that it owns.
-async fn adds(process: &Process, manager: &ServerHandle<EventManager<News>>, instance: &str) {
+/// Adds a supervised handler, which is owned by `process`.
+async fn add_handler(
+    process: &Process,
+    manager: &ServerHandle<EventManager<News>>,
+    instance: &str,
+) {
     let handler = handler(instance);
     let ask = gen_event::Ask::Add { handler, args: vec![], supervised: true };
     let ask = ServerRef::<EventManager<News>>::write_call(&ask).unwrap();
@@ -236,14 +240,14 @@ fn handler(instance: &str) -> gen_event::HandlerId {
 }
 
 #[tokio::test]
-async fn events_arrive_from_another_node_and_handlers_end_with_their_owners() {
+async fn events_arrive_from_another_node_and_handlers_are_removed_with_their_owners() {
     let (a, b) = pair().await;
     let here = a.start_event_manager(news()).await.unwrap();
     let there = b.server::<EventManager<News>>(here.reference().clone());
     let first = me(&a).await;
     let mut second = me(&b).await;
-    adds(&first, &here, "first").await;
-    adds(&second, &here, "second").await;
+    add_handler(&first, &here, "first").await;
+    add_handler(&second, &here, "second").await;
     there.cast(&"good".to_owned()).await;
     let query = gen_event::Ask::Query(handler("second"), ());
     let heard = gen_event::Answer::Answered(Ok(vec!["good".to_owned()]));

@@ -88,7 +88,7 @@ async fn invalid_broadcasts_are_refused_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
+async fn a_subscriber_with_overflow_wait_misses_nothing_and_applies_backpressure() {
     let driver = simulated_driver(&SimulatedNetwork::new(1));
     let small = DriverConfig { mailbox_messages: 4, loop_bytes: 64 << 10, ..driver };
     let cluster = joined(2, small).await;
@@ -100,7 +100,7 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
         payload.resize(100_000, 0);
         Bytes::from(payload)
     };
-    // While nothing is received, a limited number of broadcasts is accepted. Then the sender waits.
+    // The subscriber does not read, so backpressure must eventually block the sender.
     let mut number = 0;
     let send = |number| a.broadcast_bytes("default", Bytes::new(), payload(number));
     while let Ok(sent) = tokio::time::timeout(Duration::from_secs(1), send(number)).await {
@@ -108,8 +108,8 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
         number += 1;
         assert!(number < 1_000, "100 MB for a queue of four messages");
     }
-    // Everything that is read goes to the queue, so this is true at any time. Beside those four come the
-    // eleven in the sender's full lane, and what the link carries until the sender learns that it must wait.
+    // Every broadcast that the node reads goes to the queue, so this bound holds at any time: 4
+    // fill the queue, 11 fill the sender's lane, and 8 are in flight until the sender is paused.
     let received = b.counters().protocol.broadcast.received;
     assert!(received <= 4 + 11 + 8, "{received} were read, though four fill the queue");
     assert!(b.is_connected(a.id()), "the control traffic goes on");
@@ -133,7 +133,7 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
 }
 
 #[tokio::test]
-async fn a_subscriber_with_overflow_drop_oldest_is_told_how_many_it_missed() {
+async fn a_subscriber_with_overflow_drop_oldest_learns_how_many_it_missed() {
     let small = DriverConfig { mailbox_messages: 3, ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(small)).await;
     let mut slow = b.broadcasts("default", Overflow::DropOldest).unwrap();
@@ -151,8 +151,8 @@ async fn a_subscriber_with_overflow_drop_oldest_is_told_how_many_it_missed() {
     assert_eq!(slow.try_recv(), None);
 }
 
-/// Sends numbers from two tasks of the first node. Checks that each node gets each of them once, with the
-/// identifier that its sender was given.
+/// Broadcasts `each` numbers from each of two tasks on the first node. Checks that every node
+/// receives each number once, with the message ID that its sender got.
 async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
     let subscribers: Vec<_> = (0..nodes).map(|node| subscribe(cluster.node(node))).collect();
     let tasks = [0..each, each..2 * each].map(|numbers| {
@@ -187,7 +187,7 @@ async fn broadcasts_of_fast_senders_arrive_once_with_their_identifiers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fast_senders_do_not_outrun_the_caches_of_their_neighbors() {
+async fn fast_senders_do_not_overflow_the_caches_of_their_neighbors() {
     let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
     soon(broadcast_fast(&cluster, 3, 3_000)).await;
     assert_eq!(cluster.node(0).counters().protocol.broadcast.held_back, 0);
@@ -207,15 +207,15 @@ async fn a_burst_is_sent_before_the_node_stops_and_later_broadcasts_fail() {
     }
 }
 
-/// The messages that a store was given, in order.
-type Given = Arc<Mutex<Vec<String>>>;
+/// The messages that were merged into a store, in order.
+type Merged = Arc<Mutex<Vec<String>>>;
 
 /// Stores messages. It panics on "panic", and never answers on "stall".
-struct FailingStore(Given);
+struct FailingStore(Merged);
 
 impl FailingStore {
-    fn new() -> (Self, Given) {
-        let given = Given::default();
+    fn new() -> (Self, Merged) {
+        let given = Merged::default();
         (Self(Arc::clone(&given)), given)
     }
 }
@@ -241,17 +241,17 @@ impl BroadcastHandler for FailingStore {
 }
 
 /// A store that works correctly.
-struct WorkingStore(Given);
+struct WorkingStore(Merged);
 
 impl BroadcastHandler for WorkingStore {
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
         let text = String::from_utf8(message.payload.to_vec())?;
         let mut given = self.0.lock().unwrap();
-        let news = !given.contains(&text);
-        if news {
+        let is_new = !given.contains(&text);
+        if is_new {
             given.push(text);
         }
-        Ok(news)
+        Ok(is_new)
     }
 
     async fn is_stale(&mut self, _: MessageId, key: Bytes) -> bool {
@@ -281,10 +281,10 @@ async fn put(node: &Node, text: &'static str) {
 async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
     let nodes = line(3, &with_store()).await;
     let (failing, asked) = FailingStore::new();
-    let kept = Given::default();
+    let kept = Merged::default();
     let _failing = nodes[1].keep_broadcasts("kv", failing).unwrap();
     let _working = nodes[2].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept))).unwrap();
-    let again = nodes[2].keep_broadcasts("kv", WorkingStore(Given::default()));
+    let again = nodes[2].keep_broadcasts("kv", WorkingStore(Merged::default()));
     assert!(matches!(again, Err(NodeError::Registered(_))), "one at a time");
     let mut plain = subscribe(&nodes[2]);
     for text in ["before", "panic", "between", "stall", "after"] {
@@ -311,7 +311,7 @@ async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
 #[tokio::test]
 async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
     let nodes = line(2, &with_store()).await;
-    let kept = Given::default();
+    let kept = Merged::default();
     let registration = nodes[1].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept))).unwrap();
     put(&nodes[0], "one").await;
     eventually(|| *kept.lock().unwrap() == ["one"]).await;
@@ -325,7 +325,7 @@ async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn broadcasts_wait_for_a_slow_link_and_for_a_subscriber_that_pauses() {
+async fn broadcasts_survive_backpressure_from_a_slow_link_and_a_paused_subscriber() {
     const TASKS: usize = 16;
     const EACH: usize = 40;
     for pauses in [false, true] {

@@ -1,7 +1,7 @@
 //! Leases on a runtime that the application's tasks saturate or block.
 //!
-//! These tests run in real time, because a simulated node has no helper thread. A parked thread stands in for
-//! computation, so they need little CPU.
+//! These tests run in real time, because a simulated node has no helper thread. A parked thread
+//! stands in for computation, so they need little CPU.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -22,12 +22,12 @@ use crate::support::{DEADLINE, config, contact, name, settings};
 
 /// The default length of a lease.
 const LENGTH: Duration = Duration::from_secs(10);
-/// How long a task of the application holds its thread.
+/// How long an application task blocks its thread.
 const TASK_TIME: Duration = Duration::from_millis(200);
 /// More than the 61 tasks after which tokio polls its timers and sockets.
 const TASKS: usize = 100;
 
-/// Answers with its node and its fencing token, which a restart of the server would change.
+/// Replies with its node and its fencing token, which a restart of the server would change.
 #[derive(Debug)]
 struct Witness(NodeId, u64);
 
@@ -90,7 +90,7 @@ impl Cluster {
         Self { nodes, hosts, runtime, _stop }
     }
 
-    /// Calls many keys from the last node, and returns what their servers answer.
+    /// Calls 30 keys from the last node, and returns the replies.
     async fn call_all(&self) -> Vec<(NodeId, u64)> {
         let host = self.hosts.last().unwrap();
         let call = async |key: usize| host.call_with(&key.to_string(), &(), 2 * DEADLINE).await;
@@ -111,7 +111,8 @@ async fn start_host(settings: Settings, options: LeaseOptions) -> (Node, Keyed<W
     (node, Keyed::start(&leases, kind, create).await.unwrap())
 }
 
-/// Whether all servers survive this load on the first of two voters, so that each renewal needs both nodes.
+/// Puts `load` on the first of two voters, and returns whether all servers survive. With two
+/// voters, every lease renewal needs both nodes.
 async fn survives(workers: Option<usize>, load: Load, config: Config) -> bool {
     let cluster = Cluster::start(&["a@h", "b@h"], workers, config).await;
     let before = cluster.call_all().await;
@@ -181,7 +182,8 @@ async fn the_keys_of_a_blocked_runtime_fail_over() {
                 }
             });
         }
-        // The helper thread renews for one length, and the last votes expire after another.
+        // The helper thread keeps renewing for one lease length, and the last votes expire one
+        // lease length later.
         sleep_until(Instant::now() + LENGTH * 2).await;
         let began = Instant::now();
         let after = cluster.call_all().await;

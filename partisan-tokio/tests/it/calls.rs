@@ -16,7 +16,7 @@ use partisan_tokio::{
 };
 use tokio::sync::{Notify, mpsc};
 
-/// Answers each request with itself.
+/// Replies to each request with its payload.
 async fn echo(mut process: Process) {
     while let Some(input) = process.receive().await {
         if let Input::Request(request) = input {
@@ -26,26 +26,29 @@ async fn echo(mut process: Process) {
     }
 }
 
-/// Passes all its requests to the returned receiver and answers none.
-async fn collecting(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<partisan_tokio::Request>) {
-    let (tell, told) = mpsc::unbounded_channel();
+/// Spawns a process that never replies, and forwards its requests to the returned receiver.
+async fn spawn_silent_server(
+    node: &Node,
+) -> (ProcessId, mpsc::UnboundedReceiver<partisan_tokio::Request>) {
+    let (sender, received) = mpsc::unbounded_channel();
     let collect = |mut process: Process| async move {
         while let Some(input) = process.receive().await {
             if let Input::Request(request) = input {
-                let _ = tell.send(request);
+                let _ = sender.send(request);
             }
         }
     };
-    (node.spawn(collect).await.unwrap(), told)
+    (node.spawn(collect).await.unwrap(), received)
 }
 
-async fn nothing_is_left(nodes: &[&Node]) {
+async fn await_no_pending_calls(nodes: &[&Node]) {
     for node in nodes {
-        nothing_is_left_but(node, (0, 0)).await;
+        await_pending_calls(node, (0, 0)).await;
     }
 }
 
-async fn nothing_is_left_but(node: &Node, left: (usize, usize)) {
+/// Waits until the node has `left` calls in flight, as (outgoing, incoming).
+async fn await_pending_calls(node: &Node, left: (usize, usize)) {
     soon(async {
         while node.calls_under_way().await.unwrap() != left {
             tokio::task::yield_now().await;
@@ -55,7 +58,7 @@ async fn nothing_is_left_but(node: &Node, left: (usize, usize)) {
 }
 
 #[tokio::test]
-async fn a_call_is_answered_here_and_elsewhere_by_identifier_and_by_name() {
+async fn a_local_or_remote_process_can_be_called_by_id_and_by_name() {
     let (a, b) = pair().await;
     let server = a.spawn_with(SpawnOptions::default().name(named("echo")), echo).await.unwrap();
     let caller = me(&b).await;
@@ -69,7 +72,7 @@ async fn a_call_is_answered_here_and_elsewhere_by_identifier_and_by_name() {
     let bulk = CallOptions::from(DEADLINE).channel(b.channel("bulk").unwrap()).key(5);
     assert!(caller.call_bytes(server, payload.clone(), bulk).await.unwrap() == payload);
     assert!(b.call_bytes(server, payload.clone(), bulk).await.unwrap() == payload);
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
@@ -102,19 +105,19 @@ async fn every_failure_has_its_own_error() {
     let server = a.spawn(echo).await.unwrap();
     let decode = b.call::<_, u64>(server, &[0xff_u8; 0], DEADLINE).await;
     assert!(matches!(decode, Err(RequestError::Decode(_))), "{decode:?}");
-    let (silent, _requests) = collecting(&a).await;
+    let (silent, _requests) = spawn_silent_server(&a).await;
     let late = b.call::<_, u64>(silent, "x", Duration::from_millis(20)).await.unwrap_err();
     assert!(late.is_timeout());
     let process = me(&a).await;
     let itself = process.call::<_, u64>(process.id(), "x", DEADLINE).await.unwrap_err();
     assert_eq!(itself, CallError::CallingItself.into());
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
-async fn calls_of_a_node_that_stops_end() {
+async fn pending_calls_fail_when_the_calling_node_shuts_down() {
     let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
+    let (silent, mut requests) = spawn_silent_server(&a).await;
     let forever = CallOptions::default().no_timeout();
     let handle = b.send_request::<_, u64>(silent, "x", forever).await.unwrap();
     let of_process = me(&b).await;
@@ -132,13 +135,13 @@ async fn calls_of_a_node_that_stops_end() {
     assert_eq!(of_process.node().monitor(silent).await.unwrap_err(), NodeError::Stopped);
     let late = of_process.call::<_, u64>(silent, "x", forever);
     assert_eq!(soon(late).await.unwrap_err(), RequestError::Ended);
-    nothing_is_left(&[&a]).await;
+    await_no_pending_calls(&[&a]).await;
 }
 
 #[tokio::test]
-async fn a_late_answer_never_reaches_another_call() {
+async fn a_late_reply_never_reaches_another_call() {
     let (a, b) = pair().await;
-    let (slow, mut requests) = collecting(&a).await;
+    let (slow, mut requests) = spawn_silent_server(&a).await;
     let caller = me(&b).await;
     for round in 0..20_u64 {
         let late = caller.call::<_, u64>(slow, &round, Duration::from_millis(5)).await;
@@ -150,8 +153,8 @@ async fn a_late_answer_never_reaches_another_call() {
         new.reply(&2_u64).await.unwrap();
         assert_eq!(handle.answer().await.unwrap(), 2);
     }
-    // Each request was canceled when it timed out, or its answer arrived and was counted as late.
-    nothing_is_left(&[&a, &b]).await;
+    // Each request was canceled when it timed out, or its reply arrived and was counted as late.
+    await_no_pending_calls(&[&a, &b]).await;
     let mut caller = caller;
     assert!(caller.try_receive().is_none(), "late answers do not go to the mailbox");
 }
@@ -159,28 +162,28 @@ async fn a_late_answer_never_reaches_another_call() {
 #[tokio::test]
 async fn a_request_can_be_awaited_again_or_canceled() {
     let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
+    let (silent, mut requests) = spawn_silent_server(&a).await;
     let mut handle = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
     assert!(handle.check().is_none());
     assert!(handle.wait(Duration::from_millis(5)).await.is_none());
     soon(requests.recv()).await.unwrap().reply(&5_u64).await.unwrap();
     assert_eq!(soon(handle.wait(DEADLINE)).await, Some(Ok(5)));
     assert_eq!(handle.check(), Some(Err(RequestError::Taken)));
-    let given_up = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
-    let timeout = given_up.receive(Duration::from_millis(5)).await.unwrap_err();
+    let abandoned = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
+    let timeout = abandoned.receive(Duration::from_millis(5)).await.unwrap_err();
     assert!(timeout.is_timeout());
-    nothing_is_left(&[&b]).await;
+    await_no_pending_calls(&[&b]).await;
     // Dropping the future cancels a request as well.
     let call = b.call::<_, u64>(silent, "x", DEADLINE);
     let _ = tokio::time::timeout(Duration::from_millis(5), call).await.unwrap_err();
     let checked = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
-    nothing_is_left_but(&b, (1, 0)).await;
+    await_pending_calls(&b, (1, 0)).await;
     drop(checked);
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
-async fn check_returns_an_answer_that_has_arrived() {
+async fn check_returns_a_reply_that_has_arrived() {
     let node = start("a@127.0.0.1").await;
     let server = node.spawn(echo).await.unwrap();
     let mut handle = node.send_request::<_, u64>(server, &3_u64, DEADLINE).await.unwrap();
@@ -196,7 +199,7 @@ async fn check_returns_an_answer_that_has_arrived() {
 }
 
 #[tokio::test]
-async fn any_process_on_any_node_may_answer() {
+async fn any_process_on_any_node_may_reply() {
     let (a, b) = pair().await;
     let c = start("c@127.0.0.1").await;
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
@@ -208,7 +211,7 @@ async fn any_process_on_any_node_may_answer() {
                 let to: ReplyTo = message.decode::<Reference>().unwrap().request().unwrap();
                 let answer = postcard::to_allocvec("from the third").unwrap();
                 process.node().reply(to, Ok(answer.into())).await.unwrap();
-                // Only the first answer counts.
+                // Only the first reply counts.
                 process.node().reply(to, Ok(Bytes::from_static(b"x"))).await.unwrap();
             }
         })
@@ -228,7 +231,7 @@ async fn any_process_on_any_node_may_answer() {
         assert_eq!(answer, "from the third");
     }
     eventually(|| b.counters().protocol.calls.late == 3).await;
-    nothing_is_left(&[&a, &b, &c]).await;
+    await_no_pending_calls(&[&a, &b, &c]).await;
 }
 
 #[tokio::test]
@@ -247,7 +250,7 @@ async fn a_call_to_several_nodes_reports_those_that_failed() {
     let options = || SpawnOptions::default().name(named("s"));
     a.spawn_with(options(), answering(1)).await.unwrap();
     b.spawn_with(options(), |mut process: Process| async move {
-        // Never answers.
+        // Never replies.
         while process.receive().await.is_some() {}
     })
     .await
@@ -314,24 +317,24 @@ async fn a_request_for_a_full_mailbox_is_refused() {
     let refused = b.call::<_, u64>(id, "3", DEADLINE).await.unwrap_err();
     assert_eq!(refused, failed(Failure::Overloaded));
     drop((one, two));
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
-async fn requests_to_a_process_that_ends_fail_with_its_exit_reason() {
+async fn requests_to_a_process_that_exits_fail_with_its_exit_reason() {
     let (a, b) = pair().await;
     let server = me(&a).await;
     let waiting = b.send_request::<_, u64>(server.id(), "x", DEADLINE).await.unwrap();
-    nothing_is_left_but(&a, (0, 1)).await;
+    await_pending_calls(&a, (0, 1)).await;
     drop(server);
     let exited = failed(Failure::Exited(ExitReason::Normal));
     assert_eq!(soon(waiting.answer()).await.unwrap_err(), exited);
 }
 
 #[tokio::test]
-async fn a_caller_that_ends_leaves_nothing_behind() {
+async fn a_caller_that_exits_leaks_no_pending_call() {
     let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
+    let (silent, mut requests) = spawn_silent_server(&a).await;
     let caller = b
         .spawn(move |process: Process| async move {
             let _ = process.call::<_, u64>(silent, "x", DEADLINE).await;
@@ -341,14 +344,14 @@ async fn a_caller_that_ends_leaves_nothing_behind() {
     let request = soon(requests.recv()).await.unwrap();
     assert_eq!(request.reply_to.caller(), caller);
     b.exit(caller, ExitReason::Kill).await.unwrap();
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
     request.reply(&1_u64).await.unwrap();
     eventually(|| a.counters().protocol.calls.unsent == 1).await;
     assert_eq!(b.counters().protocol.calls.late, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_long_calls_at_once_wait_for_room_and_are_all_answered() {
+async fn concurrent_large_calls_wait_for_lane_capacity_and_all_succeed() {
     let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..DriverConfig::default() };
     let (a, b) = pair_with(tight).await;
     let server = a.spawn(echo).await.unwrap();
@@ -364,16 +367,16 @@ async fn many_long_calls_at_once_wait_for_room_and_are_all_answered() {
         });
     }
     soon(callers.join_all()).await;
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
     let counters = (a.counters().protocol.calls, b.counters().protocol.calls);
     assert_eq!((counters.0.unsent, counters.1.timeouts, counters.1.late), (0, 0, 0));
 }
 
 #[tokio::test]
-async fn long_answers_at_once_wait_for_room_and_all_arrive() {
+async fn concurrent_large_replies_wait_for_lane_capacity_and_all_arrive() {
     let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(tight), settings("b@127.0.0.1")).await;
-    let (server, mut requests) = collecting(&a).await;
+    let (server, mut requests) = spawn_silent_server(&a).await;
     let mut calls = Vec::new();
     for number in 0..64_u8 {
         let request = Bytes::copy_from_slice(&[number]);
@@ -387,41 +390,41 @@ async fn long_answers_at_once_wait_for_room_and_all_arrive() {
     for (number, call) in (0..).zip(calls) {
         assert!(soon(call.answer()).await.unwrap() == vec![number; 100_000]);
     }
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
     assert_eq!(a.counters().protocol.calls.unsent, 0);
 }
 
 #[tokio::test]
-async fn an_answer_waits_until_an_injected_partition_ends() {
+async fn a_reply_is_deferred_until_an_injected_partition_is_resolved() {
     let (a, b) = pair().await;
-    let (server, mut requests) = collecting(&a).await;
+    let (server, mut requests) = spawn_silent_server(&a).await;
     let mut call = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let request = soon(requests.recv()).await.unwrap();
     let partition = a.inject_partition(1).await.unwrap();
     request.reply(&7_u64).await.unwrap();
-    // The answer would arrive before the one to this question.
+    // If the reply had been sent, it would arrive before this query completes.
     assert!(b.process_info(server).await.is_err());
     assert_eq!(call.check(), None);
     a.resolve_partition(partition).await.unwrap();
     assert_eq!(soon(call.answer()).await, Ok(7));
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
-async fn a_time_limit_also_ends_calls_that_nobody_waits_for() {
+async fn a_timeout_also_expires_calls_that_nobody_awaits() {
     let (a, b) = pair().await;
     let never = |(): ()| async { std::future::pending::<Result<(), ()>>().await };
     a.register_function("never", never).unwrap();
     let limit = Duration::from_millis(50);
     b.rpc_cast(a.id(), "never", &(), limit).await.unwrap();
-    let (silent, _requests) = collecting(&a).await;
+    let (silent, _requests) = spawn_silent_server(&a).await;
     let call = b.send_request::<_, u64>(silent, "", limit).await.unwrap();
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
     assert_eq!(call.answer().await, Err(CallError::Timeout.into()));
     assert_eq!(b.counters().protocol.calls.timeouts, 2);
 }
 
-/// Two nodes that each make two calls at a time, and serve one.
+/// Two nodes that each allow two outgoing calls and one incoming call at a time.
 async fn limited_pair() -> (Node, Node) {
     let mut config = crate::support::config();
     (config.calls.max_asked, config.calls.max_served) = (2, 1);
@@ -432,7 +435,7 @@ async fn limited_pair() -> (Node, Node) {
 #[tokio::test]
 async fn calls_between_nodes_are_limited() {
     let (a, b) = limited_pair().await;
-    let (server, mut requests) = collecting(&a).await;
+    let (server, mut requests) = spawn_silent_server(&a).await;
     let first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let second = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let third = b.call::<_, u64>(server, "", DEADLINE).await;
@@ -444,9 +447,9 @@ async fn calls_between_nodes_are_limited() {
 }
 
 #[tokio::test]
-async fn calls_that_pass_the_event_loop_share_the_limits_of_the_others() {
+async fn calls_through_the_event_loop_share_the_limits_of_other_calls() {
     let (a, b) = limited_pair().await;
-    let (server, _requests) = collecting(&a).await;
+    let (server, _requests) = spawn_silent_server(&a).await;
     let _first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     assert_eq!(b.is_alive(server).await, Err(failed(Failure::Overloaded)));
     b.register_function("never", |(): ()| std::future::pending::<Result<(), ()>>()).unwrap();
@@ -457,9 +460,9 @@ async fn calls_that_pass_the_event_loop_share_the_limits_of_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_local_call_ends_by_its_timeout_and_never_before() {
+async fn a_local_call_times_out_on_time_and_never_early() {
     let node = start("a@127.0.0.1").await;
-    let (silent, _requests) = collecting(&node).await;
+    let (silent, _requests) = spawn_silent_server(&node).await;
     for (millis, slack) in [(0, 0), (999, 1), (5_000, 102), (20, 1), (1_000, 102)] {
         let began = tokio::time::Instant::now();
         let outcome = node.call::<_, u64>(silent, "", Duration::from_millis(millis)).await;
@@ -472,7 +475,7 @@ async fn a_local_call_ends_by_its_timeout_and_never_before() {
 }
 
 #[tokio::test]
-async fn calls_that_fail_at_once_let_other_tasks_run() {
+async fn calls_that_fail_immediately_yield_to_other_tasks() {
     let node = start("a@127.0.0.1").await;
     let other = node.clone();
     let options = SpawnOptions::default().name(named("late"));
@@ -485,7 +488,7 @@ async fn calls_that_fail_at_once_let_other_tasks_run() {
     panic!("the server never started");
 }
 
-/// Two nodes that are connected through a proxy and soon notice when it forwards nothing.
+/// Two nodes that are connected through a proxy, with short failure detection timeouts.
 async fn pair_by_proxy() -> (Node, Node, Proxy) {
     let mut config = crate::support::config();
     config.connections.keep_alive.idle_timeout = Duration::from_millis(100);
@@ -501,12 +504,12 @@ async fn pair_by_proxy() -> (Node, Node, Proxy) {
 }
 
 #[tokio::test]
-async fn a_half_open_connection_ends_monitors_and_calls_on_both_sides_once() {
+async fn a_half_open_connection_fires_monitors_and_fails_calls_once_on_both_sides() {
     let both = Cut { there: true, back: true };
     for cut in [both, Cut { there: true, back: false }, Cut { there: false, back: true }] {
         let (a, b, proxy) = pair_by_proxy().await;
-        let (on_a, _requests) = collecting(&a).await;
-        let (on_b, _others) = collecting(&b).await;
+        let (on_a, _requests) = spawn_silent_server(&a).await;
+        let (on_b, _others) = spawn_silent_server(&b).await;
         let mut watchers = [(me(&a).await, on_b), (me(&b).await, on_a)];
         let forever = CallOptions::default().no_timeout();
         let mut calls = Vec::new();
@@ -514,8 +517,8 @@ async fn a_half_open_connection_ends_monitors_and_calls_on_both_sides_once() {
             watcher.monitor(*target).await;
             calls.push(watcher.send_request::<_, u64>(*target, "x", forever).await.unwrap());
         }
-        nothing_is_left_but(&a, (1, 1)).await;
-        nothing_is_left_but(&b, (1, 1)).await;
+        await_pending_calls(&a, (1, 1)).await;
+        await_pending_calls(&b, (1, 1)).await;
         proxy.cut(cut);
         for call in calls {
             assert_eq!(soon(call.answer()).await.unwrap_err(), CallError::NoConnection.into());
@@ -530,7 +533,7 @@ async fn a_half_open_connection_ends_monitors_and_calls_on_both_sides_once() {
                 other => panic!("{other:?}"),
             }
         }
-        nothing_is_left(&[&a, &b]).await;
+        await_no_pending_calls(&[&a, &b]).await;
         for (watcher, _) in &mut watchers {
             watcher.unlink(watcher.id()).await;
             assert!(watcher.try_receive().is_none(), "exactly once");
@@ -565,9 +568,9 @@ async fn a_process_can_make_a_call_while_another_one_waits() {
 }
 
 #[tokio::test]
-async fn a_collection_returns_answers_in_the_order_of_arrival() {
+async fn a_request_collection_returns_replies_in_order_of_arrival() {
     let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
+    let (silent, mut requests) = spawn_silent_server(&a).await;
     let mut asked = RequestCollection::new();
     assert!(asked.next().await.is_none() && asked.check().is_none());
     let options = CallOptions::default().no_timeout();
@@ -592,7 +595,7 @@ async fn a_collection_returns_answers_in_the_order_of_arrival() {
     assert!(asked.remove(keys[1]).is_none() && asked.remove(keys[2]).is_none());
     let left: Vec<_> = asked.labels().map(|(key, label)| (key, *label)).collect();
     assert_eq!(left, [(keys[0], "one"), (keys[3], "four")]);
-    // Answers that have arrived already are returned without waiting.
+    // `check` returns replies that have already arrived, without waiting.
     for request in waiting {
         request.reply(&9_u64).await.unwrap();
     }
@@ -607,13 +610,13 @@ async fn a_collection_returns_answers_in_the_order_of_arrival() {
     rest.sort_unstable_by_key(|(label, _)| *label);
     assert_eq!(rest, [("four", Ok(9)), ("one", Ok(9))]);
     assert!(asked.is_empty() && asked.next().await.is_none());
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
 async fn dropping_a_collection_cancels_all_its_requests() {
     let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
+    let (silent, mut requests) = spawn_silent_server(&a).await;
     let mut asked = RequestCollection::new();
     for label in 0..3 {
         let options = CallOptions::default().no_timeout();
@@ -623,11 +626,11 @@ async fn dropping_a_collection_cancels_all_its_requests() {
     }
     assert_eq!(asked.len(), 3);
     drop(asked);
-    nothing_is_left(&[&a, &b]).await;
+    await_no_pending_calls(&[&a, &b]).await;
 }
 
 #[tokio::test]
-async fn a_call_that_its_server_puts_off_counts_once() {
+async fn a_call_with_a_deferred_reply_counts_as_one_pending_call() {
     let node = start("a@127.0.0.1").await;
     let mut server = node.attach(SpawnOptions::default()).await.unwrap();
     let options = CallOptions::default();

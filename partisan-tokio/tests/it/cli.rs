@@ -28,7 +28,8 @@ use tempfile::TempDir;
 
 use crate::support::program::{DEADLINE, Process, errors, output, partisan};
 
-fn three(directory: &TempDir) -> [Process; 3] {
+/// Starts the nodes a, b and c, and waits until all are connected.
+fn start_three_nodes(directory: &TempDir) -> [Process; 3] {
     let path = directory.path();
     let state = path.to_str().unwrap();
     let a = Process::start(path, "a", &["--state-dir", state]);
@@ -43,7 +44,7 @@ fn three(directory: &TempDir) -> [Process; 3] {
     all
 }
 
-/// The members and their states as one of three nodes sees them, with the given state for c.
+/// The (name, state) rows that node `number` of three should list, with `c` as the state of c.
 fn states(number: usize, c: &'static str) -> Vec<(&'static str, &'static str)> {
     let names = ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"];
     let mut states = ["connected", "connected", c];
@@ -63,7 +64,7 @@ fn all_checks_of_the_demo_pass() {
 #[test]
 fn a_killed_node_comes_back_at_another_address() {
     let directory = tempfile::tempdir().unwrap();
-    let [mut a, mut b, mut c] = three(&directory);
+    let [mut a, mut b, mut c] = start_three_nodes(&directory);
     let old = c.address();
     c.await_stored(directory.path(), 3);
     c.child.kill().unwrap();
@@ -87,9 +88,9 @@ fn a_killed_node_comes_back_at_another_address() {
 }
 
 #[test]
-fn a_node_leaves_through_ctl_and_stops_in_good_order() {
+fn ctl_makes_a_node_leave_and_shut_down_gracefully() {
     let directory = tempfile::tempdir().unwrap();
-    let [mut a, mut b, mut c] = three(&directory);
+    let [mut a, mut b, mut c] = start_three_nodes(&directory);
     assert!(c.ctl(&["leave"]).status.success());
     a.await_members(&states(0, "")[..2]);
     b.await_members(&states(1, "")[..2]);
@@ -129,7 +130,7 @@ fn commands_from_a_pipe_are_executed_and_messages_are_printed() {
 }
 
 #[test]
-fn sigterm_stops_in_good_order() {
+fn sigterm_causes_a_graceful_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = Process::start(directory.path(), "a", &[]);
     node.signal("TERM");
@@ -138,7 +139,7 @@ fn sigterm_stops_in_good_order() {
 }
 
 #[test]
-fn the_control_socket_is_private_and_replaced_only_if_its_node_has_ended() {
+fn the_control_socket_is_private_and_replaced_only_if_its_node_has_exited() {
     let directory = tempfile::tempdir().unwrap();
     let mut first = Process::start(directory.path(), "a", &[]);
     let mode = fs::metadata(&first.socket).unwrap().permissions().mode();
@@ -179,7 +180,7 @@ fn a_request_that_is_too_long_or_invalid_is_refused() {
 }
 
 #[test]
-fn mistakes_are_explained() {
+fn invalid_flags_and_settings_get_an_explanation_and_an_exit_code() {
     let directory = tempfile::tempdir().unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
@@ -241,7 +242,7 @@ fn the_example_settings_file_is_valid_and_shows_the_defaults() {
     let mut all = toml::Table::try_from(&settings).unwrap();
     // Without this key the node advertises the addresses at which it listens.
     all.remove("advertise");
-    // Without this one a service decides by the manager.
+    // Without this key, a `Service` derives the value from the manager.
     all["config"]["on_demand"].as_table_mut().unwrap().remove("enabled");
     for table in [&mut all, &mut written] {
         table["config"].as_table_mut().unwrap().remove("channels");
@@ -271,7 +272,7 @@ fn the_commented_managers_in_the_example_are_valid() {
     let mut found = Vec::new();
     for (place, _) in all.iter().enumerate().filter(|(_, line)| start(line)) {
         if all[place - 1] != "#" {
-            // This table belongs to the one before.
+            // This is a subtable of the previous block.
             continue;
         }
         let block = all[place..].iter().take_while(|line| line.len() > 1);
@@ -394,7 +395,7 @@ fn an_injected_partition_is_shown_and_resolved() {
 }
 
 #[test]
-fn processes_of_any_node_their_names_and_calls_are_shown() {
+fn ctl_shows_the_processes_names_and_calls_of_any_node() {
     use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings, SpawnOptions};
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
@@ -416,14 +417,14 @@ fn processes_of_any_node_their_names_and_calls_are_shown() {
     let nobody = a.ctl(&["whereis", "library", "nobody"]);
     assert_eq!(nobody.status.code(), Some(3));
     assert!(errors(&nobody).contains("nobody is registered as `nobody`"), "{}", errors(&nobody));
-    // None of the calls that were needed for these answers timed out.
+    // None of the calls behind these commands timed out.
     a.await_answer(&["calls"], "timed out            0");
     runtime.block_on(library.shutdown());
     drop(process);
 }
 
 #[test]
-fn a_stuck_reader_blocks_neither_the_node_nor_its_stop() {
+fn an_unread_stdout_blocks_neither_the_node_nor_its_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("a.sock");
     let child = partisan(&["node", "--name", "a", "--control"])
@@ -446,7 +447,7 @@ fn a_stuck_reader_blocks_neither_the_node_nor_its_stop() {
 }
 
 #[test]
-fn sighup_reads_the_settings_again() {
+fn sighup_reloads_the_settings() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
     a.signal("HUP");
@@ -489,7 +490,7 @@ fn the_settings_file_sets_contacts_the_control_socket_and_the_secret() {
 }
 
 #[test]
-fn a_node_serves_http_under_the_names_of_its_settings_file() {
+fn a_node_serves_http_only_for_the_hosts_in_its_settings_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a.toml");
     fs::write(&file, "http = '127.0.0.1:0'\nhttp_hosts = ['a.example']\n").unwrap();
@@ -532,7 +533,7 @@ fn a_node_continues_when_it_is_started_a_second_time_by_mistake() {
 }
 
 #[test]
-fn nodes_for_erlang_clusters_send_what_is_typed() {
+fn erlang_compatible_nodes_exchange_messages_typed_on_stdin() {
     let start = |name: &str, more: &[&str]| {
         let mut command = partisan(&["erlang", "--name", name]);
         command.args(more);

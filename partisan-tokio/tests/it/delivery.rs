@@ -58,7 +58,7 @@ async fn reliable_messages_arrive_once_even_if_connections_are_lost() {
 }
 
 #[tokio::test]
-async fn one_task_has_many_messages_on_their_way_and_learns_the_end_of_each() {
+async fn one_task_can_have_many_reliable_messages_in_flight_and_await_each() {
     let mut here = labelled("a@127.0.0.1");
     here.config.delivery.max_outstanding = 1_000;
     let (a, b) = pair_of(here, labelled("b@127.0.0.1")).await;
@@ -68,7 +68,7 @@ async fn one_task_has_many_messages_on_their_way_and_learns_the_end_of_each() {
     for number in 0..1_000 {
         begun.push(soon(a.begin_reliable(ordered(number))).await.unwrap());
     }
-    // Nobody waits for the first half. Those messages arrive all the same.
+    // Nobody awaits the first half, but those messages still arrive.
     for delivery in begun.split_off(500) {
         soon(delivery).await.unwrap();
     }
@@ -86,7 +86,7 @@ async fn one_task_has_many_messages_on_their_way_and_learns_the_end_of_each() {
 }
 
 #[tokio::test]
-async fn a_command_takes_effect_after_the_messages_that_its_task_has_begun() {
+async fn a_command_takes_effect_after_earlier_reliable_sends_of_its_task() {
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
     let mut inbox = b.inbox().unwrap();
     let label = LabelId::of(&label());
@@ -225,7 +225,7 @@ async fn messages_wait_for_a_name_that_is_registered_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_sender_is_told_that_a_process_has_ended() {
+async fn a_reliable_send_to_an_exited_process_fails_with_no_receiver() {
     let cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
     let receiver = cluster.node(1);
     let process = receiver.spawn(|mut process| async move { _ = process.receive().await });
@@ -240,7 +240,7 @@ async fn the_sender_is_told_that_a_process_has_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_inbox_that_was_never_opened_keeps_all_that_it_acknowledges() {
+async fn an_unopened_inbox_retains_every_message_that_it_acknowledges() {
     let cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
     pass(Duration::from_secs(61)).await;
     let mut handles = Vec::new();
@@ -259,7 +259,7 @@ async fn an_inbox_that_was_never_opened_keeps_all_that_it_acknowledges() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn causal_messages_arrive_again_after_a_cut_that_outlasts_their_expiry() {
+async fn causal_delivery_resumes_after_a_partition_that_outlasts_message_expiry() {
     let network = SimulatedNetwork::new(1);
     let cluster = simulated_pair(&network).await;
     let (sender, receiver) = (cluster.node(0), cluster.node(1));

@@ -1,4 +1,4 @@
-//! Nodes that know no other node at first, and find each other by names and files.
+//! Peer discovery through DNS and contact files.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -45,7 +45,7 @@ fn connects(count: usize) -> impl Fn(&View) -> bool {
 }
 
 #[tokio::test]
-async fn nodes_that_know_only_a_name_and_start_at_once_form_one_cluster() {
+async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
     let server = DnsServer::start().await;
     let port = free_port();
     server.host(NAME, (2..=7).map(ip));
@@ -63,7 +63,7 @@ async fn nodes_that_know_only_a_name_and_start_at_once_form_one_cluster() {
 }
 
 #[tokio::test]
-async fn clusters_that_a_changed_record_names_become_one() {
+async fn clusters_merge_when_a_dns_record_changes_to_list_both() {
     let server = DnsServer::start().await;
     let port = free_port();
     server.host(NAME, [ip(2)]);
@@ -76,14 +76,14 @@ async fn clusters_that_a_changed_record_names_become_one() {
     for node in [&a, &b, &c] {
         node.wait_until(DEADLINE, connects(3)).await.unwrap();
     }
-    // A record that is gone removes nobody, and a node that is named again is known already.
+    // Deleting a record removes no member, and a new record for a known node changes nothing.
     server.host(NAME, [ip(4)]);
     let d = Node::start(at(5, port).discovery(by_name(&server, port))).await.unwrap();
     d.wait_until(DEADLINE, connects(4)).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_node_that_looks_for_its_cluster_is_ready_when_it_has_found_it() {
+async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
     let port = free_port();
     let ready = async |node: &Node| soon(async { while node.ready().await.is_err() {} }).await;
     let first = Node::start(at(2, port)).await.unwrap();
@@ -106,7 +106,7 @@ async fn a_node_that_looks_for_its_cluster_is_ready_when_it_has_found_it() {
 }
 
 #[tokio::test]
-async fn a_node_whose_lookups_fail_is_not_ready_until_one_names_only_itself() {
+async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itself() {
     let server = DnsServer::start().await;
     let port = free_port();
     let settings = at(2, port).discovery(by_name(&server, port));
@@ -123,7 +123,7 @@ async fn a_node_whose_lookups_fail_is_not_ready_until_one_names_only_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_provider_is_silent_is_never_ready() {
+async fn a_node_whose_discovery_provider_hangs_is_never_ready() {
     struct Silent;
     impl Discover for Silent {
         fn discover(&mut self) -> Discovering<'_> {
@@ -142,7 +142,7 @@ async fn a_node_whose_provider_is_silent_is_never_ready() {
 }
 
 #[tokio::test]
-async fn a_host_name_resolves_as_for_other_programs() {
+async fn a_host_name_resolves_as_with_the_system_resolver() {
     let mut dns = Dns::host(&"localhost:9000".parse().unwrap()).unwrap();
     let found = dns.discover().await.unwrap().contacts;
     let expected: BTreeSet<_> = ("localhost", 9000).to_socket_addrs().unwrap().collect();
@@ -150,7 +150,7 @@ async fn a_host_name_resolves_as_for_other_programs() {
 }
 
 #[tokio::test]
-async fn a_service_names_hosts_and_ports() {
+async fn srv_records_provide_hosts_and_ports() {
     let server = DnsServer::start().await;
     let (a, b) = (start("a@127.0.0.1").await, start("b@127.0.0.1").await);
     let port = |node: &Node| node.spec().addresses()[0].port;
@@ -164,7 +164,7 @@ async fn a_service_names_hosts_and_ports() {
 }
 
 #[tokio::test]
-async fn a_file_is_read_again_when_it_changes_and_its_mistakes_are_told() {
+async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("nodes");
     let (a, b) = (start("a@127.0.0.1").await, start("b@127.0.0.1").await);
@@ -200,7 +200,7 @@ fn the_program_refuses_providers_that_it_cannot_use() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_machine_asks_no_provider() {
+async fn a_paused_simulated_node_does_not_poll_its_discovery_provider() {
     struct Counts(tokio::sync::mpsc::UnboundedSender<()>);
 
     impl Discover for Counts {

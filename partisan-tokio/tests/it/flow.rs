@@ -1,4 +1,4 @@
-//! A slow receiver slows down its own senders and no others.
+//! Flow control: a slow receiver applies backpressure to its own senders and to no others.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use partisan_proto::wire::Destination;
 use partisan_tokio::{DriverConfig, Mailbox, Node, SendOptions, SendReliable, Settings};
 
 /// How many messages a mailbox holds.
-const HOLDS: u64 = 16;
+const MAILBOX_CAPACITY: u64 = 16;
 
 fn to(name: &str) -> SendOptions {
     SendOptions::default().destination(name).unwrap()
@@ -49,7 +49,7 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
         let name = format!("paused {number}");
         paused.push(b.register(&name).unwrap());
         // Fill the mailbox. After that, `a` is asked to pause.
-        for number in 0..HOLDS {
+        for number in 0..MAILBOX_CAPACITY {
             let message = (number, vec![7_u8; 1024]);
             soon(a.send(b.id(), &message, &to(&name))).await.unwrap();
         }
@@ -72,16 +72,16 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
     a.broadcast("default", "to all").await.unwrap();
     assert_eq!(soon(heard.next()).await.unwrap().decode::<String>().unwrap(), "to all");
     for mailbox in &mut paused {
-        expect(mailbox, 0..HOLDS).await;
+        expect(mailbox, 0..MAILBOX_CAPACITY).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_that_fill_each_others_mailboxes_stop_at_their_deadlines() {
+async fn sends_time_out_when_two_nodes_fill_each_others_mailboxes() {
     let (a, b) = pair_of(small("a@127.0.0.1"), small("b@127.0.0.1")).await;
     let options = SendOptions::default();
     let (there, back) = tokio::join!(fill(&a, &b, &options), fill(&b, &a, &options));
-    assert!(there >= HOLDS && back >= HOLDS);
+    assert!(there >= MAILBOX_CAPACITY && back >= MAILBOX_CAPACITY);
     let error = a.try_send(b.id(), "more", &options).unwrap_err();
     assert!(error.is_full(), "{error}");
 }
@@ -105,15 +105,15 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     let waiting = loop {
         let sender = a.clone();
         let mut sending = tokio::spawn(async move { sender.broadcast("default", &sent).await });
-        let patience = if sent < HOLDS { DEADLINE } else { Duration::from_millis(200) };
-        let outcome = tokio::time::timeout(patience, &mut sending).await;
+        let timeout = if sent < MAILBOX_CAPACITY { DEADLINE } else { Duration::from_millis(200) };
+        let outcome = tokio::time::timeout(timeout, &mut sending).await;
         let doubled: u32 = a.rpc(b.id(), "double", &21_u32, DEADLINE).await.unwrap();
         assert_eq!(doubled, 42);
         let Ok(outcome) = outcome else { break sending };
         outcome.unwrap().unwrap();
         sent += 1;
     };
-    assert!(sent >= HOLDS, "waits after {sent}");
+    assert!(sent >= MAILBOX_CAPACITY, "waits after {sent}");
     for number in 0..sent {
         assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), number);
     }
@@ -122,7 +122,7 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reliable_messages_wait_only_for_their_own_receiver() {
+async fn reliable_messages_are_blocked_only_by_their_own_receiver() {
     let (a, b) = pair().await;
     let mut paused = b.register("paused").unwrap();
     let mut busy = b.register("busy").unwrap();

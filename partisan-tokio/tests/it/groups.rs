@@ -15,10 +15,10 @@ use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, soon};
 
 /// Spawns a process that reports the texts that it receives.
 async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
-    let (told, texts) = mpsc::unbounded_channel();
+    let (sender, texts) = mpsc::unbounded_channel();
     let process = node.spawn(|mut process| async move {
         while let Some(Input::Message(message)) = process.receive().await {
-            told.send(message.decode().unwrap()).unwrap();
+            sender.send(message.decode().unwrap()).unwrap();
         }
     });
     (process.await.unwrap(), texts)
@@ -52,7 +52,7 @@ async fn all_nodes_know_the_processes_of_a_group() {
 }
 
 #[tokio::test]
-async fn each_text_that_is_a_topic_is_a_group_of_its_own() {
+async fn every_valid_topic_name_also_names_a_distinct_group() {
     let (a, b) = pair().await;
     let spaces = " ".repeat(255);
     let escaped = "partisan~tea%20room";
@@ -110,7 +110,7 @@ async fn followers_on_other_nodes_get_the_values_of_members() {
     tokio::join!(a.shutdown(), b.shutdown());
 }
 
-/// A member whose mailbox holds this many messages.
+/// Adds a member to `group` whose mailbox has a capacity of `messages`.
 async fn member(node: &Node, group: &Group, messages: usize) -> Process {
     let process = node.attach(SpawnOptions::default().mailbox(messages, 1 << 20)).await.unwrap();
     group.join(process.id()).await.unwrap();
@@ -118,7 +118,7 @@ async fn member(node: &Node, group: &Group, messages: usize) -> Process {
 }
 
 #[tokio::test]
-async fn a_sender_can_pass_over_a_member_that_does_not_read() {
+async fn offer_skips_a_member_whose_mailbox_is_full() {
     let (a, b) = pair().await;
     let here = a.group("all").await.unwrap();
     let there = b.group("all").await.unwrap();
@@ -136,7 +136,7 @@ async fn a_sender_can_pass_over_a_member_that_does_not_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_gets_one_copy_and_a_deadline_ends_the_wait_for_it() {
+async fn a_group_send_goes_once_to_each_node_and_stops_waiting_at_its_deadline() {
     let network = Some(SimulatedNetwork::new(1));
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
     let cluster = joined(2, driver).await;
@@ -178,16 +178,16 @@ async fn groups_work_with_a_server_that_the_application_has_started() {
 }
 
 #[tokio::test]
-async fn one_process_of_the_cluster_keeps_a_name() {
+async fn only_one_process_keeps_a_cluster_name_after_a_conflict() {
     let (a, b) = pair().await;
-    let (told, mut ends) = mpsc::unbounded_channel();
+    let (sender, mut ends) = mpsc::unbounded_channel();
     let mut processes = Vec::new();
     for node in [&a, &b] {
-        let told = told.clone();
+        let sender = sender.clone();
         let process = node.spawn(|mut process| async move {
             process.trap_exit(true).await;
             if let Some(Input::Signal(Signal::Exit { reason, .. })) = process.receive().await {
-                told.send((process.id(), reason)).unwrap();
+                sender.send((process.id(), reason)).unwrap();
             }
         });
         processes.push(process.await.unwrap());
@@ -215,14 +215,14 @@ async fn one_process_of_the_cluster_keeps_a_name() {
 #[tokio::test]
 async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
     let (a, b) = pair().await;
-    let (told, mut heard) = mpsc::unbounded_channel();
+    let (sender, mut heard) = mpsc::unbounded_channel();
     let process = b.spawn(|mut process| async move {
         let unknown = process.subscribe("orders").await;
         assert_eq!(unknown, Err(NodeError::UnknownHandler("orders".into())));
         process.subscribe("default").await.unwrap();
-        told.send((process.node().id(), String::new())).unwrap();
+        sender.send((process.node().id(), String::new())).unwrap();
         while let Some(Input::Message(message)) = process.receive().await {
-            told.send((message.from, message.decode().unwrap())).unwrap();
+            sender.send((message.from, message.decode().unwrap())).unwrap();
         }
     });
     process.await.unwrap();
@@ -235,35 +235,36 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newcomer_does_not_take_the_name_of_a_running_process() {
-    // Whether it uses groups before it joins, waits for its join, and has a contact that uses groups.
+async fn a_joining_node_does_not_take_the_name_of_a_running_process() {
+    // Try all combinations: the joining node uses groups before it joins, it waits for the join to
+    // complete, and its contact uses groups.
     for case in 0..8 {
         let [is_early, waits, contact_has_server] = [1, 2, 4].map(|bit| case & bit != 0);
         let cluster = simulated(case, 3, Config::default()).await;
-        let [contact, home, newcomer] = [0, 1, 2].map(|number| cluster.node(number));
+        let [contact, home, joiner] = [0, 1, 2].map(|number| cluster.node(number));
         home.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
         let old = listener(home).await.0;
-        let new = listener(newcomer).await.0;
+        let new = listener(joiner).await.0;
         home.register_in_cluster("scheduler", old).await.unwrap();
-        for (node, uses_groups) in [(contact, contact_has_server), (newcomer, is_early)] {
+        for (node, uses_groups) in [(contact, contact_has_server), (joiner, is_early)] {
             if uses_groups {
                 node.groups().await.unwrap();
             }
         }
         pass(Duration::from_secs(5)).await;
         if waits {
-            newcomer.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
-            assert_eq!(newcomer.whereis_in_cluster("scheduler").await, Ok(Some(old)), "{case}");
+            joiner.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
+            assert_eq!(joiner.whereis_in_cluster("scheduler").await, Ok(Some(old)), "{case}");
         } else {
-            newcomer.join(cluster.contact(0)).await.unwrap();
+            joiner.join(cluster.contact(0)).await.unwrap();
         }
-        let result = newcomer.register_in_cluster("scheduler", new).await;
+        let result = joiner.register_in_cluster("scheduler", new).await;
         assert_eq!(result, Err(GroupError::Taken(old)), "{case}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_supervisor_that_loses_its_name_ends_with_its_children() {
+async fn a_supervisor_that_loses_its_cluster_name_exits_with_its_children() {
     let cluster = simulated(1, 2, Config::default()).await;
     let mut supervisors = Vec::new();
     for node in cluster.nodes() {
@@ -285,7 +286,7 @@ async fn a_supervisor_that_loses_its_name_ends_with_its_children() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_do_not_use_up_the_monitors_of_the_application() {
+async fn groups_do_not_count_against_the_monitor_limit() {
     let mut config = Config::default();
     config.processes.max_monitors = 4;
     let cluster = simulated(1, 1, config).await;

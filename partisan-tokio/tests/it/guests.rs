@@ -1,5 +1,5 @@
-//! Code of the application that runs within the node. Its errors do not affect the node, and what
-//! it holds is dropped when the node stops.
+//! Application code that runs inside the node, such as interposers and RPC functions. Its errors do
+//! not affect the node, and its state is dropped when the node stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use partisan_proto::messaging::interposition::{Passing, Verdict};
 use partisan_tokio::{Node, NodeError, ProcessName, RequestError, SendOptions, SpawnOptions};
 
 #[tokio::test]
-async fn messages_pass_when_an_interposer_panics() {
+async fn messages_are_still_delivered_when_an_interposer_panics() {
     let (a, b) = pair().await;
     for node in [&a, &b] {
         node.interpose("panics", |_: &Passing<'_>| -> Verdict { panic!("on purpose") });
@@ -71,7 +71,7 @@ async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
                     let name = ProcessName::new(&format!("p{number}")).unwrap();
                     let options = SpawnOptions::default().name(name).trap_exit();
                     let task = |mut process: partisan_tokio::Process| async move {
-                        // The process gets one exit signal, and ends.
+                        // The process exits on its first input, which is the exit signal.
                         process.receive().await;
                         partisan_tokio::ExitReason::Normal
                     };

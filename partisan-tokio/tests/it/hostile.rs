@@ -11,13 +11,13 @@ use partisan_proto::{Epoch, HandlerId, Incarnation, Instance, MessageId, NodeId,
 use partisan_tokio::{Node, Notification, Overflow, SendOptions};
 
 /// Checks that the two nodes work as before, over the same session.
-async fn unharmed(a: &Node, b: &Node) {
-    unharmed_by_a_member(a, b).await;
+async fn assert_unaffected(a: &Node, b: &Node) {
+    assert_delivery_works(a, b).await;
     assert_eq!(a.counters().protocol.sessions, 1, "the session has not moved");
 }
 
 /// Checks that messages and broadcasts arrive, over the first session between the nodes.
-async fn unharmed_by_a_member(a: &Node, b: &Node) {
+async fn assert_delivery_works(a: &Node, b: &Node) {
     let mut inbox = a.inbox().unwrap();
     let mut broadcasts = a.broadcasts("default", Overflow::Wait).unwrap();
     b.send(a.id(), "still here", &SendOptions::default()).await.unwrap();
@@ -50,7 +50,7 @@ async fn garbage_before_the_handshake_closes_that_connection() {
         })
         .await;
     }
-    unharmed(&a, &b).await;
+    assert_unaffected(&a, &b).await;
 }
 
 #[tokio::test]
@@ -61,11 +61,11 @@ async fn long_messages_before_the_end_of_the_handshake_are_refused() {
     raw.write(&[0, 0, 0x10, 0, 1]).await;
     assert_eq!(raw.frames_until_closed().await, []);
     assert_eq!(a.counters().protocol.malformed, 1);
-    unharmed(&a, &b).await;
+    assert_unaffected(&a, &b).await;
 }
 
 #[tokio::test]
-async fn a_frame_cut_short_and_a_silent_client_end_with_the_deadline() {
+async fn a_truncated_frame_and_a_silent_client_hit_the_handshake_timeout() {
     let mut quick = config();
     quick.connections.handshake_timeout = Duration::from_millis(200);
     let (a, b) = crate::support::pair_of(
@@ -91,7 +91,7 @@ async fn a_frame_cut_short_and_a_silent_client_end_with_the_deadline() {
     let mut gone = RawPeer::connect(&a).await;
     gone.write(&whole[..7]).await;
     drop(gone);
-    unharmed(&a, &b).await;
+    assert_unaffected(&a, &b).await;
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn messages_during_the_handshake_are_not_delivered_and_count_as_misbehavio
         }
     })
     .await;
-    unharmed(&a, &b).await;
+    assert_unaffected(&a, &b).await;
 }
 
 #[tokio::test]
@@ -127,10 +127,10 @@ async fn another_cluster_is_refused_with_the_reason() {
         matches!(event, Notification::PeerRefused { refusal: Refusal::Cluster, .. })
     };
     notified(&mut events, is_refusal).await;
-    unharmed(&a, &b).await;
+    assert_unaffected(&a, &b).await;
 }
 
-/// A broadcast from an unknown node, with these changes.
+/// A broadcast from an unknown node, modified by `change`.
 fn broadcast(change: impl FnOnce(&mut BroadcastMessage)) -> Frame {
     let origin = Instance { node: NodeId::from_u64(7), incarnation: Incarnation(1) };
     let mut message = BroadcastMessage {
@@ -146,7 +146,7 @@ fn broadcast(change: impl FnOnce(&mut BroadcastMessage)) -> Frame {
     Frame::Broadcast(message.into())
 }
 
-/// A relayed message from raw@h to `target`, with these changes.
+/// A relayed message from raw@h to `target`, with its header modified by `change`.
 fn relayed(target: NodeId, change: impl FnOnce(&mut RelayHeader)) -> Frame {
     let origin = name("raw@h").id();
     let incarnation = Incarnation(1);
@@ -186,11 +186,11 @@ async fn broadcasts_and_relayed_messages_on_the_membership_channel_end_the_sessi
         raw.frames_until_closed().await;
         eventually(|| a.counters().protocol.misbehaved > before as u64).await;
     }
-    unharmed_by_a_member(&a, &b).await;
+    assert_delivery_works(&a, &b).await;
 }
 
 #[tokio::test]
-async fn impossible_headers_close_only_their_own_connection() {
+async fn invalid_headers_close_only_their_own_connection() {
     let (a, b) = pair().await;
     let (membership, epoch) = RawPeer::open(&a, "membership", Epoch(0)).await;
     // Invalid flags of a broadcast; then invalid values of a relayed message.
@@ -218,7 +218,7 @@ async fn impossible_headers_close_only_their_own_connection() {
     }
     assert!(a.is_connected(&name("raw@h")), "its session continues");
     drop(membership);
-    unharmed_by_a_member(&a, &b).await;
+    assert_delivery_works(&a, &b).await;
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn forged_broadcasts_are_counted_and_not_delivered() {
     let message = soon(received.next()).await.unwrap();
     assert_eq!(message.from(), NodeId::from_u64(7));
     assert_eq!(received.try_recv(), None);
-    unharmed_by_a_member(&a, &b).await;
+    assert_delivery_works(&a, &b).await;
 }
 
 #[tokio::test]
@@ -256,8 +256,8 @@ async fn repeated_relayed_messages_are_forwarded_once() {
     assert!(message.relayed);
     assert_eq!(message.from, name("raw@h").id());
     drop(inbox);
-    // This takes the inbox of b, which must be empty.
-    unharmed_by_a_member(&b, &a).await;
+    // The check reopens b's inbox, and fails if a duplicate is still in it.
+    assert_delivery_works(&b, &a).await;
 }
 
 #[tokio::test]
@@ -294,5 +294,5 @@ async fn partitions_beyond_the_limit_are_refused() {
         raw.send(&control(ControlMessage::Relay(found))).await;
     }
     notified(&mut events, |note| matches!(note, Notification::RelayFailed { .. })).await;
-    unharmed_by_a_member(&a, &b).await;
+    assert_delivery_works(&a, &b).await;
 }

@@ -1,4 +1,4 @@
-//! Connections that strangers open and leave idle keep nobody out.
+//! Idle connections from unauthenticated clients cannot lock out other clients.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use partisan_tokio::{Node, Notification};
 
 use crate::support::{DEADLINE, RawPeer, contact, name, notified, settings, start};
 
-/// A node with little room, for which no time limit ends a connection during a test.
+/// A node that allows few pending connections, with timeouts too long to fire during a test.
 async fn small() -> Node {
     let mut settings = settings("a@127.0.0.1");
     settings.config.connections.max_pending = 8;
@@ -18,7 +18,7 @@ async fn small() -> Node {
 }
 
 #[tokio::test]
-async fn a_node_joins_past_silent_connections_from_its_own_address() {
+async fn a_node_joins_despite_idle_connections_from_its_own_address() {
     let a = small().await;
     let mut events = a.events();
     let mut idle = Vec::new();
@@ -32,7 +32,7 @@ async fn a_node_joins_past_silent_connections_from_its_own_address() {
 }
 
 #[tokio::test]
-async fn a_node_joins_past_refused_strangers_that_do_not_close() {
+async fn a_node_joins_despite_rejected_clients_that_stay_connected() {
     let a = small().await;
     let mut refused = Vec::new();
     for _ in 0..30 {
@@ -49,7 +49,7 @@ async fn a_node_joins_past_refused_strangers_that_do_not_close() {
 
 #[cfg(feature = "http")]
 #[tokio::test]
-async fn a_probe_is_answered_past_idle_http_connections() {
+async fn a_health_probe_succeeds_despite_idle_http_connections() {
     use crate::support::{address, soon};
     use partisan_tokio::{HttpOptions, NodeEvent};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -70,7 +70,7 @@ async fn a_probe_is_answered_past_idle_http_connections() {
     probe.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     soon(probe.read_to_string(&mut answer)).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    // The newest idle connection is still open, so no time limit has made the room.
+    // The newest idle connection is still open, so the probe's slot was not freed by a timeout.
     let error = idle[139].try_read(&mut [0]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
     a.shutdown().await;

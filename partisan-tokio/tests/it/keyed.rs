@@ -1,4 +1,4 @@
-//! Keyed servers and fencing numbers, over TCP.
+//! Keyed servers and fencing tokens, over TCP.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ struct Counter(Activation, u64);
 
 impl Protocol for Counter {
     type Call = u64;
-    /// The sum, the fencing number and the node.
+    /// The sum, the fencing token and the hosting node.
     type Reply = (u64, u64, NodeId);
     type Cast = Never;
 }
@@ -53,7 +53,7 @@ impl GenServer for Counter {
 #[tokio::test]
 async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     let directory = tempfile::tempdir().unwrap();
-    // Servers take none of these.
+    // Keyed servers do not count against these limits.
     let mut config = Config::default();
     (config.processes.max_monitors, config.processes.max_timers) = (8, 8);
     let cluster = LocalCluster::builder(3).config(config).state_dir(directory.path());
@@ -98,12 +98,12 @@ async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     assert!(directory.path().join(format!("fence-{}", cluster.node(0).id())).exists());
 }
 
-/// Counts in memory, and saves the count at its end.
+/// Counts in memory, and saves the count when it terminates.
 #[derive(Debug)]
 struct Saver {
     activation: Activation,
     count: u64,
-    /// Tells that a handler has begun, and lets it go on.
+    /// A handler waits here twice: to signal that it has started, and for permission to continue.
     steps: Arc<Barrier>,
     saved: Arc<Mutex<(u64, Option<StopCause>)>>,
 }
@@ -132,7 +132,7 @@ impl AsyncServer for Saver {
     async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
         let saved = self.saved.clone();
         let last = (self.count, self.activation.stop_cause());
-        // The write takes another task, as one to a database does.
+        // The write runs in another task, as a database write would.
         let write = async move { *saved.lock().await = last };
         _ = tokio::spawn(write).await;
     }
@@ -140,7 +140,7 @@ impl AsyncServer for Saver {
 
 /// Node 0 votes and only calls, nodes 1 and 2 run the servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_ends() {
+async fn shutdown_awaits_the_running_call_and_final_write_and_a_hung_handler_is_killed() {
     let cluster = LocalCluster::builder(3).start().await.unwrap();
     let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(3));
     cluster.node(0).leases(voters.clone()).await.unwrap();
@@ -167,7 +167,7 @@ async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_
     let stop = async {
         steps.wait().await;
         let (node, _) = hosts.iter().find(|(_, host)| host.counts().servers() == 1).unwrap();
-        // The stop has begun when the next call waits in the router.
+        // Once the next call is queued in the router, the shutdown has begun.
         let next = async {
             while client.counts().waiting() == 0 {
                 tokio::task::yield_now().await;
@@ -181,7 +181,7 @@ async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_
     assert_eq!((count, saved.lock().await.0), (3, 2));
     assert!(saved.lock().await.1.is_some());
 
-    // The caller is on the node of the server, and gives up.
+    // A caller on the server's own node times out, and leaves the handler hanging.
     let (_, host) = hosts.iter().find(|(node, _)| node.id() == next_node).unwrap();
     host.call_with("a", &false, DEADLINE).await.unwrap();
     assert_eq!(
@@ -192,7 +192,7 @@ async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_
     assert_eq!(host.counts().crashes(), 1);
 }
 
-/// Loads in its start, and rings at the time of day that a call names.
+/// Fails to start unless its key is a number. A call sets a timer for a wall-clock time.
 #[derive(Debug)]
 struct Bell(Activation, mpsc::UnboundedSender<Duration>);
 
@@ -219,7 +219,7 @@ impl AsyncServer for Bell {
 }
 
 #[tokio::test]
-async fn a_timer_outlasts_the_idle_time_and_fires_at_the_real_time_of_day() {
+async fn a_timer_outlasts_the_idle_timeout_and_fires_at_its_wall_clock_time() {
     let cluster = LocalCluster::builder(2).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! Stated limits of keyed servers, over TCP.
+//! Explicitly configured ("stated") concurrency limits of keyed servers, over TCP.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::support::DEADLINE;
 
-/// Answers `None` from memory. Any other call reports that it has begun, and ends when the test lets it.
+/// A mock database client. It replies to `None` immediately. For any other call it sends the test a
+/// handle, and blocks until the test drops it.
 #[derive(Debug)]
 struct Client(mpsc::UnboundedSender<oneshot::Sender<()>>);
 
@@ -29,7 +30,7 @@ impl AsyncServer for Client {
 }
 
 #[tokio::test]
-async fn kinds_share_a_stated_limit_and_the_metrics_name_it() {
+async fn server_kinds_share_a_configured_concurrency_limit_that_the_metrics_name() {
     let cluster = LocalCluster::builder(2).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     let (host, caller) = (cluster.node(0), cluster.node(1));

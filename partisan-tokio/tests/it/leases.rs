@@ -1,4 +1,4 @@
-//! Names that never belong to two processes of the cluster.
+//! Leases: distributed locks that at most one process holds at a time.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,8 @@ use partisan_tokio::{
 
 use crate::support::{DEADLINE, joined, notified, pass, simulated_driver, soon};
 
-/// The time between two attempts.
-const MOMENT: Duration = Duration::from_millis(50);
+/// The delay between retries.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 const LENGTH: Duration = Duration::from_secs(3);
 
 async fn worker(node: &Node) -> ProcessId {
@@ -24,12 +24,12 @@ async fn worker(node: &Node) -> ProcessId {
     node.spawn(wait).await.unwrap()
 }
 
-/// Tries again until enough nodes can vote.
+/// Acquires the lease `writer`, and retries while no quorum is available.
 async fn acquire(leases: &Leases, process: ProcessId) -> Result<Instant, LeaseError> {
     soon(async {
         loop {
             match leases.acquire("writer", process).await {
-                Err(LeaseError::Unavailable) => pass(MOMENT).await,
+                Err(LeaseError::Unavailable) => pass(RETRY_DELAY).await,
                 other => return other,
             }
         }
@@ -37,9 +37,9 @@ async fn acquire(leases: &Leases, process: ProcessId) -> Result<Instant, LeaseEr
     .await
 }
 
-/// In virtual time, since a busy machine could miss the end of a short lease.
+/// Runs in virtual time, because a busy machine could miss the expiry of a short lease.
 #[tokio::test(start_paused = true)]
-async fn a_lease_has_one_holder_which_does_not_outlive_its_votes() {
+async fn a_lease_has_one_holder_which_is_killed_when_the_quorum_is_lost() {
     let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
     let nodes = cluster.nodes();
     let names: Vec<NodeName> = nodes.iter().map(Node::name).collect();
@@ -57,11 +57,11 @@ async fn a_lease_has_one_holder_which_does_not_outlive_its_votes() {
     assert_eq!(leases[2].holder("writer").await, Ok(Some(first)));
     assert_eq!(leases[0].acquire("writer", second).await, Err(LeaseError::NotHere(second)));
 
-    // The lease of a process that ends is free without a wait for the end of the lease.
+    // When the holder exits, the lease is released without waiting for its expiry.
     nodes[0].exit(first, ExitReason::Kill).await.unwrap();
     soon(async {
         while acquire(&leases[1], second).await.is_err() {
-            pass(MOMENT).await;
+            pass(RETRY_DELAY).await;
         }
     })
     .await;
@@ -74,7 +74,7 @@ async fn a_lease_has_one_holder_which_does_not_outlive_its_votes() {
 }
 
 #[tokio::test]
-async fn nodes_with_other_options_are_named() {
+async fn conflicting_lease_options_are_rejected_with_the_id_of_the_node() {
     let cluster = LocalCluster::builder(1).start().await.unwrap();
     let node = cluster.node(0);
     let options = LeaseOptions::new(&[node.name()]);
@@ -113,11 +113,11 @@ impl Voters {
         holder
     }
 
-    fn lives(&self, holder: ProcessId) -> bool {
+    fn is_alive(&self, holder: ProcessId) -> bool {
         self.cluster.node(0).processes().contains(&holder)
     }
 
-    /// Lets the first node send to each other one as much as it can.
+    /// Saturates the links from the first node to all others with bulk data.
     fn flood(&self) {
         for other in &self.cluster.nodes()[1..] {
             let node = self.cluster.node(0).clone();
@@ -133,29 +133,29 @@ impl Voters {
         }
     }
 
-    /// Waits until a process of the last node has the lease. The holder must have ended by then.
+    /// Waits until a process on the last node acquires the lease. `holder` must be dead by then.
     async fn take_over_from(&self, holder: ProcessId) {
         let next = worker(self.cluster.nodes().last().unwrap()).await;
         let leases = self.leases.last().unwrap();
         soon(async {
             while leases.acquire("writer", next).await.is_err() {
-                pass(MOMENT).await;
+                pass(RETRY_DELAY).await;
             }
         })
         .await;
-        assert!(!self.lives(holder), "two processes hold the lease");
+        assert!(!self.is_alive(holder), "two processes hold the lease");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
+async fn bulk_traffic_neither_blocks_renewals_nor_delays_killing_a_partitioned_holder() {
     let voters = Voters::start(1, 3).await;
     let node = voters.cluster.node(0);
     let holder = voters.holder().await;
     let mut events = node.events();
     voters.flood();
     pass(LENGTH * 3).await;
-    assert!(voters.lives(holder));
+    assert!(voters.is_alive(holder));
 
     voters.cluster.nodes()[1..].iter().for_each(|other| voters.network.cut(node.id(), other.id()));
     voters.take_over_from(holder).await;
@@ -167,7 +167,7 @@ async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_ends_without_the_help_of_its_lease_server() {
+async fn a_holder_is_killed_even_if_its_lease_server_is_suspended_or_dead() {
     for reason in [LeaseLoss::NotRenewed, LeaseLoss::ServerEnded] {
         let voters = Voters::start(2, 3).await;
         let node = voters.cluster.node(0);
@@ -186,7 +186,7 @@ async fn a_holder_ends_without_the_help_of_its_lease_server() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long tier"]
-async fn of_simultaneous_candidates_one_wins_and_the_others_learn_which() {
+async fn one_concurrent_candidate_wins_and_the_others_learn_the_winner() {
     for (count, silent) in [(2, 0), (3, 0), (5, 0), (3, 1), (5, 2)] {
         let voters = Voters::start(3, count).await;
         let (live, gone) = voters.cluster.nodes().split_at(count - silent);
@@ -219,17 +219,17 @@ async fn a_rolling_restart_that_waits_for_readiness_kills_no_holder() {
         assert!(matches!(node.ready().await, Err(HealthError::NotVoting { .. })));
         soon(async {
             while node.ready().await.is_err() {
-                pass(MOMENT).await;
+                pass(RETRY_DELAY).await;
             }
         })
         .await;
     }
     pass(LENGTH).await;
-    assert!(voters.lives(holder));
+    assert!(voters.is_alive(holder));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_check_of_a_holder_follows_virtual_time() {
+async fn lease_validity_follows_virtual_time() {
     let voters = Voters::start(5, 3).await;
     let node = voters.cluster.node(0);
     let holder = worker(voters.cluster.node(0)).await;
@@ -246,7 +246,7 @@ async fn the_check_of_a_holder_follows_virtual_time() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long tier"]
-async fn many_leases_are_kept_and_given_back_together() {
+async fn many_leases_are_renewed_and_released_in_batches() {
     let voters = Voters::start(6, 3).await;
     let node = voters.cluster.node(0);
     let holder = worker(voters.cluster.node(0)).await;
@@ -258,7 +258,7 @@ async fn many_leases_are_kept_and_given_back_together() {
     }
     let calls = node.counters().protocol.calls.asked;
     pass(LENGTH).await;
-    assert!(voters.lives(holder));
+    assert!(voters.is_alive(holder));
     assert_eq!(node.counters().protocol.calls.asked, calls, "renewals need no call each");
 
     node.exit(holder, ExitReason::Kill).await.unwrap();
@@ -269,7 +269,7 @@ async fn many_leases_are_kept_and_given_back_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its_end() {
+async fn a_holder_keeps_its_lease_during_the_shutdown_grace_period_and_releases_it_on_exit() {
     let voters = Voters::start(5, 3).await;
     let node = voters.cluster.node(0);
     let last = voters.cluster.node(2);
@@ -280,9 +280,9 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
     let finish = async {
         holder.receive().await.expect("the exit signal of the node");
         assert!(node.ready().await.is_err());
-        // Longer than a lease, and shorter than the grace.
+        // Wait longer than a lease, but shorter than the grace period.
         for _ in 0..80 {
-            pass(MOMENT).await;
+            pass(RETRY_DELAY).await;
         }
         assert_eq!(voters.leases[2].holder("writer").await, Ok(Some(id)));
         drop(holder);
@@ -303,7 +303,7 @@ async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
     let leases = cluster.node(0).leases(options).await.unwrap();
     let holder = worker(cluster.node(0)).await;
     // A new voter does not vote for one lease length.
-    let mut attempts = tokio::time::interval(MOMENT);
+    let mut attempts = tokio::time::interval(RETRY_DELAY);
     soon(async {
         while leases.acquire("writer", holder).await.is_err() {
             attempts.tick().await;

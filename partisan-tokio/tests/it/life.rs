@@ -44,7 +44,7 @@ async fn an_address_that_is_not_ours_or_does_not_resolve_is_an_error() {
 }
 
 #[tokio::test]
-async fn listening_everywhere_needs_something_to_advertise() {
+async fn a_node_on_a_wildcard_address_advertises_its_host_or_the_configured_address() {
     let everywhere = || [address("0.0.0.0:0")];
     let by_name = Node::start(settings("a@127.0.0.1").listen(everywhere())).await.unwrap();
     assert!(by_name.spec().addresses()[0].to_string().starts_with("127.0.0.1:"));
@@ -54,7 +54,7 @@ async fn listening_everywhere_needs_something_to_advertise() {
 }
 
 #[tokio::test]
-async fn waiting_for_a_join_that_cannot_succeed_ends_at_the_deadline() {
+async fn sync_join_times_out_if_the_join_cannot_succeed() {
     let a = start("a@127.0.0.1").await;
     let unresolved = partisan_tokio::Contact::at(address("no-such-host.invalid:1"));
     let short = std::time::Duration::from_millis(300);
@@ -157,7 +157,7 @@ async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
 }
 
 #[tokio::test]
-async fn a_slow_subscriber_is_told_how_many_events_it_missed() {
+async fn a_slow_subscriber_learns_how_many_events_it_missed() {
     let mut settings = settings("a@127.0.0.1");
     settings.driver.event_queue = 1;
     let (a, b) = crate::support::pair_of(settings, crate::support::settings("b@127.0.0.1")).await;

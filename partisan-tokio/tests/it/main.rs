@@ -1,5 +1,5 @@
-//! Nodes over real TCP, and the program `partisan`: one program of tests, since each more takes long to
-//! link. What counts allocations is a program of its own.
+//! Integration tests of nodes over real TCP and of the `partisan` binary. They share one test
+//! binary, because each additional one is slow to link. The allocation tests have their own.
 
 mod addresses;
 mod async_servers;

@@ -31,8 +31,8 @@ async fn neighbors_are_reported_and_listed() {
     notified(&mut events, |note| *note == here).await;
 }
 
-/// Starts two nodes with this manager, connects them and sends messages in every way.
-async fn meet(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig) -> bool) {
+/// Connects two nodes with this manager, and checks a relayed message and a broadcast.
+async fn check_manager(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig) -> bool) {
     let mut nodes = Vec::new();
     for (name, tag) in ["a@127.0.0.1", "b@127.0.0.1"].into_iter().zip(tags) {
         let settings = Settings::from_toml(&format!("name = '{name}'\n[config.manager.{manager}"));
@@ -61,22 +61,27 @@ async fn meet(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig) -> bool)
 #[tokio::test]
 async fn every_manager_can_be_chosen_in_the_settings() {
     let pluggable = |config: &ManagerConfig| matches!(config, ManagerConfig::Pluggable(_));
-    meet("pluggable]\nfanout = 2", ["", ""], pluggable).await;
-    meet("pluggable.strategy.scamp-v1]\ncopies = 2", ["", ""], pluggable).await;
-    meet("pluggable.strategy.scamp-v2]", ["", ""], pluggable).await;
+    check_manager("pluggable]\nfanout = 2", ["", ""], pluggable).await;
+    check_manager("pluggable.strategy.scamp-v1]\ncopies = 2", ["", ""], pluggable).await;
+    check_manager("pluggable.strategy.scamp-v2]", ["", ""], pluggable).await;
     let hyparview = |config: &ManagerConfig| matches!(config, ManagerConfig::HyParView(_));
-    meet("hyparview]\nactive_size = 3\n[config.manager.hyparview.xbot]", ["", ""], hyparview).await;
+    check_manager(
+        "hyparview]\nactive_size = 3\n[config.manager.hyparview.xbot]",
+        ["", ""],
+        hyparview,
+    )
+    .await;
     let star = |config: &ManagerConfig| matches!(config, ManagerConfig::ClientServer(_));
-    meet("client-server]\nservers = 1", ["server", "client"], star).await;
+    check_manager("client-server]\nservers = 1", ["server", "client"], star).await;
     let fixed = |config: &ManagerConfig| matches!(config, ManagerConfig::Static(_));
-    meet("static]", ["", ""], fixed).await;
+    check_manager("static]", ["", ""], fixed).await;
 }
 
 /// The full mesh manager, which also asks for the cost of each link.
 #[derive(Debug)]
 struct CostAsking {
     inner: Pluggable,
-    /// The sum of all answers. An unknown cost counts as 1,000.
+    /// The sum of all costs that the oracle returned. An unknown cost counts as 1,000.
     cost: Arc<AtomicU32>,
 }
 
@@ -149,7 +154,7 @@ impl CostOracle for Seven {
 }
 
 #[tokio::test]
-async fn a_custom_manager_runs_and_the_oracle_answers_its_questions() {
+async fn a_custom_manager_runs_and_the_cost_oracle_answers_its_queries() {
     let cost = Arc::new(AtomicU32::new(0));
     let told = Arc::clone(&cost);
     let a = Node::start_with(settings("a@127.0.0.1"), |options| {

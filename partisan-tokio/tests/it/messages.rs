@@ -42,7 +42,7 @@ async fn named_destinations_and_the_node_itself_are_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn order_holds_for_each_key_on_four_lanes() {
+async fn messages_with_the_same_ordering_key_stay_in_order_on_four_lanes() {
     let (a, b) = pair().await;
     let bulk = a.channel("bulk").unwrap();
     let mut inbox = b.inbox().unwrap();
@@ -68,7 +68,7 @@ async fn order_holds_for_each_key_on_four_lanes() {
 }
 
 #[tokio::test]
-async fn a_receiver_that_stalls_makes_try_send_fail_and_send_wait_within_bounds() {
+async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
     let tight = DriverConfig {
         lane_queue_bytes: 64 << 10,
         mailbox_messages: 16,
@@ -78,8 +78,7 @@ async fn a_receiver_that_stalls_makes_try_send_fail_and_send_wait_within_bounds(
     let mut inbox = b.inbox().unwrap();
     let payload = Bytes::from(vec![1; 8 << 10]);
     let mut sent = 0_u32;
-    // The buffers of the operating system are not limited by these settings, but they are full at
-    // some time.
+    // These settings do not limit the socket buffers, but those fill up eventually.
     soon(async {
         let mut refusals = 0;
         while refusals < 1_000 {
@@ -124,7 +123,7 @@ async fn a_shutdown_delivers_everything_that_was_queued_even_to_a_slow_receiver(
     }
     let stopping = tokio::spawn(async move { a.shutdown().await });
     for _ in 0..4_000 {
-        // A goodbye that was sent too early would arrive long before the last message is received.
+        // Read slowly, so that a premature goodbye would arrive long before the last message.
         for _ in 0..20 {
             tokio::task::yield_now().await;
         }
@@ -187,7 +186,7 @@ async fn two_nodes_in_one_process_share_nothing() {
 }
 
 #[tokio::test]
-async fn other_kinds_pass_a_lane_that_callers_keep_full() {
+async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
     let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
     let cluster = joined(2, tight).await;
     let (a, b) = (cluster.node(0), cluster.node(1));

@@ -16,7 +16,7 @@ use partisan_tokio::{
 };
 use tokio::sync::mpsc;
 
-/// A host that starts counters. Each begins with the length of its arguments.
+/// Starts a supervisor that hosts counters. The initial count is the length of the arguments.
 async fn host(node: &Node) -> Ends {
     let (ended, ends) = mpsc::unbounded_channel();
     let counter = ChildSpec::with_args("counter", move |args| {
@@ -46,7 +46,7 @@ async fn child(owner: &ServerHandle<Supervisor>) -> ChildInfo {
     }
 }
 
-/// Waits until the child is another process than `before`.
+/// Waits until the child has been restarted, so that its process differs from `before`.
 async fn another(owner: &ServerHandle<Supervisor>, before: ProcessId) -> ProcessId {
     soon(async {
         loop {
@@ -60,7 +60,7 @@ async fn another(owner: &ServerHandle<Supervisor>, before: ProcessId) -> Process
 }
 
 #[tokio::test]
-async fn a_child_on_another_node_is_started_again_and_ends_with_its_supervisor() {
+async fn a_remote_child_is_restarted_and_exits_with_its_supervisor() {
     let (a, b) = pair().await;
     let mut ends = host(&b).await;
     let owner = owner(&a, &b).await;
@@ -100,7 +100,7 @@ async fn a_child_whose_node_is_down_is_started_once_the_node_is_back() {
 }
 
 #[tokio::test]
-async fn children_end_when_the_node_of_their_supervisor_stops() {
+async fn children_exit_when_the_node_of_their_supervisor_stops() {
     let (a, b) = pair().await;
     let mut ends = host(&b).await;
     owner(&a, &b).await;

@@ -1,4 +1,4 @@
-//! Nodes that restart or move to other addresses find their cluster again, and joins go on until
+//! Nodes rejoin their cluster after a restart or an address change, and joins are retried until
 //! they succeed.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::{CloseReason, ClusterName, DialError, JoinError, Notification, Refusal};
 use partisan_tokio::{Address, Node, Settings};
 
-/// So few that each node is a neighbor of all others.
+/// Small enough that each node is a neighbor of all others.
 const NODES: usize = 4;
 
 /// Settings with short intervals, so that the tests need not wait for them.
@@ -56,9 +56,9 @@ async fn a_hyparview_seed_that_lost_its_state_is_found_by_its_cluster() {
     nodes[0].abort().await;
     nodes[1].wait_until(DEADLINE, |view| view.neighbors.len() == NODES - 2).await.unwrap();
     nodes[0] = Node::start(hyparview(0).listen([address])).await.unwrap();
-    let newcomer = Node::start(hyparview(NODES)).await.unwrap();
-    newcomer.sync_join(contact(&nodes[0]), DEADLINE).await.unwrap();
-    nodes.push(newcomer);
+    let joiner = Node::start(hyparview(NODES)).await.unwrap();
+    joiner.sync_join(contact(&nodes[0]), DEADLINE).await.unwrap();
+    nodes.push(joiner);
     all_are_neighbors(&nodes).await;
 }
 
@@ -80,7 +80,7 @@ async fn hyparview_nodes_that_return_at_each_others_addresses_find_each_other() 
 }
 
 #[tokio::test]
-async fn a_join_goes_on_until_the_contact_is_in_the_right_cluster() {
+async fn a_join_is_retried_until_the_contact_is_in_the_right_cluster() {
     let mut elsewhere = settings("a@127.0.0.1");
     elsewhere.config.cluster = ClusterName::new("elsewhere").unwrap();
     let wrong = Node::start(elsewhere).await.unwrap();

@@ -1,4 +1,4 @@
-//! Functions of other nodes over real TCP, and processes spawned there.
+//! Remote procedure calls and remote spawning, over real TCP.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -61,7 +61,7 @@ async fn a_function_can_be_called_from_every_node() {
 }
 
 #[tokio::test]
-async fn failures_keep_their_class() {
+async fn each_kind_of_rpc_failure_has_its_own_error() {
     let (a, b) = pair().await;
     a.register_function("halve", halve).unwrap();
     a.register_function("panic", |text: String| async move {
@@ -106,7 +106,7 @@ async fn a_result_that_contains_an_error_value_is_not_a_failure() {
 }
 
 #[tokio::test]
-async fn requests_and_answers_that_are_too_long_fail_with_the_reason() {
+async fn oversized_requests_and_replies_fail_with_the_reason() {
     let mut small = crate::support::config();
     small.connections.max_frame = 64 << 10;
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").config(small)).await;
@@ -206,7 +206,7 @@ async fn a_cast_runs_the_function_and_ignores_its_result() {
 }
 
 #[tokio::test]
-async fn a_timeout_of_zero_and_one_beyond_the_clock_are_allowed() {
+async fn zero_and_maximum_timeouts_are_allowed() {
     let (a, b) = pair().await;
     a.register_function("halve", halve).unwrap();
     let none = b.rpc::<_, u64>(a.id(), "halve", &2_u64, Duration::ZERO).await;
@@ -231,7 +231,7 @@ async fn functions_can_be_removed_and_have_their_own_set_of_names() {
 }
 
 #[tokio::test]
-async fn stopping_a_node_ends_the_functions_that_outlast_the_grace() {
+async fn shutdown_cancels_functions_that_outlast_the_grace_period() {
     let hasty =
         DriverConfig { process_grace: Duration::from_millis(50), ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
@@ -250,7 +250,7 @@ async fn stopping_a_node_ends_the_functions_that_outlast_the_grace() {
     assert_eq!(Arc::strong_count(&running), 1, "nothing of it is left");
 }
 
-/// Sends its word to `to`, waits for a message, and ends with the word as its reason.
+/// Sends `word` to `to`, waits for a message, and exits with `word` as its reason.
 async fn greeter(mut process: Process, (to, word): (ProcessId, String)) -> ExitReason {
     process.send(to, &word).await.unwrap();
     process.receive().await;
@@ -319,7 +319,7 @@ async fn spawning_remotely_with_a_monitor_or_a_link_reports_every_exit_reason() 
 }
 
 #[tokio::test]
-async fn a_remotely_spawned_process_starts_with_its_options_or_ends_with_its_spawner() {
+async fn a_remotely_spawned_process_starts_with_its_options_or_exits_with_its_spawner() {
     let (a, b) = pair().await;
     a.register_spawnable("greeter", greeter).unwrap();
     let mut process = trapping(&b).await;
@@ -338,7 +338,7 @@ async fn a_remotely_spawned_process_starts_with_its_options_or_ends_with_its_spa
         })
         .await;
     }
-    // The spawner ends before it permits the new process to start.
+    // The spawner is killed before it permits the new process to start.
     let before = a.processes();
     for _ in 0..20 {
         let there = a.id();

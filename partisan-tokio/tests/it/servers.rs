@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, failed, me, named, pair, soon, start, why};
+use crate::support::{DEADLINE, exit_reason, failed, me, named, pair, soon, start};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerProcess, ServerRef, Status,
@@ -16,7 +16,7 @@ use partisan_tokio::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-/// A bank that keeps one sum. The tests choose how it starts and ends.
+/// A server that stores one sum. The tests choose how it starts and exits.
 #[derive(Debug, Default)]
 struct Bank {
     sum: u64,
@@ -63,7 +63,7 @@ impl GenServer for Bank {
         match self.begin {
             Begin::Well => Init::Run(Next::Wait),
             Begin::Ignore => Init::Ignore,
-            Begin::Stop => Init::stop(why("no money")),
+            Begin::Stop => Init::stop(exit_reason("no money")),
             Begin::Panic => panic!("robbed"),
         }
     }
@@ -151,7 +151,7 @@ async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
     let node = start("a@127.0.0.1").await;
     for (begin, error) in [
         (Begin::Ignore, ServerStartError::Ignored),
-        (Begin::Stop, ServerStartError::Init(why("no money"))),
+        (Begin::Stop, ServerStartError::Init(exit_reason("no money"))),
         (Begin::Panic, ServerStartError::Init(ExitReason::panicked("robbed"))),
     ] {
         let bank = ServerProcess::new(Bank { begin, ..Bank::default() });
@@ -170,7 +170,7 @@ async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
 }
 
 #[tokio::test]
-async fn stopping_waits_for_the_end_and_reports_how_it_ended() {
+async fn stop_waits_for_the_exit_and_reports_its_outcome() {
     let (a, b) = pair().await;
     let there = b.server::<Bank>(bank(&a).await.reference().clone());
     assert_eq!(there.stop(ExitReason::Shutdown, DEADLINE).await, Ok(()));
@@ -180,7 +180,7 @@ async fn stopping_waits_for_the_end_and_reports_how_it_ended() {
 }
 
 #[tokio::test]
-async fn callers_learn_why_a_server_ended() {
+async fn callers_get_the_exit_reason_of_the_server() {
     let (a, b) = pair().await;
     for (ask, reason) in [
         (Ask::Stop(ExitReason::Shutdown), ExitReason::Shutdown),
@@ -198,7 +198,7 @@ async fn callers_learn_why_a_server_ended() {
 }
 
 #[tokio::test]
-async fn an_answer_may_come_later_from_another_node_or_not_in_time() {
+async fn a_reply_can_be_deferred_sent_from_another_node_or_too_late() {
     let (a, b) = pair().await;
     let here = bank(&a).await;
     let later = here.send_request(&Ask::SumLater, DEADLINE).await.unwrap();
@@ -237,7 +237,7 @@ async fn a_group_calls_all_servers_of_one_name() {
 }
 
 #[tokio::test]
-async fn a_server_ends_with_its_parent_and_its_node_after_its_terminate() {
+async fn a_server_runs_terminate_when_its_parent_exits_or_its_node_stops() {
     let node = start("a@127.0.0.1").await;
     let (tell, mut ended) = mpsc::unbounded_channel();
     let bank = || ServerProcess::new(Bank { ended: Some(tell.clone()), ..Bank::default() });
@@ -245,8 +245,8 @@ async fn a_server_ends_with_its_parent_and_its_node_after_its_terminate() {
     let parent = me(&node).await;
     let id = parent.id();
     parent.start_link(options(), bank()).await.unwrap();
-    node.exit(id, why("the parent's")).await.unwrap();
-    assert_eq!(soon(ended.recv()).await, Some(why("the parent's")));
+    node.exit(id, exit_reason("the parent's")).await.unwrap();
+    assert_eq!(soon(ended.recv()).await, Some(exit_reason("the parent's")));
     node.start_server_with(options(), bank()).await.unwrap();
     node.shutdown().await;
     assert_eq!(ended.recv().await, Some(ExitReason::Shutdown));
@@ -258,10 +258,10 @@ async fn a_parent_can_monitor_a_server_from_its_start() {
     let mut parent = me(&node).await;
     let process = ServerProcess::new(Bank::default());
     let (bank, number) = parent.start_monitor(StartOptions::default(), process).await.unwrap();
-    bank.stop(why("enough"), None).await.unwrap();
+    bank.stop(exit_reason("enough"), None).await.unwrap();
     match soon(parent.receive()).await {
         Some(Input::Signal(Signal::Down { number: told, reason, .. })) => {
-            assert_eq!((told, reason), (number, why("enough")));
+            assert_eq!((told, reason), (number, exit_reason("enough")));
         }
         other => panic!("{other:?}"),
     }
@@ -315,8 +315,8 @@ async fn a_wrong_type_is_a_typed_error_on_either_side() {
     other.cast(&"x".repeat(100)).await;
     let there = b.server::<Bank>(here.process().unwrap());
     assert!(there.call(&Ask::Sum).await.unwrap() > 100);
-    // An empty text decodes as the first kind of call. The answer is a number that is not a valid
-    // text.
+    // An empty string decodes as the first variant, `Ask::Sum`. The reply is a number that does not
+    // decode as a string.
     here.replace_state(&300_u64).await.unwrap();
     let answer = other.call(&String::new()).await;
     assert!(matches!(answer, Err(RequestError::Decode(_))), "{answer:?}");

@@ -19,7 +19,7 @@ async fn cluster(network: &SimulatedNetwork, nodes: usize, config: Config) -> Lo
     LocalCluster::builder(nodes).config(config).driver(driver).start().await.unwrap()
 }
 
-/// Writes down what a node tells, with the time.
+/// Records a node's notifications with timestamps.
 fn follow(node: &Node, began: Instant) -> tokio::task::JoinHandle<Vec<String>> {
     let name = node.name();
     let mut events = node.events();
@@ -34,8 +34,8 @@ fn follow(node: &Node, began: Instant) -> tokio::task::JoinHandle<Vec<String>> {
     })
 }
 
-/// Some eventful minutes of eight nodes.
-async fn story(seed: u64) -> (u64, Vec<String>) {
+/// Runs eight nodes through partitions and restarts. Returns the network's fingerprint and a trace.
+async fn run_scenario(seed: u64) -> (u64, Vec<String>) {
     let network = SimulatedNetwork::new(seed);
     let manager = ManagerConfig::from(HyParViewConfig::default());
     let mut cluster = cluster(&network, 8, Config { manager, ..Config::default() }).await;
@@ -71,19 +71,19 @@ async fn story(seed: u64) -> (u64, Vec<String>) {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long tier"]
-async fn the_life_of_a_cluster_repeats_exactly() {
-    let (first, events) = story(1).await;
-    let (again, same) = story(1).await;
+async fn a_simulated_cluster_run_is_deterministic() {
+    let (first, events) = run_scenario(1).await;
+    let (again, same) = run_scenario(1).await;
     assert!(events.len() > 50);
     let differ = events.iter().zip(&same).find(|(one, other)| one != other);
     assert_eq!(differ, None);
     assert_eq!((first, events.len()), (again, same.len()));
-    assert_ne!(story(2).await.0, first);
+    assert_ne!(run_scenario(2).await.0, first);
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_a_node_sends_does_not_depend_on_earlier_runs() {
-    /// A process passes a call on to another node, which answers it.
+    /// Delegates a call to another node, which replies. Returns the network's fingerprint.
     async fn passed_on(seed: u64) -> u64 {
         let network = SimulatedNetwork::new(seed);
         let cluster = cluster(&network, 2, Config::default()).await;
@@ -110,7 +110,7 @@ async fn what_a_node_sends_does_not_depend_on_earlier_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_is_noticed_and_loses_nothing_if_it_is_short() {
+async fn a_short_partition_loses_no_messages_and_a_long_one_is_detected() {
     let network = SimulatedNetwork::new(3);
     let cluster = cluster(&network, 2, Config::default()).await;
     cluster.join_all(MINUTE).await.unwrap();
@@ -138,7 +138,7 @@ async fn a_cut_is_noticed_and_loses_nothing_if_it_is_short() {
 
 #[tokio::test(start_paused = true)]
 async fn a_race_between_two_callers_depends_on_the_seed_alone() {
-    /// Two nodes read a counter and write it back, which loses an update if they cross.
+    /// Two nodes read a counter and write it back. Returns whether they raced and lost an update.
     async fn lost(seed: u64) -> bool {
         let network = SimulatedNetwork::new(seed);
         let cluster = cluster(&network, 3, Config::default()).await;

@@ -9,12 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Bytes in a second, in each direction of each connection.
+/// Bytes per second, in each direction of each connection.
 const RATE: usize = 1_000_000;
 
 /// Forwards connections to `target` slowly. Returns the address of this link.
 async fn slow_link(target: Address) -> Address {
-    // With small buffers, data is still on its way when the sender has written it.
+    // With small buffers, data is still in flight long after the sender has written it.
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(16 << 10).unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -43,7 +43,7 @@ async fn pass_slowly(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
     }
 }
 
-/// Settings with which a silent peer and a silent lane are given up after one second.
+/// Settings with which a silent peer or lane is declared dead after one second.
 fn impatient(name: &str) -> Settings {
     let mut settings = settings(name);
     let keep_alive = &mut settings.config.connections.keep_alive;

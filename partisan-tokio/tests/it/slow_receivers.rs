@@ -1,4 +1,4 @@
-//! Actors whose receivers do not read, calls on full lanes, and the order of a stop.
+//! Actors under backpressure: receivers that do not read, calls on full lanes, and shutdown order.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::support::{eventually, pair, pair_of, settings, soon, start};
 
 const MOMENT: Duration = Duration::from_millis(5);
 
-/// An actor that is a function of its inputs. `None` stands for its start.
+/// An actor that calls a closure for each input, and with `None` when it starts.
 struct Script<F>(F);
 
 impl<F> std::fmt::Debug for Script<F> {
@@ -48,7 +48,7 @@ async fn spawn(
     node.spawn_actor(Script(script)).await.unwrap()
 }
 
-/// A process that reads only when the test does, with room for one message.
+/// A process with a mailbox capacity of one, which only the test reads.
 async fn slow(node: &Node) -> Process {
     node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await.unwrap()
 }
@@ -65,7 +65,7 @@ async fn next_number(process: &mut Process) -> usize {
 }
 
 #[tokio::test]
-async fn an_actor_gets_timers_and_answers_but_no_work_while_its_receiver_does_not_read() {
+async fn an_actor_under_backpressure_gets_timers_and_replies_but_no_new_messages() {
     const COUNT: usize = 3 * OUTPUT_PAUSE;
     let (a, b) = pair().await;
     for (host, bytes) in [(&a, 8), (&b, 8 << 10)] {
@@ -99,7 +99,7 @@ async fn an_actor_gets_timers_and_answers_but_no_work_while_its_receiver_does_no
 }
 
 #[tokio::test]
-async fn messages_of_an_actor_to_itself_never_wait() {
+async fn messages_of_an_actor_to_itself_are_exempt_from_backpressure() {
     let node = start("a@127.0.0.1").await;
     let mut left = 5_000;
     let mut watcher = slow(&node).await;
@@ -118,7 +118,7 @@ async fn messages_of_an_actor_to_itself_never_wait() {
 }
 
 #[tokio::test]
-async fn an_actor_whose_output_grows_without_end_is_ended_and_reported() {
+async fn an_actor_with_unbounded_pending_output_is_killed_and_reported() {
     let node = start("a@127.0.0.1").await;
     let receiver = slow(&node).await;
     let long = numbered(0, OUTPUT_BYTES_MAX / 64);
@@ -161,7 +161,7 @@ async fn calls_of_an_actor_wait_for_a_full_lane_and_keep_their_order_with_messag
 }
 
 #[tokio::test]
-async fn streams_open_beside_streams_that_fill_their_lane() {
+async fn new_streams_open_while_other_streams_saturate_their_lane() {
     let (a, b) = pair().await;
     let name = ProcessName::new("files").unwrap();
     let mut listener = b.listen_for_streams(name.clone()).await.unwrap();
@@ -198,7 +198,7 @@ async fn a_deadline_does_not_refuse_a_message_on_a_monotonic_channel() {
 }
 
 #[tokio::test]
-async fn a_node_that_stops_lets_supervisors_end_their_children_in_reverse_order() {
+async fn shutdown_lets_supervisors_terminate_their_children_in_reverse_order() {
     let node = start("a@127.0.0.1").await;
     let (ended, mut ends) = mpsc::unbounded_channel();
     let mut tree = Supervisor::new(Strategy::OneForOne);
@@ -215,7 +215,7 @@ async fn a_node_that_stops_lets_supervisors_end_their_children_in_reverse_order(
 }
 
 #[tokio::test]
-async fn the_confirmation_of_a_stream_leaves_before_its_node_stops() {
+async fn a_stream_confirmation_is_flushed_before_shutdown() {
     let (a, b) = pair().await;
     let name = ProcessName::new("files").unwrap();
     let mut listener = b.listen_for_streams(name.clone()).await.unwrap();
@@ -233,7 +233,7 @@ async fn the_confirmation_of_a_stream_leaves_before_its_node_stops() {
 }
 
 #[tokio::test]
-async fn the_output_of_an_actor_leaves_before_its_node_stops() {
+async fn the_output_of_an_actor_is_flushed_before_shutdown() {
     const COUNT: usize = 2_000;
     let (a, b) = pair().await;
     let mut receiver = b.attach(SpawnOptions::default()).await.unwrap();

@@ -62,11 +62,12 @@ async fn a_membership_that_another_manager_wrote_is_renamed_and_kept() {
 }
 
 #[tokio::test]
-async fn a_membership_of_the_released_program_is_used_and_stays_readable_for_it() {
+async fn membership_state_stays_compatible_with_the_released_version() {
     let directory = tempfile::tempdir().unwrap();
     let before = stored(directory.path(), config()).await;
     let note = file(directory.path(), "n2@127.0.0.1", "manager");
-    // The released program writes no note about the manager, and does not change an existing one.
+    // The released version neither creates nor updates the `.manager` file, so it may be missing or
+    // stale.
     for change in [|note: &Path| fs::remove_file(note), |note: &Path| fs::write(note, "static 00")]
     {
         change(&note).unwrap();

@@ -35,7 +35,7 @@ async fn open_with(from: &Node, to: &Node, window: StreamWindow) -> (StreamWrite
     (writer.unwrap(), reader.unwrap())
 }
 
-/// Bytes that differ from place to place.
+/// Test data in which each byte depends on its offset.
 fn data(length: usize) -> Vec<u8> {
     (0..length).map(|place| (place ^ (place >> 8) ^ (place >> 16)) as u8).collect()
 }
@@ -57,7 +57,7 @@ async fn transfer(mut writer: StreamWriter, mut reader: StreamReader, length: us
 }
 
 #[tokio::test]
-async fn a_value_beyond_the_greatest_frame_arrives_whole() {
+async fn a_stream_larger_than_the_maximum_frame_arrives_intact() {
     let config = || {
         let mut config = Config::default();
         config.connections.max_frame = 100_000;
@@ -75,20 +75,20 @@ async fn a_value_beyond_the_greatest_frame_arrives_whole() {
 }
 
 #[tokio::test]
-async fn a_reader_that_pauses_holds_up_its_writer_and_nothing_else() {
+async fn a_paused_reader_blocks_only_its_writer_after_one_window() {
     for bytes in [64 << 10, 1 << 20, 8 << 20] {
         let written = write_to_a_paused_reader(StreamWindow::new(bytes).unwrap()).await;
         assert!((bytes..bytes + 450_000).contains(&written), "{written} in a window of {bytes}");
     }
 }
 
-/// Returns how many bytes the writer takes before it waits. All of them arrive later.
+/// Returns how many bytes the writer accepts before it blocks. Checks that all of them arrive.
 async fn write_to_a_paused_reader(window: StreamWindow) -> usize {
     let (a, b) = pair().await;
     let (mut writer, mut reader) = open_with(&a, &b, window).await;
     let mut written = 0;
     let block = data(10_000);
-    // Both nodes are idle once a call has gone to and fro some times and nothing more was taken.
+    // The writer counts as blocked once it has accepted nothing for 20 round trips.
     let mut quiet = 0;
     while quiet < 20 {
         match writer.write(&block).now_or_never() {
@@ -125,7 +125,7 @@ async fn a_stream_arrives_whole_if_a_node_allows_fewer_calls_than_its_window() {
 }
 
 #[tokio::test]
-async fn a_node_runs_as_long_as_its_streams() {
+async fn open_streams_keep_their_node_running() {
     let (a, b) = pair().await;
     let (writer, reader) = open(&a, &b).await;
     drop((a, b));
@@ -133,7 +133,7 @@ async fn a_node_runs_as_long_as_its_streams() {
 }
 
 #[tokio::test]
-async fn both_ends_learn_that_a_stream_is_over() {
+async fn both_ends_learn_that_a_stream_was_aborted() {
     let (a, b) = pair().await;
 
     let (mut writer, mut reader) = open(&a, &b).await;
@@ -144,7 +144,7 @@ async fn both_ends_learn_that_a_stream_is_over() {
     assert_eq!(line, "one line\n");
     drop(writer);
     while let Ok(piece) = reader.next().await {
-        assert_eq!(piece.unwrap(), "half a li", "a stream without its end has none");
+        assert_eq!(piece.unwrap(), "half a li", "an aborted stream must not report EOF");
     }
 
     let (writer, reader) = open(&a, &b).await;
@@ -202,7 +202,7 @@ async fn a_stream_that_nobody_accepts_is_refused() {
 }
 
 #[tokio::test]
-async fn each_end_keeps_what_became_of_the_stream() {
+async fn the_outcome_of_a_stream_is_sticky_at_both_ends() {
     let (a, b) = pair().await;
     let (mut writer, mut reader) = open(&a, &b).await;
     let read = async {
@@ -242,7 +242,7 @@ async fn a_sender_that_ignores_the_window_is_refused() {
     let opening = node.call_bytes((node.id(), depot()), opening, CallOptions::default());
     let (acceptance, _reader) = tokio::join!(opening, listener.accept());
     let (receiver, _window): (ProcessId, u32) = read_whole(&acceptance.unwrap()).unwrap();
-    // Each piece is withdrawn, so no limit of calls counts it.
+    // Each call times out and is canceled, so only the window can reject a chunk, not a call limit.
     for offset in 0..10_u64 {
         let piece = [&offset.to_le_bytes()[..], b"x"].concat().into();
         match node.call_bytes(receiver, piece, Duration::from_millis(10)).await {

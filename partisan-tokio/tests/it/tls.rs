@@ -1,5 +1,4 @@
-//! Encrypted connections: what somebody on the path sees and can do, nodes without encryption, and
-//! certificates.
+//! Encrypted connections: eavesdropping and tampering, nodes without encryption, and certificates.
 
 mod certificates;
 mod files;
@@ -34,7 +33,7 @@ fn encrypted(node: &Node) -> u64 {
 }
 
 #[tokio::test]
-async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_ends() {
+async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_closes() {
     use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
     let idle = std::time::Duration::from_millis(1);
     let on_demand = OnDemandConfig { idle, timeout: DEADLINE, ..OnDemandConfig::enabled() };
@@ -67,7 +66,7 @@ async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_ends() {
 }
 
 #[tokio::test]
-async fn nobody_on_the_path_reads_what_nodes_with_a_secret_say() {
+async fn an_eavesdropper_cannot_read_traffic_between_nodes_with_a_secret() {
     let mut nodes = Vec::new();
     for text in ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"] {
         nodes.push(behind_proxy(settings(text).config(secret())).await);
@@ -99,7 +98,7 @@ async fn nobody_on_the_path_reads_what_nodes_with_a_secret_say() {
 }
 
 #[tokio::test]
-async fn a_changed_byte_ends_the_connection_and_is_not_delivered() {
+async fn a_corrupted_byte_closes_the_connection_and_is_not_delivered() {
     let (a, proxy) = behind_proxy(settings("a@127.0.0.1").config(secret())).await;
     let b = Node::start(settings("b@127.0.0.1").config(secret()).listen([])).await.unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
@@ -155,7 +154,7 @@ async fn a_node_without_encryption_is_refused_only_where_it_is_required() {
 }
 
 #[tokio::test]
-async fn what_is_no_node_is_counted_and_closed() {
+async fn connections_that_do_not_speak_the_protocol_are_counted_and_closed() {
     let node = Node::start(with("a@127.0.0.1", EncryptionMode::Required)).await.unwrap();
     let counters = || node.counters().protocol;
     for (before, bytes) in
@@ -166,7 +165,7 @@ async fn what_is_no_node_is_counted_and_closed() {
         assert_eq!(raw.frames_until_closed().await, []);
         eventually(|| counters().malformed == before as u64 + 1).await;
     }
-    // Offers TLS, and goes on with plain text.
+    // This client offers TLS, but then continues in plaintext.
     let mut raw = RawPeer::connect(&node).await;
     let cluster = config().cluster;
     let channel = "membership".parse().unwrap();

@@ -49,7 +49,8 @@ async fn publications_to_many_topics_in_turn_keep_their_order() {
     tokio::join!(a.shutdown(), b.shutdown());
 }
 
-/// The small mailbox is often full, so the delivery keeps changing between the connections and the forwarder.
+/// The small mailbox is often full, so delivery keeps switching between the connection tasks and
+/// the forwarder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn connections_and_a_forwarder_on_different_threads_lose_and_reorder_nothing() {
     const BURSTS: u32 = 100;
@@ -103,7 +104,7 @@ async fn publications_right_after_a_subscription_arrive_in_order() {
 }
 
 #[tokio::test]
-async fn a_process_is_fed_and_bad_input_harms_nothing() {
+async fn a_process_can_subscribe_and_invalid_input_is_rejected() {
     let (a, b) = pair().await;
     let there = a.topic("t").await.unwrap();
     let here = b.topic::<String>("t").await.unwrap();
@@ -129,7 +130,7 @@ async fn a_process_is_fed_and_bad_input_harms_nothing() {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_missed() {
+async fn a_stalled_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
     let (a, b) = pair().await;
     let there = a.topic::<u32>("t").await.unwrap();
     let here = b.topic::<u32>("t").await.unwrap();
@@ -148,7 +149,7 @@ async fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_can_make_the_publishers_of_its_topic_wait() {
+async fn a_subscriber_can_apply_backpressure_to_the_publishers_of_its_topic() {
     let network = Some(SimulatedNetwork::new(1));
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
     let cluster = joined(2, driver).await;
@@ -169,7 +170,11 @@ async fn a_subscriber_can_make_the_publishers_of_its_topic_wait() {
     for number in 0..sent {
         assert_eq!(soon(waiting.recv()).await, Some(Message(number)));
     }
-    assert_eq!(soon(waiting.recv()).await, Some(Missed(1)), "the canceled one is told");
+    assert_eq!(
+        soon(waiting.recv()).await,
+        Some(Missed(1)),
+        "the canceled publish counts as missed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,7 +191,7 @@ async fn nodes_without_topics_and_nodes_that_stop_leave_no_gap() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_orderly_restart_with_stored_state_leaves_no_gap() {
+async fn a_graceful_restart_with_stored_state_causes_no_gap() {
     let driver = DriverConfig { network: Some(SimulatedNetwork::new(1)), ..Default::default() };
     let cluster = LocalCluster::builder(2).driver(driver).state_dir("state");
     let mut cluster = cluster.start().await.unwrap();
@@ -203,7 +208,7 @@ async fn an_orderly_restart_with_stored_state_leaves_no_gap() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_said_goodbye_leaves_a_gap_if_it_ran_unnoticed_since() {
+async fn a_graceful_shutdown_causes_a_gap_if_an_unseen_incarnation_ran_afterwards() {
     let directory = tempfile::tempdir().unwrap();
     let stored = settings("b@127.0.0.1").state_dir(directory.path());
     let (a, b) = pair_of(settings("a@127.0.0.1"), stored.clone()).await;
@@ -211,7 +216,7 @@ async fn a_node_that_has_said_goodbye_leaves_a_gap_if_it_ran_unnoticed_since() {
     b.topic("t").await.unwrap().publish(&0_u32).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, Some(Message(0)));
     b.shutdown().await;
-    // The other node refuses this run, since it is of another cluster.
+    // `a` never sees this incarnation, because it belongs to another cluster.
     let mut apart = stored.clone();
     apart.config.cluster = "apart".parse().unwrap();
     Node::start(apart).await.unwrap().shutdown().await;
@@ -222,7 +227,7 @@ async fn a_node_that_has_said_goodbye_leaves_a_gap_if_it_ran_unnoticed_since() {
 }
 
 #[tokio::test]
-async fn the_forwarders_of_a_killed_server_end_and_topics_begin_anew() {
+async fn killing_the_topic_server_stops_its_forwarders_and_topics_work_again() {
     let (a, b) = pair().await;
     let there = a.topic::<u32>("t").await.unwrap();
     let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
@@ -252,7 +257,7 @@ async fn a_task_that_publishes_to_nobody_lets_other_tasks_run() {
 }
 
 #[tokio::test]
-async fn a_node_that_uses_topics_stops_in_order_with_its_last_handle() {
+async fn a_node_that_uses_topics_shuts_down_gracefully_when_its_last_handle_is_dropped() {
     let (a, b) = pair().await;
     let mut subscriber = a.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
     let topic = b.topic::<u32>("t").await.unwrap();
@@ -266,7 +271,7 @@ async fn a_node_that_uses_topics_stops_in_order_with_its_last_handle() {
 }
 
 #[tokio::test]
-async fn a_node_whose_connections_stand_still_holds_up_no_publisher_and_no_subscription() {
+async fn a_peer_with_stalled_connections_blocks_neither_publishing_nor_subscribing() {
     let mut config = crate::support::config();
     config.connections.keep_alive.idle_timeout = 10 * DEADLINE;
     let (a, proxy) = behind_proxy(settings("a@127.0.0.1").config(config.clone())).await;
@@ -280,7 +285,7 @@ async fn a_node_whose_connections_stand_still_holds_up_no_publisher_and_no_subsc
         soon(here.recv()).await;
     }
     proxy.cut(Cut { there: true, back: true });
-    // This is more than the buffers of the sockets take.
+    // Publish more than the socket buffers can hold.
     let text = "x".repeat(1 << 19);
     for _ in 0..64 {
         soon(topic.publish(&text)).await.unwrap();

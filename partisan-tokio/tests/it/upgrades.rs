@@ -1,4 +1,4 @@
-//! Messages that cannot travel in the plain format, and do as self-describing ones.
+//! Types that the default encoding cannot represent are rejected, but work as `SelfDescribing`.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ async fn a_message_that_the_receiver_could_not_read_is_refused_with_the_reason()
     let options = SendOptions::default();
     let tagged = Tagged::Hello { name: "n".into() };
     let left_out = Receipt { number: 1, discount: None };
-    let told = "could not read it, since its type uses `skip_serializing_if`";
+    let message = "could not read it, since its type uses `skip_serializing_if`";
 
     for refused in [
         a.send(b.id(), &tagged, &options).await.unwrap_err(),
@@ -38,13 +38,13 @@ async fn a_message_that_the_receiver_could_not_read_is_refused_with_the_reason()
         a.try_send(b.id(), &json!("text"), &options).unwrap_err(),
     ] {
         assert!(matches!(refused, SendError::Encode(_)), "{refused:?}");
-        assert!(refused.to_string().contains(told), "{refused}");
+        assert!(refused.to_string().contains(message), "{refused}");
     }
     let refused = a.rpc::<_, u8>(b.id(), "f", &json!(1), DEADLINE).await.unwrap_err();
     assert!(matches!(refused, RequestError::Encode(_)), "{refused:?}");
-    assert!(refused.to_string().contains(told), "{refused}");
+    assert!(refused.to_string().contains(message), "{refused}");
 
-    // The same values travel when they say what they contain.
+    // The same values can be sent in the self-describing encoding.
     a.send(b.id(), &SelfDescribing(&tagged), &options).await.unwrap();
     a.send(b.id(), &SelfDescribing(json!({ "a": [1, null] })), &options).await.unwrap();
     let first: SelfDescribing<BTreeMap<String, String>> = next(&mut inbox).await.decode().unwrap();

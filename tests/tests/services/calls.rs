@@ -1,4 +1,4 @@
-//! Calls between nodes while connections break: each has one outcome, and nothing is left of it.
+//! Calls between nodes under network faults: each call has exactly one outcome and leaks no state.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use partisan_tokio::{
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
 
-/// All but crashes.
+/// All fault classes except crashes.
 const FAULTS: [FaultClass; 5] = [
     FaultClass::Partition,
     FaultClass::Cut,
@@ -27,7 +27,7 @@ fn encoded(number: u64) -> Result<Bytes, Failure> {
     Ok(write_whole(&number).unwrap())
 }
 
-/// Answers each number with itself: at once, later, by a helper on another node, or not at all.
+/// Echoes each number: immediately, after a delay, through a helper on another node, or never.
 async fn echo(mut process: Process, helper: ProcessId) {
     while let Some(Input::Request(request)) = process.receive().await {
         let number: u64 = request.decode().unwrap();
@@ -46,7 +46,8 @@ async fn echo(mut process: Process, helper: ProcessId) {
     }
 }
 
-/// Answers half of the requests later. Its node cannot know that a caller has gone, so these may come late.
+/// Replies on behalf of [`echo`], half of the time after a delay. The helper's node cannot know
+/// that a caller has timed out, so these replies may arrive late.
 async fn help(mut process: Process) {
     while let Some(Input::Message(message)) = process.receive().await {
         let (reply_to, number): (ReplyTo, u64) = message.decode().unwrap();
@@ -58,7 +59,7 @@ async fn help(mut process: Process) {
     }
 }
 
-/// Makes a hundred calls one after the other. Returns how many were answered.
+/// Makes 100 sequential calls. Returns how many got a reply.
 async fn ask(node: Node, server: ProcessId, first: u64) -> usize {
     let mut answered = 0;
     for number in first..first + 100 {
@@ -96,14 +97,14 @@ async fn call_each_other(cluster: &LocalCluster) -> Outcome<usize> {
 
 #[test]
 #[ignore = "long tier"]
-fn calls_between_nodes_have_one_outcome_and_leave_nothing() {
+fn calls_between_nodes_have_one_outcome_and_leak_no_state() {
     static ANSWERED: AtomicUsize = AtomicUsize::new(0);
     let calls = async |simulation: Simulation| {
         let cluster = cluster(&simulation, 3).await?;
         let trouble = simulation.trouble(MINUTE, &FAULTS);
         let (answered, ()) = tokio::join!(call_each_other(&cluster), trouble);
         ANSWERED.fetch_add(answered?, Relaxed);
-        // Longer than any call waits.
+        // Wait longer than any call's timeout.
         pass(MINUTE).await;
         for index in 0..3 {
             let left = cluster.node(index).calls_under_way().await?;
@@ -112,12 +113,12 @@ fn calls_between_nodes_have_one_outcome_and_leave_nothing() {
         Outcome::Ok(())
     };
     Sweep::new(0..10).run(calls);
-    // Each seed runs twice, with 1,200 calls, of which a quarter gets no answer.
+    // Each seed runs twice with 1,200 calls, of which a quarter never gets a reply.
     assert!(ANSWERED.load(Relaxed) > 2 * 10 * 300, "{ANSWERED:?}");
 }
 
 #[test]
-fn a_late_answer_that_ends_another_call_is_found() {
+fn the_sweep_finds_a_planted_bug_where_a_late_reply_completes_another_call() {
     let calls = async |simulation: Simulation| {
         let _planted = Bug::LateAnswerEndsNextCall.plant_until_dropped();
         call_each_other(&cluster(&simulation, 3).await?).await.map(drop)

@@ -1,4 +1,4 @@
-//! Keyed servers and groups follow one directory of live nodes, also under a partial view.
+//! Keyed servers and groups share one directory of live nodes, even under a partial view.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const HYPARVIEW: &str = "config.manager.hyparview.active_size = 4
     config.on_demand = { enabled = true, idle = '2s' }";
 const KEYS: usize = 40;
 
-/// Answers with its host.
+/// Replies with the ID of its host.
 type Room = Constant<NodeId>;
 
 async fn start_alone(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
@@ -60,7 +60,7 @@ async fn host_all(nodes: &[Node]) -> Outcome<Vec<Keyed<Room>>> {
     Ok(hosts)
 }
 
-/// The host of each key. Fails unless each answers within `timeout`.
+/// Returns the host of each key. Fails unless each key replies within `timeout`.
 async fn locate(rooms: &Keyed<Room>, timeout: Duration) -> Outcome<Vec<NodeId>> {
     let call = async |key: usize| rooms.call_with(&key.to_string(), &(), timeout).await;
     Ok(try_join_all((0..KEYS).map(call)).await?)
@@ -80,7 +80,7 @@ async fn join_users(nodes: &[Node]) -> Outcome<Vec<Process>> {
 
 #[test]
 #[ignore = "long tier"]
-fn no_call_waits_for_a_host_that_is_gone() {
+fn calls_do_not_wait_for_a_host_that_stopped_or_crashed() {
     Sweep::new(tier::pick(0..1, 0..2)).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_all(&simulation, HYPARVIEW, 10).await?;
         let hosts = host_all(&nodes).await?;
@@ -89,7 +89,7 @@ fn no_call_waits_for_a_host_that_is_gone() {
             async || try_join_all(callers.iter().map(|rooms| locate(rooms, SECOND))).await;
         for (step, victim) in nodes.iter().rev().take(3).enumerate() {
             assert!(locate_all().await?[0].contains(&victim.id()));
-            // The callers keep their routes, but their sessions close.
+            // Let the idle sessions close. The callers keep their cached routes.
             pass(5 * SECOND).await;
             match step {
                 0 => victim.shutdown().await,
@@ -120,7 +120,7 @@ fn a_call_that_dials_a_crashed_host_fails_over() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_client_with_cut_links_moves_no_shard() {
+fn a_client_with_cut_links_causes_no_rebalancing() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_all(&simulation, HYPARVIEW, 10).await?;
         let (outsider, others) = nodes.split_last().unwrap();
@@ -143,7 +143,7 @@ fn a_client_with_cut_links_moves_no_shard() {
 
 #[test]
 #[ignore = "long tier"]
-fn clients_that_were_cut_off_together_move_no_shard_when_they_return() {
+fn clients_that_were_partitioned_together_cause_no_rebalancing_when_they_return() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let mut nodes = start_all(&simulation, HYPARVIEW, tier::pick(10, 20)).await?;
         let first = nodes.pop().unwrap();
@@ -168,7 +168,7 @@ fn clients_that_were_cut_off_together_move_no_shard_when_they_return() {
 }
 
 #[test]
-fn servers_behind_nodes_without_one_do_not_expire() {
+fn group_members_do_not_expire_across_a_node_without_a_group_server() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let config =
             Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
@@ -190,7 +190,7 @@ fn servers_behind_nodes_without_one_do_not_expire() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_host_that_is_not_ready_takes_shards_only_if_no_host_is() {
+fn a_host_that_is_not_ready_takes_shards_only_if_no_host_is_ready() {
     for overlay in [MESH, HYPARVIEW] {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let nodes = start_all(&simulation, overlay, 3).await?;
@@ -247,7 +247,7 @@ fn nodes_that_die_together_leave_their_groups_within_seconds() {
         pass(25 * SECOND).await;
         let (alive, dead) = nodes.split_at(nodes.len() * 4 / 5);
         dead.iter().for_each(|node| simulation.network().kill(node.id()));
-        // The second count would notice a dead node that gossip has revived.
+        // The second check catches a dead node that stale gossip has revived.
         for seconds in [5, 20] {
             pass(seconds * SECOND).await;
             for node in alive {
@@ -278,7 +278,7 @@ fn the_first_read_of_presence_is_complete() {
 }
 
 #[test]
-fn a_read_at_the_moment_of_the_first_session_is_complete() {
+fn a_group_read_right_after_the_first_session_opens_is_complete() {
     Sweep::new(0..8).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_all(&simulation, MESH, 1).await?;
         let _members = join_users(&nodes).await?;
@@ -318,7 +318,8 @@ async fn start_slow_star(simulation: &Simulation, clients: usize) -> Outcome<Vec
 fn a_first_call_over_a_slow_link_survives_the_shutdown_of_its_host() {
     Sweep::new(tier::pick(6..8, 0..12)).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_slow_star(&simulation, 3).await?;
-        // Topics spread the addresses, which would otherwise take two more round trips to look up.
+        // Using topics makes the nodes gossip their addresses, which saves two round trips of
+        // lookup.
         try_join_all(nodes.iter().map(|node| node.topic::<()>("news"))).await?;
         let _voter = nodes[0].leases(LeaseOptions::new(&[name(0)]).length(6 * SECOND)).await?;
         let client = Keyed::<Room>::client(&nodes[3], KeyedOptions::new("rooms")?).await?;
@@ -334,7 +335,7 @@ fn a_first_call_over_a_slow_link_survives_the_shutdown_of_its_host() {
 }
 
 #[test]
-fn a_node_at_its_bound_makes_room_without_refusing_the_caller() {
+fn a_node_at_its_session_limit_evicts_a_session_instead_of_refusing_a_caller() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_slow_star(&simulation, 5).await?;
         let callee = &nodes[1];
@@ -351,7 +352,7 @@ fn a_node_at_its_bound_makes_room_without_refusing_the_caller() {
 }
 
 #[test]
-fn full_nodes_that_dial_each_other_in_a_ring_do_not_deadlock() {
+fn nodes_at_their_session_limit_that_dial_each_other_in_a_ring_do_not_deadlock() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_slow_star(&simulation, 5).await?;
         _ = simulation.network().clone().latency(ROUND_TRIP / 6, ROUND_TRIP / 6);

@@ -1,4 +1,4 @@
-//! Faults that are drawn from the seed, and shrunk.
+//! Random fault injection, and shrinking of the faults behind a failure.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -37,7 +37,7 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
             });
         }
         simulation.trouble(MINUTE, &Simulation::FAULTS).await;
-        // The last machines are just starting.
+        // The last crashed machines are still restarting.
         pass(MINUTE).await;
         let nodes: Vec<Node> = nodes.lock().unwrap().values().cloned().collect();
         assert_eq!(nodes.len(), 4);
@@ -56,7 +56,7 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
 
 #[test]
 fn a_failure_is_shrunk_to_the_fault_that_causes_it() {
-    let never_parted = async |simulation: Simulation| {
+    let never_disconnected = async |simulation: Simulation| {
         let cluster = cluster(&simulation, 3).await?;
         let ended = Arc::new(AtomicBool::new(false));
         let note = ended.clone();
@@ -64,7 +64,7 @@ fn a_failure_is_shrunk_to_the_fault_that_causes_it() {
         simulation.trouble(MINUTE, &[FaultClass::Partition, FaultClass::Slow]).await;
         if ended.load(Relaxed) { Err("a session has ended".into()) } else { Outcome::Ok(()) }
     };
-    let found = Sweep::new(0..100).first_failure(never_parted).unwrap();
+    let found = Sweep::new(0..100).first_failure(never_disconnected).unwrap();
     assert_eq!(found.kind, FailureKind::Error);
     assert_eq!(found.faults.len(), 1, "{found}");
     assert!(found.faults[0].contains("nothing passes"), "{found}");

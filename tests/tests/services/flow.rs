@@ -1,4 +1,4 @@
-//! Receivers that pause: their senders wait, and go on afterwards without a loss.
+//! Backpressure: senders wait for a paused receiver, and resume afterwards without loss.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::support::{MINUTE, Outcome, pass};
 
 const MESSAGES: u64 = 100;
 
-/// Two nodes send to a small inbox, whose receiver pauses for a time that the seed decides: shorter
-/// or longer than the patience of a connection.
+/// Two nodes send to a small inbox whose receiver pauses. The seed chooses the pause, which may be
+/// shorter or longer than a connection's timeout.
 async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
     let driver = DriverConfig { mailbox_messages: 4, ..simulation.driver() };
     let cluster = LocalCluster::builder(3).driver(driver).start().await?;
@@ -43,12 +43,12 @@ async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
 }
 
 #[test]
-fn senders_go_on_in_order_after_a_pause_of_their_receiver() {
+fn senders_resume_in_order_after_their_receiver_pauses() {
     Sweep::new(0..tier::pick(6, 20)).once().run(a_receiver_pauses);
 }
 
 #[test]
-fn a_mailbox_that_never_resumes_its_senders_is_found() {
+fn the_sweep_finds_a_planted_bug_where_a_mailbox_never_resumes_its_senders() {
     let with_bug = async |simulation| {
         let _planted = Bug::NeverResumes.plant_until_dropped();
         a_receiver_pauses(simulation).await

@@ -37,13 +37,14 @@ fn renewals_do_not_wait_for_one_hop_per_shard() {
         let options = LeaseOptions::new(&[voter.name()]);
         voter.leases(options.clone()).await?;
         let leases = host.leases(options).await?;
-        // Each server answers with its fencing token.
+        // Each server replies with its fencing token, which a restart would change.
         let keys =
             Keyed::start(&leases, KeyedOptions::new("keys")?, |it| Constant(it.fence)).await?;
         let call = async |key: u32| keys.call_with(&key.to_string(), &(), MINUTE).await;
         let before = try_join_all((0..300).map(call)).await?;
 
-        // While a signal waits for the event loop, no reply may overtake it on the fast path.
+        // The load below keeps a signal pending in the event loop. Replies may not overtake it, so
+        // they cannot use the fast path.
         let watcher = host.attach(SpawnOptions::default()).await?;
         let watched = host.attach(SpawnOptions::default()).await?;
         // Tokio polls its timers only once in 61 tasks.

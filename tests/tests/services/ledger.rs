@@ -1,8 +1,8 @@
-//! Named promises, and the sweep that reports how they fared.
+//! Named guarantees, and a sweep that reports their violations.
 //!
 //! A large workload does not stop at a violation, because [`Sweep`] would skip the later seeds and
 //! replay the failed one for minutes. It records each check in a [`Ledger`] instead, so one sweep
-//! counts the violations of all promises.
+//! counts the violations of all guarantees.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::support::Outcome;
 
-/// For how many seeds the summary describes the violations of one promise.
+/// For how many seeds the summary describes the violations of one guarantee.
 const MAX_DESCRIBED_SEEDS: usize = 3;
 
 /// The checks of one run. Clones share them. Times count from the start of the run.
@@ -25,19 +25,19 @@ pub(crate) struct Ledger {
 
 #[derive(Debug, Default)]
 struct Entries {
-    /// What the workload did, in the order of time.
+    /// What the workload did, in chronological order.
     events: Vec<(Duration, String)>,
-    promises: BTreeMap<&'static str, Tally>,
+    guarantees: BTreeMap<&'static str, Tally>,
 }
 
-/// How one promise fared in a run.
+/// The results for one guarantee in a run.
 #[derive(Debug, Default)]
 struct Tally {
     checks: u64,
     violations: Vec<(Duration, String)>,
 }
 
-/// How one promise fared in a sweep.
+/// The results for one guarantee in a sweep.
 #[derive(Default)]
 struct Total {
     checks: u64,
@@ -61,41 +61,41 @@ impl Ledger {
         self.entries().events.push((self.now(), event.into()));
     }
 
-    /// Checks a promise. `violation` describes what happened instead.
+    /// Checks a guarantee. `violation` describes what happened instead.
     pub(crate) fn check(
         &self,
-        promise: &'static str,
+        guarantee: &'static str,
         holds: bool,
         violation: impl FnOnce() -> String,
     ) {
-        self.check_at(self.now(), promise, holds, violation);
+        self.check_at(self.now(), guarantee, holds, violation);
     }
 
-    /// Checks a promise about something that happened at an earlier time.
+    /// Checks a guarantee about something that happened at an earlier time.
     pub(crate) fn check_at(
         &self,
         at: Duration,
-        promise: &'static str,
+        guarantee: &'static str,
         holds: bool,
         violation: impl FnOnce() -> String,
     ) {
         let violation = (!holds).then(|| (at, violation()));
         let mut entries = self.entries();
-        let tally = entries.promises.entry(promise).or_default();
+        let tally = entries.guarantees.entry(guarantee).or_default();
         tally.checks += 1;
         tally.violations.extend(violation);
     }
 
-    /// Checks the promise that an operation succeeds.
-    pub(crate) fn check_ok(&self, promise: &'static str, outcome: Result<(), String>) {
-        self.check(promise, outcome.is_ok(), || outcome.err().unwrap_or_default());
+    /// Checks the guarantee that an operation succeeds.
+    pub(crate) fn check_ok(&self, guarantee: &'static str, outcome: Result<(), String>) {
+        self.check(guarantee, outcome.is_ok(), || outcome.err().unwrap_or_default());
     }
 
-    /// Fails with the first violation of a broken promise, if there is one.
+    /// Fails with the first violation of a guarantee, if there is one.
     pub(crate) fn verdict(&self) -> Outcome {
         let entries = self.entries();
-        let first = entries.promises.iter().find_map(|(promise, tally)| {
-            Some(format!("{promise}: {}", entries.describe(tally).first()?))
+        let first = entries.guarantees.iter().find_map(|(guarantee, tally)| {
+            Some(format!("{guarantee}: {}", entries.describe(tally).first()?))
         });
         first.map_or(Ok(()), |violation| Err(violation.into()))
     }
@@ -106,7 +106,8 @@ impl Ledger {
 }
 
 impl Entries {
-    /// Returns one line for each event that violations follow, with their count and the first one.
+    /// Groups the violations by the preceding event. Returns one line per group, with its size and
+    /// its first violation.
     fn describe(&self, tally: &Tally) -> Vec<String> {
         let event_before = |at| self.events.iter().rfind(|(began, _)| *began <= at).unwrap();
         let mut violations: Vec<_> = tally.violations.iter().collect();
@@ -125,8 +126,8 @@ impl Entries {
     }
 }
 
-/// Runs each seed once, with a ledger of its own. Prints how each promise fared, and panics if any
-/// was broken.
+/// Runs each seed once, with its own ledger. Prints the results for each guarantee, and panics if
+/// any was violated.
 pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> Outcome + Sync) {
     let totals = Mutex::new(BTreeMap::<&str, Total>::new());
     seeds.once().run(async |simulation: Simulation| -> Outcome {
@@ -135,8 +136,8 @@ pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> 
         workload(simulation, ledger.clone()).await?;
         let entries = ledger.entries();
         let mut totals = totals.lock().unwrap();
-        for (promise, tally) in &entries.promises {
-            let total = totals.entry(promise).or_default();
+        for (guarantee, tally) in &entries.guarantees {
+            let total = totals.entry(guarantee).or_default();
             total.checks += tally.checks;
             if !tally.violations.is_empty() {
                 total.failed_seeds.insert(seed, entries.describe(tally));
@@ -147,25 +148,25 @@ pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> 
 
     let mut broken = Vec::new();
     println!("  checks failed seeds");
-    for (promise, Total { checks, failed_seeds }) in totals.into_inner().unwrap() {
-        println!("{checks:>8} {:>6}       {promise}", failed_seeds.len());
+    for (guarantee, Total { checks, failed_seeds }) in totals.into_inner().unwrap() {
+        println!("{checks:>8} {:>6}       {guarantee}", failed_seeds.len());
         for (seed, lines) in failed_seeds.iter().take(MAX_DESCRIBED_SEEDS) {
             lines.iter().for_each(|line| println!("{:>22}seed {seed}: {line}", ""));
         }
         if let Some(first) = failed_seeds.keys().next() {
             let again = partisan_sim::tier::command_to_repeat(*first);
             broken.push(format!(
-                "{promise}, with the seeds {:?}\nagain: {again}",
+                "{guarantee}, with the seeds {:?}\nagain: {again}",
                 failed_seeds.keys()
             ));
         }
     }
-    assert!(broken.is_empty(), "broken promises:\n{}", broken.join("\n"));
+    assert!(broken.is_empty(), "violated guarantees:\n{}", broken.join("\n"));
 }
 
 #[test]
-#[should_panic(expected = "broken promises:\nseeds are even, with the seeds [1, 3]")]
-fn a_sweep_fails_with_all_seeds_that_break_a_promise() {
+#[should_panic(expected = "violated guarantees:\nseeds are even, with the seeds [1, 3]")]
+fn a_sweep_fails_with_all_seeds_that_violate_a_guarantee() {
     sweep(Sweep::new(0..4), async |simulation, ledger| {
         ledger.check("always holds", true, String::new);
         ledger.check("seeds are even", simulation.seed().is_multiple_of(2), || "odd".into());

@@ -1,4 +1,5 @@
-//! The limits of a node agree with that of keyed servers, and each names its setting.
+//! A node's default limits suffice for the default maximum of keyed servers, and a node that
+//! reaches a limit names its setting.
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -40,7 +41,7 @@ impl AsyncServer for Device {
     }
 }
 
-/// Starts so many servers. Returns how many of them survive, and the settings whose limits were reached.
+/// Starts this many servers. Returns how many survive, and the settings whose limits were reached.
 async fn run(
     simulation: &Simulation,
     config: Config,
@@ -56,7 +57,7 @@ async fn run(
         Keyed::start(&leases, KeyedOptions::new("devices").unwrap(), create).await.unwrap();
     let keys: Vec<_> = (0..servers).map(|key| key.to_string()).collect();
     for keys in keys.chunks(10) {
-        // The count of survivors shows each failure.
+        // Ignore errors here, because each failure shows in the count of survivors.
         join_all(keys.iter().map(async |key| devices.call(key, &gateway.id()).await)).await;
     }
     pass(MINUTE / 60).await;
@@ -71,7 +72,7 @@ async fn run(
 
 /// The servers and the limits shrink by the same factor, to save time.
 #[test]
-fn the_default_limits_suffice_for_the_most_keyed_servers() {
+fn the_default_limits_suffice_for_the_maximum_number_of_keyed_servers() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| {
         let factor = tier::pick(512, 16);
         let mut config = Config::default();

@@ -1,4 +1,4 @@
-//! Programs that lose at a crash what they did not sync.
+//! Simulated machines, which lose unsynced writes when they crash.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use partisan_tokio::{CallOptions, Contact, Node, NodeName, Settings};
 
 use crate::support::{MINUTE, Outcome, pass};
 
-/// Keeps numbers in a log, and answers when they are there.
+/// Appends numbers to a log file, and replies once they are written.
 async fn store(settings: Settings, syncs: bool) -> Outcome {
     let disk = settings.disk();
     if disk.read("log").await.is_err() {

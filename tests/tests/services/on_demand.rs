@@ -1,4 +1,4 @@
-//! Sessions on demand under the tokio driver, whose senders and calls pass no event loop.
+//! Sessions on demand under the tokio driver, whose sends and calls bypass the event loop.
 
 use std::time::Duration;
 
@@ -24,18 +24,19 @@ async fn overlay(simulation: &Simulation, idle: Duration) -> Outcome<LocalCluste
     Ok(cluster)
 }
 
-fn strangers(cluster: &LocalCluster) -> (&Node, &Node) {
+/// Returns two nodes that are not directly connected.
+fn non_neighbors(cluster: &LocalCluster) -> (&Node, &Node) {
     let (one, others) = cluster.nodes().split_first().unwrap();
     (one, others.iter().find(|other| !one.is_connected(other.id())).unwrap())
 }
 
 #[test]
 #[ignore = "long tier"]
-fn messages_calls_and_signals_of_tasks_keep_their_order_across_idle_ends() {
+fn messages_calls_and_signals_keep_their_order_when_idle_sessions_close() {
     let sweep = Sweep::new(tier::pick(0..1, 0..3));
     sweep.run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;
-        let (here, there) = strangers(&cluster);
+        let (here, there) = non_neighbors(&cluster);
         let mut server = there.attach(SpawnOptions::default()).await?;
         let target = server.id();
         let plain = SendOptions::default();
@@ -90,7 +91,7 @@ fn a_publication_arrives_although_its_session_opens_slowly() {
             node.topic::<u8>("t").await?;
         }
         pass(Duration::from_secs(10)).await;
-        let (here, there) = strangers(&cluster);
+        let (here, there) = non_neighbors(&cluster);
         let mut subscriber = there.topic::<u8>("t").await?.subscribe().await?;
         for number in 0..3 {
             pass(Duration::from_secs(10)).await;
@@ -103,7 +104,7 @@ fn a_publication_arrives_although_its_session_opens_slowly() {
 
 #[test]
 #[ignore = "long tier"]
-fn the_first_publication_of_a_node_reaches_nodes_that_are_no_neighbors() {
+fn the_first_publication_of_a_node_reaches_non_neighbors() {
     Sweep::new(0..8).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;
         let mut subscribers = Vec::new();
@@ -124,7 +125,7 @@ fn the_first_publication_of_a_node_reaches_nodes_that_are_no_neighbors() {
     });
 }
 
-/// The node of the server of each key, on which all callers must agree.
+/// Returns the host of each key, and checks that the callers agree on it.
 async fn owners(callers: &[Keyed<Constant<NodeId>>]) -> Outcome<Vec<NodeId>> {
     let mut owners = Vec::new();
     for key in 0..40 {
@@ -136,10 +137,10 @@ async fn owners(callers: &[Keyed<Constant<NodeId>>]) -> Outcome<Vec<NodeId>> {
 }
 
 #[test]
-fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
+fn a_graceful_shutdown_of_a_host_breaks_no_call_from_a_non_neighbor() {
     Sweep::new(tier::pick(4..5, 0..8)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;
-        let (client, host) = strangers(&cluster);
+        let (client, host) = non_neighbors(&cluster);
         let voters = LeaseOptions::new(&[client.name()]);
         let options = KeyedOptions::new("rooms")?;
         let _voter = client.leases(voters.clone()).await?;
@@ -164,7 +165,7 @@ fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
 
 #[test]
 #[ignore = "long tier"]
-fn sessions_with_a_voter_take_no_room_whenever_they_began() {
+fn sessions_with_a_voter_never_count_against_the_session_limit() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let mut config = partial_view(IDLE);
         config.on_demand.max_sessions = 1;
@@ -188,7 +189,7 @@ fn sessions_with_a_voter_take_no_room_whenever_they_began() {
 
 #[test]
 #[ignore = "long tier"]
-fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
+fn keyed_servers_spread_over_all_hosts_and_fail_over_after_a_crash() {
     Sweep::new(tier::pick(0..1, 0..3)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, 10 * IDLE).await?;
         let voters: Vec<_> = cluster.nodes()[..3].iter().map(Node::name).collect();
@@ -233,7 +234,7 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
         let before: u64 = cluster.nodes().iter().map(heartbeats).sum();
         pass(Duration::from_secs(16)).await;
         let sent = cluster.nodes().iter().map(heartbeats).sum::<u64>() - before;
-        // The shared tree has at most two in this time, on three links of each node.
+        // The shared tree sends at most two heartbeats in this time, on three links per node.
         assert!(sent <= 3 * 3 * NODES as u64, "{sent} heartbeats");
         Ok(())
     });

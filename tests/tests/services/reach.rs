@@ -1,4 +1,4 @@
-//! Topics and sessions on demand without any fault: at high latency, and at the bound on sessions.
+//! Topics and sessions on demand without faults: at high latency, and at the session limit.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -27,14 +27,14 @@ fn sweep() -> Sweep {
     Sweep::new(tier::pick(0..1, 0..2)).once()
 }
 
-/// A partial view with at most so many sessions on demand, which do not end while a test runs.
+/// A partial view with at most `max_sessions` sessions on demand, which never time out in a test.
 fn bounded_view(max_sessions: usize) -> Config {
     let mut config = partial_view(10 * MINUTE);
     config.on_demand.max_sessions = max_sessions;
     config
 }
 
-/// Joins so many nodes, and starts one more that stays alone.
+/// Starts a cluster of `nodes` nodes, and one more node that does not join.
 async fn start(
     simulation: &Simulation,
     nodes: usize,
@@ -62,7 +62,7 @@ async fn publish(node: &Node, topic: &str, count: usize) -> Outcome {
     Ok(())
 }
 
-/// Checks that each subscriber gets so many messages in order, and no other event.
+/// Checks that each subscriber gets `count` messages in order, and no other event.
 async fn assert_received(subscribers: &mut [Subscriber<usize>], count: usize) {
     pass(10 * SECOND).await;
     for subscriber in subscribers {
@@ -134,7 +134,7 @@ fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
 
 #[test]
 #[ignore = "long tier"]
-fn only_sessions_with_voters_are_exempt_from_the_bound() {
+fn only_sessions_with_voters_are_exempt_from_the_session_limit() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = start(&simulation, NODES, bounded_view(2), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
@@ -151,7 +151,7 @@ fn only_sessions_with_voters_are_exempt_from_the_bound() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
+fn a_publisher_near_the_session_limit_relays_and_leaves_sessions_for_other_senders() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
@@ -167,7 +167,7 @@ fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_publisher_that_uses_the_topic_server_relays_at_the_bound_too() {
+fn a_publisher_that_uses_the_topic_server_also_relays_near_the_session_limit() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
@@ -186,7 +186,7 @@ fn a_publisher_that_uses_the_topic_server_relays_at_the_bound_too() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_subscriber_at_the_bound_evicts_no_session_for_a_publisher() {
+fn a_subscriber_at_the_session_limit_evicts_no_session_for_a_publisher() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];

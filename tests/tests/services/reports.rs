@@ -1,4 +1,4 @@
-//! The report and the picture of a failed seed.
+//! The text report and the sequence diagram of a failed seed.
 
 use std::fmt;
 use std::sync::Mutex;
@@ -42,7 +42,7 @@ fn failure<T: Future<Output = Outcome>>(
     failure
 }
 
-/// The lines of the conversation without their times, with single spaces and short names.
+/// The events of the report without timestamps, with single spaces and short node names.
 fn events(failure: &Failure) -> Vec<String> {
     let event = |line: &str| {
         let line = line.split("  (arrives at").next().unwrap().replace("@127.0.0.1", "");
@@ -81,7 +81,7 @@ async fn chat(simulation: Simulation) -> Outcome {
 }
 
 #[test]
-fn a_report_has_the_messages_of_the_application_decoded_and_no_others() {
+fn a_report_decodes_application_messages_and_omits_library_messages() {
     let found = failure(Sweep::new(0..1), chat);
     let all = [
         "n1 starts",
@@ -123,7 +123,7 @@ fn the_messages_of_the_library_appear_on_request_and_recording_changes_nothing()
 }
 
 #[test]
-fn faults_by_hand_and_their_effects_are_told() {
+fn a_report_lists_manually_injected_faults_and_their_effects() {
     let test = async |simulation: Simulation| -> Outcome {
         simulation.decode_calls::<Option<u8>, ()>("never");
         let cluster = cluster(&simulation, 3).await?;
@@ -146,7 +146,7 @@ fn faults_by_hand_and_their_effects_are_told() {
         Err("wrong".into())
     };
     let found = failure(Sweep::new(0..1), test);
-    let told = [
+    let expected = [
         ": 'a'",
         r#"n2 -> n1 error of refuse: "sold out""#,
         r#"n1 -> 2 nodes broadcast to default: "to both" (reaches n"#,
@@ -158,8 +158,8 @@ fn faults_by_hand_and_their_effects_are_told() {
         "n3 loses its power",
         r#"n1 -> n3 send to inbox: "too late" (has not arrived)"#,
     ];
-    assert_in_order(&found, &told);
-    // The legend has each once.
+    assert_in_order(&found, &expected);
+    // Each class appears once in the legend, so a real use makes at least two.
     for class in ["bad-link", "paused", "down"] {
         assert!(
             found.picture.inline().matches(&format!("class=\"{class}\"")).count() > 1,
@@ -198,7 +198,7 @@ fn a_filter_selects_events_by_node_time_kind_and_text() {
 }
 
 #[test]
-fn compressed_messages_of_a_cluster_with_a_secret_are_told_and_long_ones_are_cut() {
+fn a_report_decodes_compressed_and_encrypted_messages_and_truncates_long_ones() {
     let test = async |simulation: Simulation| -> Outcome {
         simulation.decode::<Say>("inbox");
         let packed = ChannelOptions { compression: Compression::Lz4, ..ChannelOptions::default() };
@@ -206,7 +206,7 @@ fn compressed_messages_of_a_cluster_with_a_secret_are_told_and_long_ones_are_cut
         let secret = Some(Secret("a secret of simulated nodes".into()));
         let config = Config { channels, secret, ..Config::default() };
         let cluster = cluster_with(&simulation, 2, config).await?;
-        // An observer of the test does not replace that of the report.
+        // The test's own observer must not replace the one that records the report.
         simulation.network().observe(|_, event| {
             assert!(!matches!(event, NetworkEvent::Sent { data, .. } if data.len() > 2_000));
         });
@@ -233,7 +233,7 @@ impl fmt::Debug for Unprintable {
 }
 
 #[test]
-fn a_report_is_bounded_and_the_text_of_the_application_stays_text() {
+fn a_report_is_bounded_and_escapes_application_text() {
     const MARKUP: &str = "</text><script>&\u{1b}[2J\u{202e}\u{0}é";
     let test = async |simulation: Simulation| -> Outcome {
         simulation.decode::<Unprintable>("");

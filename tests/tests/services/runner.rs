@@ -9,7 +9,7 @@ use partisan_tokio::{CallOptions, Node, RequestError, SendOptions, SpawnOptions,
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
 
-/// Loses an update if two callers cross.
+/// Increments the counter non-atomically, so two concurrent callers can lose an update.
 async fn add_one(node: &Node, keeper: &Node) -> Result<(), RequestError> {
     let count: u32 = node.rpc(keeper.id(), "read", &(), CallOptions::default()).await?;
     node.rpc(keeper.id(), "write", &(count + 1), CallOptions::default()).await
@@ -40,7 +40,7 @@ async fn no_update_is_lost(simulation: Simulation) -> Outcome {
 
 #[test]
 #[ignore = "long tier"]
-fn a_race_is_found_and_its_seed_repeats_it() {
+fn a_race_is_found_and_its_seed_reproduces_it() {
     let found = Sweep::new(0..100).first_failure(no_update_is_lost).unwrap();
     assert_eq!(found.kind, FailureKind::Error);
     assert_eq!(found.explanation, "two additions, but the count is 1");
@@ -53,7 +53,7 @@ fn a_race_is_found_and_its_seed_repeats_it() {
 }
 
 #[test]
-fn a_panic_and_a_late_test_are_failures() {
+fn a_panic_and_a_missed_deadline_are_failures() {
     let panics = async |simulation: Simulation| {
         pass(MINUTE).await;
         tokio::spawn(async { panic!("a task") }).await.unwrap_err();
@@ -74,11 +74,11 @@ fn a_panic_and_a_late_test_are_failures() {
 }
 
 #[test]
-fn a_program_whose_runs_differ_is_told_from_when_on() {
+fn nondeterminism_is_reported_with_the_time_at_which_the_runs_diverge() {
     let differs = async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         pass(MINUTE).await;
-        // The order of a hash table is another one in each run.
+        // The iteration order of a hash set differs in each run.
         let numbers: HashSet<u64> = (0..100).collect();
         let here = cluster.node(0);
         let there = cluster.node(1).name();
@@ -97,7 +97,7 @@ fn a_program_whose_runs_differ_is_told_from_when_on() {
 }
 
 #[test]
-fn a_difference_hides_no_failure_of_its_own_seed_or_a_later_one() {
+fn nondeterminism_does_not_hide_a_failure_of_the_same_or_a_later_seed() {
     let differs = async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         let numbers: Vec<u64> = (0..100).collect::<HashSet<_>>().into_iter().collect();
@@ -112,8 +112,9 @@ fn a_difference_hides_no_failure_of_its_own_seed_or_a_later_one() {
     assert!(Sweep::new(0..2).once().first_failure(differs).is_none());
 }
 
-/// Many tasks wait for messages or answers when their node ends. Each then sends a message.
-async fn tell_of_the_end(simulation: Simulation, calls: bool) -> Outcome {
+/// Kills a node while many tasks wait on it for messages or replies. Each task then sends a
+/// message, which exposes the order in which they wake.
+async fn kill_node_with_waiters(simulation: Simulation, calls: bool) -> Outcome {
     let cluster = cluster(&simulation, 3).await?;
     let never = |()| std::future::pending::<Result<(), ()>>();
     cluster.node(1).register_function("never", never)?;
@@ -139,9 +140,9 @@ async fn tell_of_the_end(simulation: Simulation, calls: bool) -> Outcome {
 }
 
 #[test]
-fn the_end_of_a_node_repeats_exactly() {
-    Sweep::new(0..3).run(|simulation| tell_of_the_end(simulation, false));
-    Sweep::new(0..3).run(|simulation| tell_of_the_end(simulation, true));
+fn killing_a_node_wakes_its_tasks_in_a_deterministic_order() {
+    Sweep::new(0..3).run(|simulation| kill_node_with_waiters(simulation, false));
+    Sweep::new(0..3).run(|simulation| kill_node_with_waiters(simulation, true));
 }
 
 #[test]
@@ -156,7 +157,7 @@ fn a_failed_sweep_says_how_to_repeat_the_run() {
 
 /// A backlog fills whole read buffers, whose sizes must not depend on their addresses.
 #[test]
-fn a_run_with_a_large_backlog_is_repeatable() {
+fn a_run_with_a_large_backlog_is_deterministic() {
     const MESSAGES: usize = 1_000;
     Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;

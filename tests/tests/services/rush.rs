@@ -1,4 +1,4 @@
-//! What the simulator makes of a rush.
+//! How the simulator generates and measures a load spike (`Rush`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::support::{Outcome, SECOND, cluster, pass};
 
-/// A service that answers ten requests in a second, in the order of their arrival.
+/// A service that handles ten requests per second in FIFO order.
 fn queue(does_abandoned_work: bool) -> Rush {
     let turn = Arc::new(Mutex::new(()));
     Rush::new("the queue", 10, move || {
@@ -28,14 +28,14 @@ fn queue(does_abandoned_work: bool) -> Rush {
 }
 
 #[test]
-fn a_report_tells_a_service_that_stays_overloaded_from_one_that_recovers() {
+fn a_report_distinguishes_a_service_that_stays_overloaded_from_one_that_recovers() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let calm = simulation.rush(&queue(true), 1, 5 * SECOND).await;
         assert_eq!((calm.requests, calm.answered, calm.frames), (50, 50, 0), "{calm}");
         assert_eq!((calm.longest_wait, calm.recovery), (SECOND / 10, Some(Duration::ZERO)));
 
         let wasteful = simulation.rush(&queue(true), 3, 5 * SECOND).await;
-        assert!(wasteful.requests > 300, "callers repeat: {wasteful}");
+        assert!(wasteful.requests > 300, "callers retry: {wasteful}");
         assert!(wasteful.useful < 0.3 && wasteful.recovery > Some(30 * SECOND), "{wasteful}");
         let hopeless = simulation.rush(&queue(true), 10, 10 * SECOND).await;
         assert_eq!(hopeless.recovery, None, "{hopeless}");
@@ -46,7 +46,7 @@ fn a_report_tells_a_service_that_stays_overloaded_from_one_that_recovers() {
 }
 
 #[test]
-fn the_frames_of_a_rush_are_counted() {
+fn the_frames_of_a_load_spike_are_counted() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         let node = cluster.node(0).clone();
@@ -63,7 +63,7 @@ fn the_frames_of_a_rush_are_counted() {
 }
 
 #[test]
-fn a_failure_is_shrunk_to_the_rush_that_causes_it() {
+fn a_failure_is_shrunk_to_the_load_spike_that_causes_it() {
     let stays_fast = async |simulation: Simulation| {
         let _cluster = cluster(&simulation, 1).await.map_err(|_| "no cluster")?;
         let rush = queue(true);

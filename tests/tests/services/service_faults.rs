@@ -1,4 +1,4 @@
-//! Pauses, orderly stops, clocks that jump, bulk data and receivers that do not read.
+//! Service faults: pauses, graceful shutdowns, clock jumps, bulk data and stalled receivers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -18,7 +18,8 @@ async fn count(ticks: Arc<AtomicU32>) {
     }
 }
 
-/// Counts in a task of the application, a named process, another process and a function.
+/// Starts four counters: in an application task, a named process, an unnamed process and a
+/// function.
 async fn counters(simulation: &Simulation, node: &Node) -> Outcome<[Arc<AtomicU32>; 4]> {
     let all: [Arc<AtomicU32>; 4] = Default::default();
     let [task, named, unnamed, function] = all.clone();
@@ -38,7 +39,7 @@ async fn counters(simulation: &Simulation, node: &Node) -> Outcome<[Arc<AtomicU3
     Ok(all)
 }
 
-/// Which of the counters go on during the next second.
+/// Returns which of the counters advance during the next second.
 async fn running(counters: &[Arc<AtomicU32>; 4]) -> [bool; 4] {
     counters.iter().for_each(|ticks| ticks.store(0, Relaxed));
     pass(SECOND).await;
@@ -46,7 +47,7 @@ async fn running(counters: &[Arc<AtomicU32>; 4]) -> [bool; 4] {
 }
 
 #[test]
-fn a_pause_holds_a_whole_node_or_its_receivers() {
+fn a_pause_freezes_a_whole_node_or_only_its_receivers() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         let network = simulation.network();
@@ -87,7 +88,7 @@ async fn machines(simulation: &Simulation) -> [NodeId; 2] {
 }
 
 #[test]
-fn an_orderly_stop_says_goodbye_and_a_rolling_restart_replaces_every_node() {
+fn a_graceful_shutdown_notifies_peers_and_a_rolling_restart_replaces_every_node() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let [a, b] = machines(&simulation).await;
         let node = |id| simulation.network().node(id).ok_or("the node is down");
@@ -170,7 +171,7 @@ fn a_failure_is_shrunk_to_the_service_fault_that_causes_it() {
     assert!(found.faults[0].contains("a@one stops in order"), "{found}");
 }
 
-/// Node 0 broadcasts once a second. No other class of faults lasts long enough to lose a broadcast.
+/// Node 0 broadcasts once per second. No other fault class lasts long enough to lose a broadcast.
 #[test]
 fn an_absence_outlasts_the_caches_of_broadcasts() {
     Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
@@ -195,7 +196,7 @@ fn an_absence_outlasts_the_caches_of_broadcasts() {
 }
 
 #[test]
-fn scaled_faults_follow_the_number_of_nodes() {
+fn scaled_faults_grow_with_the_number_of_nodes() {
     let cuts = |sweep: Sweep, nodes: usize| {
         let cuts = Arc::new(AtomicU32::new(0));
         sweep.once().run(async |simulation: Simulation| -> Outcome {

@@ -17,7 +17,7 @@ use crate::support::{MINUTE, SECOND, cluster, pass};
 
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Works for the time that a call names, and then calls its store if it has one.
+/// Works for the duration in the call, and then calls its store if it has one.
 #[derive(Debug)]
 struct Worker(Option<ServerRef<Self>>);
 
@@ -86,7 +86,7 @@ fn work_in_flight_finishes_and_can_still_call_other_servers() {
 }
 
 #[test]
-fn work_in_flight_has_the_whole_grace_and_no_more() {
+fn work_in_flight_gets_the_whole_grace_period_and_no_more() {
     sweep().run(async |simulation: Simulation| {
         for span in [GRACE - SECOND, MINUTE] {
             let cluster = cluster(&simulation, 2).await.unwrap();
@@ -114,7 +114,7 @@ fn work_in_flight_has_the_whole_grace_and_no_more() {
     });
 }
 
-/// Calls a worker at its start, and reports whether it has answered.
+/// Calls a worker when it starts, and reports whether the call succeeded.
 #[derive(Debug)]
 struct Client(ServerRef<Worker>, mpsc::UnboundedSender<bool>);
 

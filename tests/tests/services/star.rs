@@ -1,4 +1,5 @@
-//! The clients of a star follow a group at a cost that does not grow with their number.
+//! In a client-server overlay, a client's cost of following a group does not grow with the number
+//! of clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -65,7 +66,7 @@ fn sweep() -> Sweep {
 }
 
 #[test]
-fn the_traffic_of_an_idle_client_does_not_follow_the_fleet() {
+fn the_traffic_of_an_idle_client_does_not_grow_with_the_number_of_clients() {
     let traffic = [5, tier::pick(15, 100)].map(|clients| {
         let bytes = Arc::new(AtomicUsize::new(0));
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
@@ -91,7 +92,7 @@ fn the_traffic_of_an_idle_client_does_not_follow_the_fleet() {
 }
 
 #[test]
-fn the_members_of_a_crashed_client_leave_on_all_others() {
+fn all_nodes_remove_the_group_members_of_a_crashed_client() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let star = Star::start(&simulation, 6).await?;
         let (victim, others) = star.nodes.split_last().unwrap();
@@ -103,7 +104,8 @@ fn the_members_of_a_crashed_client_leave_on_all_others() {
     });
 }
 
-/// The server has declared all others dead, at heartbeats that are newer than those which the clients know.
+/// While isolated, the server declares all other nodes dead, with heartbeat counters that are newer
+/// than those that the clients know.
 #[test]
 #[ignore = "long tier"]
 fn a_server_that_returns_from_isolation_removes_no_member_on_a_client() {
@@ -115,7 +117,8 @@ fn a_server_that_returns_from_isolation_removes_no_member_on_a_client() {
                 simulation.network().cut(returning.id(), node.id());
             }
             pass(absence).await;
-            // It hears of the others only from the clients, which need it as their second server.
+            // The server can learn of other nodes only from the clients, which need it as their
+            // second server.
             simulation.network().heal();
             simulation.network().cut(returning.id(), stays.id());
             simulation.network().kill(star.nodes[2].id());

@@ -1,4 +1,5 @@
-//! An application's store that is slow, late or failing gets every broadcast, or is told.
+//! An application's store that is slow, late or failing receives every broadcast, or the node
+//! reports the broadcast as missed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -83,7 +84,7 @@ fn config(max_questions: usize) -> Config {
     config
 }
 
-/// Three nodes, of which the second is the only way from the first to the third.
+/// Starts three nodes in a line, so that the first reaches the third only through the second.
 async fn line(simulation: &Simulation, mut config: Config) -> Outcome<LocalCluster> {
     config.manager = ManagerConfig::Static(StaticConfig::default());
     let cluster = start_unjoined(simulation, 3, config).await?;
@@ -114,10 +115,11 @@ fn sweep() -> Sweep {
     Sweep::new(0..tier::pick(1, 3)).once()
 }
 
-/// The seed draws the overlay, the burst, and for each node a store that is fast, slow, late or failing.
+/// The seed determines the overlay, the burst, and whether each store is fast, slow, late or
+/// failing.
 #[test]
 #[ignore = "long tier"]
-fn uneven_stores_get_each_broadcast_or_are_told() {
+fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..2, 0..10));
     Sweep::new(seeds).once().deadline(120 * MINUTE).run(
         async |simulation: Simulation| -> Outcome {
@@ -154,7 +156,8 @@ fn uneven_stores_get_each_broadcast_or_are_told() {
             write(writer, count, pick(&[0, 1, 20]) * MILLISECOND).await?;
             pass(30 * MINUTE).await;
             if !is_mesh {
-                // A node hears nothing of what all its neighbors have missed, until a later broadcast.
+                // If all its neighbors missed a broadcast, a node learns of it only from a later
+                // one.
                 write(writer, 1, 7 * MINUTE).await?;
             }
             for (node, store) in readers.iter().zip(&stores) {
@@ -191,9 +194,10 @@ fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
     }
 }
 
-/// The fast store lets the sender go on, so the burst leaves the caches before the slow one has it.
+/// The fast store keeps the sender running, so the burst is evicted from the caches before the slow
+/// store has merged it.
 #[test]
-fn a_slow_store_beside_a_fast_one_is_told_of_the_end_of_a_burst() {
+fn a_slow_store_next_to_a_fast_one_reports_the_missed_tail_of_a_burst() {
     const COUNT: usize = 600;
     for max_missing in [40, 8_192] {
         sweep().run(async |simulation: Simulation| -> Outcome {
@@ -214,7 +218,7 @@ fn a_slow_store_beside_a_fast_one_is_told_of_the_end_of_a_burst() {
 }
 
 #[test]
-fn a_store_that_recovers_from_a_long_hang_slows_the_sender_down_again() {
+fn a_store_that_recovers_from_a_long_hang_applies_backpressure_again() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let mut config = config(256);
         config.broadcast.cache.age = 10 * SECOND;
@@ -237,7 +241,7 @@ fn a_store_that_recovers_from_a_long_hang_slows_the_sender_down_again() {
 }
 
 #[test]
-fn a_merge_that_succeeds_after_its_timeout_is_not_reported() {
+fn a_merge_that_succeeds_after_its_timeout_is_not_reported_as_missed() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let mut config = config(1_024);
         config.broadcast.question_timeout = SECOND;
@@ -252,7 +256,7 @@ fn a_merge_that_succeeds_after_its_timeout_is_not_reported() {
 }
 
 #[test]
-fn a_slow_store_slows_the_sender_down() {
+fn a_slow_store_applies_backpressure_to_the_sender() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster_with(&simulation, 2, config(16)).await?;
         let store = Store::slow(20 * MILLISECOND);
@@ -282,7 +286,7 @@ fn a_store_that_registers_late_gets_what_arrived_before() {
 }
 
 #[test]
-fn a_store_that_replaces_another_gets_what_waited_for_that_one() {
+fn a_replacement_store_gets_the_backlog_of_its_predecessor() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster_with(&simulation, 2, config(64)).await?;
         let store = Store::slow(100 * MILLISECOND);
@@ -312,7 +316,7 @@ fn a_failed_merge_is_retried() {
 
 /// The store in the middle fails at once, fails slowly, or hangs.
 #[test]
-fn a_failing_store_is_told_what_it_missed_and_does_not_stall_forwarding() {
+fn a_failing_store_reports_missed_broadcasts_and_does_not_stall_forwarding() {
     const COUNT: usize = 100;
     for latency in [Duration::ZERO, SECOND, 60 * MINUTE] {
         sweep().run(async |simulation: Simulation| -> Outcome {
@@ -335,7 +339,7 @@ fn a_failing_store_is_told_what_it_missed_and_does_not_stall_forwarding() {
 }
 
 #[test]
-fn a_store_is_told_of_broadcasts_that_left_all_caches_while_it_was_away() {
+fn broadcasts_evicted_from_all_caches_during_a_partition_are_reported_as_missed() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let mut config = config(1_024);
         config.broadcast.cache.age = 10 * SECOND;
@@ -356,7 +360,7 @@ fn a_store_is_told_of_broadcasts_that_left_all_caches_while_it_was_away() {
 }
 
 #[test]
-fn a_slow_store_behind_an_endpoint_slows_the_sender_down_and_gets_everything() {
+fn a_slow_store_behind_an_endpoint_applies_backpressure_and_gets_everything() {
     const COUNT: usize = 400;
     let mut network = Network::default();
     (0..2).for_each(|_| _ = network.start(|options| options.config = config(16)).unwrap());

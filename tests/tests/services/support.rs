@@ -21,7 +21,7 @@ pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// A server that answers each call at once with its value, such as its host or its fencing token.
+/// A server that immediately replies with its value, such as its host or its fencing token.
 #[derive(Debug)]
 pub(crate) struct Constant<T>(pub(crate) T);
 
@@ -37,7 +37,7 @@ impl<T: Term + Clone> AsyncServer for Constant<T> {
     }
 }
 
-/// A server that needs this time for each call.
+/// A server that takes this long to handle each call.
 #[derive(Debug)]
 pub(crate) struct Clerk(pub(crate) Duration);
 
@@ -53,7 +53,7 @@ impl AsyncServer for Clerk {
     }
 }
 
-/// A process that does nothing until it is ended.
+/// A process that does nothing until it is terminated.
 pub(crate) async fn idle(mut process: Process) {
     while process.receive().await.is_some() {}
 }
@@ -62,11 +62,12 @@ pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// Sleeps in virtual time.
 pub(crate) async fn pass(span: Duration) {
     sleep_until(Instant::now() + span).await;
 }
 
-/// The range in a variable of the environment, such as `0..100`.
+/// Parses a range such as `0..100` from an environment variable, or returns `default`.
 pub(crate) fn range(variable: &str, default: Range<u64>) -> Range<u64> {
     let Ok(text) = std::env::var(variable) else { return default };
     let parse = |(start, end): (&str, &str)| Some(start.parse().ok()?..end.parse().ok()?);
@@ -84,7 +85,7 @@ pub(crate) fn contact(number: usize) -> Contact {
     Contact::at(format!("h{number}:9000").parse().unwrap())
 }
 
-/// HyParView with three neighbors for each node, and sessions on demand that end after `idle`.
+/// HyParView with three neighbors for each node, and sessions on demand that close after `idle`.
 pub(crate) fn partial_view(idle: Duration) -> Config {
     let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
     let on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
@@ -115,7 +116,7 @@ pub(crate) async fn start_unjoined(
     Ok(LocalCluster::builder(nodes).config(config).driver(simulation.driver()).start().await?)
 }
 
-/// Joins the first nodes, one in each `interval`. Their contacts form a binary tree.
+/// Joins the first `nodes` nodes, one per `interval`. Their contacts form a binary tree.
 pub(crate) async fn join_as_tree(
     cluster: &LocalCluster,
     nodes: usize,

@@ -1,4 +1,5 @@
-//! Leases and fencing tokens when the clocks of a machine stand still, jump, or are outrun.
+//! Leases and fencing tokens when a machine's clocks stop or jump, or when tokens are issued faster
+//! than the clock ticks.
 
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ async fn hold(node: &Node, leases: &Leases) -> Lease {
 
 #[test]
 #[ignore = "long tier"]
-fn a_server_never_answers_after_its_successor_has_run_during_a_suspend() {
+fn a_suspended_server_never_replies_after_its_successor_has_run() {
     sweep().run(async |simulation: Simulation| {
         let (cluster, leases) = three_voters(&simulation).await;
         let mut hosts = Vec::new();
@@ -95,7 +96,7 @@ fn a_server_never_answers_after_its_successor_has_run_during_a_suspend() {
 }
 
 #[test]
-fn a_holder_ends_although_its_lease_is_free_again_after_the_suspend() {
+fn a_suspended_holder_is_killed_even_if_its_lease_is_free_again() {
     sweep().run(async |simulation: Simulation| {
         let (cluster, leases) = three_voters(&simulation).await;
         let node = cluster.node(0);
@@ -113,7 +114,7 @@ fn a_holder_ends_although_its_lease_is_free_again_after_the_suspend() {
 }
 
 #[test]
-fn a_short_suspend_or_a_backward_jump_only_waits_for_a_renewal() {
+fn a_short_suspend_or_a_backward_jump_only_invalidates_a_lease_until_its_renewal() {
     sweep().run(async |simulation: Simulation| {
         let (cluster, leases) = three_voters(&simulation).await;
         let network = simulation.network();
@@ -179,9 +180,10 @@ fn a_single_node_keeps_its_holders_and_servers_whatever_its_clocks_do() {
     });
 }
 
-/// Unlike a single node, it also votes for others, and may be replaced by a change of the voters.
+/// Unlike a node in `single_node` mode, it also votes for others, and a voter change may replace
+/// it.
 #[test]
-fn the_only_voter_of_a_cluster_loses_its_leases_in_a_long_jump() {
+fn the_only_voter_of_a_cluster_loses_its_leases_in_a_long_clock_jump() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await.unwrap();
         let node = cluster.node(0);
@@ -197,7 +199,7 @@ fn the_only_voter_of_a_cluster_loses_its_leases_in_a_long_jump() {
 }
 
 #[test]
-fn tokens_grow_across_restarts_without_a_state_directory_however_fast_they_are_used() {
+fn fencing_tokens_increase_across_restarts_without_stored_state_at_any_rate_of_use() {
     sweep().run(async |simulation: Simulation| {
         let mut last = 0;
         for _ in 0..3 {

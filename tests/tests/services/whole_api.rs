@@ -1,8 +1,9 @@
-//! Two runs of one seed are the same, whatever the application calls.
+//! Determinism: two runs of one seed are identical, whatever the application calls.
 //!
 //! Several tasks of each node call the whole API at once, while nodes stop and connections break.
-//! Each task reports every outcome to a witness, so the order in which tasks wake is in the traffic
-//! that the sweep compares. A house rule demands a call of each public method of `Node` here.
+//! Each task reports every outcome to a witness node, so the order in which tasks wake shows in the
+//! traffic that the sweep compares. A test in `house_rules` checks that this file calls each public
+//! method of `Node`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -220,7 +221,7 @@ async fn messages(task: &Task) -> Outcome {
         node.send(peer, &task.number, &options).await;
         (node.interposers(), node.remove_interposer("late"));
     }
-    // More than the queue takes, so that the tasks wait.
+    // Send more than the queue can hold, so that the tasks block.
     for _ in 0..4 {
         report! { task; node.send_bytes(peer, bytes.clone(), &options).await; }
     }
@@ -332,7 +333,7 @@ async fn servers(task: &Task) -> Outcome {
     Ok(())
 }
 
-/// Passes a call to a task, which answers it.
+/// Delegates each call to a task, which replies.
 #[derive(Debug)]
 struct Delegate(Node);
 
@@ -405,7 +406,7 @@ async fn services(task: &Task) -> Outcome {
     Ok(())
 }
 
-/// Changes the cluster, and ends the node in one of the possible ways.
+/// Changes the membership, and then retires, shuts down or aborts the node.
 async fn end(task: &Task) -> Outcome {
     let node = &task.node;
     let peer = task.peer;
@@ -486,7 +487,7 @@ async fn program(
 }
 
 #[test]
-fn the_whole_api_repeats() {
+fn the_whole_api_is_deterministic() {
     let finished = Arc::new(AtomicUsize::new(0));
     Sweep::new(tier::seeds(0..20)).run(async |simulation: Simulation| {
         let settings =

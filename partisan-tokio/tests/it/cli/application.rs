@@ -1,4 +1,5 @@
-//! `partisan ctl` shows an application that embeds the library, through a node that joins its cluster.
+//! `partisan ctl` shows an application that embeds the library, through a node that joins its
+//! cluster.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
@@ -51,7 +52,7 @@ async fn ctl_shows_a_service_that_has_no_control_socket() {
 }
 
 #[test]
-fn ctl_says_which_command_a_node_of_an_earlier_release_lacks() {
+fn ctl_names_the_command_that_an_older_node_does_not_support() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("old.sock");
     let listener = UnixListener::bind(&path).unwrap();

@@ -1,4 +1,4 @@
-//! What the program does with endless input, full disks and files that come late.
+//! How the `partisan` binary handles unbounded input, full disks and missing files.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use crate::support::program::{Process, errors, output, partisan};
 
 #[test]
-fn a_bad_line_of_input_gets_a_short_refusal_and_the_next_one_is_obeyed() {
+fn an_invalid_input_line_gets_a_short_error_and_the_next_line_is_executed() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
-    // The refusal comes before the line ends.
+    // The error is printed before the line ends.
     a.child.stdin.as_ref().unwrap().write_all(&vec![b'x'; 2 << 20]).unwrap();
     a.await_line("longer than 1 MiB");
     a.child.stdin.as_ref().unwrap().write_all(b"quit\n\xff\n").unwrap();
@@ -23,7 +23,7 @@ fn a_bad_line_of_input_gets_a_short_refusal_and_the_next_one_is_obeyed() {
 }
 
 #[test]
-fn a_node_that_starts_on_a_full_disk_keeps_the_lock_of_its_state() {
+fn a_node_that_starts_on_a_full_disk_still_locks_its_state() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().to_str().unwrap();
     let arguments = ["node", "--name", "a@127.0.0.1", "--state-dir", state];
@@ -34,7 +34,7 @@ fn a_node_that_starts_on_a_full_disk_keeps_the_lock_of_its_state() {
     let _first = Process::run(limited, directory.path().join("unused"));
     let mut second = partisan(&arguments);
     let mut second = second.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // This ends a second node that has started by mistake.
+    // Stops the second node in case it has wrongly started.
     let _ = second.stdin.take().unwrap().write_all(b"quit\n");
     let second = second.wait_with_output().unwrap();
     assert!(errors(&second).contains("runs already"), "{}", errors(&second));
@@ -42,7 +42,7 @@ fn a_node_that_starts_on_a_full_disk_keeps_the_lock_of_its_state() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn ctl_fails_when_it_cannot_write_its_answer() {
+fn ctl_fails_when_it_cannot_write_its_output() {
     let directory = tempfile::tempdir().unwrap();
     let a = Process::start(directory.path(), "a", &[]);
     for words in [&["members"][..], &["health", "--json"]] {
@@ -55,7 +55,7 @@ fn ctl_fails_when_it_cannot_write_its_answer() {
 }
 
 #[test]
-fn a_certificate_that_is_not_there_yet_allows_a_restart() {
+fn a_missing_certificate_exits_with_the_retryable_code_1() {
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("a.toml");
     let late = directory.path().join("late.pem");

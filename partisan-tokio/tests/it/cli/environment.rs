@@ -11,7 +11,7 @@ use crate::support::program::{Process, errors, partisan};
 
 type Variables = Vec<(OsString, OsString)>;
 
-/// Writes each setting below a table as a variable.
+/// Converts each setting in `table` to an environment variable whose name starts with `above`.
 fn variables(table: &toml::Table, above: &str, found: &mut Variables) {
     for (key, value) in table {
         let name = format!("{above}_{}", key.replace('-', "_").to_uppercase());
@@ -88,7 +88,7 @@ fn variables_take_precedence_over_the_file_and_keep_its_other_settings() {
 }
 
 #[test]
-fn a_mistake_names_the_variable() {
+fn an_invalid_value_is_reported_with_the_name_of_its_variable() {
     for (name, value, expected) in [
         ("PARTISAN_TLS_ENCRYPTION", "requird", "found `requird`; write `required`"),
         ("PARTISAN_DRIVER_READ_CHUNK", "4k", "found \"4k\"; write a whole number, 0 or greater"),

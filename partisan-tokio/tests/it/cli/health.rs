@@ -13,7 +13,7 @@ use crate::support::program::{DEADLINE, Process, errors, partisan};
 fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
-    // A node without a cluster is not alone.
+    // A node that never had a cluster does not count as isolated, so it is healthy.
     assert!(a.ctl(&["health"]).status.success());
     let contact = a.address();
     let mut b = Process::start(directory.path(), "b", &["--join", &contact]);
@@ -34,19 +34,19 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
 }
 
 #[test]
-fn a_node_that_finds_no_peer_says_why_from_its_start_and_is_not_ready() {
+fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let missing = format!("file:{}", directory.path().join("missing").display());
     let gone = Process::start(directory.path(), "gone", &[]).address();
     let unreached = format!("the contact at {gone} cannot be reached");
     for format in ["text", "json"] {
-        for (flag, value, told) in
+        for (flag, value, message) in
             [("--discover", &missing, "missing"), ("--join", &gone, &unreached)]
         {
             let mut a =
                 Process::start(directory.path(), "a", &[flag, value, "--log-format", format]);
             assert_eq!(a.ctl(&["health", "--ready"]).status.code(), Some(3));
-            a.await_line(told);
+            a.await_line(message);
         }
     }
 }
@@ -84,7 +84,7 @@ fn a_monitor_prints_events_until_the_node_stops() {
 }
 
 #[test]
-fn a_slow_monitor_is_told_what_it_missed() {
+fn a_slow_monitor_is_notified_of_missed_events() {
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("a.toml");
     fs::write(&settings, "[driver]\nevent_queue = 1\n").unwrap();
@@ -106,7 +106,7 @@ fn a_slow_monitor_is_told_what_it_missed() {
     let mut monitor = connect();
     assert!(ask(&mut monitor, r#"{"do":"monitor"}"#).contains("watching"));
     let mut other = connect();
-    // These are more events than the socket holds.
+    // Generate more events than the socket can buffer.
     for _ in 0..500 {
         let injected = ask(&mut other, r#"{"do":"partition","ttl":0}"#);
         let injected: Value = serde_json::from_str(&injected).unwrap();

@@ -1,4 +1,4 @@
-//! Tags of nodes, and the members that `partisan ctl members` chooses by them.
+//! Node tags, and the filters of `partisan ctl members`.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn names(node: &Process, filter: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn members_are_chosen_by_tags_that_change_while_they_run() {
+fn members_are_filtered_by_tags_that_can_change_at_runtime() {
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("b.toml");
     fs::write(&settings, "tags = ['role=db', 'ssd']\n").unwrap();

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use crate::support::program::{Process, partisan};
 
 #[test]
-fn sighup_changes_the_services_of_a_node() {
+fn sighup_reconfigures_the_control_socket_http_and_discovery() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let a = Process::start(directory.path(), "a", &[]);
@@ -35,14 +35,14 @@ fn sighup_changes_the_services_of_a_node() {
          [driver]\nread_chunk = 4096"
     ));
     b.signal("HUP");
-    let told = b.await_line("SIGHUP: read");
-    assert!(told.ends_with("a restart is needed for driver.read_chunk"), "{told}");
+    let message = b.await_line("SIGHUP: read");
+    assert!(message.ends_with("a restart is needed for driver.read_chunk"), "{message}");
     assert!(!b.socket.exists());
     b.socket = socket.into();
     b.await_answer(&["members"], "a@127.0.0.1");
     assert_eq!(status("b.example"), "200");
 
-    // A service that cannot start leaves the old one in place.
+    // If the new control socket cannot be bound, the old one stays in use.
     let taken = a.socket.display();
     write(&format!("control = '{taken}'\nhttp_hosts = ['b.example']"));
     b.signal("HUP");
@@ -93,7 +93,7 @@ fn a_cluster_changes_its_secret_without_a_restart() {
 }
 
 #[test]
-fn http_moves_to_an_overlapping_address_and_stays_after_a_mistake() {
+fn http_rebinds_to_an_overlapping_address_and_survives_a_failed_bind() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a.toml");
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

@@ -1,4 +1,5 @@
-//! What the program tells of encryption and certificates, and that it never tells the secret.
+//! The `partisan` binary reports the state of encryption and certificates, and never prints the
+//! shared secret.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -23,7 +24,7 @@ fn free_port() -> String {
 }
 
 #[test]
-fn no_output_of_a_running_node_has_the_secret() {
+fn no_output_of_a_running_node_contains_the_secret() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a.toml");
     let port = free_port();
@@ -31,15 +32,15 @@ fn no_output_of_a_running_node_has_the_secret() {
     let flags = ["--log-format", "json", "--log-level", "trace", "--http", &port, "--config"];
     let mut a =
         Process::start(directory.path(), "a", &[&flags[..], &[file.to_str().unwrap()]].concat());
-    for (slip, told) in [
+    for (content, expected) in [
         ("[config]\nsecret = S", "`config.secret`"),
         ("[config]\nprevious-secret = 'S'", "there is no key `previous-secret`"),
         ("secret_file = 'S'", "cannot be read"),
         ("[config]\nsecret = 'S again'", "use the new secret"),
     ] {
-        fs::write(&file, slip.replace('S', SECRET)).unwrap();
+        fs::write(&file, content.replace('S', SECRET)).unwrap();
         a.signal("HUP");
-        a.await_line(told);
+        a.await_line(expected);
     }
     let mut all = a.seen.concat();
     for request in ["members", "peers", "connections", "counters", "health", "joins", "tags"] {
@@ -50,7 +51,7 @@ fn no_output_of_a_running_node_has_the_secret() {
 }
 
 #[test]
-fn a_secret_in_the_wrong_place_is_not_repeated() {
+fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
     let directory = tempfile::tempdir().unwrap();
     let secret = "c0ffee".repeat(10);
     let file = directory.path().join("secret");
@@ -68,13 +69,13 @@ fn a_secret_in_the_wrong_place_is_not_repeated() {
     for (flags, variable) in cases {
         let mut command = partisan(&["node", "--name", "a"]);
         let output = command.args(flags).env(variable, &secret).output().unwrap();
-        let told = errors(&output);
-        assert!(!output.status.success() && !told.contains("c0ffee"), "{variable}: {told}");
+        let stderr = errors(&output);
+        assert!(!output.status.success() && !stderr.contains("c0ffee"), "{variable}: {stderr}");
     }
 }
 
 #[test]
-fn a_secret_file_of_the_settings_is_needed_unless_a_flag_replaces_it() {
+fn the_configured_secret_file_must_exist_unless_a_flag_overrides_it() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file).to_str().unwrap().to_owned();
     fs::write(at("a.toml"), format!("secret_file = '{}'\n", at("missing"))).unwrap();

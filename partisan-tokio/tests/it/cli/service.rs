@@ -1,4 +1,4 @@
-//! What service managers, shells and packagers get from the program.
+//! Integration of the `partisan` binary with systemd, shell completions and man pages.
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::support::program::{DEADLINE, Process, errors, output, partisan};
 
-/// A service manager that listens for the states of a node.
+/// A mock service manager that receives a node's `sd_notify` messages.
 struct Manager(UnixDatagram);
 
 impl Manager {
@@ -27,7 +27,7 @@ impl Manager {
 }
 
 #[test]
-fn the_service_manager_is_told_when_a_node_is_ready_reloads_and_stops() {
+fn the_service_manager_is_notified_when_a_node_is_ready_reloads_and_stops() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
     let contact = a.address();
@@ -38,7 +38,7 @@ fn the_service_manager_is_told_when_a_node_is_ready_reloads_and_stops() {
     let settings = directory.path().join("b.toml");
     std::fs::write(&settings, "").unwrap();
 
-    // Nothing answers there before the node a returns.
+    // Kill a, so that b cannot join until a restarts.
     a.child.kill().unwrap();
     a.child.wait().unwrap();
     let mut command = partisan(&["node", "--name", "b@127.0.0.1", "--join", &contact, "--config"]);

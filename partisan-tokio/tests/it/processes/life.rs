@@ -3,31 +3,31 @@
 use super::*;
 
 #[tokio::test]
-async fn stopping_a_node_ends_its_processes_and_gives_time_to_those_that_trap_exits() {
+async fn shutdown_terminates_processes_with_a_grace_period_for_those_that_trap_exits() {
     let (a, b) = pair().await;
-    let (tell, mut told) = mpsc::unbounded_channel();
-    let plain = a.spawn(ends_as_told).await.unwrap();
+    let (sender, mut received) = mpsc::unbounded_channel();
+    let plain = a.spawn(exit_on_message).await.unwrap();
     let patient = a
         .spawn_with(SpawnOptions::default().trap_exit(), move |mut process: Process| async move {
             let (_, reason) = exit_of(&mut process).await;
             // The node still works at this time.
             let other = process.node().clone();
-            tell.send((reason, other.members().len())).unwrap();
-            why("cleaned up")
+            sender.send((reason, other.members().len())).unwrap();
+            exit_reason("cleaned up")
         })
         .await
         .unwrap();
     let mut watched = [b.monitor(plain).await.unwrap(), b.monitor(patient).await.unwrap()];
     eventually_watched(&a, patient).await;
     soon(a.shutdown()).await;
-    assert_eq!(soon(told.recv()).await, Some((ExitReason::Shutdown, 2)));
+    assert_eq!(soon(received.recv()).await, Some((ExitReason::Shutdown, 2)));
     assert_eq!(soon(watched[0].down()).await.reason, ExitReason::Shutdown);
-    assert_eq!(soon(watched[1].down()).await.reason, why("cleaned up"));
-    assert_eq!(a.spawn(ends_as_told).await.unwrap_err(), NodeError::Stopped);
+    assert_eq!(soon(watched[1].down()).await.reason, exit_reason("cleaned up"));
+    assert_eq!(a.spawn(exit_on_message).await.unwrap_err(), NodeError::Stopped);
 }
 
 #[tokio::test]
-async fn a_process_that_does_not_end_in_time_is_killed_with_its_node() {
+async fn a_process_that_outlasts_the_grace_period_is_killed() {
     let hasty =
         DriverConfig { process_grace: Duration::from_millis(50), ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
@@ -68,9 +68,9 @@ async fn a_crash_of_the_node_drops_its_processes() {
 }
 
 #[tokio::test]
-async fn a_node_without_handles_runs_until_its_processes_have_ended() {
+async fn a_node_without_handles_runs_until_its_processes_have_exited() {
     let (a, b) = pair().await;
-    let process = a.spawn_with(SpawnOptions::default(), ends_as_told).await.unwrap();
+    let process = a.spawn_with(SpawnOptions::default(), exit_on_message).await.unwrap();
     let id = a.id();
     drop(a);
     assert!(b.is_alive(process).await.unwrap());
@@ -93,7 +93,7 @@ async fn blocking_work_does_not_delay_other_processes() {
     let mut seen = node.monitor(worker).await.unwrap();
     eventually_watched(&node, worker).await;
     node.cast(worker, "go").await;
-    let other = node.spawn(ends_as_told).await.unwrap();
+    let other = node.spawn(exit_on_message).await.unwrap();
     node.cast(other, "end").await;
     // The process may have ended by now.
     soon(node.monitor(other).await.unwrap().down()).await;
@@ -120,8 +120,8 @@ async fn the_number_of_processes_is_limited() {
     let _one = me(&node).await;
     let two = me(&node).await;
     let full = CommandError::TooManyProcesses { limit: 3 };
-    assert_eq!(node.spawn(ends_as_told).await.unwrap_err(), NodeError::Command(full));
+    assert_eq!(node.spawn(exit_on_message).await.unwrap_err(), NodeError::Command(full));
     drop(two);
     eventually(|| node.processes().len() == 1).await;
-    node.spawn(ends_as_told).await.unwrap();
+    node.spawn(exit_on_message).await.unwrap();
 }

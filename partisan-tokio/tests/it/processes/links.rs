@@ -3,31 +3,31 @@
 use super::*;
 
 #[tokio::test]
-async fn linked_processes_end_together_unless_they_trap_exits() {
+async fn linked_processes_exit_together_unless_they_trap_exits() {
     let (a, b) = pair().await;
     let mut parent = trapping(&b).await;
-    let child = parent.spawn_link(ends_as_told).await.unwrap();
+    let child = parent.spawn_link(exit_on_message).await.unwrap();
     parent.send(child, "by itself").await.unwrap();
-    assert_eq!(exit_of(&mut parent).await, (child, why("by itself")));
+    assert_eq!(exit_of(&mut parent).await, (child, exit_reason("by itself")));
     // Links also work over the network, in both directions.
-    let far = a.spawn(ends_as_told).await.unwrap();
+    let far = a.spawn(exit_on_message).await.unwrap();
     parent.link(far).await;
-    parent.exit(far, why("told to")).await;
-    assert_eq!(exit_of(&mut parent).await, (far, why("told to")));
-    let far = a.spawn(ends_as_told).await.unwrap();
+    parent.exit(far, exit_reason("told to")).await;
+    assert_eq!(exit_of(&mut parent).await, (far, exit_reason("told to")));
+    let far = a.spawn(exit_on_message).await.unwrap();
     let mut seen = b.monitor(far).await.unwrap();
     eventually_watched(&a, far).await;
     let near = b
         .spawn(move |mut process: Process| async move {
             process.link(far).await;
             process.receive().await;
-            why("near")
+            exit_reason("near")
         })
         .await
         .unwrap();
     parent.send(near, "end").await.unwrap();
-    assert_eq!(soon(seen.down()).await.reason, why("near"));
-    // A normal exit does not end linked processes.
+    assert_eq!(soon(seen.down()).await.reason, exit_reason("near"));
+    // A normal exit does not terminate linked processes.
     let quiet = b.spawn_with(SpawnOptions::default().linked_to(&parent), |_| async {}).await;
     assert_eq!(exit_of(&mut parent).await, (quiet.unwrap(), ExitReason::Normal));
 }
@@ -35,21 +35,21 @@ async fn linked_processes_end_together_unless_they_trap_exits() {
 #[tokio::test]
 async fn a_process_that_unlinks_or_traps_exits_keeps_running() {
     let node = start("a@127.0.0.1").await;
-    let (tell, mut told) = mpsc::unbounded_channel();
+    let (sender, mut received) = mpsc::unbounded_channel();
     let process = node
         .spawn(move |mut process: Process| async move {
             process.receive().await;
-            let child = process.spawn_link(ends_as_told).await.unwrap();
+            let child = process.spawn_link(exit_on_message).await.unwrap();
             process.unlink(child).await;
             process.send(child, "end").await.unwrap();
             let mut seen = process.node().monitor(child).await.unwrap();
             seen.down().await;
             process.trap_exit(true).await;
-            let child = process.spawn_link(ends_as_told).await.unwrap();
+            let child = process.spawn_link(exit_on_message).await.unwrap();
             process.send(child, "end").await.unwrap();
-            tell.send(signal(&mut process).await).unwrap();
+            sender.send(signal(&mut process).await).unwrap();
             process.trap_exit(false).await;
-            process.spawn_link(|_| async { why("the last") }).await.unwrap();
+            process.spawn_link(|_| async { exit_reason("the last") }).await.unwrap();
             process.receive().await;
         })
         .await
@@ -57,9 +57,9 @@ async fn a_process_that_unlinks_or_traps_exits_keeps_running() {
     let mut seen = node.monitor(process).await.unwrap();
     eventually_watched(&node, process).await;
     node.cast(process, "go").await;
-    let Some(Signal::Exit { reason, .. }) = soon(told.recv()).await else { panic!() };
-    assert_eq!(reason, why("end"));
-    assert_eq!(soon(seen.down()).await.reason, why("the last"));
+    let Some(Signal::Exit { reason, .. }) = soon(received.recv()).await else { panic!() };
+    assert_eq!(reason, exit_reason("end"));
+    assert_eq!(soon(seen.down()).await.reason, exit_reason("the last"));
 }
 
 #[tokio::test]
@@ -69,26 +69,26 @@ async fn exit_signals_follow_the_rules_of_erlang() {
     let from = me(&node).await;
     from.exit(other.id(), ExitReason::Normal).await;
     assert_eq!(exit_of(&mut other).await, (from.id(), ExitReason::Normal));
-    from.exit(other.id(), why("x")).await;
-    assert_eq!(exit_of(&mut other).await, (from.id(), why("x")));
-    // A normal exit signal does not end another process. `Kill` cannot be trapped.
-    let plain = node.spawn(ends_as_told).await.unwrap();
+    from.exit(other.id(), exit_reason("x")).await;
+    assert_eq!(exit_of(&mut other).await, (from.id(), exit_reason("x")));
+    // A normal exit signal does not terminate another process. `Kill` cannot be trapped.
+    let plain = node.spawn(exit_on_message).await.unwrap();
     let mut seen = node.monitor(plain).await.unwrap();
     from.exit(plain, ExitReason::Normal).await;
     settled(&from).await;
     assert!(node.is_alive(plain).await.unwrap());
-    node.exit(plain, why("x")).await.unwrap();
-    assert_eq!(soon(seen.down()).await.reason, why("x"));
+    node.exit(plain, exit_reason("x")).await.unwrap();
+    assert_eq!(soon(seen.down()).await.reason, exit_reason("x"));
     let mut seen = node.monitor(other.id()).await.unwrap();
     from.exit(other.id(), ExitReason::Kill).await;
     assert_eq!(soon(seen.down()).await.reason, ExitReason::Killed);
     assert!(soon(other.receive()).await.is_none(), "it has been ended");
-    // The process of the node itself cannot be ended, since handles make their calls through it.
+    // The node's own process cannot be killed, because `Node` handles make their calls through it.
     let itself = ProcessId { serial: Serial::NODE, ..plain };
     from.exit(itself, ExitReason::Kill).await;
     assert!(!node.processes().contains(&itself));
-    // A process that has ended has no effect any more.
-    other.exit(from.id(), why("never")).await;
+    // Operations of a process that has exited have no effect.
+    other.exit(from.id(), exit_reason("never")).await;
     assert_eq!(other.monitor(from.id()).await, 1);
     settled(&from).await;
     assert!(node.is_alive(from.id()).await.unwrap());

@@ -23,7 +23,7 @@ async fn messages_reach_a_process_by_identifier_and_by_name_from_either_node() {
 }
 
 #[tokio::test]
-async fn a_message_for_a_process_that_ended_or_of_another_incarnation_is_counted() {
+async fn a_message_for_an_exited_process_or_another_incarnation_counts_as_undeliverable() {
     let (a, b) = pair().await;
     let receiver = me(&a).await;
     let id = receiver.id();
@@ -59,12 +59,12 @@ async fn selective_receive_keeps_skipped_messages_in_order() {
 }
 
 #[tokio::test]
-async fn a_full_mailbox_makes_senders_wait_but_accepts_signals() {
+async fn a_full_mailbox_applies_backpressure_but_accepts_signals() {
     let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
     let (a, b) = pair_with(tight).await;
     let mut receiver = a.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await.unwrap();
     let id = receiver.id();
-    let other = b.spawn(ends_as_told).await.unwrap();
+    let other = b.spawn(exit_on_message).await.unwrap();
     let number = receiver.monitor(other).await;
     let payload = Bytes::from(vec![0; 8 << 10]);
     let sending = tokio::spawn({
@@ -96,7 +96,7 @@ async fn processes_and_mailboxes_share_one_set_of_names() {
     let taken = process.register(named("store")).await.unwrap_err();
     assert_eq!(taken, NodeError::Registered("store".into()));
     let options = || SpawnOptions::default().name(named("store"));
-    let taken = node.spawn_with(options(), ends_as_told).await.unwrap_err();
+    let taken = node.spawn_with(options(), exit_on_message).await.unwrap_err();
     assert_eq!(taken, NodeError::Registered("store".into()));
     drop(mailbox);
     process.register(named("store")).await.unwrap();
@@ -166,7 +166,7 @@ async fn messages_to_a_removed_alias_are_dropped_and_counted() {
     }
     assert_eq!(a.registered(), [], "an alias is not a registered name");
     process.unalias(alias).await;
-    b.exit(watched, why("end")).await.unwrap();
+    b.exit(watched, exit_reason("end")).await.unwrap();
     match signal(&mut process).await {
         Signal::Down { number, tag, .. } => assert_eq!((number, tag), (watching.number, 7)),
         other => panic!("{other:?}"),

@@ -10,8 +10,8 @@ mod timers;
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, contact, eventually, fully_connected, me, named, pair, pair_of, pair_with, settings,
-    signal, soon, start, trapping, why,
+    DEADLINE, contact, eventually, exit_reason, fully_connected, me, named, pair, pair_of,
+    pair_with, settings, signal, soon, start, trapping,
 };
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext};
@@ -31,7 +31,7 @@ async fn text(process: &mut Process) -> String {
     }
 }
 
-/// The number and the reason of the next signal, which must be that of a monitor.
+/// Receives a `Down` signal, and returns its monitor number and exit reason.
 async fn down(process: &mut Process) -> (u64, ExitReason) {
     match signal(process).await {
         Signal::Down { number, reason, .. } => (number, reason),
@@ -46,11 +46,13 @@ async fn exit_of(process: &mut Process) -> (ProcessId, ExitReason) {
     }
 }
 
-/// Ends with the text of the first message as its reason.
-async fn ends_as_told(mut process: Process) -> ExitReason {
+/// Exits with the text of the first message as its reason.
+async fn exit_on_message(mut process: Process) -> ExitReason {
     loop {
         match process.receive().await {
-            Some(Input::Message(message)) => return why(&message.decode::<String>().unwrap()),
+            Some(Input::Message(message)) => {
+                return exit_reason(&message.decode::<String>().unwrap());
+            }
             Some(_) => {}
             None => return ExitReason::Normal,
         }

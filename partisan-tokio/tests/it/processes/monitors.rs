@@ -3,10 +3,10 @@
 use super::*;
 
 #[tokio::test]
-async fn the_end_of_a_process_is_reported_once_with_its_reason() {
+async fn a_process_exit_is_reported_once_with_its_reason() {
     let (a, b) = pair().await;
     let mut watcher = me(&b).await;
-    let ended = a.spawn(ends_as_told).await.unwrap();
+    let ended = a.spawn(exit_on_message).await.unwrap();
     let panicking = a
         .spawn(|mut process: Process| async move {
             process.receive().await;
@@ -21,8 +21,8 @@ async fn the_end_of_a_process_is_reported_once_with_its_reason() {
         })
         .await
         .unwrap();
-    let killed = a.spawn(ends_as_told).await.unwrap();
-    for (process, expected) in [(ended, why("done")), (failing, why("an error"))] {
+    let killed = a.spawn(exit_on_message).await.unwrap();
+    for (process, expected) in [(ended, exit_reason("done")), (failing, exit_reason("an error"))] {
         let number = watcher.monitor(process).await;
         eventually_watched(&a, process).await;
         watcher.send(process, "done").await.unwrap();
@@ -42,12 +42,12 @@ async fn the_end_of_a_process_is_reported_once_with_its_reason() {
     assert_eq!(down(&mut watcher).await, (number, ExitReason::NoConnection));
     settled(&watcher).await;
     assert!(watcher.try_receive().is_none());
-    // A panic ends only the process. The node continues.
+    // A panic terminates only the process, not the node.
     assert!(a.processes().is_empty());
 }
 
 #[tokio::test]
-async fn the_signal_of_an_end_does_not_overtake_earlier_messages() {
+async fn a_down_signal_does_not_overtake_earlier_messages() {
     let (a, b) = pair().await;
     let bulk = b.channel("bulk").unwrap();
     for lane in [Lane::default(), Lane { channel: bulk, key: Some(3) }] {
@@ -76,12 +76,12 @@ async fn the_signal_of_an_end_does_not_overtake_earlier_messages() {
 }
 
 #[tokio::test]
-async fn a_monitor_that_was_ended_sends_no_signal() {
+async fn a_removed_monitor_sends_no_signal() {
     let (a, b) = pair().await;
     let mut watcher = me(&b).await;
-    // The monitor is ended before, while and after the process ends.
+    // The monitor is removed before, while and after the process exits.
     for round in 0..60 {
-        let process = a.spawn(ends_as_told).await.unwrap();
+        let process = a.spawn(exit_on_message).await.unwrap();
         let number = watcher.monitor(process).await;
         watcher.send(process, "end").await.unwrap();
         if round % 3 == 1 {
@@ -98,7 +98,7 @@ async fn a_monitor_that_was_ended_sends_no_signal() {
         assert!(had_not_fired || round % 3 > 0);
         assert!(!watcher.demonitor(number), "the monitor has ended already");
     }
-    // Signals that were on their way have arrived before this one.
+    // Any signal that was still in flight would arrive before this one.
     let last = watcher.monitor((a.id(), named("nobody"))).await;
     assert_eq!(down(&mut watcher).await.0, last);
     assert!(watcher.try_receive().is_none());
@@ -109,7 +109,7 @@ async fn many_monitors_of_one_process_each_fire_once_and_keep_the_session() {
     const MANY: usize = 5_000;
     let (a, b) = pair().await;
     let mut watcher = me(&b).await;
-    let process = a.spawn(ends_as_told).await.unwrap();
+    let process = a.spawn(exit_on_message).await.unwrap();
     let mut open: Vec<u64> = Vec::new();
     for _ in 0..MANY {
         open.push(watcher.monitor(process).await);
@@ -125,8 +125,8 @@ async fn many_monitors_of_one_process_each_fire_once_and_keep_the_session() {
     assert_eq!(told, open);
     settled(&watcher).await;
     assert!(watcher.try_receive().is_none());
-    // All monitors end at once, because the process that set them ends.
-    let process = a.spawn(ends_as_told).await.unwrap();
+    // When the monitoring process exits, all its monitors are removed at once.
+    let process = a.spawn(exit_on_message).await.unwrap();
     for _ in 0..MANY {
         watcher.monitor(process).await;
     }
@@ -143,10 +143,10 @@ async fn many_monitors_of_one_process_each_fire_once_and_keep_the_session() {
 }
 
 #[tokio::test]
-async fn killing_a_node_ends_monitors_links_and_node_monitors_in_order() {
+async fn killing_a_node_fires_monitors_and_links_before_node_down() {
     let (a, b) = pair().await;
     let mut watcher = trapping(&b).await;
-    let process = a.spawn(ends_as_told).await.unwrap();
+    let process = a.spawn(exit_on_message).await.unwrap();
     let mut handle = b.monitor(process).await.unwrap();
     watcher.monitor_nodes(NodeFilter { tag: None, present: true }).await;
     let Signal::NodeUp { instance, .. } = signal(&mut watcher).await else { panic!() };
@@ -233,13 +233,14 @@ async fn a_node_monitor_reports_every_node_that_connects_and_disconnects() {
 }
 
 #[tokio::test]
-async fn spawn_monitor_reports_the_reason_of_a_process_that_ends_at_once() {
+async fn spawn_monitor_reports_the_reason_of_a_process_that_exits_immediately() {
     let node = start("a@127.0.0.1").await;
     let mut parent = me(&node).await;
     for _ in 0..100 {
-        let spawned =
-            parent.spawn_monitor(SpawnOptions::default(), |_| async { why("at once") }).await;
-        assert_eq!(down(&mut parent).await, (spawned.unwrap().1, why("at once")));
+        let spawned = parent
+            .spawn_monitor(SpawnOptions::default(), |_| async { exit_reason("at once") })
+            .await;
+        assert_eq!(down(&mut parent).await, (spawned.unwrap().1, exit_reason("at once")));
     }
     let taken = SpawnOptions::default().name(named("n"));
     let holder = node.attach(taken.clone()).await.unwrap();

@@ -1,8 +1,8 @@
-//! What one process does to another takes effect in the order in which it was done.
+//! Messages, calls and signals from one process to another take effect in FIFO order.
 
 use super::*;
 
-/// Calls and messages in turn, from a process and from a handle, within a node and between two.
+/// Alternates calls and messages, from a process and from a `Node` handle, locally and remotely.
 #[tokio::test]
 async fn messages_and_calls_stay_in_order() {
     let (a, b) = pair().await;
@@ -35,51 +35,51 @@ async fn messages_and_calls_stay_in_order() {
 }
 
 #[tokio::test]
-async fn a_monitor_learns_the_reason_of_an_end_that_a_later_message_causes() {
+async fn a_monitor_is_installed_before_a_later_message_makes_its_target_exit() {
     let (a, b) = pair().await;
     for node in [&a, &b] {
         let mut watcher = me(&a).await;
         for _ in 0..100 {
-            let process = node.spawn(ends_as_told).await.unwrap();
+            let process = node.spawn(exit_on_message).await.unwrap();
             watcher.monitor(process).await;
             watcher.send(process, "told to").await.unwrap();
-            assert_eq!(down(&mut watcher).await.1, why("told to"));
-            // The same by two handles.
-            let process = node.spawn(ends_as_told).await.unwrap();
+            assert_eq!(down(&mut watcher).await.1, exit_reason("told to"));
+            // The same holds across two clones of a `Node` handle.
+            let process = node.spawn(exit_on_message).await.unwrap();
             let watching = a.clone();
             let sending = a.clone();
             let mut monitor = watching.monitor(process).await.unwrap();
             sending.cast(process, "told to").await;
-            assert_eq!(soon(monitor.down()).await.reason, why("told to"));
+            assert_eq!(soon(monitor.down()).await.reason, exit_reason("told to"));
         }
     }
 }
 
-/// Ends the caller of each request, and then answers the request.
+/// Sends an exit signal to the caller of each request, and then replies.
 #[derive(Debug)]
 struct Deadly;
 
 impl Actor for Deadly {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: processes::Input) {
         if let processes::Input::Request { reply_to, .. } = input {
-            cx.exit(reply_to.caller(), why("first"));
+            cx.exit(reply_to.caller(), exit_reason("first"));
             cx.reply(reply_to, Ok(Bytes::new()));
         }
     }
 }
 
-/// As [`Deadly`], as a process.
+/// Like [`Deadly`], but as an async process.
 async fn deadly(mut process: Process) {
     while let Some(input) = process.receive().await {
         if let Input::Request(request) = input {
-            process.exit(request.reply_to.caller(), why("first")).await;
+            process.exit(request.reply_to.caller(), exit_reason("first")).await;
             request.reply_bytes(Bytes::new()).await.unwrap();
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_does_not_overtake_an_earlier_exit_signal() {
+async fn a_reply_does_not_overtake_an_earlier_exit_signal() {
     let (a, b) = pair().await;
     let mut caller = trapping(&a).await;
     for node in [&a, &b] {

@@ -36,7 +36,7 @@ async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
 }
 
 #[tokio::test]
-async fn a_message_is_sent_at_the_given_time_unless_it_is_beyond_the_clock() {
+async fn send_at_fires_on_time_and_rejects_times_that_overflow_the_clock() {
     let (a, _) = pair().await;
     let mut process = me(&a).await;
     let began = std::time::Instant::now();

@@ -1,4 +1,4 @@
-//! What an operator sees of wrong voters and of an overloaded key.
+//! How misconfigured voters and an overloaded key appear to an operator.
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -9,7 +9,7 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Runs a node until it could vote.
+/// Starts a service, and waits out the startup period in which its node cannot vote.
 async fn run(network: &SimulatedNetwork, host: &str, leases: &str) -> Node {
     let join = if host == "a" { "" } else { "join = ['a:9000']" };
     let settings = format!("{join}\n[leases]\nlength = '1s'\n{leases}");
@@ -26,7 +26,7 @@ async fn wait(node: &Node, duration: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_the_voters_is_not_ready_until_all_added_voters_exist() {
+async fn nodes_are_not_ready_during_a_voter_change_until_all_added_voters_exist() {
     let network = SimulatedNetwork::new(1);
     let change = "voters = ['n@a', 'n@b', 'n@c']\nprevious_voters = ['n@a']";
     let old = run(&network, "a", change).await;
@@ -41,7 +41,7 @@ async fn a_change_of_the_voters_is_not_ready_until_all_added_voters_exist() {
     assert_eq!(old.ready().await, Ok(()));
     last.abort().await;
     wait(&old, SECOND * 20).await;
-    assert_eq!(old.ready().await, Ok(()), "an outage is no mistake");
+    assert_eq!(old.ready().await, Ok(()), "an outage is not a misconfiguration");
 }
 
 #[tokio::test(start_paused = true)]

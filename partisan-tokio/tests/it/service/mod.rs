@@ -1,4 +1,4 @@
-//! `Service`: its settings, and the order of its stop in virtual time.
+//! The settings of a `Service` and its shutdown sequence, in virtual time.
 #![cfg(feature = "service")]
 
 mod mistakes;
@@ -47,7 +47,7 @@ fn alone() -> ServiceOptions {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_settings_form_a_cluster_with_leases_that_is_ready_when_it_runs() {
+async fn services_form_a_cluster_with_leases_and_become_ready_once_they_run() {
     let network = SimulatedNetwork::new(1);
     let cluster = "join = ['one:9000']\n[leases]\nvoters = ['a@one', 'b@two']\nlength = '2s'";
     let a = Service::start(simulated(&network, "a@one").toml(cluster)).await.unwrap();
@@ -69,7 +69,7 @@ async fn the_settings_form_a_cluster_with_leases_that_is_ready_when_it_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_work_ends_while_the_node_still_serves_and_is_no_longer_ready() {
+async fn during_shutdown_the_application_finishes_while_the_node_is_live_but_not_ready() {
     let network = SimulatedNetwork::new(1);
     let service = Service::start(simulated(&network, "a@one")).await.unwrap();
     let node = service.node().clone();
@@ -86,7 +86,7 @@ async fn the_work_ends_while_the_node_still_serves_and_is_no_longer_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_does_not_end_has_only_its_grace() {
+async fn application_work_that_never_finishes_is_canceled_after_the_grace_period() {
     let network = SimulatedNetwork::new(1);
     let options = simulated(&network, "a@one").toml("stop_grace = '7s'");
     let service = Service::start(options).await.unwrap();
@@ -98,7 +98,7 @@ async fn work_that_does_not_end_has_only_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_and_its_node_end_together() {
+async fn a_service_and_its_node_stop_together() {
     let service = Service::start(alone()).await.unwrap();
     let node = service.node().clone();
     let running = tokio::spawn(service.run());
@@ -109,7 +109,7 @@ async fn a_service_and_its_node_end_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_place_of_the_settings_takes_precedence_and_keeps_the_other_keys() {
+async fn later_settings_sources_override_earlier_ones_key_by_key() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "name = 'other'\n[config.manager.hyparview]\n[app.database]\nconnections = 4";
     std::fs::write(&file, text).unwrap();
@@ -127,7 +127,7 @@ async fn each_place_of_the_settings_takes_precedence_and_keeps_the_other_keys() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mistake_is_an_error_of_the_settings_that_repeats_no_value_of_the_application() {
+async fn settings_errors_are_explained_without_echoing_application_values() {
     let web = "app.web = '127.0.0.1:1'\n";
     for (text, expected) in [
         (String::new(), "missing field `web`"),
@@ -140,8 +140,8 @@ async fn a_mistake_is_an_error_of_the_settings_that_repeats_no_value_of_the_appl
         (format!("{web}[config.manager.client-server]"), "into `tags`"),
     ] {
         let error = Service::start_with_app::<App>(alone().toml(text)).await.unwrap_err();
-        let told = format!("{error:?}");
-        assert!(told.contains(expected) && !told.contains("hush"), "{told}");
+        let message = format!("{error:?}");
+        assert!(message.contains(expected) && !message.contains("hush"), "{message}");
         assert_eq!(error.exit_code(), 2);
     }
     let error = Service::start(alone().toml(web)).await.unwrap_err().to_string();
@@ -151,7 +151,7 @@ async fn a_mistake_is_an_error_of_the_settings_that_repeats_no_value_of_the_appl
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_a_start_does_not_apply_is_told() {
+async fn a_setting_that_is_ignored_at_startup_causes_a_warning() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let text =
         "join = ['two:9000']\ncontrol = 'a.sock'\nhttp = '127.0.0.1:0'\nleases.single_node = true";
@@ -160,22 +160,27 @@ async fn a_key_that_a_start_does_not_apply_is_told() {
     let variables = variables.map(|(name, value)| (name.into(), value.into()));
     let read = SettingsFile::read_with_variables(Some(file.path()), None, variables).unwrap();
     let settings = read.settings.driver(Default::default());
-    let told = settings.warnings();
-    assert!(told[0].contains("does not apply `join`, `control`, `http`, `leases`"), "{told:?}");
-    assert!(told[1].contains("PARTISAN_APP_URL is no setting"), "{told:?}");
-    assert_eq!(Service::start(settings).await.unwrap().warnings(), told);
+    let message = settings.warnings();
+    assert!(
+        message[0].contains("does not apply `join`, `control`, `http`, `leases`"),
+        "{message:?}"
+    );
+    assert!(message[1].contains("PARTISAN_APP_URL is no setting"), "{message:?}");
+    assert_eq!(Service::start(settings).await.unwrap().warnings(), message);
 
     let service = Service::start(alone().file(file.path())).await.unwrap();
-    let told = service.warnings().join("\n");
+    let message = service.warnings().join("\n");
     for key in ["http", "control"] {
-        assert!(told.contains(&format!("`{key}` is not used on a simulated machine")), "{told}");
+        assert!(
+            message.contains(&format!("`{key}` is not used on a simulated machine")),
+            "{message}"
+        );
     }
-    assert!(!told.contains("does not apply"), "{told}");
+    assert!(!message.contains("does not apply"), "{message}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn sessions_on_demand_are_on_where_the_overlay_needs_them_unless_the_settings_say_otherwise()
-{
+async fn sessions_on_demand_default_to_enabled_if_the_overlay_needs_them() {
     let hyparview = "[config.manager.hyparview]\n";
     for (text, expected) in [
         (String::new(), false),

@@ -1,4 +1,5 @@
-//! Services in processes of their own, with variables, signals and `partisan ctl`.
+//! Services in separate OS processes, controlled by environment variables, signals and `partisan
+//! ctl`.
 
 use std::fs;
 use std::future::pending;
@@ -11,7 +12,7 @@ use serde::Deserialize;
 
 use crate::support::program::{Process, errors};
 
-/// Tells this program of tests to be a service instead.
+/// If this environment variable is set, the test binary runs as a service.
 pub(super) const IS_CHILD: &str = "IS_A_SERVICE";
 
 #[derive(Deserialize)]
@@ -22,7 +23,7 @@ struct App {
     hangs_in: String,
 }
 
-/// Runs the test `test` of the module above in a new process, where it is the service `name`.
+/// Reruns the test `service::{test}` in a child process, where it acts as the service `name`.
 pub(super) fn child(
     test: &str,
     directory: &Path,
@@ -38,7 +39,7 @@ pub(super) fn child(
     Process::run(command, socket)
 }
 
-/// In a child, runs the service and returns `true`.
+/// In a child process, runs the service and returns `true`. In the parent, returns `false`.
 fn has_served() -> bool {
     let serve = async {
         let mut options = ServiceOptions::from_env().toml("app.times = 1");
@@ -101,8 +102,11 @@ fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
     ];
     let mut b = child(TEST, directory.path(), "b", &variables);
     b.await_line("says 1212");
-    let told = fs::read_to_string(at("b.errors")).unwrap();
-    assert!(told.contains("PARTISAN_APP_WROD is no setting") && !told.contains("_WORD"), "{told}");
+    let message = fs::read_to_string(at("b.errors")).unwrap();
+    assert!(
+        message.contains("PARTISAN_APP_WROD is no setting") && !message.contains("_WORD"),
+        "{message}"
+    );
     b.await_answer(&["health", "--ready", "--json"], r#""healthy":true,"ready":true"#);
     a.await_answer(&["peers", "--json"], r#""encrypted":true"#);
     assert!(errors(&a.ctl(&["log", "debug"])).contains("a log of its own"));
@@ -117,8 +121,8 @@ fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
     a.await_line("has stopped");
     assert_eq!(a.await_exit(), Some(0));
     assert!(!a.socket.exists());
-    let told = fs::read_to_string(at("a.errors")).unwrap();
-    assert!(told.contains("a restart is needed for leases, app.word"), "{told}");
+    let message = fs::read_to_string(at("a.errors")).unwrap();
+    assert!(message.contains("a restart is needed for leases, app.word"), "{message}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The chat of the guide as processes of their own, under a partial view.
+//! The guide's chat example in separate OS processes, under a partial view.
 
 #[path = "../../../examples/rooms/main.rs"]
 mod example;
@@ -6,15 +6,15 @@ mod example;
 use std::time::Instant;
 
 use super::processes::{IS_CHILD, child};
-use crate::support::program::{ASK_AGAIN, DEADLINE, Process};
+use crate::support::program::{DEADLINE, POLL_INTERVAL, Process};
 
-/// Types a line again and again, until the answer has this text.
+/// Types `line` repeatedly until the output contains `expected`.
 fn type_until(user: &mut Process, line: &str, expected: &str) {
     let end = Instant::now() + DEADLINE;
     user.seen.clear();
     while !user.seen.iter().any(|seen| seen.contains(expected)) {
         assert!(Instant::now() < end, "no `{expected}`: {:#?}", user.seen.last());
-        match user.lines.recv_timeout(ASK_AGAIN) {
+        match user.lines.recv_timeout(POLL_INTERVAL) {
             Ok(seen) => user.seen.push(seen),
             Err(_) => user.type_line(line),
         }

@@ -1,4 +1,5 @@
-//! Two versions of a typed interface as processes of their own, in a rolling upgrade and its rollback.
+//! A rolling upgrade and rollback between two versions of a typed interface, in separate OS
+//! processes.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -52,7 +53,7 @@ impl New for NewSensor {
 #[derive(Debug, Default)]
 struct Tally {
     rounds: AtomicU32,
-    /// The calls of `reboot` that old hosts have refused: in all, and in the last round.
+    /// The `reboot` calls that old hosts have rejected: in total, and in the last round.
     refused: AtomicU32,
     refused_last: AtomicU32,
     failures: Mutex<Vec<KeyedError>>,

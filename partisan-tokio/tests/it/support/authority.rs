@@ -1,4 +1,4 @@
-//! An authority that signs certificates for nodes, and revokes them.
+//! A certificate authority (CA) that issues and revokes node certificates.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use rcgen::{
 
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// An authority and the folder with its files. All roots have the same name.
+/// A CA and the directory with its files. All root CAs have the same name.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     /// Its own certificate, if it is an intermediate.
@@ -28,7 +28,7 @@ impl Authority {
         root
     }
 
-    /// An authority below this one. [`Authority::revoke`] knows it as `intermediate`.
+    /// Creates an intermediate CA. To revoke it, pass `intermediate` to [`Authority::revoke`].
     pub fn intermediate(&self) -> Self {
         let mut params = of_authority();
         params.distinguished_name.push(DnType::CommonName, "intermediate");
@@ -53,7 +53,7 @@ impl Authority {
         std::fs::read_to_string(self.path(file)).unwrap()
     }
 
-    /// Replaces a file at once.
+    /// Replaces a file atomically.
     pub fn write(&self, file: &str, content: impl AsRef<[u8]>) {
         std::fs::write(self.path("next"), content).unwrap();
         std::fs::rename(self.path("next"), self.path(file)).unwrap();
@@ -82,8 +82,8 @@ impl Authority {
         tls
     }
 
-    /// Writes the file `revoked` with a list of the certificates of these files. The next list is due
-    /// in the year `next`.
+    /// Writes a revocation list for the certificates of `files` to the file `revoked`. Its next
+    /// update is due in the year `next`.
     pub fn revoke(&self, files: &[&str], next: i32) -> PathBuf {
         let entry = |file: &&str| RevokedCertParams {
             serial_number: file.as_bytes().to_vec().into(),
@@ -114,12 +114,12 @@ fn of_authority() -> CertificateParams {
     params
 }
 
-/// Names all nodes at 127.0.0.1.
+/// A subject alternative name that matches all nodes at 127.0.0.1.
 pub fn host() -> SanType {
     SanType::IpAddress([127, 0, 0, 1].into())
 }
 
-/// Names one node.
+/// A subject alternative name that matches exactly one node.
 pub fn whole(name: &str) -> SanType {
     SanType::URI(format!("partisan:{name}").try_into().unwrap())
 }

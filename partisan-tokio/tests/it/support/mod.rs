@@ -34,7 +34,7 @@ pub fn named(text: &str) -> ProcessName {
     ProcessName::new(text).unwrap()
 }
 
-pub fn why(text: &str) -> ExitReason {
+pub fn exit_reason(text: &str) -> ExitReason {
     ExitReason::other(text.as_bytes()).unwrap()
 }
 
@@ -129,7 +129,7 @@ pub async fn joined(count: usize, driver: DriverConfig) -> LocalCluster {
     cluster
 }
 
-/// A process that the test itself runs.
+/// Attaches a process whose mailbox the test reads directly.
 pub async fn me(node: &Node) -> Process {
     node.attach(SpawnOptions::default()).await.unwrap()
 }
@@ -147,12 +147,12 @@ pub async fn signal(process: &mut Process) -> Signal {
     }
 }
 
-/// Runs `future` within the time limit of all tests.
+/// Awaits `future`, and panics if it takes longer than [`DEADLINE`].
 pub async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, future).await.expect("not within the deadline")
 }
 
-/// Lets virtual time pass. Panics in a test that did not pause time, which would wait for real.
+/// Sleeps in virtual time. Panics if the test has not paused time, to avoid a real sleep.
 pub async fn pass(span: Duration) {
     advance(Duration::ZERO).await;
     sleep_until(Instant::now() + span).await;
@@ -184,7 +184,7 @@ pub async fn eventually(condition: impl Fn() -> bool) {
     .await;
 }
 
-/// A TCP client that writes frames by itself.
+/// A TCP client that speaks the wire protocol by hand.
 pub struct RawPeer {
     pub stream: TcpStream,
     read: bytes::BytesMut,

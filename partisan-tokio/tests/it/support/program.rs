@@ -1,4 +1,4 @@
-//! The program `partisan` in processes of its own.
+//! Runs the `partisan` binary in child processes.
 #![cfg(all(unix, feature = "cli"))]
 
 use std::fs;
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 pub const DEADLINE: Duration = Duration::from_secs(30);
 /// How long to wait for output before repeating a request.
-pub const ASK_AGAIN: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn partisan(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_partisan"));
@@ -106,7 +106,7 @@ impl Process {
             }
             assert!(Instant::now() < end, "{text}{} without {expected}", errors(&output));
             // New output is a reason to repeat the request at once.
-            if let Ok(line) = self.lines.recv_timeout(ASK_AGAIN) {
+            if let Ok(line) = self.lines.recv_timeout(POLL_INTERVAL) {
                 self.seen.push(line);
             }
         }
@@ -142,7 +142,7 @@ impl Process {
             }
             assert!(Instant::now() < end, "{members:#?} instead of {expected:#?}");
             // New output is a reason to repeat the request at once.
-            if let Ok(line) = self.lines.recv_timeout(ASK_AGAIN) {
+            if let Ok(line) = self.lines.recv_timeout(POLL_INTERVAL) {
                 self.seen.push(line);
             }
         }
@@ -163,7 +163,7 @@ impl Process {
                 return;
             }
             assert!(Instant::now() < end, "only {others} others are stored");
-            if let Ok(line) = self.lines.recv_timeout(ASK_AGAIN) {
+            if let Ok(line) = self.lines.recv_timeout(POLL_INTERVAL) {
                 self.seen.push(line);
             }
         }
@@ -177,7 +177,7 @@ impl Process {
             }
             assert!(Instant::now() < end, "still running");
             // The output ends when the process does.
-            if let Ok(line) = self.lines.recv_timeout(ASK_AGAIN) {
+            if let Ok(line) = self.lines.recv_timeout(POLL_INTERVAL) {
                 self.seen.push(line);
             }
         }

@@ -1,4 +1,4 @@
-//! A TCP proxy between two nodes that sees everything, can change it, and can stop forwarding.
+//! A TCP proxy between two nodes that can record, corrupt and black-hole their traffic.
 
 use std::sync::{Arc, Mutex};
 
@@ -29,11 +29,11 @@ pub(crate) struct Proxy {
     _tasks: JoinSet<()>,
 }
 
-/// What passes the proxy.
+/// The traffic through the proxy.
 #[derive(Debug, Default)]
 struct Passing {
     seen: Vec<u8>,
-    /// Whether to change a bit of the next piece.
+    /// Whether to flip a bit in the next chunk.
     spoil: bool,
 }
 
@@ -68,13 +68,13 @@ impl Proxy {
         self.cut.send_replace(cut);
     }
 
-    /// Whether these bytes have passed.
+    /// Whether the proxy has forwarded these bytes.
     pub(crate) fn saw(&self, bytes: &[u8]) -> bool {
         let passing = self.passing.lock().unwrap();
         passing.seen.windows(bytes.len()).any(|seen| seen == bytes)
     }
 
-    /// Changes one bit of what passes next.
+    /// Flips one bit in the next chunk that is forwarded.
     pub(crate) fn spoil(&self) {
         self.passing.lock().unwrap().spoil = true;
     }
@@ -92,7 +92,7 @@ async fn pass(
             biased;
             cut = async { cuts.wait_for(is_cut).await.is_ok() } => {
                 if cut {
-                    // Keep both connections open, and forward nothing more, not even their end.
+                    // Keep both connections open, and forward nothing more, not even EOF.
                     std::future::pending::<()>().await;
                 }
                 return;

@@ -15,7 +15,7 @@ use super::exposition::Exposition;
 use super::{get, serve};
 use crate::support::{DEADLINE, name, pair, pass, soon, start};
 
-/// The name of a topic and of a room. It would be markup in each of the views.
+/// A topic and room name that would inject markup into HTML, metrics and terminals if unescaped.
 pub(crate) const HOSTILE: &str = "<b>\"x\"} 1\n\\\u{1b}[2J";
 /// How many calls wait for the room that is stuck.
 pub(crate) const STUCK: usize = 120;
@@ -38,7 +38,7 @@ impl AsyncServer for Room {
     }
 }
 
-/// A chat backend in trouble: a room is stuck, a subscriber has missed 3 publications, and a voter is
+/// An unhealthy chat backend: a room is stuck, a subscriber has missed 3 messages, and a voter is
 /// missing. Node `a` runs the rooms and has the subscriber; node `b` calls and publishes.
 pub(crate) struct Chat {
     pub(crate) a: Node,
@@ -97,7 +97,7 @@ async fn until(node: &Node, condition: impl Fn(&Overview) -> bool) -> Overview {
 }
 
 #[tokio::test]
-async fn metrics_and_the_page_tell_what_is_wrong_with_a_chat_backend() {
+async fn metrics_and_the_status_page_show_the_problems_of_a_chat_backend() {
     let chat = Chat::start().await;
     let (_server, at) = serve(&chat.a).await;
     let room = format!("rooms/{HOSTILE}");
@@ -140,7 +140,7 @@ async fn metrics_and_the_page_tell_what_is_wrong_with_a_chat_backend() {
 }
 
 #[tokio::test]
-async fn looking_at_a_node_starts_no_server() {
+async fn inspecting_a_node_starts_no_server() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
     let metrics = get(at, "/metrics").await.1;
@@ -156,7 +156,7 @@ async fn looking_at_a_node_starts_no_server() {
 }
 
 #[tokio::test]
-async fn messages_that_a_receiver_has_taken_still_count() {
+async fn mailbox_depth_counts_messages_that_the_receiver_has_buffered() {
     let node = start("a@h").await;
     let mut mailbox = node.register("box").unwrap();
     let mut process = node.attach(SpawnOptions::default().label("reader")).await.unwrap();
@@ -176,8 +176,8 @@ async fn messages_that_a_receiver_has_taken_still_count() {
 }
 
 #[tokio::test]
-async fn a_large_node_counts_each_mailbox_once_and_reuses_a_short_answer() {
-    // More than one part of a pass.
+async fn a_large_node_counts_each_mailbox_once_and_briefly_caches_the_result() {
+    // More mailboxes than the node scans in one batch.
     const MANY: usize = 1_100;
     let node = start("a@h").await;
     let _named: Vec<_> =

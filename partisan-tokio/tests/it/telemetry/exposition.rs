@@ -1,4 +1,5 @@
-//! A strict reader of Prometheus' text format: what its documentation allows, and nothing else.
+//! A strict parser for the Prometheus text format, which accepts only what its specification
+//! allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +102,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 }
 
 #[test]
-fn what_breaks_the_format_is_found() {
+fn the_parser_rejects_malformed_samples() {
     let text = |sample: &str| format!("# HELP a A.\n# TYPE a gauge\n{sample}\n");
     assert_eq!(Exposition::parse(&text("a{b=\"1\"} 2")).unwrap().value("a", &[("b", "1")]), 2.0);
     for bad in [

@@ -27,7 +27,7 @@ async fn serve(node: &Node) -> (HttpServer, SocketAddr) {
     (server, at)
 }
 
-/// Sends a request as it is written here. Returns the head and the body of the answer.
+/// Sends a raw HTTP request. Returns the head and the body of the response.
 async fn ask(at: SocketAddr, request: &str) -> (String, String) {
     soon(async {
         let mut stream = TcpStream::connect(at).await.unwrap();
@@ -51,7 +51,7 @@ fn status(head: &str) -> u16 {
     head.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-/// Waits until a path answers with this status, and returns the text.
+/// Polls `path` until it responds with the status `wanted`, and returns the body.
 async fn until(at: SocketAddr, path: &str, wanted: u16) -> String {
     soon(async {
         loop {
@@ -65,7 +65,7 @@ async fn until(at: SocketAddr, path: &str, wanted: u16) -> String {
 }
 
 #[tokio::test]
-async fn metrics_tell_of_members_channels_and_mailboxes() {
+async fn metrics_cover_members_channels_and_mailboxes() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
     let _mailbox = a.register("box").unwrap();
@@ -89,7 +89,7 @@ async fn metrics_tell_of_members_channels_and_mailboxes() {
     assert_eq!(metrics.value("partisan_healthy", &[]), 1.0);
     assert_eq!(metrics.value("partisan_connections", &[("channel", "bulk")]), 4.0);
     assert_eq!(metrics.value("partisan_peer_connected", &[("peer", "b@127.0.0.1")]), 1.0);
-    // The frames of the handshake come with the three messages.
+    // The count includes the handshake frames as well as the three messages.
     assert!(metrics.value("partisan_received_frames_total", &default) > 3.0);
     assert!(metrics.value("partisan_received_bytes_total", &default) > 50.0);
     assert!(metrics.value("partisan_sent_bytes_total", &[("channel", "membership")]) > 50.0);
@@ -97,7 +97,7 @@ async fn metrics_tell_of_members_channels_and_mailboxes() {
     a.shutdown().await;
 }
 
-/// A pair that pings often, once a round trip was counted.
+/// Connects two nodes that ping often, and waits for the first round-trip measurement.
 async fn measured() -> (Node, Node) {
     let (mut a, b) = (settings("a@127.0.0.1"), settings("b@127.0.0.1"));
     a.config.connections.keep_alive.idle_timeout = Duration::from_millis(10);
@@ -107,7 +107,7 @@ async fn measured() -> (Node, Node) {
 }
 
 #[tokio::test]
-async fn round_trips_are_counted_by_how_long_they_took() {
+async fn round_trip_times_are_exported_as_a_histogram() {
     let (a, b) = measured().await;
     let metrics = Exposition::parse(&a.metrics_text().await).unwrap();
     let name = |end| format!("partisan_round_trip_seconds_{end}");
@@ -122,7 +122,7 @@ async fn round_trips_are_counted_by_how_long_they_took() {
 }
 
 #[tokio::test]
-async fn the_page_learns_from_peers_how_broadcasts_travel() {
+async fn the_status_page_collects_the_broadcast_tree_from_peers() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
     let mut broadcasts = b.broadcasts("default", Overflow::DropOldest).unwrap();
@@ -139,7 +139,7 @@ async fn the_page_learns_from_peers_how_broadcasts_travel() {
 }
 
 #[tokio::test]
-async fn a_hostile_name_stays_text() {
+async fn a_hostile_node_name_cannot_inject_markup() {
     let name = r#"<script>alert("1")</script>\n\"},'@h"#;
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings(name)).await;
     let (_server, at) = serve(&a).await;
@@ -159,7 +159,7 @@ async fn a_hostile_name_stays_text() {
     b.shutdown().await;
 }
 
-/// The managers that list all members, and those that forget unreachable ones.
+/// One manager that keeps unreachable members, and one that removes them.
 fn managers() -> [ManagerConfig; 2] {
     [ManagerConfig::default(), ManagerConfig::from(HyParViewConfig::default())]
 }
@@ -260,7 +260,7 @@ async fn silent_clients_are_disconnected_and_others_are_served() {
     for _ in 0..40 {
         silent.push(TcpStream::connect(at).await.unwrap());
     }
-    // Whenever all tasks wait, the clock goes on to the next timer.
+    // With time paused, tokio jumps to the next timer whenever all tasks are idle.
     tokio::time::pause();
     assert_eq!(get(at, "/ready").await.0, 200);
     assert_eq!(soon(silent[0].read(&mut [0])).await.unwrap(), 0);
@@ -268,7 +268,7 @@ async fn silent_clients_are_disconnected_and_others_are_served() {
 }
 
 #[tokio::test]
-async fn a_thousand_scrapes_leave_nothing_behind() {
+async fn a_thousand_scrapes_leak_no_tasks() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
     assert_eq!(get(at, "/metrics").await.0, 200);

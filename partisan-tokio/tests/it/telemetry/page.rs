@@ -1,4 +1,4 @@
-//! What the live page says at its top.
+//! The warnings at the top of the live status page.
 
 use std::net::SocketAddr;
 
@@ -47,7 +47,7 @@ async fn a_dead_member_is_named_at_the_top_and_listed_first() {
 }
 
 #[tokio::test]
-async fn a_partial_view_is_not_called_the_cluster_and_no_node_is_said_to_have_left() {
+async fn a_partial_view_reports_a_dead_node_as_lost_and_not_as_having_left() {
     let state = after_a_death(HyParViewConfig::default().into()).await;
     assert_eq!(state["concerns"], json!(["lost in the last minutes: c@h"]));
     assert_eq!(state["partial_view"]["active"], 1);
@@ -55,7 +55,7 @@ async fn a_partial_view_is_not_called_the_cluster_and_no_node_is_said_to_have_le
 }
 
 #[tokio::test]
-async fn a_peer_without_encryption_is_named_where_the_node_would_encrypt() {
+async fn an_unencrypted_peer_is_flagged_if_the_node_prefers_encryption() {
     let (mut a, mut b) = (settings("a@h"), settings("b@h"));
     a.config.secret = Some(Secret("0123456789abcdef".into()));
     b.config.secret.clone_from(&a.config.secret);

@@ -12,7 +12,7 @@ use metrics::{
 
 use super::measured;
 
-/// Keeps every value under its name and the labels that are not `node`.
+/// A recorder that stores each value under its metric name and its labels, except `node`.
 #[derive(Debug, Default)]
 struct Kept(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 
@@ -44,7 +44,7 @@ impl Recorder for Kept {
     }
 }
 
-/// Counts what a histogram is told.
+/// Counts the samples of a histogram.
 #[derive(Debug)]
 struct Recorded(Arc<AtomicU64>);
 

@@ -22,7 +22,7 @@ use crate::support::DEADLINE;
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Keeps all spans of one thread. The identifier of a span is its place, counted from 1.
+/// Records all spans of one thread. A span's ID is its index plus one.
 #[derive(Clone, Default)]
 struct Spans(Arc<Mutex<State>>);
 
@@ -129,7 +129,8 @@ impl Spans {
         failed.map(|span| fields.map(|name| span.fields[name].as_str()).join(" ")).collect()
     }
 
-    /// The path from its root to each span with this name, sorted. All spans of a path must have ended.
+    /// Returns the path from the root to each span with this name, sorted. Panics if a span on a
+    /// path is still open.
     fn paths(&self, name: &str) -> Vec<String> {
         let all = &self.0.lock().unwrap().all;
         let path = |span| {
@@ -165,7 +166,7 @@ impl AsyncServer for Shop {
     }
 }
 
-/// Calls a function of its node, by way of a handle.
+/// Makes an RPC to its own node through a `Node` handle.
 #[derive(Debug)]
 struct Bank(partisan_tokio::Node);
 
@@ -187,7 +188,8 @@ impl AsyncServer for Bank {
 }
 
 async fn requests_have_a_trace_each(driver: DriverConfig) {
-    // With only one subscriber, `tracing` lets the first thread that meets a span decide for all threads.
+    // With only one subscriber, `tracing` lets the first thread that hits a call site decide for
+    // all threads whether it is enabled. A second subscriber prevents that.
     let spans = Spans::default();
     let _second = Dispatch::new(Spans::default());
     let _installed = tracing::subscriber::set_default(spans.clone());
@@ -206,7 +208,7 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
         Keyed::start(&host.leases(voters).await.unwrap(), options.clone(), create).await.unwrap();
     let shops = Keyed::<Shop>::client(front, options).await.unwrap();
 
-    // These pass the router, and wait behind each other. The next two go straight to the server.
+    // These two calls queue in the router. The next two go directly to the server.
     let buy = || async { shops.call_with("a/b", &(), DEADLINE).await.unwrap() };
     tokio::join!(buy().instrument(info_span!("first")), buy().instrument(info_span!("second")));
     buy().instrument(info_span!("third")).await;
@@ -280,7 +282,7 @@ impl AsyncServer for Fragile {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_joins_the_trace_of_its_caller_and_a_failure_has_an_error_status() {
+async fn a_server_start_joins_its_callers_trace_and_failures_set_an_error_status() {
     let spans = Spans::default();
     let _second = Dispatch::new(Spans::default());
     let _installed = tracing::subscriber::set_default(spans.clone());

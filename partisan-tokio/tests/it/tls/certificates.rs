@@ -1,4 +1,4 @@
-//! Certificates: which are accepted, how they are renewed, and how they end.
+//! Certificate validation, renewal, expiry and revocation.
 
 use std::time::{Duration, SystemTime};
 
@@ -33,8 +33,8 @@ async fn warned(events: &mut EventStream, wanted: &str) {
     soon(async { while !is_it(events.next().await.unwrap()) {} }).await;
 }
 
-/// Waits until a node refuses the dial of another one for this cause.
-pub(super) async fn is_shut_out(node: &Node, other: &Node, cause: TlsError) {
+/// Waits until `node` has disconnected `other` and rejects its next connection with `cause`.
+pub(super) async fn await_rejection(node: &Node, other: &Node, cause: TlsError) {
     node.wait_until(DEADLINE, |view| !view.is_connected(other.id())).await.unwrap();
     let mut events = node.events();
     let is_dial =
@@ -59,7 +59,7 @@ async fn certificates_of_one_authority_are_enough_without_a_secret() {
     assert_eq!((a.members().len(), stranger.certificate()), (2, None));
 }
 
-/// Passes a hello on, with a greater incarnation if `changes`.
+/// Forwards a `Hello`. If `changes` is set, tampers with its incarnation.
 async fn pass_hello(from: &mut TcpStream, to: &mut TcpStream, changes: bool) {
     let mut bytes = bytes::BytesMut::new();
     let mut hello = loop {
@@ -75,7 +75,7 @@ async fn pass_hello(from: &mut TcpStream, to: &mut TcpStream, changes: bool) {
 }
 
 #[tokio::test]
-async fn certificates_cover_both_hellos() {
+async fn tampering_with_either_hello_fails_the_handshake() {
     let authority = Authority::new();
     for changes_first in [true, false] {
         let a = Node::start(certified("a", authority.issue("a", host()))).await.unwrap();
@@ -95,7 +95,7 @@ async fn certificates_cover_both_hellos() {
     }
 }
 
-/// Changes each occurrence of some bytes in the certificate `FILE.pem`.
+/// Replaces each occurrence of `old` with `new` in the DER of the certificate `FILE.pem`.
 fn patch(authority: &Authority, file: &str, old: &[u8], new: &[u8]) {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let file = format!("{file}.pem");
@@ -189,14 +189,17 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
     ];
     for (tls, expected) in cases {
         let error = Node::start(certified("a", tls)).await.unwrap_err();
-        let told = format!("{error} {error:?}");
-        assert!(told.contains(expected) && !told.contains("peer"), "{told}");
-        assert!(!told.contains(key.lines().nth(2).unwrap()) && told.len() < 1000, "{told}");
+        let message = format!("{error} {error:?}");
+        assert!(message.contains(expected) && !message.contains("peer"), "{message}");
+        assert!(
+            !message.contains(key.lines().nth(2).unwrap()) && message.len() < 1000,
+            "{message}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_them() {
+async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_closes_them() {
     let authority = Authority::new();
     let end = SystemTime::now() + Duration::from_secs(3);
     let short = |name| certified(name, authority.issue_until(name, host(), end));
@@ -216,8 +219,8 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_the
     notified(&mut on_a, failed(TlsError::Expired)).await;
     assert!(SystemTime::now() > end);
     warned(&mut on_c, "has expired").await;
-    is_shut_out(&a, &c, TlsError::Expired).await;
-    is_shut_out(&b, &c, TlsError::Expired).await;
+    await_rejection(&a, &c, TlsError::Expired).await;
+    await_rejection(&b, &c, TlsError::Expired).await;
     a.send(b.id(), "still here", &SendOptions::default()).await.unwrap();
     assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "still here");
     assert_eq!(lanes(), before);
@@ -227,7 +230,7 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_the
 }
 
 #[tokio::test]
-async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails() {
+async fn a_revoked_certificate_closes_its_connections_even_while_a_renewal_fails() {
     let root = Authority::new();
     let earlier = Authority::new();
     let below = root.intermediate();
@@ -251,11 +254,11 @@ async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails()
     assert!(a.certificate().unwrap().renewal_failed);
     revoke(&["intermediate"], 2021);
     warned(&mut on_a, "past its next update").await;
-    is_shut_out(&a, &c, TlsError::Revoked).await;
+    await_rejection(&a, &c, TlsError::Revoked).await;
     assert!(a.is_connected(b.id()));
     revoke(&["b"], 4000);
     warned(&mut on_b, "is revoked").await;
-    is_shut_out(&a, &b, TlsError::Revoked).await;
+    await_rejection(&a, &b, TlsError::Revoked).await;
     root.issue("a", host());
     // Only the list of the earlier authority still needs attention.
     let is_unused = |text: &String| text.contains("line 1: this revocation list is not used");
@@ -263,7 +266,7 @@ async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails()
 }
 
 #[tokio::test]
-async fn the_authority_changes_without_a_break_and_a_node_of_the_old_one_is_shut_out() {
+async fn ca_rotation_keeps_sessions_and_rejects_nodes_of_the_old_ca() {
     let old = Authority::new();
     let new = Authority::new();
     let start = |name| certified(name, old.issue(name, host()));
@@ -283,7 +286,7 @@ async fn the_authority_changes_without_a_break_and_a_node_of_the_old_one_is_shut
     let is_renewed = |node: &Node| node.certificate().unwrap().expires > end - DAY / 4;
     eventually(|| is_renewed(&a) && is_renewed(&b)).await;
     old.write("authority", new.read("authority"));
-    is_shut_out(&a, &c, TlsError::UnknownAuthority).await;
-    is_shut_out(&b, &c, TlsError::UnknownAuthority).await;
+    await_rejection(&a, &c, TlsError::UnknownAuthority).await;
+    await_rejection(&b, &c, TlsError::UnknownAuthority).await;
     assert_eq!(session(), before);
 }

@@ -1,4 +1,4 @@
-//! The files of certificates and revocation lists: every part counts, or a warning names it.
+//! Certificate and revocation list (CRL) files: every entry is either used or named in a warning.
 
 use std::time::SystemTime;
 
@@ -7,13 +7,13 @@ use partisan_tokio::{Node, TlsConfig};
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::certificates::{certified, failed, is_shut_out};
+use super::certificates::{await_rejection, certified, failed};
 use crate::support::authority::{Authority, DAY, host};
 use crate::support::{contact, eventually, notified, pair_of};
 
-const MARK: &str = "\u{feff}";
+const BOM: &str = "\u{feff}";
 
-/// A list of the authority, in PEM.
+/// Returns a revocation list that `authority` has signed, in PEM.
 fn list(authority: &Authority, revoked: &[&str]) -> String {
     std::fs::read_to_string(authority.revoke(revoked, 4000)).unwrap()
 }
@@ -31,7 +31,7 @@ fn with_sha_512(list: &str) -> Vec<u8> {
     der
 }
 
-/// The files of the node `a`, with these lists.
+/// The TLS configuration of node `a`, with these revocation lists.
 fn with_lists(authority: &Authority, lists: impl AsRef<[u8]>) -> TlsConfig {
     authority.write("lists", lists);
     authority.issue("a", host()).with_revocation_list(authority.path("lists"))
@@ -55,17 +55,17 @@ fn warnings(node: &Node) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn both_lists_of_a_file_count_however_it_is_saved() {
+async fn both_crls_in_a_file_apply_in_any_encoding() {
     let ours = Authority::new();
     let one = list(&ours, &["one"]);
     let other = list(&ours, &["other"]);
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let files: [Vec<u8>; 5] = [
-        format!("{MARK}{one}{MARK}{other}").into(),
+        format!("{BOM}{one}{BOM}{other}").into(),
         format!("{}{}", one.trim(), other.trim()).into(),
         [der(&one), der(&other)].concat(),
         [one.clone().into(), der(&other)].concat(),
-        utf16(&format!("{MARK}{one}{other}")),
+        utf16(&format!("{BOM}{one}{other}")),
     ];
     for file in files {
         let a = start("a", with_lists(&ours, file)).await;
@@ -85,8 +85,8 @@ async fn one_file_with_byte_order_marks_serves_all_settings() {
     below.issue("a", host());
     let texts =
         [below.read("a.pem"), below.read("a.key"), ours.read("authority"), list(&ours, &[])];
-    ours.write("all", texts.map(|text| format!("{MARK}{}", text.trim())).concat());
-    let both = format!("{MARK}{}{}", theirs.read("authority").trim(), ours.read("authority"));
+    ours.write("all", texts.map(|text| format!("{BOM}{}", text.trim())).concat());
+    let both = format!("{BOM}{}{}", theirs.read("authority").trim(), ours.read("authority"));
     theirs.write("authority", both);
     let all = || ours.path("all");
     let tls = TlsConfig::default().with_files(all(), all(), theirs.path("authority"));
@@ -96,7 +96,7 @@ async fn one_file_with_byte_order_marks_serves_all_settings() {
 }
 
 #[tokio::test]
-async fn each_part_that_does_not_count_is_named_with_its_place() {
+async fn each_unused_file_entry_causes_a_warning_with_its_position() {
     let ours = Authority::new();
     let foreign = Authority::new();
     let good = list(&ours, &[]);
@@ -133,7 +133,7 @@ async fn each_part_that_does_not_count_is_named_with_its_place() {
 }
 
 #[tokio::test]
-async fn lists_that_are_cut_off_or_cannot_count_do_not_replace_those_in_use() {
+async fn truncated_or_unusable_crls_do_not_replace_those_in_use() {
     let ours = Authority::new();
     let empty = list(&ours, &[]);
     let revoking = list(&ours, &["b"]);
@@ -149,7 +149,7 @@ async fn lists_that_are_cut_off_or_cannot_count_do_not_replace_those_in_use() {
 }
 
 #[tokio::test]
-async fn a_revoked_intermediate_is_not_trusted_although_it_is_an_authority() {
+async fn a_revoked_intermediate_is_not_trusted_even_if_listed_as_a_ca() {
     let root = Authority::new();
     let middle = root.intermediate();
     let lowest = middle.intermediate();
@@ -159,7 +159,7 @@ async fn a_revoked_intermediate_is_not_trusted_although_it_is_an_authority() {
     let a = certified("a", with_lists(&root, list(&root, &[])));
     let (a, c) = pair_of(a, certified("c", lowest.issue("c", host()))).await;
     root.write("lists", list(&root, &["intermediate"]));
-    is_shut_out(&a, &c, TlsError::Revoked).await;
+    await_rejection(&a, &c, TlsError::Revoked).await;
     a.shutdown().await;
     c.shutdown().await;
     let a = start("a", with_lists(&root, list(&root, &["intermediate"]))).await;
@@ -168,7 +168,7 @@ async fn a_revoked_intermediate_is_not_trusted_although_it_is_an_authority() {
 }
 
 #[tokio::test]
-async fn an_old_list_blocks_no_renewal_by_the_next_intermediate() {
+async fn the_crl_of_an_old_intermediate_does_not_block_renewal_by_a_new_one() {
     let root = Authority::new();
     let old = root.intermediate();
     let next = root.intermediate();
@@ -184,18 +184,18 @@ async fn an_old_list_blocks_no_renewal_by_the_next_intermediate() {
 }
 
 #[tokio::test]
-async fn the_list_of_a_peer_s_intermediate_counts_alone() {
+async fn the_crl_of_a_peers_intermediate_applies_even_as_the_only_crl() {
     let root = Authority::new();
     let ours = root.intermediate();
     let theirs = root.intermediate();
     let a = certified("a", with_lists(&ours, list(&ours, &[])));
     let (a, b) = pair_of(a, certified("b", theirs.issue("b", host()))).await;
     ours.write("lists", list(&theirs, &["b"]));
-    is_shut_out(&a, &b, TlsError::Revoked).await;
+    await_rejection(&a, &b, TlsError::Revoked).await;
 }
 
 #[tokio::test]
-async fn an_old_list_does_not_keep_its_authority() {
+async fn a_leftover_crl_does_not_keep_a_removed_ca_trusted() {
     let old = Authority::new();
     let new = Authority::new();
     for authority in [&old, &new] {
@@ -204,6 +204,6 @@ async fn an_old_list_does_not_keep_its_authority() {
     let a = certified("a", with_lists(&new, list(&old, &[])));
     let (a, b) = pair_of(a, certified("b", old.issue("b", host()))).await;
     new.write("authority", new.certificate());
-    is_shut_out(&a, &b, TlsError::UnknownAuthority).await;
+    await_rejection(&a, &b, TlsError::UnknownAuthority).await;
     assert!(warnings(&a).concat().contains("this revocation list is not used"));
 }

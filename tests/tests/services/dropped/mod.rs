@@ -1,4 +1,4 @@
-//! Futures that their callers drop, and what a caller may rely on after a `Down`.
+//! Cancellation safety of API futures, and what a caller may rely on after a `Down` signal.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -18,7 +18,7 @@ async fn attach(node: &Node) -> Process {
     node.attach(SpawnOptions::default()).await.unwrap()
 }
 
-/// Two nodes. Returns the leases of the second, whose votes come from the first.
+/// Starts two nodes, with the first as the only voter. Returns the `Leases` of the second.
 async fn with_leases(simulation: &Simulation) -> Outcome<(LocalCluster, Leases)> {
     let cluster = cluster(simulation, 2).await?;
     let options = LeaseOptions::new(&[cluster.node(0).name()]).length(LEASE);
@@ -28,7 +28,7 @@ async fn with_leases(simulation: &Simulation) -> Outcome<(LocalCluster, Leases)>
     Ok((cluster, leases))
 }
 
-/// Polls a future once, and drops it after this time. Its answer may have come by then.
+/// Polls a future once, and drops it after the delay `after`. Its reply may have arrived by then.
 async fn abandon(future: impl Future, after: Duration) {
     let mut future = pin!(future);
     assert!(poll!(&mut future).is_pending());
@@ -38,7 +38,7 @@ async fn abandon(future: impl Future, after: Duration) {
 }
 
 #[test]
-fn a_hold_that_is_dropped_at_any_time_leaves_no_lease() {
+fn canceling_hold_at_any_time_leaks_no_lease() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
         let first = attach(cluster.node(1)).await;
@@ -51,7 +51,7 @@ fn a_hold_that_is_dropped_at_any_time_leaves_no_lease() {
                 (leases.holder("writer").await?, leases.holder("reader").await?),
                 (None, None)
             );
-            // The next candidate of the same node waits behind the one that gives up.
+            // A second candidate on the same node queues behind the one that is canceled.
             let given_up =
                 abandon(leases.hold("writer", first.id()), after.min(SECOND / 1_000) / 2);
             let next = async { leases.hold("writer", second.id()).await };
@@ -68,13 +68,13 @@ fn a_hold_that_is_dropped_at_any_time_leaves_no_lease() {
 }
 
 #[test]
-fn a_hold_that_is_dropped_leaves_the_lease_that_another_one_has_got() {
+fn canceling_hold_does_not_release_the_lease_that_another_hold_acquired() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
         let holder = attach(cluster.node(1)).await;
         let hold = || leases.hold("writer", holder.id());
         let ((), lease) = tokio::join!(abandon(hold(), SECOND), hold());
-        // Around the number of requests that the server tells apart.
+        // Repeat about as often as the lease server can distinguish requests.
         for _ in 0..100 {
             abandon(hold(), Duration::ZERO).await;
             hold().await?;
@@ -87,12 +87,12 @@ fn a_hold_that_is_dropped_leaves_the_lease_that_another_one_has_got() {
 }
 
 #[test]
-fn a_registration_that_times_out_while_the_node_learns_the_names_registers_nothing() {
+fn a_registration_canceled_during_the_initial_name_sync_registers_nothing() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let node = cluster.node(1);
         let process = attach(cluster.node(1)).await;
-        // The other node runs no group server, so this one waits for a second.
+        // The other node runs no group server, so this node waits one second for its names.
         timeout(SECOND / 2, node.register_in_cluster("clock", process.id())).await.unwrap_err();
         pass(5 * SECOND).await;
         assert_eq!(node.whereis_in_cluster("clock").await?, None);
@@ -101,7 +101,7 @@ fn a_registration_that_times_out_while_the_node_learns_the_names_registers_nothi
 }
 
 #[test]
-fn dropped_followers_and_requests_for_fencing_numbers_leave_no_process() {
+fn canceled_group_followers_and_fencing_token_requests_leak_no_process() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
         let node = cluster.node(1);
@@ -126,7 +126,7 @@ fn dropped_followers_and_requests_for_fencing_numbers_leave_no_process() {
 }
 
 #[test]
-fn pick_returns_no_process_whose_down_the_caller_has_seen() {
+fn pick_never_returns_a_process_whose_down_signal_the_caller_has_seen() {
     Sweep::new(0..3).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 3).await?;
         let groups = join_all(cluster.nodes().iter().map(|node| node.group("workers"))).await;

@@ -1,4 +1,4 @@
-//! What an operator does: nodes leave and are drained, and the options of leases change.
+//! Operator actions: nodes leave or are drained, and the lease options change.
 
 use std::collections::BTreeMap;
 
@@ -14,32 +14,33 @@ use crate::support::{MINUTE, Outcome, SECOND, contact, pass};
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
-    /// The options with which a machine starts next, unless they are those of the plan.
+    /// Per machine, the options for its next start, if they differ from those of the plan.
     pub(super) options: BTreeMap<usize, LeaseOptions>,
-    /// The node that has left, and not joined again.
+    /// The node that has left and not yet rejoined.
     pub(super) absent: Option<NodeId>,
 }
 
-/// How the options of leases change in a run.
+/// How the lease options change during a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum OptionsChange {
     Unchanged,
-    /// As the manual says, while nothing fails.
-    Calm,
-    /// As the manual says, with the first rollout under faults.
+    /// In two rolling restarts, as the manual prescribes, without faults.
+    WithoutFaults,
+    /// In two rolling restarts, with faults during the first.
     FirstUnderFaults,
+    /// In two rolling restarts, with faults during the second.
     SecondUnderFaults,
-    /// All nodes in one rollout. That is safe only while they are connected.
+    /// In a single rolling restart, which is safe only while all nodes are connected.
     InOneRollout,
-    /// One node has other options while faults strike.
-    Stray,
+    /// One node runs with different options while faults are injected.
+    Misconfigured,
 }
 
 /// The operator of one run.
 pub(super) struct Operator<'a> {
     run: &'a Run,
     random: Stream,
-    way: Way,
+    change: OptionsChange,
     /// The machines that use leases, in the order of a rollout.
     machines: Vec<usize>,
     new: LeaseOptions,
@@ -47,14 +48,14 @@ pub(super) struct Operator<'a> {
 
 impl<'a> Operator<'a> {
     pub(super) fn draw(run: &'a Run, mut random: Stream) -> Self {
-        const WAYS: [Way; 5] = [
-            Way::Calm,
-            Way::FirstUnderFaults,
-            Way::SecondUnderFaults,
-            Way::InOneRollout,
-            Way::Stray,
+        const CHANGES: [OptionsChange; 5] = [
+            OptionsChange::WithoutFaults,
+            OptionsChange::FirstUnderFaults,
+            OptionsChange::SecondUnderFaults,
+            OptionsChange::InOneRollout,
+            OptionsChange::Misconfigured,
         ];
-        let way = WAYS.get(random.below(8)).filter(|_| run.plan.reaches_all());
+        let change = CHANGES.get(random.below(8)).filter(|_| run.plan.reaches_all());
         let mut shuffled = |count| {
             let mut left: Vec<usize> = (0..count).collect();
             Vec::from_iter((0..count).map(|_| left.remove(random.below(left.len()))))
@@ -65,12 +66,18 @@ impl<'a> Operator<'a> {
         voters.truncate(3 + random.below(count - 2));
         let voters: Vec<_> = voters.iter().map(|it| run.plan.names[*it].clone()).collect();
         let new = LeaseOptions::new(&voters).length(SECOND * (2 + 2 * random.below(2) as u32));
-        Self { run, random, way: way.copied().unwrap_or(Way::Unchanged), machines, new }
+        Self {
+            run,
+            random,
+            change: change.copied().unwrap_or(OptionsChange::Unchanged),
+            machines,
+            new,
+        }
     }
 
-    /// Whether all nodes restart for a change anyway.
+    /// Whether this change restarts all nodes.
     pub(super) fn restarts_all(&self) -> bool {
-        !matches!(self.way, Way::Unchanged | Way::Stray)
+        !matches!(self.change, OptionsChange::Unchanged | OptionsChange::Misconfigured)
     }
 
     pub(super) async fn before_faults(&mut self) -> Outcome {
@@ -79,19 +86,19 @@ impl<'a> Operator<'a> {
         }
         self.run.enter(Phase::Change);
         self.move_work().await;
-        match self.way {
-            Way::Calm => {
-                self.roll(&self.both()).await;
+        match self.change {
+            OptionsChange::WithoutFaults => {
+                self.rolling_restart(&self.transitional_options()).await;
                 self.await_health().await?;
-                self.roll(&self.new).await;
+                self.rolling_restart(&self.new).await;
             }
-            Way::SecondUnderFaults => {
-                self.roll(&self.both()).await;
+            OptionsChange::SecondUnderFaults => {
+                self.rolling_restart(&self.transitional_options()).await;
                 self.await_health().await?;
             }
-            Way::InOneRollout => {
+            OptionsChange::InOneRollout => {
                 self.run.enter(Phase::Unsettled);
-                // Such nodes do not get ready, so this operator does not wait for that.
+                // Nodes with conflicting options never become ready, so do not wait for readiness.
                 for &number in &self.machines {
                     self.begin_restart(number, &self.new).await;
                     pass(6 * SECOND).await;
@@ -99,25 +106,31 @@ impl<'a> Operator<'a> {
                 settle(self.run, SECOND).await?;
                 self.await_health().await?;
             }
-            Way::Unchanged | Way::FirstUnderFaults | Way::Stray => {}
+            OptionsChange::Unchanged
+            | OptionsChange::FirstUnderFaults
+            | OptionsChange::Misconfigured => {}
         }
         pass(3 * SECOND).await;
         Ok(())
     }
 
     pub(super) async fn during_faults(&mut self) {
-        match self.way {
+        match self.change {
             _ if !self.run.plan.reaches_all() => {}
-            Way::FirstUnderFaults => self.roll(&self.both()).await,
-            Way::SecondUnderFaults => self.roll(&self.new).await,
-            Way::Stray => {
+            OptionsChange::FirstUnderFaults => {
+                self.rolling_restart(&self.transitional_options()).await
+            }
+            OptionsChange::SecondUnderFaults => self.rolling_restart(&self.new).await,
+            OptionsChange::Misconfigured => {
                 let number = self.machines[0];
                 let right = self.run.plan.lease_options();
                 self.begin_restart(number, &self.new).await;
                 pass(20 * SECOND).await;
                 self.begin_restart(number, &right).await;
             }
-            Way::Unchanged | Way::Calm | Way::InOneRollout => {
+            OptionsChange::Unchanged
+            | OptionsChange::WithoutFaults
+            | OptionsChange::InOneRollout => {
                 pass(self.random.span(SECOND, 20 * SECOND)).await;
                 self.move_work().await;
             }
@@ -125,15 +138,16 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) async fn after_faults(&self) -> Outcome {
-        if self.way == Way::FirstUnderFaults {
+        if self.change == OptionsChange::FirstUnderFaults {
             settle(self.run, SECOND).await?;
             self.await_health().await?;
-            self.roll(&self.new).await;
+            self.rolling_restart(&self.new).await;
         }
         Ok(())
     }
 
-    fn both(&self) -> LeaseOptions {
+    /// The transitional options, which contain both the new and the previous voters.
+    fn transitional_options(&self) -> LeaseOptions {
         self.new.clone().previous(self.run.plan.lease_options())
     }
 
@@ -148,7 +162,7 @@ impl<'a> Operator<'a> {
         self.run.simulation.restart(self.id(number));
     }
 
-    async fn roll(&self, options: &LeaseOptions) {
+    async fn rolling_restart(&self, options: &LeaseOptions) {
         for &number in &self.machines {
             self.run.records().changes.options.insert(number, options.clone());
             self.run.simulation.restart_in_order(self.id(number)).await;
@@ -170,7 +184,7 @@ impl<'a> Operator<'a> {
         Ok(())
     }
 
-    /// Drains a host for a while, or lets it leave and join again, or does nothing.
+    /// Chooses at random: drain a host for a while, make it leave and rejoin, or do nothing.
     async fn move_work(&mut self) {
         let run = self.run;
         let number = self.machines[self.random.below(self.machines.len())];
@@ -179,10 +193,10 @@ impl<'a> Operator<'a> {
         let outcome = match self.random.below(3) {
             0 => {
                 let kind = KeyedOptions::new(keys::KINDS[self.random.below(2)]).unwrap();
-                let patience = || CallOptions::from(10 * SECOND);
-                let drained = node.drain(node.id(), &kind, patience()).await;
+                let call_options = || CallOptions::from(10 * SECOND);
+                let drained = node.drain(node.id(), &kind, call_options()).await;
                 pass(2 * SECOND).await;
-                let undrained = node.undrain(node.id(), &kind, patience()).await;
+                let undrained = node.undrain(node.id(), &kind, call_options()).await;
                 (drained == Ok(true) && undrained.is_ok(), format!("{drained:?}, {undrained:?}"))
             }
             1 => {

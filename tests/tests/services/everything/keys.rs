@@ -1,4 +1,4 @@
-//! Keyed servers that save only at their end, and keyed servers that reply later.
+//! Keyed servers that save their state only when they stop, and keyed servers that defer replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use crate::support::{Outcome, SECOND};
 pub(super) const KINDS: [&str; 2] = ["accounts", "tickets"];
 const KEYS: usize = 4;
 const HOT_KEY: &str = "hot";
-/// How many calls the hot key answers in a second.
+/// How many calls per second the hot key can handle.
 const HOT_CAPACITY: u32 = 5;
-/// How long a last write takes, and the longest wait for a reply that comes later.
+/// The duration of a final write, and the maximum delay of a deferred reply.
 const SLOW: Duration = Duration::from_millis(300);
 /// The phases in which no call may fail, and no server may be killed.
-const CALM: [Phase; 4] = [Phase::Upgrade, Phase::Change, Phase::Rush, Phase::Healed];
+const FAULT_FREE: [Phase; 4] = [Phase::Upgrade, Phase::Change, Phase::Rush, Phase::Healed];
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
@@ -35,9 +35,9 @@ pub(super) struct Record {
     starts: u64,
     requests: u64,
     executed: BTreeSet<u64>,
-    /// The requests whose errors say that they have not run.
+    /// The requests whose errors claim that they were not executed.
     refused: BTreeSet<u64>,
-    /// How each node calls one hot key.
+    /// For each node, its load generator for the hot key.
     pub(super) rushes: BTreeMap<NodeId, Rush>,
 }
 
@@ -45,20 +45,20 @@ pub(super) struct Record {
 struct Server {
     number: u64,
     fence: u64,
-    /// When the server last confirmed an update that it has not saved.
+    /// When the server last acknowledged an update that it has not saved yet.
     unsaved: Option<Instant>,
 }
 
-/// What both kinds of servers share.
+/// Checks the invariants of one activation. Both kinds of server use it.
 #[derive(Debug)]
-struct Witness {
+struct Checker {
     run: Arc<Run>,
     key: (&'static str, String),
     fence: u64,
     number: u64,
 }
 
-impl Witness {
+impl Checker {
     fn new(member: &Member, kind: &'static str, Activation { key, fence, .. }: Activation) -> Self {
         Self { run: member.run.clone(), key: (kind, key), fence, number: 0 }
     }
@@ -70,13 +70,13 @@ impl Witness {
         self.number = record.starts;
         let server = Server { number: self.number, fence: *fence, unsaved: None };
         let Some(before) = record.servers.insert(key.clone(), server) else { return };
-        if run.keeps_numbers() {
-            run.check("keys: fencing numbers grow", before.fence < *fence, || {
+        if run.must_tokens_increase() {
+            run.check("keys: fencing tokens increase", before.fence < *fence, || {
                 format!("{key:?} starts with {fence} after {}", before.fence)
             });
         }
-        let is_lost = before.unsaved.is_some_and(|at| run.has_lasted(&CALM, at));
-        run.check("keys: a hand-over loses no update", !is_lost, || format!("{key:?}"));
+        let is_lost = before.unsaved.is_some_and(|at| run.has_lasted(&FAULT_FREE, at));
+        run.check("keys: moving a shard loses no update", !is_lost, || format!("{key:?}"));
     }
 
     fn step(&self, unsaved: Option<Instant>) {
@@ -96,9 +96,9 @@ impl Witness {
     }
 }
 
-/// Confirms updates from memory, and saves them when it ends.
+/// Acknowledges updates from memory, and saves them when it terminates.
 #[derive(Debug)]
-struct Account(Witness);
+struct Account(Checker);
 
 impl Protocol for Account {
     type Call = u64;
@@ -130,7 +130,7 @@ impl AsyncServer for Account {
 
 /// Replies to its oldest request whenever a timer fires.
 #[derive(Debug)]
-struct Ticket(Witness, Vec<(u64, Caller<u64>)>);
+struct Ticket(Checker, Vec<(u64, Caller<u64>)>);
 
 impl Protocol for Ticket {
     type Call = u64;
@@ -175,8 +175,8 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
     let first = member.clone();
     let second = member.clone();
     let account =
-        move |it| AsyncServerProcess::of_async(Account(Witness::new(&first, KINDS[0], it)));
-    let ticket = move |it| ServerProcess::new(Ticket(Witness::new(&second, KINDS[1], it), vec![]));
+        move |it| AsyncServerProcess::of_async(Account(Checker::new(&first, KINDS[0], it)));
+    let ticket = move |it| ServerProcess::new(Ticket(Checker::new(&second, KINDS[1], it), vec![]));
     let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
     let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
     let run = member.run.clone();
@@ -197,13 +197,13 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
 async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
     let run = &member.run;
     let mut random = member.random(kind);
-    while member.rest(&mut random, 700).await {
-        // A load balancer would send a request to no other node.
+    while member.sleep_randomly(&mut random, 700).await {
+        // Only calls from a serving node must succeed, because a load balancer would use no other.
         let began = Instant::now();
         let was_served = member.is_serving().await;
         let key = format!("key {}", random.below(KEYS));
         let outcome = request(run, &keyed, &key).await;
-        if was_served && member.is_serving().await && run.has_lasted(&CALM, began) {
+        if was_served && member.is_serving().await && run.has_lasted(&FAULT_FREE, began) {
             run.check("keys: no call fails while nothing fails", outcome.is_ok(), || {
                 format!("{kind}/{key} from {}: {outcome:?}", member.node.name())
             });
@@ -211,7 +211,7 @@ async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed
     }
 }
 
-/// Makes one call with a new number.
+/// Makes one call with a unique request ID.
 async fn request<P: Protocol<Call = u64, Reply = u64>>(
     run: &Run,
     keyed: &Keyed<P>,
@@ -230,6 +230,6 @@ async fn request<P: Protocol<Call = u64, Reply = u64>>(
         run.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
     }
     let answer = outcome?;
-    run.check("keys: the answer is their own", answer == request, || format!("{answer}"));
+    run.check("keys: the reply matches the request", answer == request, || format!("{answer}"));
     Ok(())
 }

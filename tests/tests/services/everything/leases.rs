@@ -15,7 +15,7 @@ use super::run::{Phase, Run};
 use crate::support::{Outcome, SECOND, idle, pass};
 
 const NAMES: [&str; 2] = ["writer", "janitor"];
-/// The first nodes have candidates.
+/// The first this many nodes run lease candidates.
 pub(super) const CANDIDATES: usize = 6;
 /// The time between two steps of a holder.
 const STEP: Duration = Duration::from_millis(100);
@@ -66,10 +66,10 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
     let me = process.id();
     let mut random = member.random(&format!("{name} {}", me.serial.0));
     let mut lease = loop {
-        if !member.rest(&mut random, 1000).await {
+        if !member.sleep_randomly(&mut random, 1000).await {
             return;
         }
-        // An impatient candidate gives up a request, and asks again.
+        // Sometimes cancel an `acquire` first, to test that a retry still works.
         if random.one_in(3) {
             let _ = timeout(random.span(Duration::ZERO, STEP / 10), leases.acquire(name, me)).await;
         }
@@ -82,7 +82,7 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
     };
     process.trap_exit(true).await;
     let mut tenure = Tenure { member: member.clone(), me, began: Instant::now(), is_done: false };
-    // A request that fails must not take the lease from its holder.
+    // Keep re-acquiring, because a failed request must not take the lease from its holder.
     let ask_again = async {
         loop {
             pass(SECOND).await;
@@ -102,13 +102,14 @@ fn check_taken(run: &Run, holder: ProcessId, asked: Instant) {
     let Some(ended) = run.records().leases.ends.get(&holder).copied() else { return };
     if run.plan.reaches_all() && run.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
         let since = asked.saturating_duration_since(ended);
-        run.check("leases: free when the holder has ended", since < SECOND, || {
+        run.check("leases: released when the holder exits", since < SECOND, || {
             format!("taken by a process of {} that ended {since:?} ago", run.name(holder.node))
         });
     }
 }
 
-/// Works for `span`, or for `grace` after the node has begun to stop. Returns whether it got that far.
+/// Works for `span`, or for `grace` once the node begins to shut down. Returns whether it finished
+/// without losing the lease.
 async fn work(
     member: &Member,
     process: &mut Process,
@@ -123,12 +124,13 @@ async fn work(
             Ok(Some(Input::Signal(Signal::Exit { .. }))) => {
                 until = until.min(Instant::now() + grace);
                 let is_ready = !member.is_absent() && member.node.ready().await.is_ok();
-                run.check("stop: the node is not ready", !is_ready, || {
+                run.check("shutdown: the node is not ready", !is_ready, || {
                     member.node.name().to_string()
                 });
             }
             Ok(Some(_)) => {}
-            // No kill can precede the first step after a pause.
+            // After a pause, this step can run before the node has killed the holder, so check
+            // first.
             Err(_) => match lease.check().await {
                 Ok(()) => step(run, name, process.id()),
                 Err(_) => return false,
@@ -151,12 +153,12 @@ fn step(run: &Run, name: &'static str, me: ProcessId) {
     });
 }
 
-/// Judges the end of a holder.
+/// Checks on drop that the holder was not killed in a phase that forbids it.
 struct Tenure {
     member: Member,
     me: ProcessId,
     began: Instant,
-    /// The holder ended by itself.
+    /// Whether the holder finished its work instead of being killed.
     is_done: bool,
 }
 
@@ -164,10 +166,10 @@ impl Drop for Tenure {
     fn drop(&mut self) {
         let run = &self.member.run;
         run.records().leases.ends.insert(self.me, Instant::now());
-        let promise = match run.phase() {
+        let guarantee = match run.phase() {
             _ if !run.plan.reaches_all() => return,
             Phase::Upgrade | Phase::Change if !self.member.is_running() => {
-                "stop: a holder gets its grace"
+                "shutdown: a holder gets its grace period"
             }
             Phase::Change => "leases: a change kills no holder",
             Phase::Upgrade => "leases: an upgrade kills no holder",
@@ -175,21 +177,23 @@ impl Drop for Tenure {
             Phase::Healed => "leases: a holder lives while nothing fails",
             Phase::Unsettled | Phase::Over => return,
         };
-        run.check(promise, self.is_done, || {
+        run.check(guarantee, self.is_done, || {
             format!("killed on {} after {:?}", run.name(self.me.node), self.began.elapsed())
         });
     }
 }
 
-/// Checks that each lease was in use since this time.
+/// Checks that each lease had a working holder after `since`.
 pub(super) fn check_in_use(run: &Run, since: Instant) {
     for name in NAMES {
         let last = run.records().leases.last_steps.get(name).copied();
-        run.check("leases: a free lease can be had", last >= Some(since), || format!("`{name}`"));
+        run.check("leases: a free lease can be acquired", last >= Some(since), || {
+            format!("`{name}`")
+        });
     }
 }
 
-/// Several nodes ask for a free lease at the same time.
+/// Several nodes request a free lease concurrently. Exactly one must win.
 pub(super) async fn race(run: &Run) -> Outcome {
     let mut candidates = Vec::new();
     for node in run.nodes().into_iter().take(CANDIDATES) {

@@ -11,18 +11,18 @@ use super::run::{Phase, Run};
 use super::{leases, messages, names, rushes, servers, streams};
 use crate::support::{Outcome, contact, pass};
 
-/// One start of the program.
+/// One incarnation of the program on a machine.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) node: Node,
     pub(super) run: Arc<Run>,
     /// The number of its machine.
     pub(super) number: usize,
-    /// No other start in the run has this number.
+    /// Identifies this incarnation uniquely within the run.
     pub(super) start: u32,
 }
 
-/// Checks the counters of a node when its program ends.
+/// Checks the counters of a node when its program exits.
 struct Audit(Member);
 
 impl Drop for Audit {
@@ -31,7 +31,7 @@ impl Drop for Audit {
     }
 }
 
-/// Checks that a node has accused none of its peers, which are all honest.
+/// Checks that a node has counted no protocol violation, because all its peers are honest.
 pub(super) fn audit(run: &Run, node: &Node) {
     let counters = node.counters().protocol;
     let name = node.name();
@@ -75,7 +75,7 @@ impl Member {
         self.run.simulation.is_running(self.node.id())
     }
 
-    /// Whether the operator has let the node leave.
+    /// Whether the operator has made the node leave the cluster.
     pub(super) fn is_absent(&self) -> bool {
         self.run.records().changes.absent == Some(self.node.id())
     }
@@ -85,7 +85,7 @@ impl Member {
         self.node.ready().await.is_ok() && self.is_running() && !self.is_absent()
     }
 
-    /// Runs a part of the program as a process, so that it pauses and ends with its node.
+    /// Runs `part` as a process, so that it is paused and killed together with its node.
     pub(super) async fn spawn<T: Future<Output = ()> + Send + 'static>(
         &self,
         part: impl FnOnce(Self) -> T + Send + 'static,
@@ -106,7 +106,7 @@ impl Member {
         Ok(self.node.spawn_with(options, |process| part(member, process)).await?)
     }
 
-    /// The random numbers of one part of this program.
+    /// Returns an independent random stream for one part of this program.
     pub(super) fn random(&self, part: &str) -> Stream {
         let subject = part.bytes().fold(u64::from(self.start), |sum, byte| {
             sum.wrapping_mul(1_000_003).wrapping_add(byte.into())
@@ -114,19 +114,20 @@ impl Member {
         Stream::new(self.run.simulation.seed(), Label::Application, subject)
     }
 
-    /// Waits for about this many milliseconds. Returns whether the work goes on.
-    pub(super) async fn rest(&self, random: &mut Stream, millis: u64) -> bool {
+    /// Sleeps for a random time with a mean of `millis`. Returns `false` once the run is over.
+    pub(super) async fn sleep_randomly(&self, random: &mut Stream, millis: u64) -> bool {
         pass(random.span(Duration::ZERO, Duration::from_millis(2 * millis))).await;
         self.run.phase() != Phase::Over
     }
 
-    /// Any other node.
+    /// Picks another node at random.
     pub(super) fn other(&self, random: &mut Stream) -> NodeId {
         let names = &self.run.plan.names;
         names[(self.number + 1 + random.below(names.len() - 1)) % names.len()].id()
     }
 
-    /// A node that should be reachable: any other, or a neighbor where there are only relays.
+    /// Picks a node that should be reachable: any other node, or a peer if there are no sessions on
+    /// demand.
     pub(super) fn peer(&self, random: &mut Stream) -> NodeId {
         let peers = self.node.peers();
         match self.run.plan.reaches_all() || peers.is_empty() {

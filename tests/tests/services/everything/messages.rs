@@ -1,4 +1,5 @@
-//! Acknowledged, ordered and causal messages, the newest value of a monotonic channel, and broadcasts.
+//! Acknowledged, ordered and causal messages, the newest value of a monotonic channel, and
+//! broadcasts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::support::{Outcome, SECOND, pass};
 /// The receiver of acknowledged messages.
 const ORDERS: &str = "orders";
 
-/// For each sender, the number of its last causal message that is known.
+/// A vector clock: for each sender, the number of its latest known causal message.
 type Clock = BTreeMap<Instance, usize>;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -35,18 +36,18 @@ struct Order {
     from: Instance,
     to: NodeId,
     sent: Instant,
-    /// What the sender knew, this message included.
+    /// The sender's vector clock, including this message.
     past: Clock,
-    /// Until when it may have waited in its receiver's mailbox. `None` unless it was acknowledged.
+    /// The time by which the receiver must have read it. `None` unless it was acknowledged.
     read_by: Option<Instant>,
-    /// The starts that received it.
+    /// The incarnations (`Member::start`) that received it.
     receivers: Vec<u32>,
     is_overtaken: bool,
 }
 
 /// A broadcast. Its payload begins with its number.
 #[derive(Debug)]
-struct News {
+struct SentBroadcast {
     origin: u32,
     /// When `broadcast` returned `Ok`.
     sent: Option<Instant>,
@@ -57,20 +58,20 @@ struct News {
 pub(super) struct Record {
     orders: Vec<Order>,
     clocks: BTreeMap<Instance, Clock>,
-    /// The last ordered message of each sender that each start received.
+    /// For each sender and receiving incarnation, the last ordered message that was received.
     last_ordered: BTreeMap<(Instance, u32), usize>,
-    /// When receivers ended, with whatever was in their mailboxes.
+    /// When receivers exited, which loses the contents of their mailboxes.
     ends: Vec<(NodeId, Instant)>,
-    news: Vec<News>,
-    /// The last start of each node, and when it subscribed.
+    broadcasts: Vec<SentBroadcast>,
+    /// The latest incarnation of each node, and when it subscribed.
     subscribers: BTreeMap<NodeId, (u32, Instant)>,
 }
 
 impl Record {
-    /// A node has left under faults. Its broadcasts so far may be lost, as those of a node that has crashed.
+    /// Excuses the earlier broadcasts of a node that left during faults, as if it had crashed.
     pub(super) fn on_left(&mut self, node: NodeId) {
         let (start, _) = self.subscribers[&node];
-        self.news.iter_mut().filter(|news| news.origin == start).for_each(|news| news.sent = None);
+        self.broadcasts.iter_mut().filter(|it| it.origin == start).for_each(|it| it.sent = None);
     }
 }
 
@@ -78,7 +79,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     let node = &member.node;
     let broadcasts = member.node.broadcasts("default", Overflow::Wait)?;
     member.run.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
-    member.spawn(|member| hear(member, broadcasts)).await?;
+    member.spawn(|member| receive_broadcasts(member, broadcasts)).await?;
     member.spawn(announce).await?;
     member.spawn(send_orders).await?;
     if let Some(channel) = node.channel("level") {
@@ -90,7 +91,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
         pass(SECOND / 2).await;
         let options = SpawnOptions::default().name(ProcessName::new(ORDERS).unwrap());
         // This fails when the node stops.
-        let _ = member.spawn_with(options.mailbox(4, 1 << 20), take_orders).await;
+        let _ = member.spawn_with(options.mailbox(4, 1 << 20), receive_orders).await;
     };
     member.spawn(load_data).await?;
     Ok(())
@@ -98,12 +99,12 @@ pub(super) async fn begin(member: &Member) -> Outcome {
 
 async fn send_orders(member: Member) {
     let mut random = member.random("orders");
-    while member.rest(&mut random, 1000).await {
+    while member.sleep_randomly(&mut random, 1000).await {
         let kind = [Kind::Acknowledged, Kind::Ordered, Kind::Causal, Kind::Causal][random.below(4)];
         let to =
             if kind == Kind::Causal { member.peer(&mut random) } else { member.other(&mut random) };
         for _ in 0..if random.one_in(8) { 6 } else { 1 } {
-            // Causal messages overtake each other on different channels.
+            // Use two channels, so that causal messages can overtake each other in the network.
             let is_second = kind != Kind::Ordered && random.one_in(2);
             let channel = member.node.channel(if is_second { "second" } else { "default" });
             send_order(&member, kind, to, channel.unwrap()).await;
@@ -144,22 +145,22 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
     let run = run.clone();
     tokio::spawn(async move {
         let outcome = async { delivery?.await }.await;
-        // Only while nothing fails does a receiver read at once.
+        // A receiver is certain to read promptly only in a phase without faults.
         let wait = if run.has_lasted(&[Phase::Upgrade], sent) { SECOND } else { 60 * SECOND };
         run.records().messages.orders[number].read_by =
             outcome.is_ok().then(|| Instant::now() + wait);
         if must_arrive {
-            let promise = match kind {
+            let guarantee = match kind {
                 Kind::Causal => "causal: delivery recovers",
                 _ => "acknowledged: arrives while nothing fails",
             };
             let ends = [from.node, to].map(|node| run.name(node));
-            run.check(promise, outcome.is_ok(), || format!("{kind:?} {ends:?}: {outcome:?}"));
+            run.check(guarantee, outcome.is_ok(), || format!("{kind:?} {ends:?}: {outcome:?}"));
         }
     });
 }
 
-/// Notes the end of a receiver.
+/// Records on drop that a receiver has exited.
 struct Receiver(Member);
 
 impl Drop for Receiver {
@@ -168,8 +169,8 @@ impl Drop for Receiver {
     }
 }
 
-fn take_orders(member: Member, mut process: Process) -> impl Future<Output = ()> {
-    // Outside the future, which a paused machine may never poll.
+fn receive_orders(member: Member, mut process: Process) -> impl Future<Output = ()> {
+    // Create the guard outside the future, because a paused machine may never poll the future.
     let receiver = Receiver(member);
     async move {
         let receiver = receiver;
@@ -186,7 +187,7 @@ fn on_order(member: &Member, number: usize) {
     let record = &mut member.run.records().messages;
     let order = &mut record.orders[number];
     let is_first = !order.receivers.contains(&member.start);
-    run.check("acknowledged: once for each start", is_first, || describe(run, order));
+    run.check("acknowledged: once per incarnation", is_first, || describe(run, order));
     order.receivers.push(member.start);
     match order.kind {
         Kind::Acknowledged => {}
@@ -217,7 +218,7 @@ fn describe(run: &Run, order: &Order) -> String {
 async fn send_levels(member: Member, channel: ChannelId) {
     let mut random = member.random("levels");
     let mut level = 0_u32;
-    while member.rest(&mut random, 1000).await {
+    while member.sleep_randomly(&mut random, 1000).await {
         level += 1;
         let deadline = if random.one_in(4) { Duration::ZERO } else { SECOND };
         let options = SendOptions::default().channel(channel).deadline(deadline);
@@ -242,34 +243,37 @@ async fn read_levels(member: Member, mut mailbox: Mailbox) {
 
 async fn announce(member: Member) {
     let mut random = member.random("broadcasts");
-    while member.rest(&mut random, 1000 * member.run.plan.names.len() as u64).await {
+    while member.sleep_randomly(&mut random, 1000 * member.run.plan.names.len() as u64).await {
         broadcast(&member.run, &member.node, member.start, 4).await;
     }
 }
 
 async fn broadcast(run: &Run, node: &Node, origin: u32, length: usize) {
     let number = {
-        let news = &mut run.records().messages.news;
-        news.push(News { origin, sent: None, receivers: BTreeSet::new() });
-        news.len() - 1
+        let broadcasts = &mut run.records().messages.broadcasts;
+        broadcasts.push(SentBroadcast { origin, sent: None, receivers: BTreeSet::new() });
+        broadcasts.len() - 1
     };
     let mut payload = vec![0; length];
     payload[..4].copy_from_slice(&(number as u32).to_le_bytes());
     let sent = node.broadcast_bytes("default", Bytes::new(), payload.into()).await;
-    run.records().messages.news[number].sent = sent.is_ok().then(Instant::now);
+    run.records().messages.broadcasts[number].sent = sent.is_ok().then(Instant::now);
     let is_full = sent.as_ref().is_err_and(SendError::is_full);
-    run.check("broadcasts: wait for room", !is_full, || format!("{}: {sent:?}", node.name()));
+    run.check("broadcasts: wait for queue capacity", !is_full, || {
+        format!("{}: {sent:?}", node.name())
+    });
 }
 
-async fn hear(member: Member, mut broadcasts: Broadcasts) {
+async fn receive_broadcasts(member: Member, mut broadcasts: Broadcasts) {
     while let Some(broadcast) = broadcasts.recv().await {
         let Broadcast::Message(message) = broadcast else { continue };
         let number = u32::from_le_bytes(message.payload()[..4].try_into().unwrap()) as usize;
-        let is_first = member.run.records().messages.news[number].receivers.insert(member.start);
+        let is_first =
+            member.run.records().messages.broadcasts[number].receivers.insert(member.start);
         let name = member.run.name(member.node.id());
         member
             .run
-            .check("broadcasts: once for each start", is_first, || format!("{number} on {name}"));
+            .check("broadcasts: once per incarnation", is_first, || format!("{number} on {name}"));
     }
 }
 
@@ -284,17 +288,17 @@ pub(super) async fn crowd(run: &Run, node: &Node) {
     join_all((0..16).map(task)).await;
 }
 
-/// Checks what has arrived, after all messages had the time.
+/// Checks the delivery guarantees, after all messages have had time to arrive.
 pub(super) fn check_arrivals(run: &Run) {
     let nodes = run.nodes();
     let record = &run.records().messages;
     for order in &record.orders {
         if order.kind != Kind::Acknowledged && !order.receivers.is_empty() {
-            let promise = match order.kind {
+            let guarantee = match order.kind {
                 Kind::Causal => "causal: after its past",
                 _ => "ordered: in the order of sending",
             };
-            run.check(promise, !order.is_overtaken, || describe(run, order));
+            run.check(guarantee, !order.is_overtaken, || describe(run, order));
         }
         let Some(read_by) = order.read_by else { continue };
         let ended = |(node, at): &(NodeId, Instant)| {
@@ -303,24 +307,29 @@ pub(super) fn check_arrivals(run: &Run) {
         let is_explained = !order.receivers.is_empty() || record.ends.iter().any(ended);
         run.check("acknowledged: means received", is_explained, || describe(run, order));
     }
-    // A broadcast may be lost with its origin.
-    let lives = |news: &&News| record.subscribers.values().any(|(start, _)| *start == news.origin);
+    // A broadcast may be lost if its origin has restarted since.
+    let lives =
+        |it: &&SentBroadcast| record.subscribers.values().any(|(start, _)| *start == it.origin);
     for node in nodes {
         let (start, since) = record.subscribers[&node.id()];
         let due = record
-            .news
+            .broadcasts
             .iter()
             .filter(lives)
-            .filter(|news| news.sent > Some(since) && news.origin != start);
-        let missing: Vec<_> = due.filter(|news| !news.receivers.contains(&start)).collect();
-        let told = node.counters().protocol.broadcast.missed;
-        run.check("broadcasts: arrive, or the node is told", missing.len() as u64 <= told, || {
-            let ago = missing[0].sent.map(|sent| sent.elapsed());
-            format!(
-                "{} misses {}, the first of {ago:?} ago; it was told of {told}",
-                node.name(),
-                missing.len()
-            )
-        });
+            .filter(|it| it.sent > Some(since) && it.origin != start);
+        let missing: Vec<_> = due.filter(|it| !it.receivers.contains(&start)).collect();
+        let reported = node.counters().protocol.broadcast.missed;
+        run.check(
+            "broadcasts: arrive, or are reported as missed",
+            missing.len() as u64 <= reported,
+            || {
+                let ago = missing[0].sent.map(|sent| sent.elapsed());
+                format!(
+                    "{} misses {}, the first of {ago:?} ago; it reported {reported}",
+                    node.name(),
+                    missing.len()
+                )
+            },
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! One workload on real nodes that uses everything at once, and checks the promises of the manual.
+//! A workload that uses all features at once, and checks the guarantees of the manual.
 //!
-//! A run passes through a rolling upgrade or other changes, load, a rush, all faults together and
-//! recovery. Each promise is a named check, so one sweep counts the violations of all.
-//! `../main.rs` lists the variables of the environment that select seeds and sizes.
+//! A run passes through a rolling upgrade or other changes, bulk load, a load spike, all faults
+//! together, and recovery. Each guarantee is a named check, so one sweep counts the violations of
+//! all of them. `../main.rs` lists the environment variables that select seeds and sizes.
 
 mod changes;
 mod keys;
@@ -35,10 +35,10 @@ use self::run::{Phase, Run};
 use crate::ledger::{self, Ledger};
 use crate::support::{MINUTE, Outcome, SECOND, pass, range};
 
-/// Checks that an operation did not give up at a full queue before its deadline.
-fn check_waited(run: &Run, promise: &'static str, error: Option<&impl Debug>, deadline: Instant) {
+/// Checks that an operation did not fail with `QueueFull` before its deadline.
+fn check_waited(run: &Run, guarantee: &'static str, error: Option<&impl Debug>, deadline: Instant) {
     let error = format!("{error:?}");
-    run.check(promise, !error.contains("QueueFull") || Instant::now() >= deadline, || {
+    run.check(guarantee, !error.contains("QueueFull") || Instant::now() >= deadline, || {
         error.clone()
     });
 }
@@ -47,20 +47,21 @@ fn check_waited(run: &Run, promise: &'static str, error: Option<&impl Debug>, de
 async fn play(simulation: Simulation, plan: Plan, ledger: Ledger) {
     let run = Arc::new(Run::new(simulation.clone(), plan, ledger));
     for (number, name) in run.plan.names.iter().enumerate() {
-        // The simulation keeps the program, and the run keeps the simulation.
+        // Use a weak reference to avoid a cycle: the run owns the simulation, which owns the
+        // program.
         let run = Arc::downgrade(&run);
         let program = move |settings| member::program(run.upgrade().unwrap(), number, settings);
         simulation.start(name.as_str(), program);
     }
-    let outcome = story(&run).await;
+    let outcome = run_phases(&run).await;
     run.enter(Phase::Over);
     run.check("cluster: works again after its faults", outcome.is_ok(), || format!("{outcome:?}"));
     run.nodes().iter().for_each(|node| member::audit(&run, node));
-    // The requests hold the run.
+    // The load generators hold references to the run, which would form a cycle.
     run.records().keys.rushes.clear();
 }
 
-async fn story(run: &Run) -> Outcome {
+async fn run_phases(run: &Run) -> Outcome {
     let simulation = &run.simulation;
     let plan = &run.plan;
     let mut random = Stream::new(simulation.seed(), Label::Story, 0);
@@ -82,7 +83,7 @@ async fn story(run: &Run) -> Outcome {
                 .trouble_with(10 * SECOND, &[], &[ServiceFault::Bulk, ServiceFault::Receiver])
                 .await;
         }
-        // Keyed calls that have waited behind bulk data end.
+        // Let the keyed calls that were queued behind the bulk data complete.
         pass(6 * SECOND).await;
     }
     rushes::play(run, &mut Stream::new(simulation.seed(), Label::Story, 2)).await?;
@@ -91,7 +92,7 @@ async fn story(run: &Run) -> Outcome {
     let faults = simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL);
     tokio::join!(faults, isolate_holder(run, &mut random), operator.during_faults());
     operator.after_faults().await?;
-    // Causal messages wait for expired ones for twice their expiry.
+    // A causal message waits up to twice the expiry time for an expired predecessor.
     settle(run, 2 * EXPIRY + 2 * SECOND).await?;
 
     run.enter(Phase::Healed);
@@ -107,14 +108,14 @@ async fn story(run: &Run) -> Outcome {
     servers::check_casts(run);
 
     let (node, peers) = neighborhood(run, &mut random)?;
-    let has_limit = !plan.scene.is_rush_of_calls();
+    let has_limit = !plan.scene.is_call_spike();
     if let ([greedy, modest, ..], true) = (&peers[..], has_limit && random.one_in(2)) {
         scenes::greedy_peer(run, &node, greedy, modest).await;
     }
-    scenes::farewell(run, &node, &peers[0]).await
+    scenes::shut_down_with_queued_work(run, &node, &peers[0]).await
 }
 
-/// Waits until the cluster is connected, and then for this time.
+/// Waits until the cluster is connected, and then for another `span`.
 async fn settle(run: &Run, span: Duration) -> Outcome {
     run.enter(Phase::Unsettled);
     pass(SECOND).await;
@@ -135,7 +136,8 @@ async fn settle(run: &Run, span: Duration) -> Outcome {
     Ok(())
 }
 
-/// Restarts the voters in turn, and the node of a holder only when it has outlived them.
+/// Restarts the voters one by one, and the lease holder's node last, so that the holder must
+/// survive the other restarts.
 async fn upgrade_holder_last(run: &Run) {
     let simulation = &run.simulation;
     let plan = &run.plan;
@@ -150,7 +152,8 @@ async fn upgrade_holder_last(run: &Run) {
     }
 }
 
-/// Cuts off the node of a holder, which may be sending bulk data. Random faults seldom hit it so.
+/// Partitions the node of a lease holder, which may be sending bulk data. Random faults rarely
+/// produce this case.
 async fn isolate_holder(run: &Run, random: &mut Stream) {
     pass(random.span(Duration::ZERO, 10 * SECOND)).await;
     let holder = run.records().leases.holding_node();
@@ -169,7 +172,7 @@ async fn isolate_holder(run: &Run, random: &mut Stream) {
     links.iter().for_each(|(from, to)| simulation.network().heal_one_way(*from, *to));
 }
 
-/// Takes some features to their limits, while all other work goes on.
+/// Pushes some features to their limits while the rest of the workload continues.
 async fn bursts(run: &Run, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(run, random)?;
     if run.plan.reaches_all() {
@@ -184,15 +187,16 @@ async fn bursts(run: &Run, random: &mut Stream) -> Outcome {
     Ok(())
 }
 
-/// Any node and its peers, of which there is at least one. Where there are only relays these are its
-/// neighbors, since any other session is about to end.
+/// Picks a random node, and returns it with at least one peer. Without sessions on demand the peers
+/// are its neighbors, because any other session is about to close.
 fn neighborhood(run: &Run, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
     let mut nodes = run.nodes();
     let node = nodes.remove(random.below(nodes.len()));
     let neighbors = node.neighbors();
     let is_neighbor = |other: &Node| neighbors.iter().any(|neighbor| neighbor.node == other.id());
     nodes.retain(|other| run.plan.reaches_all() || is_neighbor(other));
-    // Most scenes take the first peer, which should need a session on demand.
+    // Put non-neighbors first: most scenarios use the first peer, and should need a session on
+    // demand.
     nodes.sort_by_key(is_neighbor);
     if nodes.is_empty() {
         Err(format!("{} is alone", node.name()).into())
@@ -201,7 +205,7 @@ fn neighborhood(run: &Run, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
     }
 }
 
-/// Runs all seeds, and prints how each promise fared.
+/// Runs all seeds, and prints the results for each guarantee.
 fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
     let seeds = range("PARTISAN_SIM_SEEDS", seeds);
     let sizes = range("PARTISAN_SIM_NODES", sizes);
@@ -210,43 +214,43 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
     ledger::sweep(Sweep::new(seeds).deadline(60 * MINUTE), async |simulation, ledger| {
         let plan = Plan::draw(simulation.seed(), &sizes, overlay);
         play(simulation, plan, ledger.clone()).await;
-        // A single seed fails, so that it gets a report.
+        // When replaying a single seed, return the failure so that the sweep prints a full report.
         if std::env::var_os("PARTISAN_SIM_SEED").is_some() { ledger.verdict() } else { Ok(()) }
     });
 }
 
 #[test]
-fn the_promises_hold_in_a_mesh() {
+fn the_guarantees_hold_in_a_mesh() {
     sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 3, 6), tier::pick(3..5, 3..7));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn the_promises_hold_over_relays() {
+fn the_guarantees_hold_over_relays() {
     sweep(Overlay::Relays, tier::pick(0..1, 0..2), tier::pick(3..5, 3..9));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn the_promises_hold_under_hyparview() {
+fn the_guarantees_hold_under_hyparview() {
     sweep(Overlay::HyParView, 0..1, tier::pick(5..6, 5..9));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn the_promises_hold_under_scamp() {
+fn the_guarantees_hold_under_scamp() {
     sweep(Overlay::Scamp, 0..1, tier::pick(4..5, 5..9));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn the_promises_hold_under_client_server() {
+fn the_guarantees_hold_under_client_server() {
     sweep(Overlay::ClientServer, 0..1, tier::pick(5..6, 5..9));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn the_workload_repeats() {
+fn the_workload_is_deterministic() {
     Sweep::new(tier::pick(2..3, 2..4)).deadline(60 * MINUTE).run(async |simulation: Simulation| {
         let plan = Plan::draw(
             simulation.seed(),

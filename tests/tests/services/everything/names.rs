@@ -1,4 +1,4 @@
-//! A group whose processes come and go, monitors of them, and a singleton with a cluster name.
+//! A group with member churn, monitors of its members, and a singleton with a cluster name.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     Ok(())
 }
 
-/// Call this once the node looks for its cluster. Before that, a node without stored state is a
+/// Call this only after discovery has started, because until then a node without stored state is a
 /// cluster of one.
 pub(super) async fn begin_singleton(member: &Member) -> Outcome {
     member.spawn(|member| async move { drop(keep_singleton(&member).await) }).await?;
@@ -44,7 +44,7 @@ async fn replace_workers(member: &Member, group: &Group) -> Outcome {
         let has_joined = group.join(worker).await.is_ok();
         member.run.records().names.workers.extend(has_joined.then_some(worker));
         let millis = 2000 * member.run.plan.names.len() as u64;
-        if !member.rest(&mut random, millis).await && has_joined {
+        if !member.sleep_randomly(&mut random, millis).await && has_joined {
             return Ok(());
         }
         member.node.exit(worker, ExitReason::Kill).await?;
@@ -54,16 +54,16 @@ async fn replace_workers(member: &Member, group: &Group) -> Outcome {
 async fn watch_workers(member: Member, group: Group) {
     let run = &member.run;
     let mut random = member.random("monitors");
-    while member.rest(&mut random, 2000).await {
+    while member.sleep_randomly(&mut random, 2000).await {
         let Ok(workers) = group.processes().await else { continue };
         let is_sorted = workers.is_sorted_by_key(|worker| worker.node != member.node.id());
-        run.check("groups: own processes come first", is_sorted, || format!("{workers:?}"));
+        run.check("groups: local processes come first", is_sorted, || format!("{workers:?}"));
         let Some(&worker) = workers.get(random.below(workers.len().max(1))) else { continue };
         let Ok(mut monitor) = member.node.monitor(worker).await else { return };
         if let Ok(down) = timeout(3 * SECOND, monitor.down()).await
             && down.reason != ExitReason::NoConnection
         {
-            run.check("monitors: only an end is told", !run.is_alive(worker), || {
+            run.check("monitors: fire only after an exit", !run.is_alive(worker), || {
                 format!("{down:?}")
             });
         }
@@ -95,13 +95,14 @@ async fn keep_singleton(member: &Member) -> Outcome {
                 node.exit(process, ExitReason::Kill).await?;
             }
         }
-        if !member.rest(&mut random, 2000).await {
+        if !member.sleep_randomly(&mut random, 2000).await {
             return Ok(());
         }
     }
 }
 
-/// A node got the name. Checks that no other had it for seconds, in a cluster that is not divided.
+/// Checks, after a node has registered the name, that no other process has held it for over 3 s.
+/// The check applies only while there is no network partition.
 async fn check_unrivaled(member: &Member, asked: Instant) {
     let run = &member.run;
     let simulation = &member.run.simulation;
@@ -120,12 +121,12 @@ async fn check_unrivaled(member: &Member, asked: Instant) {
             rival = Some(run.name(process.node));
         }
     }
-    run.check("names: a newcomer knows the singleton", rival.is_none(), || {
+    run.check("names: a joining node knows the singleton", rival.is_none(), || {
         format!("{} got the name that {rival:?} has", member.node.name())
     });
 }
 
-/// Checks that all nodes soon know the same processes, and the right ones.
+/// Checks that all nodes converge on the live group members and on one holder of the name.
 pub(super) async fn check_agreement(run: &Run) -> Outcome {
     let nodes = run.nodes();
     let deadline = Instant::now() + 30 * SECOND;
@@ -143,7 +144,7 @@ pub(super) async fn check_agreement(run: &Run) -> Outcome {
     run.check("names: all nodes know one holder", is_one, || format!("{names:?}"));
     let mut running = run.records().names.singletons.clone();
     running.retain(|(process, _)| run.is_alive(*process));
-    run.check("names: the loser ends", running.len() <= 1, || {
+    run.check("names: the loser exits", running.len() <= 1, || {
         let describe = |(process, since): &(ProcessId, Instant)| {
             let at = run.simulation.elapsed() - since.elapsed();
             format!("{process} on {} since {at:?}", run.name(process.node))
@@ -164,7 +165,7 @@ async fn known_names(nodes: &[Node]) -> Outcome<BTreeSet<Option<ProcessId>>> {
     Ok(names)
 }
 
-/// Describes a node whose group is not that of the live workers.
+/// Describes a node whose view of the group differs from the set of live workers, if any.
 async fn wrong_group(run: &Run, nodes: &[Node]) -> Outcome<Option<String>> {
     let workers = run.records().names.workers.clone();
     let live: BTreeSet<_> = workers.into_iter().filter(|worker| run.is_alive(*worker)).collect();

@@ -1,4 +1,4 @@
-//! The cluster of a run, as its seed draws it.
+//! The cluster configuration of a run, chosen at random from its seed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,12 +13,13 @@ use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
 use super::rushes::Scene;
 use crate::support::name;
 
-/// How long an acknowledged message is repeated. Short, so that ordinary faults outlast it.
+/// How long an acknowledged message is retransmitted. It is short, so that ordinary faults outlast
+/// it.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
-/// How many calls of one peer a node answers at a time, in runs without a rush of calls.
+/// How many concurrent calls a node serves per peer, in runs without a spike of calls.
 pub(super) const MAX_SERVED: usize = 256;
 
-/// The first nodes are the contacts of all, and the servers of client-server.
+/// The first this many nodes are the contacts of all nodes, and the servers under client-server.
 pub(super) const CONTACTS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ impl Overlay {
 pub(super) struct Plan {
     pub(super) names: Vec<NodeName>,
     pub(super) overlay: Overlay,
-    /// The first nodes vote.
+    /// The first this many nodes are voters.
     pub(super) voters: usize,
     pub(super) lease_length: Duration,
     /// Whether the singleton is a supervisor.
@@ -83,17 +84,18 @@ impl Plan {
         }
         let mut config = Settings::from_toml(&text).unwrap().config;
         if Stream::new(seed, Label::Size, 1).one_in(2) {
-            // As full as the default limit is with a hundred times the messages.
+            // This fills up as the default limit would under a hundred times the traffic.
             config.delivery.max_waiting = 2;
         }
         let scene = Scene::draw(&mut Stream::new(seed, Label::Size, 2), overlay != Overlay::Relays);
-        // The limit is for all servers of a node together, so a rush that reaches it hits the others.
-        if !scene.is_rush_of_calls() {
+        // All servers of a node share this limit, so a spike that reached it would fail other
+        // calls.
+        if !scene.is_call_spike() {
             config.calls.max_served = MAX_SERVED;
         }
         config.manager = overlay.manager();
         if !matches!(overlay, Overlay::Mesh | Overlay::Relays) {
-            // Sessions end all the time.
+            // A short idle timeout makes sessions close and reopen all the time.
             let idle = [20, 100, 500][Stream::new(seed, Label::Size, 3).below(3)];
             let idle = Duration::from_millis(idle);
             config.on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };

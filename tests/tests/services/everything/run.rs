@@ -11,7 +11,7 @@ use super::plan::Plan;
 use super::{changes, keys, leases, messages, names, servers, streams};
 use crate::ledger::Ledger;
 
-/// What happens to the cluster. Promises of safety hold in every phase.
+/// What is happening to the cluster. Safety guarantees hold in every phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// Anything may happen, or the cluster has not recovered from it yet.
@@ -20,9 +20,9 @@ pub(super) enum Phase {
     Upgrade,
     /// Hosts are drained or leave, and voters change as the manual says. Nothing fails.
     Change,
-    /// Links are full and receivers do not read. Nothing fails.
+    /// Links are saturated and receivers do not read. Nothing fails.
     Load,
-    /// One server or key gets more requests than it can answer. Nothing fails.
+    /// A load spike overloads one server or key. Nothing fails.
     Rush,
     /// All nodes run and reach each other.
     Healed,
@@ -46,8 +46,8 @@ pub(super) struct Run {
 pub(super) struct Records {
     /// How many programs have started.
     pub(super) starts: u32,
-    /// The frames that all nodes have sent just before a rush.
-    pub(super) calm_frames: u64,
+    /// How many frames all nodes sent in the baseline period just before a load spike.
+    pub(super) baseline_frames: u64,
     pub(super) changes: changes::Record,
     pub(super) keys: keys::Record,
     pub(super) leases: leases::Record,
@@ -83,8 +83,9 @@ impl Run {
         self.has_faults_begun.store(true, Relaxed);
     }
 
-    /// Whether fencing numbers must grow. Voters without disks rely on their clocks, which faults set back.
-    pub(super) fn keeps_numbers(&self) -> bool {
+    /// Whether fencing tokens must increase. Voters without disks rely on their clocks, which
+    /// faults may set back.
+    pub(super) fn must_tokens_increase(&self) -> bool {
         self.plan.keeps_state || !self.has_faults_begun.load(Relaxed)
     }
 
@@ -104,14 +105,14 @@ impl Run {
         phases.contains(&phase) && began <= since
     }
 
-    /// Checks a promise. `violation` describes what happened instead.
+    /// Checks a guarantee. `violation` describes what happened instead.
     pub(super) fn check(
         &self,
-        promise: &'static str,
+        guarantee: &'static str,
         holds: bool,
         violation: impl FnOnce() -> String,
     ) {
-        self.ledger.check(promise, holds, violation);
+        self.ledger.check(guarantee, holds, violation);
     }
 
     /// The nodes that run now.

@@ -1,4 +1,4 @@
-//! A server, a key or a link gets more than it can do, or one subscriber is frozen or dead.
+//! Load spikes on a server, a key or a link, and a subscriber that is frozen or dead.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -22,25 +22,25 @@ use super::{neighborhood, settle};
 use crate::memory::PROBE;
 use crate::support::{Clerk, Outcome, SECOND, count_bytes, idle, pass};
 
-/// How many calls a clerk answers in a second.
+/// How many calls per second a [`Clerk`] can handle.
 const CLERK_CAPACITY: u32 = 25;
 const CLERK_TIMEOUT: Duration = SECOND;
-/// The timeout of calls that name none.
+/// The default timeout of calls.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The speed of the link that is too slow, in bytes a second.
+/// The bandwidth of the overloaded link, in bytes per second.
 const SPEED: usize = 500_000;
-/// The length of the messages that fill it.
+/// The size of the messages that saturate the link.
 const LONG: usize = 25_000;
-/// The time in which other traffic gets its receivers, before the link fills.
+/// The time that other traffic gets to set up its receivers before the link is saturated.
 const PREPARATION: Duration = Duration::from_secs(2);
-/// The bytes that the simulated network holds of one connection.
-const UNDER_WAY: usize = 256 << 10;
-/// How much memory a rush may take in all nodes and callers together. Two queues of 16 MiB may fill.
-const MEMORY: usize = 40 << 20;
-/// A request, its answer or refusal, and its withdrawal.
-const FRAMES_OF_A_REQUEST: u64 = 3;
-/// For how long the frames of the other work are counted before a rush.
-const CALM: Duration = Duration::from_secs(5);
+/// The maximum bytes in flight on one simulated connection.
+const MAX_IN_FLIGHT: usize = 256 << 10;
+/// The memory budget of a spike, for all nodes and callers together. Two queues of 16 MiB may fill.
+const MAX_MEMORY: usize = 40 << 20;
+/// A request, its reply or rejection, and its cancellation.
+const FRAMES_PER_REQUEST: u64 = 3;
+/// How long the frames of the background workload are counted before a spike.
+const BASELINE_TIME: Duration = Duration::from_secs(5);
 
 fn clerk() -> ProcessName {
     ProcessName::new("clerk").unwrap()
@@ -51,7 +51,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     let options = StartOptions::default().name(clerk());
     node.start_server_with(options, AsyncServerProcess::of_async(Clerk(SECOND / CLERK_CAPACITY)))
         .await?;
-    // Takes a text, and answers with one of the given length.
+    // This function accepts a string, and replies with a string of the requested length.
     node.register_function("text", async |(_, length): (String, usize)| {
         Ok::<_, ()>("x".repeat(length))
     })?;
@@ -68,7 +68,7 @@ fn of_clerk(node: &Node, to: NodeId) -> Rush {
     })
 }
 
-/// What is too much in a run.
+/// What is overloaded in a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Scene {
     Server,
@@ -79,7 +79,8 @@ pub(super) enum Scene {
 }
 
 impl Scene {
-    /// Calls to another node need a session that lasts, so most scenes do not play over relays.
+    /// Most scenarios are skipped without sessions on demand, because remote calls need a stable
+    /// session.
     pub(super) fn draw(random: &mut Stream, reaches_all: bool) -> Self {
         match random.below(8) {
             0 => Self::Server,
@@ -93,7 +94,7 @@ impl Scene {
         }
     }
 
-    pub(super) const fn is_rush_of_calls(self) -> bool {
+    pub(super) const fn is_call_spike(self) -> bool {
         matches!(self, Self::Server | Self::Key | Self::Link(Load::Answers | Load::Requests))
     }
 }
@@ -102,10 +103,10 @@ pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(run, random)?;
     let peer = &peers[0];
     let is_large = random.one_in(2);
-    if run.plan.scene.is_rush_of_calls() {
+    if run.plan.scene.is_call_spike() {
         let before = run.simulation.frames();
-        pass(CALM).await;
-        run.records().calm_frames = run.simulation.frames() - before;
+        pass(BASELINE_TIME).await;
+        run.records().baseline_frames = run.simulation.frames() - before;
     }
     match run.plan.scene {
         Scene::Server => {
@@ -131,12 +132,12 @@ pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
 async fn slow_server(run: &Run, rush: &Rush, times: u32, timeout: Duration) {
     run.enter(Phase::Rush);
     let report = measure(run, rush, times, (timeout, 3 * timeout.max(2 * SECOND))).await;
-    run.check("rush: a server does useful work", report.useful >= 0.8, || {
+    run.check("load spike: a server keeps its goodput", report.useful >= 0.8, || {
         format!("{rush:?} x {times}: {report}")
     });
 }
 
-/// Runs a rush, and checks its costs and its end.
+/// Runs a load spike, and checks its memory use, its recovery time and its frame count.
 async fn measure(
     run: &Run,
     rush: &Rush,
@@ -148,13 +149,15 @@ async fn measure(
     let report = run.simulation.rush(rush, times, span).await;
     let grown = (PROBE.peak)() - before;
     let text = || format!("{rush:?} x {times}: {report}");
-    run.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
+    run.check("load spike: memory is bounded", grown <= MAX_MEMORY, || {
+        format!("{grown} B; {}", text())
+    });
     let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
-    run.check("rush: all calls work one timeout after it", has_recovered, text);
-    // The other work is drawn at random, and may send a quarter more.
-    let others = run.records().calm_frames * span.as_secs() / CALM.as_secs();
-    let is_cheap = report.frames <= FRAMES_OF_A_REQUEST * report.requests + others * 5 / 4;
-    run.check("rush: few frames for each request", is_cheap, || {
+    run.check("load spike: all calls work one timeout after it", has_recovered, text);
+    // The background workload is random, so allow it a quarter more frames than its baseline.
+    let others = run.records().baseline_frames * span.as_secs() / BASELINE_TIME.as_secs();
+    let is_cheap = report.frames <= FRAMES_PER_REQUEST * report.requests + others * 5 / 4;
+    run.check("load spike: few frames for each request", is_cheap, || {
         format!("{others} without it; {}", text())
     });
     report
@@ -168,7 +171,7 @@ pub(super) enum Load {
     Publications,
 }
 
-/// The link from one node to another is too slow for one kind of traffic. All other kinds use it too.
+/// Saturates a link with one kind of traffic, while all other kinds use it too.
 async fn slow_link(run: &Run, (from, to): (&Node, &Node), load: Load, times: u32) -> Outcome {
     let network = run.simulation.network();
     let span = 3 * TIMEOUT;
@@ -188,17 +191,17 @@ async fn slow_link(run: &Run, (from, to): (&Node, &Node), load: Load, times: u32
             return publish_all_the_time(from, to, span).await;
         }
         let report = measure(run, &rush, times, (TIMEOUT, span)).await;
-        run.check("rush: a link does useful work", report.useful >= 0.5, || {
+        run.check("load spike: a link keeps its goodput", report.useful >= 0.5, || {
             format!("{rush:?} x {times}: {report}")
         });
         Ok(())
     };
     run.enter(Phase::Load);
     network.slow(from.id(), to.id(), Some(SPEED as u64));
-    let outcome = tokio::try_join!(biased; fill, take_turns(run, from, to, load));
+    let outcome = tokio::try_join!(biased; fill, check_fairness(run, from, to, load));
     network.slow(from.id(), to.id(), None);
     network.hasten();
-    // Keyed calls that have waited behind the load end.
+    // Let the keyed calls that were queued behind the load complete.
     pass(TIMEOUT + SECOND).await;
     outcome.map(drop)
 }
@@ -209,8 +212,8 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
     let text = "x".repeat(LONG);
     let view = async { while viewer.recv().await.is_some() {} };
     let publish = async {
-        // Without a bound, a publisher that does not wait would keep the virtual time from passing.
-        for _ in 0..(SPEED * span.as_secs() as usize + MEMORY) / LONG {
+        // The loop is bounded, because a publisher without backpressure would stop virtual time.
+        for _ in 0..(SPEED * span.as_secs() as usize + MAX_MEMORY) / LONG {
             topic.publish(&text).await?;
         }
         Err("the publisher does not wait for the slow link".into())
@@ -221,8 +224,8 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
     ended.await.unwrap_or(Ok(()))
 }
 
-/// Sends one small thing of each kind over a full link.
-async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
+/// Sends one small item of each kind over a saturated link, and checks that none is starved.
+async fn check_fairness(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
     let mut plain = to.register("turn")?;
     let mut inbox = to.inbox()?;
     let mut heard = to.broadcasts("turn", Overflow::DropOldest)?;
@@ -238,7 +241,7 @@ async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
         Outcome::Ok(())
     };
     let call = async {
-        // With a timeout, the lane could refuse it as it does the other calls.
+        // No timeout, because the lane could otherwise shed this call like the others.
         let options = CallOptions::default().no_timeout();
         from.rpc::<_, String>(to.id(), "text", &("", 0_usize), options).await?;
         Ok(())
@@ -270,37 +273,38 @@ async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
         Ok(())
     };
     let kinds = [
-        ("rush: a message gets its turn", message.boxed_local()),
-        ("rush: a call gets its turn", call.boxed_local()),
-        ("rush: an acknowledged message gets its turn", acknowledged.boxed_local()),
-        ("rush: a broadcast gets its turn", broadcast.boxed_local()),
-        ("rush: a publication gets its turn", publication.boxed_local()),
-        ("rush: a subscription gets its turn", subscription.boxed_local()),
-        ("rush: a join gets its turn", join.boxed_local()),
+        ("load spike: a message is not starved", message.boxed_local()),
+        ("load spike: a call is not starved", call.boxed_local()),
+        ("load spike: an acknowledged message is not starved", acknowledged.boxed_local()),
+        ("load spike: a broadcast is not starved", broadcast.boxed_local()),
+        ("load spike: a publication is not starved", publication.boxed_local()),
+        ("load spike: a subscription is not starved", subscription.boxed_local()),
+        ("load spike: a join is not starved", join.boxed_local()),
     ];
-    let patience = longest_wait(run, load);
-    let time = async |(promise, work)| {
+    let max_latency = longest_wait(run, load);
+    let time = async |(guarantee, work)| {
         let began = Instant::now();
         let outcome = timeout(6 * TIMEOUT, work).await;
         let is_done = matches!(outcome, Ok(Ok(())));
         let took = began.elapsed();
-        run.check(promise, is_done && took <= patience, || {
-            format!("beside {load:?}: {outcome:?} after {took:?} of {patience:?}")
+        run.check(guarantee, is_done && took <= max_latency, || {
+            format!("beside {load:?}: {outcome:?} after {took:?} of {max_latency:?}")
         });
     };
     join_all(kinds.map(time)).await;
     Ok(())
 }
 
-/// Twice the time of all that is queued, and a second for the other work. Calls wait before that queue, for
-/// their timeout at most, and what must not overtake them waits behind them.
+/// The latency bound: twice the time to drain all queues, plus a second for the background
+/// workload. Calls also wait in front of those queues for up to their timeout, and so does any
+/// traffic that must not overtake them.
 fn longest_wait(run: &Run, load: Load) -> Duration {
-    let queued = (run.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
+    let queued = (run.plan.lane_queue_bytes + MAX_IN_FLIGHT) as f64 / SPEED as f64;
     let calls = if matches!(load, Load::Publications) { Duration::ZERO } else { TIMEOUT };
     Duration::from_secs_f64(2.0 * queued) + SECOND + calls
 }
 
-/// A node with a subscriber is frozen or killed, while a publisher serves it and a healthy one.
+/// Freezes or kills one subscriber's node, and checks that a healthy subscriber is not delayed.
 async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
     const PUBLICATIONS: u32 = 600;
     let [healthy, lost, ..] = peers else { return Ok(()) };
@@ -341,8 +345,8 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
     let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
     let longest = longest.get();
     let copies = bytes.load(Relaxed) / text.len();
-    run.check("topics: a lost node holds up no other", longest < SECOND, || format!("{longest:?}"));
-    run.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
+    run.check("topics: a lost node blocks no other", longest < SECOND, || format!("{longest:?}"));
+    run.check("topics: a lost node blocks no subscription", subscribed < SECOND, || {
         format!("{subscribed:?}")
     });
     let is_cheap = copies <= 2 * PUBLICATIONS as usize;

@@ -1,4 +1,4 @@
-//! Bursts that take servers to their limits, and a node that stops in the middle of its work.
+//! Bursts that push servers to their limits, and a node that shuts down in the middle of its work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -20,7 +20,7 @@ use super::run::Run;
 use super::streams;
 use crate::support::{Outcome, SECOND, idle, pass};
 
-/// Counts down by casts to itself, all at once.
+/// Counts casts. For a cast of `n`, it sends itself `n` more casts at once.
 #[derive(Debug)]
 struct Counter(Arc<AtomicU32>);
 
@@ -46,7 +46,7 @@ impl GenServer for Counter {
     }
 }
 
-/// A server sends itself more than its mailbox takes.
+/// A server sends itself more casts than its mailbox can hold.
 pub(super) async fn casts_to_itself(run: &Run, node: &Node) -> Outcome {
     let count = Arc::new(AtomicU32::new(0));
     let options = StartOptions::default().mailbox(4, 1 << 20);
@@ -60,7 +60,8 @@ pub(super) async fn casts_to_itself(run: &Run, node: &Node) -> Outcome {
     Ok(())
 }
 
-/// Counts casts slowly. For a call it asks another server many times at once.
+/// Counts casts, and stalls on the first. For a call of `n`, it calls another server `n` times
+/// concurrently.
 #[derive(Debug)]
 struct Slow {
     count: Arc<AtomicU32>,
@@ -103,13 +104,13 @@ pub(super) async fn busy_async_server(run: &Run, node: &Node, peer: &Node) -> Ou
     // HyParView may have replaced the neighbor meanwhile, and calls need a session.
     if run.plan.reaches_all() || node.neighbors().iter().any(|other| other.node == peer.id()) {
         let answered = server.call(&40).await;
-        let promise = "async servers: many calls at once";
-        run.check(promise, answered == Ok(40), || format!("{answered:?}"));
+        let guarantee = "async servers: many calls at once";
+        run.check(guarantee, answered == Ok(40), || format!("{answered:?}"));
     }
     Ok(())
 }
 
-/// One peer has more calls open than a node serves. Another one calls meanwhile.
+/// One peer exceeds its limit of concurrent calls. A call from another peer must still succeed.
 pub(super) async fn greedy_peer(run: &Run, server: &Node, greedy: &Node, modest: &Node) {
     let call = async |from: &Node, millis: u64| -> Result<u64, RequestError> {
         from.rpc(server.id(), "echo", &(0_u64, millis), CallOptions::default()).await
@@ -123,8 +124,9 @@ pub(super) async fn greedy_peer(run: &Run, server: &Node, greedy: &Node, modest:
     run.check("calls: each peer has its own limit", answer.is_ok(), || format!("{answer:?}"));
 }
 
-/// A node sets a monitor, sends messages behind it, confirms a stream, and stops at once.
-pub(super) async fn farewell(run: &Run, leaver: &Node, peer: &Node) -> Outcome {
+/// A node sets a monitor, queues messages behind it, confirms a stream, and shuts down immediately.
+/// The messages and the confirmation must still arrive.
+pub(super) async fn shut_down_with_queued_work(run: &Run, leaver: &Node, peer: &Node) -> Outcome {
     let name = ProcessName::new("last-file")?;
     let mut mailbox = peer.register("farewell")?;
     let mut listener = leaver.listen_for_streams(name.clone()).await?;
@@ -146,11 +148,11 @@ pub(super) async fn farewell(run: &Run, leaver: &Node, peer: &Node) -> Outcome {
     let stream = streams::send(run, peer, (leaver.id(), name), 1000, CallOptions::default());
     let (left, sent) = tokio::join!(leave, stream);
     left?;
-    run.check("stop: confirmations of streams leave", sent.is_ok(), || format!("{sent:?}"));
+    run.check("shutdown: stream confirmations are flushed", sent.is_ok(), || format!("{sent:?}"));
     let mut count = 0;
     while let Ok(Some(_)) = timeout(Duration::from_millis(500), mailbox.recv()).await {
         count += 1;
     }
-    run.check("stop: everything queued leaves", count == 20, || format!("{count} of 20"));
+    run.check("shutdown: queued messages are flushed", count == 20, || format!("{count} of 20"));
     Ok(())
 }

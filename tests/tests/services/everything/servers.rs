@@ -68,7 +68,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
 async fn call(member: Member) {
     let run = &member.run;
     let mut random = member.random("calls");
-    while member.rest(&mut random, 1000).await {
+    while member.sleep_randomly(&mut random, 1000).await {
         let to = member.peer(&mut random);
         let request = (random.next_u64(), random.below(300) as u64);
         let began = Instant::now();
@@ -82,10 +82,14 @@ async fn call(member: Member) {
                 began.elapsed()
             )
         };
-        run.check("calls: the answer is their own", answer.iter().all(|it| *it == request.0), text);
-        check_waited(run, "calls: wait for room", answer.as_ref().err(), began + TIMEOUT);
+        run.check(
+            "calls: the reply matches the request",
+            answer.iter().all(|it| *it == request.0),
+            text,
+        );
+        check_waited(run, "calls: wait for queue capacity", answer.as_ref().err(), began + TIMEOUT);
         if run.has_lasted(&AWAKE, began) {
-            run.check("calls: end by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
+            run.check("calls: complete by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
         }
         if run.plan.reaches_all() && run.has_lasted(&[Phase::Rush, Phase::Healed], began) {
             run.check("calls: are answered while nothing fails", answer.is_ok(), text);
@@ -93,7 +97,7 @@ async fn call(member: Member) {
     }
 }
 
-/// Handles each cast after it has waited for something.
+/// Awaits a timer or a task before it handles each cast.
 #[derive(Debug)]
 struct Store {
     run: Arc<Run>,
@@ -127,11 +131,11 @@ impl AsyncServer for Store {
 async fn cast(member: Member) {
     let run = &member.run;
     let mut random = member.random("casts");
-    while member.rest(&mut random, 3000).await {
+    while member.sleep_randomly(&mut random, 3000).await {
         let to = if random.one_in(4) { member.node.id() } else { member.peer(&mut random) };
         let must_arrive =
             run.phase() == Phase::Healed && (run.plan.reaches_all() || to == member.node.id());
-        // The later ones arrive while a handler waits.
+        // Send several casts, so that the later ones arrive while a handler is waiting.
         for _ in 0..=random.below(4) {
             let number = {
                 let is_due = &mut run.records().servers.is_due;
@@ -211,7 +215,7 @@ async fn sink(member: Member, mut process: Process) {
     }
 }
 
-/// The first child. It keeps the state of the second one.
+/// The first child of the supervisor. It stores the state of the second child, [`Writer`].
 #[derive(Debug)]
 struct Database {
     member: Member,
@@ -240,12 +244,14 @@ impl GenServer for Database {
         let Member { run, node, .. } = &self.member;
         if run.phase() == Phase::Upgrade {
             let is_saved = self.is_saved.load(Relaxed);
-            run.check("stop: children end in reverse order", is_saved, || node.name().to_string());
+            run.check("shutdown: children exit in reverse order", is_saved, || {
+                node.name().to_string()
+            });
         }
     }
 }
 
-/// The second child. It fails on a cast, and saves its state when it ends.
+/// The second child. It crashes on a cast, and saves its state when it is shut down.
 #[derive(Debug)]
 struct Writer {
     is_saved: Arc<AtomicBool>,
@@ -286,7 +292,7 @@ async fn crash_writer(member: Member) {
     let run = &member.run;
     let mut random = member.random("crashes");
     let writer = member.node.server::<Writer>((member.node.id(), name("writer")));
-    while member.rest(&mut random, 10_000).await {
+    while member.sleep_randomly(&mut random, 10_000).await {
         let began = Instant::now();
         let before = member.node.whereis("writer");
         writer.cast(&()).await;

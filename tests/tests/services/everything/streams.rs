@@ -21,7 +21,7 @@ pub(super) struct Record {
     confirmed: Vec<bool>,
 }
 
-/// What a stream carries.
+/// The expected contents of stream `number`.
 fn content(number: usize, length: usize) -> &'static [u8] {
     static BYTES: LazyLock<Vec<u8>> =
         LazyLock::new(|| (0..251).cycle().take(LONGEST + 251).collect());
@@ -58,7 +58,7 @@ pub(super) async fn read(run: &Run, mut stream: StreamReader) -> Outcome<StreamR
         read.extend_from_slice(&piece);
     }
     let is_whole = read == content(number, length);
-    run.check("streams: an end means all was read", is_whole, || {
+    run.check("streams: EOF means all was read", is_whole, || {
         format!("{} of {length} bytes", read.len())
     });
     run.records().streams.confirmed[number] = true;
@@ -68,7 +68,7 @@ pub(super) async fn read(run: &Run, mut stream: StreamReader) -> Outcome<StreamR
 async fn send_some(member: Member) {
     let run = &member.run;
     let mut random = member.random("streams");
-    while member.rest(&mut random, 6000).await {
+    while member.sleep_randomly(&mut random, 6000).await {
         let channel = member.node.channel(["default", "second"][random.below(2)]).unwrap();
         let to = (member.peer(&mut random), listener_name());
         let began = Instant::now();
@@ -94,7 +94,12 @@ pub(super) async fn send(
     };
     let began = Instant::now();
     let opened = node.open_stream(to, &(number, length), options.timeout(5 * SECOND)).await;
-    check_waited(run, "streams: opening waits for room", opened.as_ref().err(), began + 5 * SECOND);
+    check_waited(
+        run,
+        "streams: opening waits for queue capacity",
+        opened.as_ref().err(),
+        began + 5 * SECOND,
+    );
     let mut stream = opened?;
     stream.write_all(content(number, length)).await?;
     stream.finish().await?;

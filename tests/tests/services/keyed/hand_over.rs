@@ -1,4 +1,4 @@
-//! A hand-over loses nothing, and errors say what has happened.
+//! Moving a shard to another host loses no request or write, and errors identify their cause.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use partisan_tokio::{ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, 
 use tokio::join;
 use tokio::time::Instant;
 
-use super::lab::{Clerk, Job, Lab, NEVER_STARTS, Plan, neighbors};
+use super::lab::{Clerk, Job, Lab, NEVER_STARTS, Plan, keys_in_same_shard};
 use super::sweep;
 use crate::support::{MINUTE, SECOND, ms, name, pass};
 
@@ -19,7 +19,7 @@ const QUICK: Job = Job::Work(Duration::ZERO);
 const HANG: Job = Job::Work(Duration::from_secs(86_400));
 const KILLED: KeyedError = KeyedError::Failed(Failure::Exited(ExitReason::Killed));
 
-/// Runs a test on so many hosts.
+/// Runs `test` on a cluster with this many hosts.
 fn with_lab(hosts: usize, plan: Plan, test: impl AsyncFn(&Lab) + Sync) {
     sweep(3).run(async |simulation: Simulation| {
         let lab = Lab::start(&simulation, hosts, plan).await;
@@ -41,7 +41,7 @@ async fn replace_host(lab: &Lab) {
     lab.simulation.stop(name(1).id()).await;
 }
 
-/// Repeats a step for this long.
+/// Repeats `step` for the duration `span`.
 async fn repeat(span: Duration, mut step: impl AsyncFnMut()) {
     let began = Instant::now();
     while began.elapsed() < span {
@@ -50,8 +50,8 @@ async fn repeat(span: Duration, mut step: impl AsyncFnMut()) {
 }
 
 #[test]
-fn a_request_that_is_answered_later_or_by_another_process_survives_a_join_and_a_stop() {
-    with_lab(1, Plan::USUAL, async |lab| {
+fn deferred_and_delegated_replies_survive_a_join_and_a_shutdown() {
+    with_lab(1, Plan::DEFAULT, async |lab| {
         let clerks = lab.on(0).clerks;
         let load = keys(8).into_iter().zip(0..).map(async |(key, number)| {
             let mut host = None;
@@ -65,16 +65,16 @@ fn a_request_that_is_answered_later_or_by_another_process_survives_a_join_and_a_
 }
 
 #[test]
-fn shards_of_two_hosts_that_stop_together_serve_each_other_s_handlers() {
-    with_lab(3, Plan::USUAL, async |lab| {
+fn two_hosts_that_shut_down_together_serve_each_others_nested_calls() {
+    with_lab(3, Plan::DEFAULT, async |lab| {
         let mut on = [Vec::new(), Vec::new()];
         for key in keys(24) {
             let (_, host) = lab.call(&key, QUICK, SECOND).await.unwrap();
             (1..3).filter(|it| name(*it).id() == host).for_each(|it| on[it - 1].push(key.clone()));
         }
-        // Each handler needs the shard of the other one.
+        // Each handler calls a key in the other handler's shard.
         let pairs = [(&on[0][0], &on[1][0]), (&on[1][0], &on[0][0])].map(async |(key, other)| {
-            let job = Job::Call(ms(300), neighbors(other).next().unwrap());
+            let job = Job::Call(ms(300), keys_in_same_shard(other).next().unwrap());
             lab.call(key, job, 2 * SECOND).await.unwrap();
             assert_eq!(lab.call(key, QUICK, SECOND).await, Ok((3, name(3).id())));
         });
@@ -87,21 +87,21 @@ fn shards_of_two_hosts_that_stop_together_serve_each_other_s_handlers() {
 }
 
 #[test]
-fn a_handler_on_the_last_host_learns_at_once_that_no_host_is_left() {
-    with_lab(1, Plan::USUAL, async |lab| {
+fn a_nested_call_on_the_last_host_fails_fast_with_no_host_during_shutdown() {
+    with_lab(1, Plan::DEFAULT, async |lab| {
         let stop = async {
             pass(ms(100)).await;
             lab.simulation.stop(name(1).id()).await;
         };
         let (outcome, ()) = join!(lab.call("a", Job::Call(ms(300), "b".into()), SECOND), stop);
         assert_eq!(outcome, Err(KeyedError::NoHost));
-        assert_eq!(lab.book().causes, [StopCause::Shutdown], "its last write has run");
+        assert_eq!(lab.record().causes, [StopCause::Shutdown], "its final write has run");
     });
 }
 
 #[test]
-fn the_grace_ends_the_last_write_of_a_server_that_ends_by_itself() {
-    with_lab(1, Plan { last_write: 100 * MINUTE, ..Plan::USUAL }, async |lab| {
+fn the_grace_period_bounds_the_final_write_of_a_server_that_stops_itself() {
+    with_lab(1, Plan { final_write: 100 * MINUTE, ..Plan::DEFAULT }, async |lab| {
         lab.call("a", Job::End, SECOND).await.unwrap();
         let began = Instant::now();
         assert_eq!(lab.call("a", QUICK, MINUTE).await, Ok((1, name(1).id())));
@@ -110,8 +110,8 @@ fn the_grace_ends_the_last_write_of_a_server_that_ends_by_itself() {
 }
 
 #[test]
-fn a_server_is_idle_only_when_its_requests_are_answered_or_given_up() {
-    with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::USUAL }, async |lab| {
+fn a_server_is_idle_only_when_its_requests_are_answered_or_timed_out() {
+    with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::DEFAULT }, async |lab| {
         let clerks = lab.on(0).clerks;
         let host = lab.on(1).clerks;
         for by_helper in [false, true] {
@@ -127,8 +127,8 @@ fn a_server_is_idle_only_when_its_requests_are_answered_or_given_up() {
 
 #[test]
 #[ignore = "long tier"]
-fn the_next_server_starts_after_the_last_write_which_knows_its_cause() {
-    let plan = Plan { last_write: ms(200), options: |it| it.idle(SECOND), ..Plan::USUAL };
+fn the_next_activation_starts_after_the_final_write_which_sees_its_stop_cause() {
+    let plan = Plan { final_write: ms(200), options: |it| it.idle(SECOND), ..Plan::DEFAULT };
     with_lab(1, plan, async |lab| {
         let load = keys(8).into_iter().map(async |key| {
             let mut expected = 0;
@@ -137,62 +137,64 @@ fn the_next_server_starts_after_the_last_write_which_knows_its_cause() {
                 assert_eq!(lab.call(&key, Job::Work(ms(50)), MINUTE).await.unwrap().0, expected);
             };
             repeat(4 * SECOND, &mut step).await;
-            // The server is in its last write.
+            // After this delay the idle server is in the middle of its final write.
             pass(ms(1_100)).await;
             step().await;
         });
         join!(join_all(load), replace_host(lab));
-        let causes = lab.book().causes.clone();
+        let causes = lab.record().causes.clone();
         let all = [StopCause::Idle, StopCause::Move, StopCause::Shutdown];
         assert!(all.iter().all(|cause| causes.contains(cause)), "{causes:?}");
     });
 }
 
 #[test]
-fn a_join_waits_for_long_handlers_and_the_other_keys_do_not() {
-    with_lab(1, Plan::USUAL, async |lab| {
+fn rebalancing_waits_for_long_handlers_without_blocking_other_keys_of_the_shard() {
+    with_lab(1, Plan::DEFAULT, async |lab| {
         let pairs = keys(6).into_iter().map(async |key| {
             let long = async {
                 lab.call(&key, Job::Work(8 * SECOND), MINUTE).await.unwrap();
                 lab.call(&key, QUICK, SECOND).await.unwrap();
             };
-            let other = neighbors(&key).next().unwrap();
+            let other = keys_in_same_shard(&key).next().unwrap();
             let short = repeat(9 * SECOND, async || {
                 lab.call(&other, Job::Work(ms(100)), ms(400)).await.unwrap();
             });
             join!(long, short);
             lab.call(&key, QUICK, SECOND).await.unwrap().1
         });
-        let newcomer = async {
+        let add_host = async {
             pass(SECOND).await;
             lab.add(2);
             pass(5 * SECOND).await;
             lab.on(1).workers.counts().moving()
         };
-        let (hosts, moving) = join!(join_all(pairs), newcomer);
+        let (hosts, moving) = join!(join_all(pairs), add_host);
         let moved = hosts.into_iter().filter(|host| *host == name(2).id()).count();
         let counts = lab.on(1).workers.counts().clone();
         assert!(moved > 0);
         assert_eq!((moving, counts.moves(), counts.moving()), (moved, moved, 0));
-        assert_eq!(lab.book().starts, 12 + 2 * moved, "no server starts in vain");
+        assert_eq!(lab.record().starts, 12 + 2 * moved, "no server starts needlessly");
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_shard_that_is_never_without_work_moves_in_the_end() {
-    // One key with long handlers; several keys whose handlers overlap; a handler that hangs.
+fn a_shard_that_is_always_busy_moves_eventually() {
+    // The cases: one key with long handlers, several keys whose handlers overlap, and a hung
+    // handler.
     for (servers, job, timeout, within) in [
         (1, Job::Work(3 * SECOND), MINUTE, 7),
         (3, Job::Work(ms(700)), MINUTE, 30),
         (1, HANG, SECOND, 7),
     ] {
-        with_lab(1, Plan::USUAL, async |lab| {
-            let all =
-                keys(4).into_iter().flat_map(|key| Vec::from_iter(neighbors(&key).take(servers)));
+        with_lab(1, Plan::DEFAULT, async |lab| {
+            let all = keys(4)
+                .into_iter()
+                .flat_map(|key| Vec::from_iter(keys_in_same_shard(&key).take(servers)));
             let load = all.zip(0..).map(async |(key, number)| {
                 pass(ms(233) * (number % 3)).await;
-                // Two callers, so that the next request always waits.
+                // Use two callers, so that another request is always queued.
                 let caller = async || {
                     let step = async || {
                         let outcome = lab.call(&key, job.clone(), timeout).await;
@@ -202,23 +204,23 @@ fn a_shard_that_is_never_without_work_moves_in_the_end() {
                 };
                 join!(caller(), caller());
             });
-            let newcomer = async {
+            let add_host = async {
                 pass(SECOND).await;
                 lab.add(2);
                 pass((within - 1) * SECOND).await;
                 let counts = lab.on(1).workers.counts().clone();
                 assert!(counts.moves() > 0 && counts.moving() == 0, "{job:?}: {counts:?}");
             };
-            join!(join_all(load), newcomer);
+            join!(join_all(load), add_host);
         });
     }
 }
 
 #[test]
-fn a_handler_that_calls_a_key_of_its_own_shard_survives_a_join_and_a_stop() {
-    with_lab(1, Plan { last_write: ms(20), ..Plan::USUAL }, async |lab| {
+fn a_handler_that_calls_a_key_of_its_own_shard_survives_a_join_and_a_shutdown() {
+    with_lab(1, Plan { final_write: ms(20), ..Plan::DEFAULT }, async |lab| {
         let load = keys(8).into_iter().zip(0..).map(async |(key, number)| {
-            let other = neighbors(&key).next().unwrap();
+            let other = keys_in_same_shard(&key).next().unwrap();
             let job = [Job::Call, Job::Route][number % 2](ms(200), other.clone());
             let mut count = 0;
             let step = async || count = lab.call(&key, job.clone(), 2 * SECOND).await.unwrap().0;
@@ -230,8 +232,9 @@ fn a_handler_that_calls_a_key_of_its_own_shard_survives_a_join_and_a_stop() {
 }
 
 #[test]
-fn the_grace_of_a_stop_can_be_set_and_ends_every_wait() {
-    let plan = Plan { last_write: 2 * SECOND, options: |it| it.grace(8 * SECOND), ..Plan::USUAL };
+fn the_shutdown_grace_period_is_configurable_and_bounds_handlers_and_final_writes() {
+    let plan =
+        Plan { final_write: 2 * SECOND, options: |it| it.grace(8 * SECOND), ..Plan::DEFAULT };
     with_lab(1, plan, async |lab| {
         let jobs = [("done", 5), ("cut in its last write", 7), ("cut", 50)];
         let calls = jobs.map(|(key, seconds)| lab.call(key, Job::Work(seconds * SECOND), MINUTE));
@@ -248,16 +251,16 @@ fn the_grace_of_a_stop_can_be_set_and_ends_every_wait() {
         assert_eq!(outcomes, [done.clone(), done, Err(KILLED)]);
         assert!((8 * SECOND..9 * SECOND).contains(&span), "{span:?}");
         assert_eq!(lab.on(1).workers.counts().crashes(), 2);
-        assert_eq!(lab.book().causes.len(), 1);
+        assert_eq!(lab.record().causes.len(), 1);
     });
 }
 
 #[test]
-fn a_lost_lease_ends_a_last_write() {
+fn losing_the_lease_aborts_a_final_write() {
     let plan = Plan {
-        last_write: 10 * SECOND,
+        final_write: 10 * SECOND,
         options: |it| it.idle(ms(50)).grace(MINUTE),
-        ..Plan::USUAL
+        ..Plan::DEFAULT
     };
     with_lab(1, plan, async |lab| {
         lab.call("a", QUICK, SECOND).await.unwrap();
@@ -265,26 +268,26 @@ fn a_lost_lease_ends_a_last_write() {
         assert_eq!(lab.on(1).workers.counts().servers(), 1);
         lab.simulation.network().cut(name(0).id(), name(1).id());
         pass(plan.lease).await;
-        assert_eq!((lab.on(1).workers.counts().servers(), lab.book().causes.len()), (0, 0));
+        assert_eq!((lab.on(1).workers.counts().servers(), lab.record().causes.len()), (0, 0));
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_stop_holds_and_a_server_waits_for_its_caller_at_450_ms_of_delay() {
-    let plan = Plan { lease: 10 * SECOND, options: |it| it.idle(ms(10)), ..Plan::USUAL };
+fn shutdown_and_short_idle_timeouts_fail_no_call_at_450_ms_of_latency() {
+    let plan = Plan { lease: 10 * SECOND, options: |it| it.idle(ms(10)), ..Plan::DEFAULT };
     with_lab(2, plan, async |lab| {
         _ = lab.simulation.network().clone().latency(ms(450), ms(450));
         let all = keys(8);
         let first = join_all(all.iter().map(|key| lab.call(key, QUICK, MINUTE))).await;
         let hosts: BTreeSet<_> = first.into_iter().map(|outcome| outcome.unwrap().1).collect();
-        assert_eq!((hosts.len(), lab.book().starts), (2, 8));
+        assert_eq!((hosts.len(), lab.record().starts), (2, 8));
     });
     for delay in [0, 300, 600] {
         with_lab(2, Plan { options: |it| it.grace(15 * SECOND), ..plan }, async |lab| {
             _ = lab.simulation.network().clone().latency(ms(450), ms(450));
             let load = keys(12).into_iter().zip(0..).map(async |(key, number)| {
-                // Each third key is called by a handler, which must find it on the next host.
+                // Every third key makes a nested call, which must find its target on the next host.
                 let job =
                     if number % 3 == 0 { Job::Call(ms(100), format!("of {key}")) } else { QUICK };
                 pass(ms(75) * number).await;
@@ -301,8 +304,8 @@ fn a_stop_holds_and_a_server_waits_for_its_caller_at_450_ms_of_delay() {
 }
 
 #[test]
-fn a_handler_that_hangs_is_reported_and_a_limit_brings_its_key_back() {
-    with_lab(1, Plan { options: |it| it.hang_limit(7 * SECOND), ..Plan::USUAL }, async |lab| {
+fn a_hung_handler_is_reported_and_its_key_recovers_after_the_hang_limit() {
+    with_lab(1, Plan { options: |it| it.hang_limit(7 * SECOND), ..Plan::DEFAULT }, async |lab| {
         let host = lab.on(1);
         let warnings = host.node.counters().reported_warnings;
         assert_eq!(lab.call("a", HANG, 10 * SECOND).await, Err(KeyedError::Timeout));
@@ -315,7 +318,7 @@ fn a_handler_that_hangs_is_reported_and_a_limit_brings_its_key_back() {
     });
 }
 
-/// A later version of the clerks, with calls that they do not know.
+/// A newer version of the `Clerk` protocol, with calls that `Clerk` cannot decode.
 struct Later;
 
 impl Protocol for Later {
@@ -326,7 +329,7 @@ impl Protocol for Later {
 
 #[test]
 fn an_error_says_whether_the_request_may_have_run() {
-    with_lab(1, Plan::USUAL, async |lab| {
+    with_lab(1, Plan::DEFAULT, async |lab| {
         let garbled = lab.call("a", Job::Garble, SECOND).await.unwrap_err();
         assert!(garbled.may_have_run(), "{garbled}");
         let later = async |job| {
@@ -343,7 +346,7 @@ fn an_error_says_whether_the_request_may_have_run() {
 
         let node = lab.on(1).node;
         let leases =
-            node.leases(LeaseOptions::new(&[name(0)]).length(Plan::USUAL.lease)).await.unwrap();
+            node.leases(LeaseOptions::new(&[name(0)]).length(Plan::DEFAULT.lease)).await.unwrap();
         let options = KeyedOptions::new("others").unwrap();
         Keyed::start(&leases, options.clone(), |_| ServerProcess::new(Clerk(None))).await.unwrap();
         let node = lab.on(0).node;
@@ -359,14 +362,14 @@ fn an_error_says_whether_the_request_may_have_run() {
 }
 
 #[test]
-fn an_error_names_the_cause_of_the_wait() {
-    let plan = Plan { lease: 10 * SECOND, last_write: 2 * SECOND, options: |it| it.idle(ms(500)) };
+fn a_timed_out_call_reports_what_it_was_waiting_for() {
+    let plan = Plan { lease: 10 * SECOND, final_write: 2 * SECOND, options: |it| it.idle(ms(500)) };
     with_lab(2, plan, async |lab| {
         assert_eq!(lab.call(NEVER_STARTS, QUICK, SECOND).await, Err(KeyedError::Starting));
         let (_, host) = lab.call("a", QUICK, SECOND).await.unwrap();
         pass(ms(600)).await;
         assert_eq!(lab.call("a", QUICK, SECOND).await, Err(KeyedError::Stopping));
-        let other = neighbors("a").next().unwrap();
+        let other = keys_in_same_shard("a").next().unwrap();
         lab.simulation.network().pause(host);
         assert_eq!(lab.call(&other, QUICK, ms(2_500)).await, Err(KeyedError::Unreachable(host)));
         lab.simulation.kill(host);

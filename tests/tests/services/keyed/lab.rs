@@ -1,4 +1,4 @@
-//! Hosts whose servers do what each call says, and the book of what they did.
+//! A test cluster whose keyed servers run the job in each call, and a record of what they did.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,20 +26,20 @@ pub(super) const NEVER_STARTS: &str = "never starts";
 pub(super) struct Lab {
     pub(super) simulation: Simulation,
     plan: Plan,
-    book: Arc<Mutex<Book>>,
+    record: Arc<Mutex<Record>>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
     pub(super) lease: Duration,
     /// How long the last write of a worker takes.
-    pub(super) last_write: Duration,
+    pub(super) final_write: Duration,
     pub(super) options: fn(KeyedOptions) -> KeyedOptions,
 }
 
 #[derive(Default)]
-pub(super) struct Book {
-    /// The count that each worker has saved at its end.
+pub(super) struct Record {
+    /// The count that each worker saved when it terminated.
     database: BTreeMap<String, u64>,
     pub(super) causes: Vec<StopCause>,
     pub(super) starts: usize,
@@ -56,45 +56,45 @@ pub(super) struct Machine {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Job {
     Work(Duration),
-    /// Works, and then calls another key with the handle of its node.
+    /// Works, and then calls another key through the `Keyed` handle of its node.
     Call(Duration, String),
     /// Works, and then calls another key through the router.
     Route(Duration, String),
     End,
     Crash,
-    /// The reply does not serialize.
+    /// Returns a reply that fails to serialize.
     Garble,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Done {
-    /// How many jobs the key has done, and where it did this one.
+    /// How many jobs the key has completed, and the host that ran this one.
     At(u64, NodeId),
     Failed(KeyedError),
     #[serde(skip)]
     Garbled,
 }
 
-/// Counts its jobs in memory, and saves the count at its end.
+/// Counts its jobs in memory, and saves the count when it terminates.
 pub(super) struct Worker {
     activation: Activation,
     count: u64,
     lab: Lab,
 }
 
-/// Answers after the given time: itself, or by the helper of its node.
+/// Replies after the requested delay, either itself or through its node's helper process.
 #[derive(Debug)]
 pub(super) struct Clerk(pub(super) Option<ServerRef<Self>>);
 
 impl Plan {
-    pub(super) const USUAL: Self =
-        Self { lease: Duration::from_secs(2), last_write: Duration::ZERO, options: |it| it };
+    pub(super) const DEFAULT: Self =
+        Self { lease: Duration::from_secs(2), final_write: Duration::ZERO, options: |it| it };
 }
 
 impl Lab {
-    /// Starts machine 0 and so many hosts, and waits until they serve.
+    /// Starts machine 0 and this many hosts, and waits until they can serve.
     pub(super) async fn start(simulation: &Simulation, hosts: usize, plan: Plan) -> Self {
-        let lab = Self { simulation: simulation.clone(), plan, book: Arc::default() };
+        let lab = Self { simulation: simulation.clone(), plan, record: Arc::default() };
         (0..=hosts).for_each(|number| lab.add(number));
         pass(plan.lease * 3 / 2).await;
         lab
@@ -105,15 +105,15 @@ impl Lab {
         self.simulation.start(name(number).as_str(), move |it| lab.clone().run(number, it));
     }
 
-    pub(super) fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap()
+    pub(super) fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap()
     }
 
     pub(super) fn on(&self, number: usize) -> Machine {
-        self.book().machines[&name(number).id()].clone()
+        self.record().machines[&name(number).id()].clone()
     }
 
-    /// Gives a key a job from machine 0. Returns its count and its host.
+    /// Sends `job` to `key` from machine 0. Returns the key's job count and its host.
     pub(super) async fn call(
         &self,
         key: &str,
@@ -127,9 +127,9 @@ impl Lab {
         }
     }
 
-    /// Drops the handles, which keep their nodes and so this book alive.
+    /// Drops the handles, to break the reference cycle between the nodes and this record.
     pub(super) fn close(&self) {
-        let machines = std::mem::take(&mut self.book().machines);
+        let machines = std::mem::take(&mut self.record().machines);
         drop(machines);
     }
 
@@ -153,14 +153,14 @@ impl Lab {
                 Keyed::start(&leases, clerks?, clerk).await?,
             )
         };
-        self.book().machines.insert(node.id(), Machine { node: node.clone(), workers, clerks });
+        self.record().machines.insert(node.id(), Machine { node: node.clone(), workers, clerks });
         node.stopped().await;
         Ok(())
     }
 }
 
-/// Returns the keys of the shard of this one, without it.
-pub(super) fn neighbors(key: &str) -> impl Iterator<Item = String> {
+/// Returns other keys that hash to the same shard as `key`.
+pub(super) fn keys_in_same_shard(key: &str) -> impl Iterator<Item = String> {
     let shard = shard_of(key);
     (0..).map(|number| format!("neighbor {number}")).filter(move |key| shard_of(key) == shard)
 }
@@ -176,9 +176,9 @@ impl AsyncServer for Worker {
         if self.activation.key == NEVER_STARTS {
             std::future::pending().await
         }
-        let mut book = self.lab.book();
-        book.starts += 1;
-        self.count = book.database.get(&self.activation.key).copied().unwrap_or(0);
+        let mut record = self.lab.record();
+        record.starts += 1;
+        self.count = record.database.get(&self.activation.key).copied().unwrap_or(0);
     }
 
     async fn handle_call(&mut self, job: Job, cx: &AsyncContext) -> Done {
@@ -190,7 +190,7 @@ impl AsyncServer for Worker {
             }
             Job::Call(span, key) => {
                 pass(span).await;
-                let workers = self.lab.book().machines[&cx.me().node].workers.clone();
+                let workers = self.lab.record().machines[&cx.me().node].workers.clone();
                 workers.call_with(&key, &quick, MINUTE).await.err()
             }
             Job::Route(span, key) => {
@@ -211,10 +211,10 @@ impl AsyncServer for Worker {
     }
 
     async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
-        pass(self.lab.plan.last_write).await;
-        let mut book = self.lab.book();
-        book.database.insert(self.activation.key.clone(), self.count);
-        book.causes.extend(self.activation.stop_cause());
+        pass(self.lab.plan.final_write).await;
+        let mut record = self.lab.record();
+        record.database.insert(self.activation.key.clone(), self.count);
+        record.causes.extend(self.activation.stop_cause());
     }
 }
 
@@ -225,10 +225,10 @@ impl std::fmt::Debug for Worker {
 }
 
 impl Protocol for Clerk {
-    /// The time, and whether the helper answers.
+    /// The delay, and whether the helper replies.
     type Call = (Duration, bool);
     type Reply = NodeId;
-    /// Answer this caller now.
+    /// A caller to reply to now.
     type Cast = Caller<NodeId>;
 }
 

@@ -18,7 +18,7 @@ use crate::support::{SECOND, name, pass, set_clock_back};
 const CALM: Plan = Plan {
     has_disks: true,
     keys: 8,
-    pause: Duration::from_millis(200),
+    interval: Duration::from_millis(200),
     timeout: Duration::from_secs(5),
 };
 
@@ -27,7 +27,7 @@ fn sweep(long: u64) -> Sweep {
     Sweep::new(0..tier::pick(1, long)).once()
 }
 
-/// Checks safety, and that all calls since `forget_outcomes` were answered, each within a second.
+/// Checks safety, and that every call since `forget_outcomes` succeeded within a second.
 fn check_answered(service: &Service) -> Result<(), String> {
     service.check()?;
     let record = service.lock();
@@ -41,7 +41,7 @@ fn check_answered(service: &Service) -> Result<(), String> {
 
 #[test]
 #[ignore = "long tier"]
-fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
+fn no_key_is_active_twice_and_fencing_tokens_increase_under_all_faults() {
     sweep(5).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, CALM).await;
         simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL).await;
@@ -54,7 +54,7 @@ fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
 
 #[test]
 #[ignore = "long tier"]
-fn no_key_is_active_twice_and_fencing_numbers_grow_when_machines_are_suspended() {
+fn no_key_is_active_twice_and_fencing_tokens_increase_when_machines_are_suspended() {
     sweep(8).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, CALM).await;
         for _ in 0..tier::pick(1, 3) {
@@ -67,16 +67,16 @@ fn no_key_is_active_twice_and_fencing_numbers_grow_when_machines_are_suspended()
     });
 }
 
-/// Without disks, each voter must get its highest number back from the others.
+/// Without disks, each restarted voter must recover its highest fencing token from the others.
 #[test]
 #[ignore = "long tier"]
-fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
+fn a_rolling_restart_fails_no_request_and_delays_none_by_over_a_second() {
     sweep(2).run(async |simulation: Simulation| {
         let has_disks = !simulation.seed().is_multiple_of(2);
-        let plan = Plan { has_disks, pause: Duration::from_millis(10), ..CALM };
+        let plan = Plan { has_disks, interval: Duration::from_millis(10), ..CALM };
         let service = Service::start(&simulation, plan).await;
         for number in 0..MACHINES {
-            // Clocks that go back must not matter.
+            // Fencing tokens must increase even if the clocks go back.
             set_clock_back(&simulation, name(number).id(), 60 * SECOND);
         }
         simulation.restart_in_turn().await;
@@ -85,10 +85,10 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
     });
 }
 
-/// The requests take 4 s together, which is longer than a server may take to stop.
+/// The queued requests need 4 s in total, which is longer than a server may take to stop.
 #[test]
 #[ignore = "long tier"]
-fn a_hand_over_does_not_wait_for_the_requests_that_a_server_has_not_begun() {
+fn moving_a_shard_does_not_wait_for_queued_requests() {
     sweep(2).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, Plan { keys: 1, ..CALM }).await;
         pass(SECOND).await;
@@ -112,7 +112,7 @@ fn a_hand_over_does_not_wait_for_the_requests_that_a_server_has_not_begun() {
 
 #[test]
 #[ignore = "long tier"]
-fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
+fn keys_fail_over_within_a_lease_length_and_a_second_after_a_kill() {
     sweep(2).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, CALM).await;
         pass(2 * SECOND + SECOND / 10 * (simulation.seed() % 8) as u32).await;
@@ -121,7 +121,7 @@ fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
         let rooms = service.lock().handles[&survivor].clone();
         let killed = Instant::now();
         simulation.kill(victim);
-        // Until the node sees that the connection has broken, a request may be lost in it.
+        // Wait until the node detects the broken connection, because earlier requests may be lost.
         pass(SECOND / 10).await;
         let keys: Vec<_> = (0..CALM.keys).map(|number| format!("room {number}")).collect();
         let calls = keys.iter().map(|key| service.call(&rooms, key, LEASE + SECOND * 9 / 10));
@@ -138,7 +138,7 @@ fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
 
 #[test]
 #[ignore = "long tier"]
-fn without_a_majority_calls_say_so_and_numbers_outlast_a_loss_of_power_on_all_voters() {
+fn power_loss_on_all_voters_fails_calls_with_no_majority_and_preserves_fencing_tokens() {
     sweep(1).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, CALM).await;
         pass(2 * SECOND).await;

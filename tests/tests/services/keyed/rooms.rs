@@ -14,20 +14,20 @@ use tokio::time::Instant;
 use crate::support::{Outcome, contact, name, pass};
 
 pub(super) const LEASE: Duration = Duration::from_secs(3);
-/// Each fourth call takes this long, so that moves meet handlers that wait.
+/// Every fourth call takes this long, so that shards move while handlers are running.
 const SLOW_CALL: Duration = Duration::from_millis(10);
 /// The first three machines vote.
 pub(super) const MACHINES: usize = 5;
 /// The key that is kept running, and never called.
 pub(super) const SINGLETON: &str = "janitor";
 
-/// What the test chooses.
+/// The parameters of a test.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) has_disks: bool,
     pub(super) keys: u64,
-    /// The pause between two calls of one machine.
-    pub(super) pause: Duration,
+    /// The interval between two calls from one machine.
+    pub(super) interval: Duration,
     pub(super) timeout: Duration,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Record {
     /// The newest activation of each key.
     pub(super) newest: BTreeMap<String, (u64, NodeId, Instant)>,
     executed: BTreeSet<u64>,
-    /// The requests whose errors say that they have not run.
+    /// The requests whose errors claim that they were not executed.
     refused: BTreeSet<u64>,
     last_request: u64,
     pub(super) answers: usize,
@@ -119,10 +119,10 @@ impl Service {
         (record.answers, record.errors, record.longest) = (0, Vec::new(), Duration::ZERO);
     }
 
-    /// Checks the promises that hold under all faults.
+    /// Checks the safety guarantees, which hold under all faults.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut record = self.lock();
-        // The handles keep their nodes, and so this record, alive.
+        // Drop the handles, to break the reference cycle between the nodes and this record.
         record.handles.clear();
         if let Some(request) = record.refused.intersection(&record.executed).next() {
             return Err(format!("request {request} ran, and its error says that it did not"));
@@ -170,14 +170,14 @@ async fn program(
     let Ok(rooms) = Keyed::start(&leases, options, create).await else { return Ok(()) };
     service.lock().handles.insert(number, rooms.clone());
     for turn in (simulation.seed()..).take_while(|_| simulation.is_running(node.id())) {
-        pass(plan.pause).await;
+        pass(plan.interval).await;
         let key = format!("room {}", turn % plan.keys);
         let began = Instant::now();
         let outcome = service.call(&rooms, &key, plan.timeout).await;
         let mut record = service.lock();
         match outcome {
             Ok(()) => record.answers += 1,
-            // A real service ends its own requests before it stops its node.
+            // Ignore errors during shutdown, because a real service finishes its requests first.
             Err(_) if !simulation.is_running(node.id()) => break,
             Err(error) => record.errors.push(error),
         }

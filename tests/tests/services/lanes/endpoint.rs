@@ -36,7 +36,7 @@ enum Kind {
 const KINDS: [Kind; 5] =
     [Kind::Message, Kind::Output, Kind::Call, Kind::Acknowledged, Kind::Broadcast];
 
-/// Passes each message on to a process.
+/// Forwards each message to a process.
 #[derive(Debug)]
 struct Forward(ProcessId);
 
@@ -48,7 +48,7 @@ impl Actor for Forward {
     }
 }
 
-/// Two endpoints. The first sends each kind to a receiver of its own on the second.
+/// Two endpoints. The first sends each kind of traffic to a separate receiver on the second.
 struct Pair {
     net: Network,
     handler: HandlerId,
@@ -76,7 +76,7 @@ impl Pair {
         Self { net, handler, receivers, caller, actor }
     }
 
-    /// Returns whether the endpoint took the payload.
+    /// Returns whether the endpoint accepted the payload.
     fn send(&mut self, kind: Kind, payload: Bytes) -> bool {
         let now = self.net.now();
         let sender = &mut self.net[0];
@@ -109,7 +109,7 @@ impl Pair {
         }
     }
 
-    /// Takes what has arrived of a kind, and counts it.
+    /// Receives all pending items of this kind, and returns their count.
     fn take(&mut self, kind: Kind) -> usize {
         let receiver = &mut self.net[1];
         match kind {
@@ -121,7 +121,7 @@ impl Pair {
 
 #[test]
 #[ignore = "long tier"]
-fn each_busy_kind_gets_a_part_of_the_lane_beside_each_other() {
+fn any_two_kinds_of_traffic_share_a_saturated_lane_fairly() {
     for (busy, other) in KINDS.into_iter().flat_map(|busy| KINDS.map(|other| (busy, other))) {
         let mut pair = Pair::new();
         let mut sent = [0; 2];
@@ -143,7 +143,7 @@ fn each_busy_kind_gets_a_part_of_the_lane_beside_each_other() {
 }
 
 #[test]
-fn publications_that_follow_each_other_share_a_frame() {
+fn consecutive_publications_are_batched_into_one_frame() {
     let Pair { mut net, receivers: [subscriber, ..], caller, .. } = Pair::new();
     let topic = TopicName::new("news").unwrap();
     let ask = |net: &mut Network, index: usize, me: ProcessId, call: &TopicCall| {
@@ -180,7 +180,7 @@ fn publications_that_follow_each_other_share_a_frame() {
 }
 
 #[test]
-fn short_messages_keep_no_read_buffers() {
+fn queued_short_messages_do_not_pin_read_buffers() {
     let mut pair = Pair::new();
     let before = (PROBE.in_use)();
     for round in 0..1000 {

@@ -1,4 +1,4 @@
-//! One kind of traffic keeps a slow link full, and each other kind still gets its turn.
+//! Fairness: while one kind of traffic saturates a slow link, no other kind is starved.
 
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ use tokio::time::{Instant, timeout};
 use super::{QUEUE, pair, run};
 use crate::support::{Constant, MINUTE, Outcome, pass};
 
-/// The speed of the link, in bytes a second.
+/// The bandwidth of the link, in bytes per second.
 const SPEED: u64 = 1_000_000;
 static LONG: Bytes = Bytes::from_static(&[7; 20_000]);
-/// The queue and the simulated link hold a third of a second.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The latency bound for a probe. The queue and the simulated link buffer a third of a second.
+const MAX_LATENCY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
 enum Load {
@@ -37,7 +37,7 @@ enum Load {
     Acknowledged,
 }
 
-/// Sends to a process for ever.
+/// Sends to a process forever.
 #[derive(Debug)]
 struct Flood(ProcessId);
 
@@ -52,7 +52,7 @@ impl Actor for Flood {
     }
 }
 
-/// Takes all messages. Answers an empty request with a long answer, and any other with an empty one.
+/// Discards all messages. Sends a long reply to an empty request, and an empty reply to any other.
 async fn sink(node: &Node) -> Outcome<ProcessId> {
     let spawned = node.spawn(|mut process| async move {
         while let Some(input) = process.receive().await {
@@ -65,7 +65,7 @@ async fn sink(node: &Node) -> Outcome<ProcessId> {
     Ok(spawned.await?)
 }
 
-/// Fills the link from `a` to `b` for ever, with this many senders.
+/// Saturates the link from `a` to `b` forever, with this many senders.
 async fn fill(load: Load, senders: usize, a: &Node, b: &Node) -> Outcome {
     let here = sink(a).await?;
     let there = sink(b).await?;
@@ -112,8 +112,8 @@ async fn fill(load: Load, senders: usize, a: &Node, b: &Node) -> Outcome {
 
 type Probe<'a> = (&'static str, LocalBoxFuture<'a, Outcome>);
 
-/// One small thing of each kind that an application sends.
-fn of_application<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
+/// One small probe for each kind of application traffic.
+fn application_probes<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     let message = async {
         let mut receiver = b.attach(SpawnOptions::default()).await?;
         a.send_to(receiver.id(), &(), &SendOptions::default()).await?;
@@ -142,8 +142,8 @@ fn of_application<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     ]
 }
 
-/// Work for which the servers of the library talk to each other.
-fn of_library<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
+/// Probes that need control traffic between the library's own servers.
+fn library_probes<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     let subscribe = async |node: &Node, topic| {
         node.topic::<u8>(topic).await?.subscribe().await?;
         Ok(())
@@ -165,7 +165,8 @@ fn of_library<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     ]
 }
 
-async fn beside(
+/// Runs `probes` while `load` saturates the link, and checks that each finishes in time.
+async fn probe_under_load(
     simulation: &Simulation,
     (load, senders): (Load, usize),
     probes: impl for<'a> Fn(&'a Node, &'a Node) -> Vec<Probe<'a>>,
@@ -174,12 +175,12 @@ async fn beside(
     simulation.network().slow(a.id(), b.id(), Some(SPEED));
     let time = async |(name, probe)| {
         let began = Instant::now();
-        let outcome: Result<Outcome, _> = timeout(3 * PATIENCE, probe).await;
-        let is_late = !matches!(outcome, Ok(Ok(()))) || began.elapsed() > PATIENCE;
+        let outcome: Result<Outcome, _> = timeout(3 * MAX_LATENCY, probe).await;
+        let is_late = !matches!(outcome, Ok(Ok(()))) || began.elapsed() > MAX_LATENCY;
         is_late.then(|| format!("{name}: {outcome:?} after {:?}", began.elapsed()))
     };
     let probe = async {
-        pass(2 * PATIENCE).await;
+        pass(2 * MAX_LATENCY).await;
         join_all(probes(&a, &b).into_iter().map(time)).await
     };
     tokio::select! {
@@ -193,66 +194,66 @@ async fn beside(
     }
 }
 
-fn all_get_their_turn(load: Load, senders: usize) {
+fn assert_no_starvation(load: Load, senders: usize) {
     fn probes<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
-        of_application(a, b).into_iter().chain(of_library(a, b)).collect()
+        application_probes(a, b).into_iter().chain(library_probes(a, b)).collect()
     }
-    run(async |simulation| beside(&simulation, (load, senders), probes).await);
+    run(async |simulation| probe_under_load(&simulation, (load, senders), probes).await);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn all_kinds_get_their_turn_beside_messages_publications_and_actors() {
-    all_get_their_turn(Load::Messages, 8);
-    all_get_their_turn(Load::Publications, 1);
-    all_get_their_turn(Load::Output, 2);
+fn no_traffic_is_starved_by_messages_publications_or_actor_output() {
+    assert_no_starvation(Load::Messages, 8);
+    assert_no_starvation(Load::Publications, 1);
+    assert_no_starvation(Load::Output, 2);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn all_kinds_get_their_turn_beside_calls_and_streams() {
-    all_get_their_turn(Load::Requests, 32);
-    all_get_their_turn(Load::Answers, 32);
-    all_get_their_turn(Load::Stream, 1);
+fn no_traffic_is_starved_by_calls_or_streams() {
+    assert_no_starvation(Load::Requests, 32);
+    assert_no_starvation(Load::Answers, 32);
+    assert_no_starvation(Load::Stream, 1);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn all_kinds_get_their_turn_beside_broadcasts_and_acknowledged_messages() {
-    all_get_their_turn(Load::Broadcasts, 8);
-    all_get_their_turn(Load::Acknowledged, 32);
+fn no_traffic_is_starved_by_broadcasts_or_acknowledged_messages() {
+    assert_no_starvation(Load::Broadcasts, 8);
+    assert_no_starvation(Load::Acknowledged, 32);
 }
 
-/// The senders that wait have ten seconds of work for the link.
+/// The blocked senders have a backlog that takes the link ten seconds to carry.
 #[test]
 #[ignore = "long tier"]
-fn the_library_passes_any_number_of_waiting_senders() {
+fn library_traffic_overtakes_any_number_of_blocked_senders() {
     for load in
         [Load::Messages, Load::Requests, Load::Answers, Load::Broadcasts, Load::Acknowledged]
     {
-        run(async |simulation| beside(&simulation, (load, 500), of_library).await);
+        run(async |simulation| probe_under_load(&simulation, (load, 500), library_probes).await);
     }
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_key_finds_its_owner_beside_any_number_of_waiting_calls() {
+fn a_key_lookup_overtakes_any_number_of_queued_calls() {
     for load in [Load::Requests, Load::Answers] {
         run(async |simulation| {
             let (a, b) = pair(&simulation).await?;
-            // The answers of the load go from `a` to `b`, so `a` is then the host.
+            // Replies saturate the link from `a` to `b`, so for that load `a` must be the host.
             let (client, owner) = if matches!(load, Load::Answers) { (&b, &a) } else { (&a, &b) };
-            let voters = LeaseOptions::new(&[owner.name()]).length(2 * PATIENCE);
+            let voters = LeaseOptions::new(&[owner.name()]).length(2 * MAX_LATENCY);
             let options = KeyedOptions::new("echo")?;
             let host = owner.leases(voters).await?;
             let _host = Keyed::start(&host, options.clone(), |_| Constant(())).await?;
             let keys = Keyed::<Constant<()>>::client(client, options).await?;
-            pass(5 * PATIENCE).await;
+            pass(5 * MAX_LATENCY).await;
             keys.call_with("first", &(), MINUTE).await?;
             simulation.network().slow(a.id(), b.id(), Some(SPEED));
-            // The call itself waits four seconds for its turn, and the questions before it do not.
+            // The call itself queues for four seconds, but the lookups before it must not.
             let call = async {
-                pass(PATIENCE).await;
+                pass(MAX_LATENCY).await;
                 let began = Instant::now();
                 keys.call_with("second", &(), MINUTE).await?;
                 assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
@@ -268,7 +269,7 @@ fn a_key_finds_its_owner_beside_any_number_of_waiting_calls() {
 }
 
 #[test]
-fn a_shutdown_sends_the_messages_that_follow_calls() {
+fn a_shutdown_flushes_messages_that_are_queued_behind_calls() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
@@ -280,13 +281,13 @@ fn a_shutdown_sends_the_messages_that_follow_calls() {
         }
         a.send(b.id(), "last words", &SendOptions::default().destination("named")?).await?;
         a.shutdown().await;
-        assert!(timeout(PATIENCE, named.recv()).await?.is_some());
+        assert!(timeout(MAX_LATENCY, named.recv()).await?.is_some());
         Ok(())
     });
 }
 
 #[test]
-fn a_message_stays_between_the_requests_that_wait_for_the_lane() {
+fn messages_and_requests_keep_their_order_while_they_wait_for_a_lane() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
@@ -309,7 +310,7 @@ fn a_message_stays_between_the_requests_that_wait_for_the_lane() {
 }
 
 #[test]
-fn relayed_messages_get_their_turn_on_both_hops() {
+fn relayed_messages_are_not_starved_on_either_hop() {
     run(async |simulation| {
         let manager = ManagerConfig::Static(StaticConfig::default());
         let driver = DriverConfig { lane_queue_bytes: QUEUE, ..simulation.driver() };
@@ -324,10 +325,10 @@ fn relayed_messages_get_their_turn_on_both_hops() {
         simulation.network().slow(hub.id(), b.id(), Some(SPEED));
         let relayed = async {
             let mut inbox = b.inbox()?;
-            pass(PATIENCE).await;
+            pass(MAX_LATENCY).await;
             for _ in 0..5 {
                 let sent = a.send(b.id(), &(), &SendOptions::default().relay()).await;
-                timeout(PATIENCE, inbox.recv()).await.map_err(|_| format!("lost: {sent:?}"))?;
+                timeout(MAX_LATENCY, inbox.recv()).await.map_err(|_| format!("lost: {sent:?}"))?;
             }
             Ok(())
         };

@@ -1,4 +1,4 @@
-//! What waits costs about as much memory as its limit counts.
+//! Queued data uses about as much memory as the queue limits account for.
 
 use bytes::Bytes;
 use partisan_proto::wire::Destination;
@@ -9,11 +9,11 @@ use super::{pair, run};
 use crate::memory::PROBE;
 use crate::support::MINUTE;
 
-/// The buffers of a pair of nodes, and some room for short messages.
-const MEMORY_MAX: usize = 3 << 20;
+/// Enough for the buffers of two nodes, plus some short messages.
+const MAX_MEMORY: usize = 3 << 20;
 
 #[test]
-fn short_messages_of_each_kind_keep_no_read_buffers() {
+fn queued_short_messages_of_any_kind_do_not_pin_read_buffers() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
         let idle = b.attach(SpawnOptions::default()).await?;
@@ -43,13 +43,13 @@ fn short_messages_of_each_kind_keep_no_read_buffers() {
             inbox.recv().await;
         }
         let grown = (PROBE.in_use)().saturating_sub(before);
-        assert!(grown < MEMORY_MAX, "{grown} bytes");
+        assert!(grown < MAX_MEMORY, "{grown} bytes");
         Ok(())
     });
 }
 
 #[test]
-fn a_stream_within_one_node_keeps_nothing_that_it_has_carried() {
+fn a_local_stream_does_not_retain_the_data_it_has_carried() {
     run(async |simulation| {
         let (node, _) = pair(&simulation).await?;
         let name = ProcessName::new("streams")?;
@@ -67,7 +67,7 @@ fn a_stream_within_one_node_keeps_nothing_that_it_has_carried() {
             first.get_or_insert(reader.next().await?);
         }
         let grown = (PROBE.in_use)().saturating_sub(before);
-        assert!(grown < MEMORY_MAX, "{grown} bytes");
+        assert!(grown < MAX_MEMORY, "{grown} bytes");
         Ok(())
     });
 }

@@ -1,4 +1,4 @@
-//! Full lanes, full mailboxes, and what waiting for them costs.
+//! Full lanes and mailboxes: fairness, and the memory and CPU cost of backpressure.
 
 mod endpoint;
 mod fairness;

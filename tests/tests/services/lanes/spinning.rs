@@ -1,4 +1,4 @@
-//! No loop over an async function keeps other tasks from running, whatever the function returns.
+//! Cooperative scheduling: a loop over any async API function yields to other tasks.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -6,14 +6,15 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use partisan_tokio::{
-    ExitReason, Input, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, SpawnOptions,
+    ExitReason, Input, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable,
+    SpawnOptions, StreamError, StreamReader, StreamWriter,
 };
 use tokio::io::AsyncWriteExt;
 
 use super::{pair, run};
 use crate::support::{MINUTE, Outcome};
 
-/// Whether a loop over `operation` gives way within 5,000 rounds.
+/// Whether a loop over `operation` yields within 5,000 iterations.
 async fn yields(mut operation: impl AsyncFnMut()) -> bool {
     tokio::task::yield_now().await;
     let mut rounds = pin!(async {
@@ -24,7 +25,7 @@ async fn yields(mut operation: impl AsyncFnMut()) -> bool {
     poll_fn(|cx| Poll::Ready(rounds.as_mut().poll(cx).is_pending())).await
 }
 
-/// Returns the text of each operation whose loop never gives way.
+/// Returns the source text of each operation whose loop never yields.
 macro_rules! spinning {
     ($($operation:expr),* $(,)?) => {{
         let mut found = Vec::new();
@@ -35,7 +36,16 @@ macro_rules! spinning {
     }};
 }
 
-/// Tries operations that have nothing to wait for, before and after the node has stopped.
+/// Drives both ends of a stream until it is open.
+async fn open_local_stream(
+    opening: impl Future<Output = Result<StreamWriter, StreamError>>,
+    accepting: impl Future<Output = Option<StreamReader>>,
+) -> Outcome<(StreamWriter, StreamReader)> {
+    let (writer, reader) = tokio::join!(biased; opening, accepting);
+    Ok((writer?, reader.ok_or("stopped")?))
+}
+
+/// Tries operations that complete immediately, before and after the node has stopped.
 async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
     let options = SendOptions::default();
     let nobody = NodeId::from_u64(7);
@@ -54,9 +64,7 @@ async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
     let mut monitor = node.monitor(ended).await?;
     let mut listener = node.listen_for_streams(name.clone()).await?;
     let opening = node.open_stream((node.id(), name), &(), MINUTE);
-    let (writer, reader) = tokio::join!(biased; opening, listener.accept());
-    let mut writer = writer?;
-    let mut reader = reader.ok_or("stopped")?;
+    let (mut writer, mut reader) = open_local_stream(opening, listener.accept()).await?;
     let mut found = Vec::new();
     let long = "x".repeat(300);
     for _ in 0..2 {
@@ -109,7 +117,7 @@ async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
 }
 
 #[test]
-fn no_loop_over_the_api_spins() {
+fn every_loop_over_the_api_yields_to_other_tasks() {
     run(async |simulation| {
         let (node, _) = pair(&simulation).await?;
         let found = try_all(&node).await?;

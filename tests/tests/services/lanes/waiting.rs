@@ -1,4 +1,4 @@
-//! A wait costs one wake, and leaves nothing behind when it is canceled.
+//! A blocked sender is woken only once, and leaks nothing when it is canceled.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -84,7 +84,7 @@ fn the_senders_of_a_full_local_mailbox_wake_one_by_one_and_in_order() {
 }
 
 #[test]
-fn canceled_senders_keep_no_place_and_no_room_and_send_nothing() {
+fn canceled_senders_release_their_queue_slot_and_capacity_and_send_nothing() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
         let mut inbox = b.inbox()?;
@@ -95,7 +95,7 @@ fn canceled_senders_keep_no_place_and_no_room_and_send_nothing() {
             while a.try_send_bytes(b.id(), &filling, &options).is_ok() {}
             let mut waiting = Box::pin(a.send_bytes(b.id(), canceled.clone(), &options));
             assert!(waiting.as_mut().now_or_never().is_none());
-            // In odd rounds the sender has been given room, and has not used it.
+            // In odd rounds the sender is granted capacity before it is dropped.
             pass(round % 2 * SECOND).await;
         }
         timeout(2 * SECOND, a.send(b.id(), &3_u8, &options)).await??;
@@ -106,10 +106,10 @@ fn canceled_senders_keep_no_place_and_no_room_and_send_nothing() {
     });
 }
 
-/// Without the pace, the slow neighbor falls further behind than the caches reach.
+/// Without pacing, the slow neighbor would fall further behind than the caches can repair.
 #[test]
 #[ignore = "long tier"]
-fn broadcasts_keep_their_pace_with_two_handlers_in_turn() {
+fn broadcasts_are_paced_when_two_handlers_alternate() {
     run(async |simulation| {
         const COUNT: usize = 4_000;
         let mut config = Config::default();

@@ -1,5 +1,5 @@
-//! Load shedding for callers whose real deadline the server does not see: they drop their calls, call through
-//! other keys, or are far away.
+//! Load shedding when the server cannot see a caller's real deadline, because the caller cancels
+//! early, calls through other keys, or has a long round trip.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::{Load, Outcome, dropped_after, sweep};
 use crate::support::{MILLISECOND, SECOND, cluster, pass};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The calls that the hot key can answer in a second.
+/// How many calls per second the hot key can handle.
 const CAPACITY: u32 = 50;
 
 /// The handle for calls between keys.
@@ -89,12 +89,12 @@ struct Spike {
     /// The longest time for which the hot key's callers wait.
     timeout: Duration,
     tries: u32,
-    /// The least share of the capacity that is answered in time, once shedding has begun.
+    /// The minimum goodput once shedding has begun, in percent of the capacity.
     percent: u32,
 }
 
 impl Spike {
-    /// Checks the useful work, and that a normal load succeeds from one timeout after the spike.
+    /// Checks the goodput, and that a normal load succeeds again one timeout after the spike.
     async fn check<F>(self, call: impl Fn() -> F + Clone + Send + 'static)
     where
         F: Future<Output = Outcome> + Send,
@@ -117,7 +117,7 @@ impl Spike {
 }
 
 #[test]
-fn callers_that_drop_their_calls_get_useful_answers() {
+fn goodput_holds_when_callers_cancel_before_their_timeout() {
     for timeout in tier::pick(vec![SECOND], vec![SECOND / 10, SECOND]) {
         sweep().run(move |simulation: Simulation| async move {
             let client = Client::start(&simulation).await;
@@ -129,7 +129,7 @@ fn callers_that_drop_their_calls_get_useful_answers() {
 }
 
 #[test]
-fn callers_with_a_long_round_trip_get_useful_answers() {
+fn goodput_holds_when_callers_have_a_long_round_trip() {
     sweep().run(async |simulation: Simulation| {
         let client = Client::start(&simulation).await;
         _ = simulation.network().clone().latency(38 * MILLISECOND, 42 * MILLISECOND);
@@ -152,18 +152,18 @@ fn check_chain(nested: u32, outer_timeout: Duration, tries: u32) {
 
 #[test]
 #[ignore = "long tier"]
-fn handlers_that_call_a_hot_key_twice_give_useful_answers() {
+fn goodput_holds_when_handlers_call_a_hot_key_twice() {
     check_chain(2, DEFAULT_TIMEOUT, 1);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_chain_with_a_shorter_outer_timeout_gives_useful_answers_and_recovers_despite_retries() {
+fn a_call_chain_with_a_shorter_outer_timeout_keeps_goodput_and_recovers_despite_retries() {
     check_chain(1, 2 * SECOND, tier::pick(2, 3));
 }
 
 #[test]
-fn impatient_callers_do_not_get_a_patient_burst_refused() {
+fn callers_with_short_timeouts_do_not_cause_a_burst_with_long_timeouts_to_be_shed() {
     sweep().run(async |simulation: Simulation| {
         let client = Client::start(&simulation).await;
         for declared in [SECOND / 5, DEFAULT_TIMEOUT] {
@@ -181,7 +181,8 @@ fn impatient_callers_do_not_get_a_patient_burst_refused() {
     });
 }
 
-/// The pool keeps a queue of 0.4 s, which is within its timeout and above the target delay of an overload.
+/// The pool sustains a queue of 0.4 s. That is within its timeout, but above the delay that load
+/// shedding aims for.
 #[test]
 fn a_pool_of_callers_that_keeps_the_server_busy_recovers_from_a_spike() {
     sweep().run(async |simulation: Simulation| {

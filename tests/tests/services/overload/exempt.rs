@@ -1,4 +1,4 @@
-//! What the expiry of calls must not touch.
+//! Requests and state that call expiry and load shedding must not affect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -11,7 +11,7 @@ use super::{Load, TIMEOUT, sweep};
 use crate::support::{Clerk, MILLISECOND, Outcome, cluster, pass};
 
 #[test]
-fn an_overloaded_server_takes_a_request_to_stop() {
+fn an_overloaded_server_still_executes_a_stop_request() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         for node in [cluster.node(0), cluster.node(1)] {
@@ -23,7 +23,7 @@ fn an_overloaded_server_takes_a_request_to_stop() {
             };
             let calls = Load { per_second: 60, lasts: 4 * TIMEOUT, tries: 1 }.offer(call).await;
             assert!(calls.so_far().refused > 0);
-            // The queue is too long for this timeout, and the request takes effect all the same.
+            // The request times out in the long queue, but still takes effect.
             server.stop(ExitReason::Normal, TIMEOUT / 4).await.unwrap_err();
             pass(2 * TIMEOUT).await;
             assert!(server.call(&()).await.is_err());
@@ -32,7 +32,7 @@ fn an_overloaded_server_takes_a_request_to_stop() {
     });
 }
 
-/// Confirms each call at once, and counts it after a cast.
+/// Replies to each call immediately and postpones it. After a cast, it counts the postponed calls.
 #[derive(Debug)]
 struct Confirming(Arc<AtomicU32>);
 
@@ -69,7 +69,7 @@ impl GenStatem for Confirming {
 }
 
 #[test]
-fn a_postponed_call_that_was_answered_comes_again() {
+fn a_postponed_call_that_already_has_a_reply_does_not_expire() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let count = Arc::<AtomicU32>::default();
@@ -85,7 +85,7 @@ fn a_postponed_call_that_was_answered_comes_again() {
 }
 
 #[test]
-fn an_expired_call_to_a_subscriber_ends_no_subscription() {
+fn an_expired_call_to_a_subscriber_does_not_cancel_its_subscription() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let topic = cluster.node(0).topic::<u8>("numbers").await?;

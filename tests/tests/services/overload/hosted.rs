@@ -1,4 +1,5 @@
-//! Behaviors under a rush in a `ProcessHost`, which the protocol simulator and `Endpoint` use.
+//! Behaviors under a load spike in a `ProcessHost`, which the protocol simulator and `Endpoint`
+//! use.
 
 use std::sync::{Arc, Mutex};
 
@@ -62,7 +63,7 @@ impl GenStatem for Slow {
     }
 }
 
-/// Makes so many calls each 10 ms.
+/// Makes `calls` calls every 10 ms.
 #[derive(Debug)]
 struct Crowd {
     server: ServerRef<Slow>,
@@ -90,8 +91,8 @@ impl Actor for Crowd {
     }
 }
 
-/// Three times the capacity for 4 s, from the server's node and from another.
-fn check_rush<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
+/// Offers three times the capacity for 4 s, first from the server's node and then from another.
+fn check_spike<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
     for caller in [0, 1] {
         let mut network = Network::default();
         (0..2).for_each(|_| _ = network.start(|_| {}).unwrap());
@@ -110,21 +111,21 @@ fn check_rush<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
             network.run_for((seconds + 1) * TIMEOUT);
             *tally.lock().unwrap()
         };
-        let (rush, calm) = (offer(3, 4), offer(1, 1));
-        assert!(rush.answered >= 400 && rush.refused > rush.timed_out, "{rush:?}");
+        let (spike, calm) = (offer(3, 4), offer(1, 1));
+        assert!(spike.answered >= 400 && spike.refused > spike.timed_out, "{spike:?}");
         assert_eq!(calm.answered, 100, "{calm:?}");
         let counters = network[0].node().counters().calls;
-        assert_eq!(counters.refused(kind), u64::from(rush.refused));
+        assert_eq!(counters.refused(kind), u64::from(spike.refused));
     }
 }
 
 #[test]
-fn a_server_in_a_host_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
-    check_rush(ServerKind::GenServer, || AsyncServerProcess::of_async(Slow::default()));
+fn a_hosted_server_keeps_its_goodput_in_a_load_spike_and_recovers_within_a_timeout() {
+    check_spike(ServerKind::GenServer, || AsyncServerProcess::of_async(Slow::default()));
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_state_machine_that_postpones_calls_does_useful_work_in_a_rush() {
-    check_rush(ServerKind::GenStatem, || StatemProcess::new(Slow::default()));
+fn a_state_machine_that_postpones_calls_keeps_its_goodput_in_a_load_spike() {
+    check_spike(ServerKind::GenStatem, || StatemProcess::new(Slow::default()));
 }

@@ -1,4 +1,5 @@
-//! Which requests a process or a function begins, and what it knows of its callers.
+//! Which expired requests a process or function still receives, and what it knows of their
+//! deadlines.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use partisan_tokio::{CallOptions, Input, Node, Process, SpawnOptions};
 use super::{TIMEOUT, sweep};
 use crate::support::{MILLISECOND, cluster, pass};
 
-/// Leaves three requests in a mailbox whose callers have gone, and one whose caller waits.
+/// Queues four requests: three whose callers have timed out or canceled, and one still awaited.
 async fn leave_requests(caller: &Node, server: &Process) -> impl Sized + use<> {
     let send = async |text: &str, options: CallOptions| {
         caller.send_request::<_, ()>(server.id(), text, options).await.unwrap()
@@ -32,7 +33,7 @@ fn received(server: &mut Process) -> Vec<(String, Option<u64>)> {
 }
 
 #[test]
-fn a_process_gets_no_request_whose_caller_has_gone_unless_it_asks_or_the_call_has_no_timeout() {
+fn abandoned_requests_are_dropped_unless_the_process_opts_in_or_they_have_no_timeout() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         for caller in [cluster.node(0), cluster.node(1)] {
@@ -51,7 +52,7 @@ fn a_process_gets_no_request_whose_caller_has_gone_unless_it_asks_or_the_call_ha
 }
 
 #[test]
-fn a_request_that_a_selective_receive_has_passed_expires_too() {
+fn a_request_that_a_selective_receive_has_skipped_expires_too() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await.unwrap();
         let node = cluster.node(0);
@@ -65,7 +66,7 @@ fn a_request_that_a_selective_receive_has_passed_expires_too() {
 }
 
 #[test]
-fn a_function_knows_its_time_and_a_late_answer_is_not_sent() {
+fn a_function_sees_its_remaining_time_and_a_late_reply_is_not_sent() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let caller = cluster.node(0);
@@ -86,7 +87,7 @@ fn a_function_knows_its_time_and_a_late_answer_is_not_sent() {
         assert!(left.abs_diff(700 * MILLISECOND) <= MILLISECOND, "{left:?}");
         assert_eq!(call(TIMEOUT, CallOptions::default().no_timeout()).await, Ok(None));
 
-        // A function that answers late by itself has no queue, so nothing is refused.
+        // A function that is merely slow has no queue, so no call is shed.
         for _ in 0..3 {
             assert!(call(2 * TIMEOUT, TIMEOUT.into()).await.unwrap_err().is_timeout());
         }

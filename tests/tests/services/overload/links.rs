@@ -1,4 +1,4 @@
-//! A link that carries 50 long requests or answers a second, under a rush.
+//! Load spikes on a link that carries 50 large requests or replies per second.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ use crate::support::{MILLISECOND, MINUTE, cluster_with, pass};
 const CAPACITY: u32 = 50;
 static LONG: [u8; 10_000] = [7; 10_000];
 
-/// Node 1 has a function whose answer is long if its argument is empty.
+/// Connects two nodes by a slow link. The function `f` on node 1 sends a large reply to an empty
+/// request.
 async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
     let cluster = cluster_with(simulation, 2, config).await.unwrap();
     let answer =
@@ -31,9 +32,10 @@ async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
     cluster
 }
 
-/// The queue of the lane alone holds two timeouts of this link. It drains once, at the start of the rush.
-/// Callers declare a timeout, and drop their calls after [`TIMEOUT`] if it is longer.
-fn check_rush(request: &'static [u8], times: u32, declared: Duration) {
+/// Offers `times` the link's capacity. Callers pass the timeout `declared`, but cancel after
+/// [`TIMEOUT`] if that is shorter. The lane's queue alone holds two timeouts' worth of data, which
+/// has to drain once at the start of the spike.
+fn check_spike(request: &'static [u8], times: u32, declared: Duration) {
     sweep().run(move |simulation: Simulation| async move {
         let cluster = slow_link(&simulation, Config::default()).await;
         let caller = cluster.node(0).clone();
@@ -48,9 +50,9 @@ fn check_rush(request: &'static [u8], times: u32, declared: Duration) {
         };
         let seconds = tier::pick(3, 20);
         let tries = if times < 10 { 2 } else { 1 };
-        let rush = |lasts| Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone());
-        let start = rush(5 * TIMEOUT).await;
-        let rest = rush(seconds * TIMEOUT).await;
+        let spike = |lasts| Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone());
+        let start = spike(5 * TIMEOUT).await;
+        let rest = spike(seconds * TIMEOUT).await;
         let during = rest.so_far();
         assert!(during.answered >= (seconds - 1) * CAPACITY * 8 / 10, "{during:?}");
         pass(TIMEOUT).await;
@@ -64,29 +66,30 @@ fn check_rush(request: &'static [u8], times: u32, declared: Duration) {
 
 #[test]
 #[ignore = "long tier"]
-fn a_link_with_too_many_long_answers_does_useful_work_and_recovers_within_a_timeout() {
-    check_rush(b"", 3, TIMEOUT);
-    check_rush(b"", tier::pick(10, 50), TIMEOUT);
+fn a_link_overloaded_by_replies_keeps_its_goodput_and_recovers_within_a_timeout() {
+    check_spike(b"", 3, TIMEOUT);
+    check_spike(b"", tier::pick(10, 50), TIMEOUT);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_link_with_too_many_long_requests_does_useful_work_and_recovers_within_a_timeout() {
-    check_rush(&LONG, 3, TIMEOUT);
-    check_rush(&LONG, tier::pick(10, 50), TIMEOUT);
+fn a_link_overloaded_by_requests_keeps_its_goodput_and_recovers_within_a_timeout() {
+    check_spike(&LONG, 3, TIMEOUT);
+    check_spike(&LONG, tier::pick(10, 50), TIMEOUT);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_link_does_useful_work_for_callers_that_drop_their_calls() {
-    check_rush(b"", 3, 5 * TIMEOUT);
-    check_rush(&LONG, 3, 5 * TIMEOUT);
+fn a_link_keeps_its_goodput_when_callers_cancel_before_their_timeout() {
+    check_spike(b"", 3, 5 * TIMEOUT);
+    check_spike(&LONG, 3, 5 * TIMEOUT);
 }
 
-/// The uploads need 2 s of a link with a round trip of 40 ms, so the small calls expire behind them.
+/// The uploads need 2 s of a link with a round trip of 40 ms, so the small calls expire behind
+/// them.
 #[test]
 #[ignore = "long tier"]
-fn impatient_callers_neither_fail_nor_slow_down_patient_uploads() {
+fn calls_with_short_timeouts_neither_fail_nor_slow_down_uploads_with_long_ones() {
     sweep().run(async |simulation: Simulation| {
         let cluster = slow_link(&simulation, Config::default()).await;
         let to = cluster.node(1).id();
@@ -118,10 +121,10 @@ fn impatient_callers_neither_fail_nor_slow_down_patient_uploads() {
     });
 }
 
-/// With this seed a lane is full for 13 s. Answers expire behind it, and it then refuses a call.
+/// With this seed a lane is full for 13 s. Replies expire in its queue, so it then sheds a call.
 #[test]
 #[ignore = "long tier"]
-fn the_checker_of_outcomes_accepts_a_refusal_by_an_overloaded_lane() {
+fn the_outcome_checker_accepts_a_call_shed_by_an_overloaded_lane() {
     let scenario = Scenario {
         seed: 7_100_135,
         load: workload::Load::Processes,
@@ -135,9 +138,9 @@ fn the_checker_of_outcomes_accepts_a_refusal_by_an_overloaded_lane() {
     assert!(report.trace.iter().any(|line| line.contains("Failed(Overloaded)")));
 }
 
-/// Calls without a timeout never expire, so only the bound limits them.
+/// Calls without a timeout never expire, so only `max_waiting_bytes` limits them.
 #[test]
-fn the_requests_and_the_answers_that_wait_for_a_lane_are_bounded_in_bytes() {
+fn requests_and_replies_that_wait_for_a_lane_are_bounded_in_bytes() {
     sweep().run(async |simulation: Simulation| {
         let mut config = Config::default();
         config.calls.max_waiting_bytes = 20 * LONG.len();
@@ -166,7 +169,7 @@ fn the_requests_and_the_answers_that_wait_for_a_lane_are_bounded_in_bytes() {
 }
 
 #[test]
-fn a_cast_beyond_the_bound_of_its_lane_fails_and_every_other_is_carried_out() {
+fn a_cast_beyond_the_byte_limit_fails_and_every_accepted_cast_is_executed() {
     sweep().run(async |simulation: Simulation| {
         let mut config = Config::default();
         config.calls.max_waiting_bytes = 20 * LONG.len();

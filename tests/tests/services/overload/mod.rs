@@ -1,4 +1,4 @@
-//! Servers, functions and links that get more requests than they can answer.
+//! Load shedding for overloaded servers, functions and links.
 
 mod callers;
 mod exempt;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How calls have ended.
+/// Counts calls by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     answered: u32,
@@ -33,17 +33,17 @@ enum Outcome {
     TimedOut,
 }
 
-/// Calls that begin at a fixed rate, whatever becomes of the earlier ones.
+/// An open-loop load: calls start at a fixed rate, regardless of earlier outcomes.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     per_second: u32,
     lasts: Duration,
-    /// How often a caller tries. It repeats a failed call at once, while the load lasts.
+    /// The maximum attempts per call. A failed call is retried immediately while the load lasts.
     tries: u32,
 }
 
 impl Load {
-    /// Returns when the load ends. Its last calls go on in the set.
+    /// Generates the load, and returns when it ends. Its last calls may still be in flight.
     async fn offer<F>(self, call: impl Fn() -> F + Clone + Send + 'static) -> Calls
     where
         F: Future<Output = Outcome> + Send,

@@ -1,4 +1,4 @@
-//! A server that needs 10 ms for each request, under a rush.
+//! Load spikes on a server that needs 10 ms for each request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -17,7 +17,7 @@ use crate::support::{MILLISECOND, cluster, pass};
 
 const CAPACITY: u32 = 100;
 
-/// Counts the requests that it begins.
+/// Counts the requests that it starts to handle.
 #[derive(Clone, Debug, Default)]
 struct Slow(Arc<AtomicU32>);
 
@@ -50,8 +50,8 @@ impl Slow {
         spawned.await.unwrap()
     }
 
-    /// Checks the aims for a rush of three and of fifty times the capacity.
-    async fn check_rushes<F>(&self, call: impl Fn() -> F + Clone + Send + 'static)
+    /// Checks goodput, wasted work and recovery for spikes of 3 and 50 times the capacity.
+    async fn check_spikes<F>(&self, call: impl Fn() -> F + Clone + Send + 'static)
     where
         F: Future<Output = Outcome> + Send,
     {
@@ -59,16 +59,16 @@ impl Slow {
         for (times, lasts, tries) in [(3, long, 1), (3, long, 3), (50, long / 2, tier::pick(1, 2))]
         {
             self.0.store(0, Relaxed);
-            let rush =
+            let spike =
                 Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone()).await;
-            let during = rush.so_far();
+            let during = spike.so_far();
             let possible = CAPACITY * lasts.as_secs() as u32;
             assert!(during.answered >= possible * 9 / 10, "{times} times: {during:?}");
             pass(TIMEOUT).await;
             let begun = self.0.load(Relaxed);
             let calm = Load { per_second: CAPACITY * 9 / 10, lasts: TIMEOUT, tries: 1 };
             let after = calm.offer(call.clone()).await.ended().await;
-            let all = rush.ended().await;
+            let all = spike.ended().await;
             assert_eq!(after.failed(), 0, "after {times} times: {after:?}");
             assert!(all.refused > 0 && begun <= all.answered + 10, "{begun} begun for {all:?}");
         }
@@ -77,7 +77,7 @@ impl Slow {
 
 #[test]
 #[ignore = "long tier"]
-fn a_process_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
+fn a_process_keeps_its_goodput_in_a_load_spike_and_recovers_within_a_timeout() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let slow = Slow::default();
@@ -87,7 +87,7 @@ fn a_process_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
             let caller = caller.clone();
             async move { caller.call::<_, ()>(server, &(), TIMEOUT).await.into() }
         };
-        slow.check_rushes(call).await;
+        slow.check_spikes(call).await;
         let counters = cluster.node(1).counters().protocol.calls;
         assert!(
             counters.refused(ServerKind::Process) > 0 && counters.expired(ServerKind::Process) > 0
@@ -98,7 +98,7 @@ fn a_process_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_server_does_useful_work_in_a_rush_of_its_own_node() {
+fn a_server_keeps_its_goodput_in_a_load_spike_from_its_own_node() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await.unwrap();
         let slow = Slow::default();
@@ -109,14 +109,14 @@ fn a_server_does_useful_work_in_a_rush_of_its_own_node() {
             let server = server.clone();
             async move { server.call_with(&(), TIMEOUT).await.into() }
         };
-        slow.check_rushes(call).await;
+        slow.check_spikes(call).await;
         assert!(node.counters().protocol.calls.refused(ServerKind::GenServer) > 0);
         Ok::<_, String>(())
     });
 }
 
 #[test]
-fn callers_that_repeat_without_a_pause_leave_the_server_its_time() {
+fn callers_that_retry_without_backoff_do_not_starve_the_server() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 1).await.unwrap();
         let slow = Slow::default();
@@ -147,7 +147,7 @@ async fn keyed(host: &Node, front: &Node, slow: &Slow) -> Keyed<Slow> {
 
 #[test]
 #[ignore = "long tier"]
-fn a_key_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
+fn a_key_keeps_its_goodput_in_a_load_spike_and_recovers_within_a_timeout() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let slow = Slow::default();
@@ -157,15 +157,15 @@ fn a_key_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
             let front = front.clone();
             async move { front.call_with("hot", &(), TIMEOUT).await.into() }
         };
-        slow.check_rushes(call).await;
+        slow.check_spikes(call).await;
         assert!(cluster.node(1).counters().protocol.calls.refused(ServerKind::Keyed) > 0);
         Ok::<_, String>(())
     });
 }
 
-/// The voter takes the length of a lease to start, so the call waits in the router.
+/// The voter needs one lease length to start, so the call waits in the router.
 #[test]
-fn a_keyed_call_that_is_dropped_leaves_its_router_and_never_runs() {
+fn a_canceled_keyed_call_is_removed_from_its_router_and_never_runs() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let slow = Slow::default();
@@ -184,7 +184,7 @@ fn a_keyed_call_that_is_dropped_leaves_its_router_and_never_runs() {
 
 /// The last request of each burst waits for 0.9 of its timeout.
 #[test]
-fn a_burst_that_fits_its_timeout_is_not_refused_even_beside_canceled_calls_or_after_a_rush() {
+fn a_burst_that_drains_in_time_is_not_shed_even_with_canceled_calls_or_after_a_spike() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let slow = Slow::default();
@@ -200,8 +200,8 @@ fn a_burst_that_fits_its_timeout_is_not_refused_even_beside_canceled_calls_or_af
         tokio::time::timeout(Duration::from_millis(500), call()).await.unwrap_err();
         assert_eq!(calls.ended().await.answered, 90);
 
-        let rush = Load { per_second: 3 * CAPACITY, lasts: 3 * TIMEOUT, tries: 1 };
-        let _rush = rush.offer(call.clone()).await;
+        let spike = Load { per_second: 3 * CAPACITY, lasts: 3 * TIMEOUT, tries: 1 };
+        let _rush = spike.offer(call.clone()).await;
         pass(TIMEOUT).await;
         assert_eq!(burst.offer(call).await.ended().await.answered, 90);
         Ok::<_, String>(())

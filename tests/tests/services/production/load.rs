@@ -1,4 +1,4 @@
-//! Callers, and what became of their calls.
+//! Load generators, and the outcomes of their calls.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::{Request, Service, key};
-use super::store::scatter;
+use super::store::hash;
 use crate::support::{SECOND, ms, pass};
 
 /// How callers behave.
@@ -37,8 +37,8 @@ impl Callers {
     pub(super) const DEFAULT: Self =
         Self { timeout: Duration::from_secs(5), cancel_after: Duration::MAX, retries: 0 };
 
-    /// Makes `rate` calls a second until `until` completes, whether or not earlier calls have ended.
-    /// `choose` turns a random number into a key and a request.
+    /// Makes `rate` calls a second until `until` completes, whether or not earlier calls have
+    /// ended. `choose` turns a random number into a key and a request.
     pub(super) async fn offer(
         self,
         service: &Service,
@@ -47,15 +47,14 @@ impl Callers {
         until: impl Future<Output = ()>,
     ) -> Calls {
         let start = Instant::now();
-        let salt =
-            scatter(service.simulation.elapsed().as_secs() + rate) + service.simulation.seed();
+        let salt = hash(service.simulation.elapsed().as_secs() + rate) + service.simulation.seed();
         let mut until = pin!(until);
         let mut calls = JoinSet::new();
         for number in 0.. {
             if timeout_at(start + ms(number * 1_000 / rate), &mut until).await.is_ok() {
                 break;
             }
-            let (account, request) = choose(scatter(salt + number));
+            let (account, request) = choose(hash(salt + number));
             let service = service.clone();
             calls.spawn(async move {
                 let began = start.elapsed();
@@ -127,7 +126,7 @@ impl Calls {
         self
     }
 
-    /// Keeps the calls that have succeeded within `max` in `reference`, a run with the same calls.
+    /// Keeps the calls that succeeded within `max` in `reference`, another run of the same calls.
     pub(super) fn quick_in(self, reference: &Self, max: Duration) -> Self {
         let is_quick = |(call, other): &(Call, &Call)| {
             assert_eq!((call.account, call.began), (other.account, other.began));

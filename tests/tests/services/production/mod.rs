@@ -1,18 +1,18 @@
 //! A workload with the shape of a production service: thousands of keys that share a slow database.
 //!
-//! Servers load at their start, save at their end, set timers and call each other. The seed draws
-//! the size, the database, the habits of the callers, and whether the service states its limit. A run
-//! passes through a cold start, a load spike, a join, a drain, a shutdown and idleness, without any
-//! injected fault. It demands:
+//! Servers load their state when they start, save it when they stop, set timers and call each
+//! other. The seed determines the size, the database, the behavior of the callers, and whether the
+//! service configures a concurrency limit (a *stated limit*). A run passes through a cold start, a
+//! load spike, a join, a drain, a shutdown and an idle period, without injected faults. It checks:
 //!
 //! - No confirmed write is lost, except by a kill at the deadline of a shutdown, which is counted.
 //! - Below capacity no call fails, and every timer fires.
-//! - At three times the capacity, 0.9 of the capacity is answered in time under a stated limit.
-//!   Under the automatic limit it is 0.7, from [`DRAIN_TIME`] on.
+//! - At three times the capacity, goodput is at least 0.9 of the capacity under a stated limit.
+//!   Under the automatic limit it is at least 0.7, from [`DRAIN_TIME`] on.
 //! - Calls succeed again one timeout after the spike.
 //!
-//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `uneven` is the same service on
-//! stores that differ, and `scenes` has one test for each rule.
+//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `uneven` runs the same
+//! service on heterogeneous stores, and `scenes` has one test for each rule.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
@@ -34,7 +34,7 @@ use tokio::join;
 
 use self::load::{Callers, Calls};
 use self::service::{Request, Service, Shape};
-use self::store::{Draws, Spread, Store, scatter};
+use self::store::{Draws, LatencyDistribution, Store, hash};
 use crate::ledger::{self, Ledger};
 use crate::support::{SECOND, ms, name, pass, range};
 
@@ -42,7 +42,7 @@ use crate::support::{SECOND, ms, name, pass, range};
 /// limit has drained: six timeouts.
 const DRAIN_TIME: u32 = 30;
 
-/// The service of one run, and what its seed has drawn.
+/// The service of one run, and the random choices of its seed.
 struct Run {
     service: Service,
     /// Whether the grace covers all final writes of a host, as the manual advises.
@@ -58,11 +58,11 @@ impl Run {
         let mut pick = |choices: &[u64]| draws.pick(choices);
         let keys = if simulation.seed() % 5 == 4 { 10_000 } else { pick(&[500, 1_000, 3_000]) };
         let keys = tier::pick(100, keys);
-        // A spike must find enough free keys to overload the database.
+        // Cap the capacity, because a spike needs enough idle keys to overload the database.
         let capacity = pick(&[50, 100, 200, 500, 1_000, 5_000]).min(keys / 2);
         let query = pick(&[20, 20, 40, 100, 200]);
-        let spread = Spread::Uniform(ms(query * pick(&[0, 1, 2]) / 4));
-        let store = Store { spread, ..Store::pooled(capacity * query / 1_000, ms(query)) };
+        let distribution = LatencyDistribution::Uniform(ms(query * pick(&[0, 1, 2]) / 4));
+        let store = Store { distribution, ..Store::pooled(capacity * query / 1_000, ms(query)) };
         let mut shape = Shape {
             hosts: pick(&[3, 3, 4, 6]) as usize,
             latency: ms(pick(&[1, 1, 5, 25])),
@@ -86,18 +86,18 @@ impl Run {
         Self { service, is_grace_sized, has_stated_limit, spike_callers, ledger }
     }
 
-    fn check_writes(&self, promise: &'static str, excused: usize) {
+    fn check_writes(&self, guarantee: &'static str, excused: usize) {
         let lost = std::mem::take(&mut self.service.state().lost_writes);
-        self.ledger.check(promise, lost <= excused, || format!("{lost} final writes were lost"));
+        self.ledger.check(guarantee, lost <= excused, || format!("{lost} final writes were lost"));
     }
 
     /// Keeps up ordinary traffic, well below capacity, until `until` completes.
     async fn traffic(&self, until: impl Future<Output = ()>) -> Calls {
         let shape = &self.service.shape;
         let half = shape.keys / 2;
-        let choose = |random| match scatter(random) % 4 {
-            // Only the lower half calls the upper half, because a cycle would wait for itself.
-            0 => (random % half, Request::Forward(half + scatter(random + 1) % half)),
+        let choose = |random| match hash(random) % 4 {
+            // Calls go only from the lower half to the upper half, because a cycle would deadlock.
+            0 => (random % half, Request::Forward(half + hash(random + 1) % half)),
             1 => (random % shape.keys, Request::Query(random)),
             _ => (random % shape.keys, Request::Deposit),
         };
@@ -133,7 +133,7 @@ impl Run {
         });
         let share = spike.goodput(measured) / capacity as f64;
         println!("seed {}: {share:.2} of the capacity was useful", self.service.simulation.seed());
-        self.ledger.check("spike: the service does useful work", share >= min_share, || {
+        self.ledger.check("spike: the service keeps its goodput", share >= min_share, || {
             format!("{share:.2} of the capacity was answered")
         });
         let recovery = afterwards.after(Callers::DEFAULT.timeout).check();
@@ -182,7 +182,7 @@ impl Run {
 
 #[test]
 #[ignore = "long tier"]
-fn a_service_of_real_size_keeps_its_promises() {
+fn a_service_of_real_size_meets_its_guarantees() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
     ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
         let run = Run::start(&simulation, ledger).await;

@@ -14,7 +14,7 @@ use partisan_tokio::{
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::store::{Pool, Store, scatter};
+use super::store::{Pool, Store, hash};
 use crate::support::{Outcome, SECOND, contact, ms, name, pass};
 
 /// The machine that only calls. The first three hosts are the voters.
@@ -66,14 +66,14 @@ pub(super) struct State {
     pub(super) reminders: BTreeMap<String, Instant>,
     /// The number of deposits that each account has confirmed.
     pub(super) confirmed: BTreeMap<String, u64>,
-    /// The accounts that have ended with deposits that were not saved.
+    /// The accounts that stopped with unsaved deposits.
     pub(super) unsaved: BTreeSet<String>,
     pub(super) lost_writes: usize,
     pub(super) starts: u64,
     pub(super) outage: Option<Outage>,
     /// Whether accounts start without a query or a call.
     pub(super) skips_loads: bool,
-    /// How many queries each host has in flight, and the most that one has had.
+    /// How many queries each host has in flight. `max_queries` is the peak on any host.
     queries: BTreeMap<NodeId, usize>,
     pub(super) max_queries: usize,
     machines: BTreeMap<NodeId, (Node, Keyed<Account>)>,
@@ -81,13 +81,13 @@ pub(super) struct State {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Answers from memory.
+    /// Replies from memory.
     Read,
     /// Changes the balance in memory. The final write saves it.
     Deposit,
     /// Makes one query. The number determines its latency.
     Query(u64),
-    /// Lets another account make a query.
+    /// Calls another account, which makes a query.
     Forward(u64),
     /// As `Forward`, from a task, so the node cannot know that the call is nested.
     ForwardByTask(u64),
@@ -124,16 +124,17 @@ impl Shape {
         }
     }
 
-    /// The queries a second at which one of the stores is saturated, if all keys are used alike.
+    /// The query rate per second that saturates the first store to fill up, if keys are used
+    /// evenly.
     pub(super) fn capacity(&self) -> u64 {
         let capacity = |store: &Store| store.capacity() * self.total_weight() / store.weight;
         self.stores.iter().map(capacity).min().unwrap()
     }
 
     /// Adds a stated limit, under which the hosts together keep the first store busy.
-    pub(super) fn with_stated_limit(mut self, places_per_call: usize) -> Self {
+    pub(super) fn with_stated_limit(mut self, slots_per_call: usize) -> Self {
         let limit = (2 * self.stores[0].connections as usize).div_ceil(self.hosts);
-        self.options = self.options.max_concurrency(limit * places_per_call);
+        self.options = self.options.max_concurrency(limit * slots_per_call);
         self
     }
 
@@ -145,7 +146,7 @@ impl Shape {
     pub(super) fn store_of(&self, account: u64) -> usize {
         let mut rest = match self.has_key_ranges {
             true => account % self.keys * self.total_weight() / self.keys,
-            false => scatter(account) % self.total_weight(),
+            false => hash(account) % self.total_weight(),
         };
         let is_reached =
             |store: &Store| rest.checked_sub(store.weight).map(|it| rest = it).is_none();
@@ -209,7 +210,7 @@ impl Service {
         assert!(node.drain(name(host).id(), &self.shape.options, 3_600 * SECOND).await.unwrap());
     }
 
-    /// Drops the handles, which keep their nodes and so this service alive.
+    /// Drops the handles, to break the reference cycle between the nodes and this service.
     pub(super) fn close(&self) {
         let machines = std::mem::take(&mut self.state().machines);
         drop(machines);
@@ -260,7 +261,7 @@ impl Account {
     async fn query(&self, number: u64, max: Duration, cx: &AsyncContext) -> bool {
         let Service { shape, pools, .. } = &self.service;
         let store = shape.store_of(self.number);
-        let is_hit = |outage: &Outage| store == 0 && scatter(!self.number) % 100 < outage.percent;
+        let is_hit = |outage: &Outage| store == 0 && hash(!self.number) % 100 < outage.percent;
         let outage = self.service.state().outage.filter(is_hit);
         if let Some(Outage { stall, .. }) = outage {
             pass(stall).await;
@@ -347,7 +348,7 @@ impl AsyncServer for Account {
         if self.is_dirty {
             let Shape { final_queries, max_write, .. } = *self.service.shape;
             for query in 0..final_queries {
-                if !self.query(scatter(self.number) + query, max_write, cx).await {
+                if !self.query(hash(self.number) + query, max_write, cx).await {
                     return;
                 }
             }

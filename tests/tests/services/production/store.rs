@@ -19,16 +19,16 @@ pub(super) struct Store {
     pub(super) connections: u64,
     /// The median time for which a query holds its connection.
     pub(super) query: Duration,
-    pub(super) spread: Spread,
+    pub(super) distribution: LatencyDistribution,
     /// How long a query waits for a connection before it fails.
     pub(super) max_wait: Option<Duration>,
     /// Its share of the keys, relative to the weights of the other stores.
     pub(super) weight: u64,
 }
 
-/// How the latencies of a store's queries differ.
+/// The latency distribution of a store's queries.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Spread {
+pub(super) enum LatencyDistribution {
     /// A query may be this much faster or slower.
     Uniform(Duration),
     /// The sigma of a log-normal distribution, which is cut off at five times the median.
@@ -47,7 +47,7 @@ impl Store {
         Self {
             connections,
             query,
-            spread: Spread::Uniform(Duration::ZERO),
+            distribution: LatencyDistribution::Uniform(Duration::ZERO),
             max_wait: None,
             weight: 1,
         }
@@ -57,23 +57,25 @@ impl Store {
         Self::pooled(UNLIMITED, query)
     }
 
-    /// Queries a second.
+    /// Queries per second.
     pub(super) fn capacity(&self) -> u64 {
-        let mean = match self.spread {
-            Spread::Uniform(_) => self.query,
-            Spread::LogNormal(sigma) => self.query.mul_f64((sigma * sigma / 2.0).exp()),
+        let mean = match self.distribution {
+            LatencyDistribution::Uniform(_) => self.query,
+            LatencyDistribution::LogNormal(sigma) => {
+                self.query.mul_f64((sigma * sigma / 2.0).exp())
+            }
         };
         (self.connections * 1_000_000 / mean.as_micros() as u64).max(1)
     }
 
     /// The latency of the query with this number, without its wait for a connection.
     pub(super) fn latency(&self, number: u64) -> Duration {
-        match self.spread {
-            Spread::Uniform(jitter) => {
-                self.query - jitter + ms(scatter(number) % (2 * jitter.as_millis() as u64 + 1))
+        match self.distribution {
+            LatencyDistribution::Uniform(jitter) => {
+                self.query - jitter + ms(hash(number) % (2 * jitter.as_millis() as u64 + 1))
             }
-            Spread::LogNormal(sigma) => {
-                let fraction = |number| (scatter(number) % 1_000 + 1) as f64 / 1_001.0;
+            LatencyDistribution::LogNormal(sigma) => {
+                let fraction = |number| (hash(number) % 1_000 + 1) as f64 / 1_001.0;
                 let radius = (-2.0 * fraction(2 * number).ln()).sqrt();
                 let normal = radius * (TAU * fraction(2 * number + 1)).cos();
                 let millis = self.query.as_millis() as f64 * (sigma * normal).exp().min(5.0);
@@ -109,13 +111,13 @@ impl Pool {
     }
 }
 
-/// Maps consecutive numbers to numbers without a pattern.
-pub(super) const fn scatter(number: u64) -> u64 {
+/// Hashes a number, so that consecutive numbers give pseudorandom results.
+pub(super) const fn hash(number: u64) -> u64 {
     let bits = number.wrapping_add(1).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     (bits ^ (bits >> 31)).wrapping_mul(0x94D0_49BB_1331_11EB) >> 32
 }
 
-/// Draws the choices of one seed.
+/// A deterministic source of random choices for one seed.
 pub(super) struct Draws(u64);
 
 impl Draws {
@@ -125,6 +127,6 @@ impl Draws {
 
     pub(super) const fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         self.0 += 1;
-        choices[scatter(self.0) as usize % choices.len()]
+        choices[hash(self.0) as usize % choices.len()]
     }
 }

@@ -1,8 +1,8 @@
-//! The service of 10,000 keys on stores that differ, where admission control must do no harm.
+//! The service with 10,000 keys on heterogeneous stores, where admission control must do no harm.
 //!
-//! The seed draws one to three stores, pooled or unlimited, with latencies from 1 ms to 10 s. It also
-//! draws the load, a partial outage, and how deeply starts are nested. Each seed runs twice, first
-//! with the automatic limits off and then with the defaults. It demands:
+//! The seed determines one to three stores, pooled or unlimited, with latencies from 1 ms to 10 s.
+//! It also determines the load, a partial outage, and how deeply starts are nested. Each seed runs
+//! twice, first with the automatic limits off and then with the defaults. The test checks:
 //!
 //! - If no pool is used above [`MAX_UTILIZATION`], every call that took under half its timeout
 //!   without the automatic limits succeeds with them.
@@ -19,23 +19,23 @@ use tokio::join;
 
 use super::load::{Callers, Calls};
 use super::service::{Outage, Request, Service, Shape};
-use super::store::{Draws, Pool, Spread, Store, scatter};
+use super::store::{Draws, LatencyDistribution, Pool, Store, hash};
 use crate::ledger::{self, Ledger};
 use crate::support::{MINUTE, SECOND, ms, name, pass, range};
 
 const MAX_UTILIZATION: f64 = 0.7;
-/// How long the calls last that are compared. An outage takes the middle third.
+/// The duration of the traffic that both runs compare. An outage takes the middle third.
 const TRAFFIC_TIME: Duration = Duration::from_secs(90);
 const IDLE: Duration = Duration::from_secs(120);
 
-/// What a seed has drawn.
+/// The random choices of a seed.
 #[derive(Debug)]
 struct Plan {
     shape: Shape,
     /// Calls a second.
     rate: u64,
     outage: Option<Outage>,
-    /// Whether a host shuts down. That needs a long grace period, which the other stops then have too.
+    /// Whether a host shuts down. That needs a long grace period, which then applies to all stops.
     has_shutdown: bool,
 }
 
@@ -54,7 +54,7 @@ impl Plan {
             stores: stores.clone(),
             ..Shape::new(tier::pick(200, 10_000), stores[0])
         };
-        // A call to a new key also loads that key, and each second one loads a parent.
+        // A call to a new key also loads that key, and every second one loads a parent.
         let queries_per_call = if shape.depth == 0 { 2 } else { 3 };
         let percent = draws.pick(&[30, 60, 60, 300]);
         let max_rate = tier::pick(10, draws.pick(&[50, 150, 300]));
@@ -65,8 +65,9 @@ impl Plan {
         };
         let outage = draws.pick(&[None, Some(outage)]);
 
-        // The manual promises final writes that take less than a tenth of the grace period, and
-        // estimates the grace period of a shutdown. The last host may have half of all keys.
+        // The manual guarantees final writes that take less than a tenth of the grace period, and
+        // gives an estimate for the grace period of a shutdown. The last host may have half of all
+        // keys.
         let has_shutdown = draws.pick(&[false, false, true]);
         let mut grace = draws.pick(&[STOP_TIMEOUT, STOP_TIMEOUT, 10 * STOP_TIMEOUT]);
         shape.max_write = grace / 10 - ms(1);
@@ -80,7 +81,7 @@ impl Plan {
     /// Calls keys at random, which are new at first.
     async fn traffic(&self, service: &Service) -> Calls {
         let callers = Callers { timeout: self.shape.timeout, ..Callers::DEFAULT };
-        let choose = |random| (random % self.shape.keys, Request::Query(scatter(random)));
+        let choose = |random| (random % self.shape.keys, Request::Query(hash(random)));
         let (calls, ()) =
             join!(callers.offer(service, self.rate, choose, pass(TRAFFIC_TIME)), async {
                 pass(TRAFFIC_TIME / 3).await;
@@ -93,11 +94,12 @@ impl Plan {
 
     /// Gives all accounts something to save, and stops them in each way.
     async fn stop_servers(&self, service: &Service, ledger: &Ledger) {
-        let check_writes = |promise| {
+        let check_writes = |guarantee| {
             let lost = std::mem::take(&mut service.state().lost_writes);
-            ledger.check(promise, lost == 0, || format!("{lost} final writes were lost"));
+            ledger.check(guarantee, lost == 0, || format!("{lost} final writes were lost"));
         };
-        // Slow loads would stretch this over an hour. Calls may meet a start that still hangs, and fails.
+        // Skip the loads, which could take an hour. Retry, because a call may hit a start that is
+        // still hanging from the outage and then fails.
         service.state().skips_loads = true;
         let callers = Callers { timeout: 10 * MINUTE, retries: 30, ..Callers::DEFAULT };
         let deposits = callers.call_each(service, 0..self.shape.keys, Request::Deposit, 1_000);
@@ -123,7 +125,7 @@ fn draw_store(draws: &mut Draws) -> Store {
         |capacity: u64| Store::pooled((capacity * query.as_millis() as u64).div_ceil(1_000), query);
     let unlimited = Store::unlimited(query);
     Store {
-        spread: Spread::LogNormal(draws.pick(&[0.0, 0.3, 0.4, 1.0])),
+        distribution: LatencyDistribution::LogNormal(draws.pick(&[0.0, 0.3, 0.4, 1.0])),
         weight: draws.pick(&[1, 3, 9]),
         ..draws.pick(&[pooled(100), pooled(500), unlimited, unlimited])
     }

@@ -1,4 +1,4 @@
-//! Hosts that leave, retire or are drained, and the shares of those that stay.
+//! Hosts that leave, retire or are drained, and how shards are balanced over the remaining hosts.
 
 mod one_thread;
 mod service;
@@ -22,13 +22,13 @@ fn sweep() -> Sweep {
 
 #[test]
 #[ignore = "long tier"]
-fn a_host_that_leaves_fails_no_call_and_hosts_again_when_it_has_joined() {
+fn a_host_that_leaves_fails_no_call_and_hosts_again_after_it_rejoins() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 4).await;
         let node = service.cluster.node(3);
         let bystander = node.spawn(idle).await?;
         for is_removal in [false, true] {
-            assert!(service.spread(3, KEYS).await?.contains_key(&node.id()));
+            assert!(service.keys_per_host(3, KEYS).await?.contains_key(&node.id()));
             match is_removal {
                 false => service.under_load(SECOND / 2, node.leave()).await?,
                 true => service.under_load(SECOND / 2, node.remove(node.id())).await?,
@@ -45,13 +45,13 @@ fn a_host_that_leaves_fails_no_call_and_hosts_again_when_it_has_joined() {
 }
 
 #[test]
-fn a_node_that_leaves_ends_its_holders_and_their_leases_are_free_at_once() {
+fn a_node_that_leaves_stops_its_holders_and_releases_their_leases_immediately() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 3).await;
         let node = service.cluster.node(2);
         let other = service.cluster.node(1);
         let plain = node.spawn(idle).await?;
-        // This one ignores the request to end.
+        // This holder traps and ignores the exit signal.
         let stubborn = node.spawn_with(SpawnOptions::default().trap_exit(), idle).await?;
         service.leases[2].hold("plain", plain).await?;
         service.leases[2].hold("stubborn", stubborn).await?;
@@ -68,7 +68,10 @@ fn a_node_that_leaves_ends_its_holders_and_their_leases_are_free_at_once() {
         let (left, early) = tokio::join!(node.leave(), early);
         left?;
         early?;
-        assert!((5 * SECOND..6 * SECOND).contains(&began.elapsed()), "the grace of processes");
+        assert!(
+            (5 * SECOND..6 * SECOND).contains(&began.elapsed()),
+            "the grace period of processes"
+        );
         service.leases[1].hold("stubborn", heir).await?;
         assert!(!node.processes().contains(&plain) && !node.processes().contains(&stubborn));
         Ok(())
@@ -76,13 +79,13 @@ fn a_node_that_leaves_ends_its_holders_and_their_leases_are_free_at_once() {
 }
 
 #[test]
-fn a_host_that_retires_fails_no_call_and_is_no_member_any_more() {
+fn a_host_that_retires_fails_no_call_and_is_removed_from_the_membership() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 5).await;
         let [_, _, both, one, other] = service.cluster.nodes() else { unreachable!() };
         let retire = async { tokio::try_join!(one.retire(), other.retire()) };
         service.under_load(SECOND / 2, retire).await?;
-        // The stop does not wait for the answer to the leave.
+        // This node shuts down without waiting for its `leave` to complete.
         let (left, ()) = service
             .under_load(SECOND / 2, async { tokio::join!(both.leave(), both.shutdown()) })
             .await;
@@ -105,7 +108,7 @@ fn no_manager_keeps_a_node_that_has_retired() {
 }
 
 #[test]
-fn a_process_that_only_has_the_name_of_a_router_does_not_keep_a_node_from_stopping() {
+fn a_process_that_squats_on_a_router_name_does_not_block_retirement() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let options = SpawnOptions::default().name(kind().router_name().clone());
@@ -117,7 +120,7 @@ fn a_process_that_only_has_the_name_of_a_router_does_not_keep_a_node_from_stoppi
 
 #[test]
 #[ignore = "long tier"]
-fn a_leave_and_a_retirement_hold_at_450_ms_of_delay() {
+fn leaving_and_retiring_fail_no_call_at_450_ms_of_latency() {
     let delay = Duration::from_millis(450);
     sweep().deadline(3 * MINUTE).run(async |simulation: Simulation| -> Outcome {
         _ = simulation.network().clone().latency(delay, delay);
@@ -128,33 +131,33 @@ fn a_leave_and_a_retirement_hold_at_450_ms_of_delay() {
 }
 
 #[test]
-fn a_drained_host_has_no_server_and_goes_on_calling_until_the_drain_is_undone() {
+fn a_drained_host_runs_no_servers_until_undrained_but_can_still_call() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 3).await;
         let kind = kind();
         let [operator, other, host] = service.cluster.nodes() else { unreachable!() };
-        let before = service.spread(0, KEYS).await?;
+        let before = service.keys_per_host(0, KEYS).await?;
         assert!(service.under_load(SECOND / 2, operator.drain(host.id(), &kind, MINUTE)).await?);
-        assert_eq!(service.spread(2, KEYS).await?, [(other.id(), KEYS)].into());
+        assert_eq!(service.keys_per_host(2, KEYS).await?, [(other.id(), KEYS)].into());
         let overview = operator.overview_on(host.id(), SECOND).await?;
         let details = overview.keyed[0].details.unwrap();
         assert!(details.is_drained && details.moves > 0 && overview.keyed[0].shards.is_empty());
 
         assert!(other.drain(other.id(), &kind, MINUTE).await?);
-        assert_eq!(service.spread(0, 1).await, Err(KeyedError::NoHost));
+        assert_eq!(service.keys_per_host(0, 1).await, Err(KeyedError::NoHost));
         other.undrain(other.id(), &kind, SECOND).await?;
         service.under_load(SECOND / 2, operator.undrain(host.id(), &kind, SECOND)).await?;
-        assert_eq!(service.spread(0, KEYS).await?, before);
+        assert_eq!(service.keys_per_host(0, KEYS).await?, before);
         Ok(())
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn no_host_has_more_than_one_shard_above_its_share() {
+fn no_host_has_more_than_one_shard_above_its_fair_share() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 8).await;
-        service.spread(0, 2_000).await?;
+        service.keys_per_host(0, 2_000).await?;
         let shards = service.rooms.iter().map(|rooms| rooms.counts().shards());
         assert!(shards.clone().sum::<usize>() > SHARDS - 3);
         assert!(shards.max() <= Some(SHARDS.div_ceil(7) + 1));
@@ -172,11 +175,11 @@ fn nodes_that_see_different_hosts_serve_all_keys_and_move_no_shard_back_and_fort
             simulation.network().cut(id(one), id(other));
         }
         pass(15 * SECOND).await;
-        let first = service.spread(0, 300).await?;
+        let first = service.keys_per_host(0, 300).await?;
         let starts = service.starts.load(Ordering::Relaxed);
         for from in [6, 0, 6] {
             pass(2 * SECOND).await;
-            assert_eq!(service.spread(from, 300).await?, first);
+            assert_eq!(service.keys_per_host(from, 300).await?, first);
         }
         assert_eq!((starts, service.starts.load(Ordering::Relaxed)), (300, 300));
         Ok(())

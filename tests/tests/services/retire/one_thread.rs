@@ -1,4 +1,4 @@
-//! The hand-over of a node that leaves or retires, on endpoints and in the protocol simulator.
+//! Shards move away from a node that leaves or retires, on endpoints and in the protocol simulator.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,7 +14,7 @@ use partisan_tokio::behaviour::AsyncServerProcess;
 use super::service::{LEASE, Room, kind};
 use crate::support::SECOND;
 
-/// The number of the node on which the one server has started last.
+/// The index of the node on which the singleton server started most recently.
 #[derive(Clone, Default)]
 struct Place(Arc<Mutex<Option<usize>>>);
 
@@ -41,7 +41,7 @@ fn as_router() -> SpawnOptions {
 }
 
 #[test]
-fn a_node_of_the_protocol_simulator_hands_over_when_it_leaves_and_when_it_retires() {
+fn a_simulated_node_hands_off_its_shards_when_it_leaves_or_retires() {
     let mut world = World::new(WorldOptions::default());
     let place = Place::default();
     world.add_nodes(3);
@@ -69,7 +69,7 @@ fn a_node_of_the_protocol_simulator_hands_over_when_it_leaves_and_when_it_retire
 }
 
 #[test]
-fn an_endpoint_hands_over_when_it_leaves_and_when_it_retires() {
+fn an_endpoint_hands_off_its_shards_when_it_leaves_or_retires() {
     let mut net = Network::default();
     let place = Place::default();
     let now = net.now();
@@ -86,7 +86,7 @@ fn an_endpoint_hands_over_when_it_leaves_and_when_it_retires() {
     let first = place.get();
     let second = 3 - place.get();
 
-    // The join does not wait for the answer, and still follows the leave.
+    // The join is issued before the leave completes, and must still take effect after it.
     let now = net.now();
     let before = net[first].node().instance();
     let leave = net[first].command(now, Command::Leave);

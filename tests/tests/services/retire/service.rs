@@ -16,7 +16,7 @@ use crate::support::{SECOND, cluster, pass};
 pub(super) const LEASE: Duration = Duration::from_secs(6);
 pub(super) const KEYS: usize = 24;
 
-/// Answers with its node, after a moment.
+/// Replies with the ID of its node after 20 ms.
 #[derive(Debug)]
 pub(super) struct Room;
 
@@ -66,8 +66,8 @@ impl Service {
         Self { cluster, leases, rooms, starts }
     }
 
-    /// Calls this many keys once from a node. Returns how many each node has answered.
-    pub(super) async fn spread(
+    /// Calls this many keys once from node `from`. Returns how many of them each node hosts.
+    pub(super) async fn keys_per_host(
         &self,
         from: usize,
         keys: usize,
@@ -86,7 +86,7 @@ impl Service {
         within: Duration,
         change: impl Future<Output = T>,
     ) -> T {
-        self.spread(0, KEYS).await.unwrap();
+        self.keys_per_host(0, KEYS).await.unwrap();
         let is_over = &AtomicBool::new(false);
         let longest = &Mutex::new(Duration::ZERO);
         let call = async |key| {

@@ -1,4 +1,4 @@
-//! A server as its author writes it: with a database that blocks, a deadline, and a call to another key.
+//! A realistic application server, with a blocking database, a deadline, and a call to another key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

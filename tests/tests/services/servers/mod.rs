@@ -1,4 +1,4 @@
-//! What the author of a server relies on: its start, its timers, the time of day, and work that blocks.
+//! What the author of a server relies on: startup, timers, the wall clock, and blocking work.
 
 mod auction;
 mod receivers;
@@ -54,7 +54,7 @@ fn time_of_day(simulation: &Simulation, node: &Node) -> Duration {
 }
 
 #[test]
-fn a_timer_keeps_its_server_and_is_not_early_by_the_clock_of_its_machine() {
+fn a_timer_keeps_its_server_alive_and_never_fires_early_by_the_wall_clock() {
     Sweep::new(0..2).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
         let node = house.cluster.node(0);
@@ -114,7 +114,7 @@ impl AsyncServer for Ticking {
 }
 
 #[test]
-fn a_background_timer_lets_its_server_end() {
+fn a_background_timer_does_not_prevent_the_idle_timeout() {
     Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
         let options = KeyedOptions::new("ticking")?.idle(IDLE);
@@ -129,7 +129,7 @@ fn a_background_timer_lets_its_server_end() {
 }
 
 #[test]
-fn the_error_of_a_start_reaches_the_callers_and_the_starter() {
+fn a_startup_error_reaches_the_callers_and_the_code_that_starts_the_server() {
     Sweep::new(0..2).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
         let reason = ExitReason::from_text("the disk is full");
@@ -153,7 +153,7 @@ fn the_error_of_a_start_reaches_the_callers_and_the_starter() {
 
 /// The sweep compares two runs of each seed.
 #[test]
-fn work_that_blocks_repeats() {
+fn blocking_work_is_deterministic() {
     Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
         let keys: Vec<_> = (0..8).map(|number| format!("lot {number}")).collect();
@@ -162,7 +162,8 @@ fn work_that_blocks_repeats() {
         assert!(join_all(calls).await.iter().all(|outcome| matches!(outcome, Ok(Ok(_)))));
         assert_eq!(house.database.lock().await["lot 7"].best, 40);
 
-        // Also outside the tasks of a node. The first work takes longest.
+        // Blocking work also runs in order outside a node's tasks, although the first job is the
+        // longest.
         let (tell, order) = std::sync::mpsc::channel();
         let works = [300_000_u32, 10_000, 0].map(|steps| {
             let tell = tell.clone();

@@ -1,4 +1,4 @@
-//! Whatever receives is a `Stream`, and wakes its task.
+//! Every receiver type implements `Stream`, and wakes the task that polls it.
 
 use futures_util::{Stream, StreamExt};
 use partisan_sim::services::{Simulation, Sweep};

@@ -23,7 +23,7 @@ fn auction(activation: Activation, database: &Database) -> Auction {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_is_called_with_values_among_fakes_and_in_virtual_time() {
+async fn a_test_server_takes_typed_calls_with_fake_dependencies_in_virtual_time() {
     let lot = auction(Activation::new("vase", 7), &Database::default());
     let mut lot = TestServer::start(lot).await.unwrap();
     let closes_at = lot.time_of_day() + 10_000 * MINUTE;
@@ -39,7 +39,7 @@ async fn a_server_is_called_with_values_among_fakes_and_in_virtual_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_server_finds_the_last_write_and_a_deadline_that_has_passed() {
+async fn the_next_activation_loads_the_final_write_and_fires_an_overdue_timer() {
     let database = Database::default();
     let first = auction(Activation::new("vase", 1).with_stop_cause(StopCause::Move), &database);
     let mut first = TestServer::start(first).await.unwrap();
@@ -59,7 +59,7 @@ async fn the_next_server_finds_the_last_write_and_a_deadline_that_has_passed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_fails_with_its_error_and_without_a_last_write() {
+async fn a_failed_start_returns_its_error_and_skips_the_final_write() {
     let database = Database::default();
     let failed = TestServer::start(auction(Activation::new("broken", 1), &database)).await;
     assert_eq!(
@@ -90,7 +90,7 @@ enum Step {
     End,
 }
 
-/// Takes the steps of a call, and notes its timers with their seconds.
+/// Executes the steps in each call, and records the second at which each timer fires.
 #[derive(Debug, Default)]
 struct Script(Vec<(String, u64)>);
 
@@ -164,7 +164,7 @@ async fn a_handler_that_hangs_fails_the_test() {
 
 #[tokio::test(start_paused = true)]
 #[should_panic = "the server has ended"]
-async fn a_call_to_a_server_that_has_ended_fails_the_test() {
+async fn a_call_to_a_server_that_has_exited_fails_the_test() {
     run(vec![Step::End]).await.call(&Vec::new()).await;
 }
 

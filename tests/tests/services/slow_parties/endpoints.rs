@@ -1,4 +1,4 @@
-//! Forwarders on endpoints, and a member that sends damaged messages.
+//! Forwarders on endpoints, and a member that sends corrupted messages.
 
 use std::time::Duration;
 
@@ -78,13 +78,14 @@ impl Pair {
         assert_eq!(self.ask(node, &GroupServer::on(process.node), &join), GroupReply::Done);
     }
 
-    /// The process on the first node whose label begins so.
+    /// Finds the process on the first node whose label starts with `label`.
     fn labeled(&self, label: &str) -> ProcessId {
         let mut actors = self.network[0].host().actors();
         actors.find(|(_, actor)| actor.label().starts_with(label)).unwrap().0
     }
 
-    /// Makes the application of the first node and another process there members.
+    /// Adds two processes of the first node to the group. Returns its forwarder and the second
+    /// process.
     fn forwarder_of_group(&mut self) -> (ProcessId, ProcessId) {
         let now = self.network.now();
         let other = self.network[0].attach(now, SpawnOptions::default()).unwrap();
@@ -116,13 +117,13 @@ fn group() -> ProcessName {
     ProcessName::new("g").unwrap()
 }
 
-/// The state of a link, without a batch.
+/// Encodes a link state message between topic servers, without a batch of subscriptions.
 fn sync(from: ProcessId, number: u64, known: Option<u64>) -> Bytes {
     write_behind(&TOPIC_MARK, &(0_u8, (from, number, LINK, known, false), None::<u8>)).unwrap()
 }
 
 #[test]
-fn a_forwarder_on_an_endpoint_goes_on_as_soon_as_a_member_has_room() {
+fn a_forwarder_on_an_endpoint_resumes_as_soon_as_a_member_has_capacity() {
     let mut pair = Pair::new(Load { messages: 8, bytes: 1 << 20 });
     let (forwarder, other) = pair.forwarder_of_group();
     (0..30).for_each(|_| pair.send(1, forwarder, Bytes::new()));
@@ -137,7 +138,7 @@ fn a_forwarder_on_an_endpoint_goes_on_as_soon_as_a_member_has_room() {
 }
 
 #[test]
-fn a_forwarder_that_joins_its_own_group_passes_each_message_on_once() {
+fn a_forwarder_that_joins_its_own_group_forwards_each_message_once() {
     let mut pair = Pair::new(Load::MAILBOX);
     let (forwarder, _) = pair.forwarder_of_group();
     pair.join(1, forwarder);
@@ -146,7 +147,7 @@ fn a_forwarder_that_joins_its_own_group_passes_each_message_on_once() {
 }
 
 #[test]
-fn invented_topic_servers_are_bounded_and_given_up() {
+fn state_for_forged_topic_servers_is_bounded_and_expires() {
     let mut pair = Pair::new(Load::MAILBOX);
     let to = pair.servers[0][1];
     let real = pair.servers[1][1];
@@ -163,7 +164,7 @@ fn invented_topic_servers_are_bounded_and_given_up() {
 }
 
 #[test]
-fn topics_work_again_in_the_session_after_a_damaged_message() {
+fn topics_recover_in_the_next_session_after_a_corrupted_message() {
     for case in ["link", "confirmation", "batch", "goodbye", "stamp"] {
         let mut pair = Pair::new(Load::MAILBOX);
         pair.check_topic("t", case);
@@ -197,7 +198,7 @@ fn topics_work_again_in_the_session_after_a_damaged_message() {
 }
 
 #[test]
-fn a_group_server_outdoes_a_damaged_state_of_its_record() {
+fn a_group_server_supersedes_a_corrupted_version_of_its_own_record() {
     for (term, beat, version) in [(u64::MAX, 1, 0), (9, 1, 0), (0, u64::MAX, 0), (0, 1, u64::MAX)] {
         for is_lost in [false, true] {
             let mut pair = Pair::new(Load::MAILBOX);

@@ -1,4 +1,4 @@
-//! Messages for a group beside a member that does not read, has left or is dead.
+//! Group messages while a member is stalled, has left or is dead.
 
 use partisan_tokio::{Group, Node, Process, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;
@@ -24,8 +24,9 @@ fn send(group: Group, count: u32) -> JoinHandle<()> {
 }
 
 #[test]
-fn a_member_that_has_left_blocks_its_group_no_longer() {
-    // The reader shares the forwarder of the blocker, or the blocker is alone on its node.
+fn a_stalled_member_stops_blocking_its_group_when_it_leaves() {
+    // The reader is either on the blocker's node, where they share a forwarder, or on the other
+    // node.
     for (blocker, reader) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
         run(2, async |_, cluster| {
             let there = cluster.node(blocker).group("g").await?;
@@ -48,7 +49,7 @@ fn a_member_that_has_left_blocks_its_group_no_longer() {
 }
 
 #[test]
-fn a_forwarder_goes_on_as_soon_as_a_member_has_room() {
+fn a_forwarder_resumes_as_soon_as_a_member_has_capacity() {
     run(1, async |_, cluster| {
         let node = cluster.node(0);
         let count = 200;
@@ -60,7 +61,8 @@ fn a_forwarder_goes_on_as_soon_as_a_member_has_room() {
             group.send(&number).await?;
         }
         pass(SECOND).await;
-        // Virtual time passes only while all tasks wait.
+        // Virtual time advances only while all tasks wait, so this fails if the forwarder needs a
+        // timer.
         let read = async {
             for _ in 0..count {
                 slow.receive().await;
@@ -71,7 +73,7 @@ fn a_forwarder_goes_on_as_soon_as_a_member_has_room() {
 }
 
 #[test]
-fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
+fn a_dead_member_causes_no_flood_of_relays_and_is_reported_as_unconfirmed() {
     run(7, async |network, cluster| {
         let _members =
             (member(cluster.node(1), 1 << 10).await, member(cluster.node(2), 1 << 10).await);
@@ -79,13 +81,13 @@ fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
         let dead = cluster.node(1).id();
         pass(2 * SECOND).await;
         let sender = tokio::spawn(async move {
-            let mut is_told = false;
+            let mut is_reported = false;
             for _ in 0..500 {
                 let outcome = group.send_with(&"x".repeat(1_000), &SendOptions::default()).await;
-                is_told |= outcome.unwrap().unconfirmed.contains(&dead);
+                is_reported |= outcome.unwrap().unconfirmed.contains(&dead);
                 pass(10 * MILLISECOND).await;
             }
-            is_told
+            is_reported
         });
         assert!(growth_of_traffic(&network, || network.kill(dead)).await < 2);
         assert!(timeout(SECOND, sender).await??);
@@ -94,7 +96,7 @@ fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
 }
 
 #[test]
-fn messages_go_on_by_relay_when_only_the_direct_way_is_lost() {
+fn group_messages_are_relayed_when_only_the_direct_link_is_lost() {
     run(3, async |network, cluster| {
         let (from, to) = (cluster.node(0), cluster.node(1));
         let group = from.group("g").await?;

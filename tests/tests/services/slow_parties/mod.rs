@@ -1,4 +1,4 @@
-//! Topics and groups beside a slow, dead or confused member.
+//! Topics and groups with a slow, dead or misbehaving member.
 
 mod endpoints;
 mod groups;
@@ -44,7 +44,7 @@ fn run_with(
     });
 }
 
-/// How many times the traffic of the worst second after `fault` exceeds that of a second before it.
+/// Returns the peak traffic per second after `fault`, as a multiple of the traffic before it.
 async fn growth_of_traffic(network: &SimulatedNetwork, fault: impl FnOnce()) -> usize {
     let bytes = count_bytes(network);
     pass(SECOND).await;

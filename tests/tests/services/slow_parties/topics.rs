@@ -1,4 +1,4 @@
-//! Publishers and subscriptions beside a frozen, slow or dead node.
+//! Publishers and subscriptions while a node is frozen, slow or dead.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,14 +14,14 @@ use tokio::time::{Instant, timeout};
 use super::{growth_of_traffic, run, run_with};
 use crate::support::{MILLISECOND, MINUTE, SECOND, partial_view, pass};
 
-/// A number, and some bytes.
+/// A sequence number and padding.
 type Publication = (u64, String);
 
 /// Who sends the copies of a publication.
 #[derive(Clone, Copy, Debug)]
 enum Sender {
     Task,
-    /// As for actors, and on an endpoint.
+    /// The topic server, which publishes for actors and on an endpoint.
     Server,
 }
 
@@ -87,13 +87,13 @@ fn publish(node: &Node, sender: Sender, count: u64, bytes: usize) -> JoinHandle<
 
 #[test]
 #[ignore = "long tier"]
-fn frozen_nodes_are_passed_over_and_their_subscribers_are_told_how_many_they_missed() {
+fn frozen_nodes_are_skipped_and_their_subscribers_learn_how_many_messages_they_missed() {
     for sender in [Sender::Task, Sender::Server] {
         run(4, async |network, cluster| {
             let healthy = read(cluster.node(1), WhenFull::Miss).await;
             let frozen = read(cluster.node(2), WhenFull::Miss).await;
             let _other = read(cluster.node(3), WhenFull::Miss).await;
-            // A subscriber that has left makes nobody wait.
+            // A dropped `WhenFull::Wait` subscriber must not cause backpressure.
             drop(subscribe(cluster.node(2), "t", WhenFull::Wait).await);
             let publisher = publish(cluster.node(0), sender, 400, 20_000);
             pass(SECOND / 2).await;
@@ -114,7 +114,7 @@ fn frozen_nodes_are_passed_over_and_their_subscribers_are_told_how_many_they_mis
 
 #[test]
 #[ignore = "long tier"]
-fn publishers_wait_for_a_frozen_node_if_one_of_its_subscribers_chose_that() {
+fn publishers_wait_for_a_frozen_node_that_has_a_when_full_wait_subscriber() {
     for sender in [Sender::Task, Sender::Server] {
         run(2, async |network, cluster| {
             let publisher = publish(cluster.node(0), sender, 1, 0);
@@ -137,7 +137,7 @@ fn publishers_wait_for_a_frozen_node_if_one_of_its_subscribers_chose_that() {
 
 #[test]
 #[ignore = "long tier"]
-fn publishers_wait_for_a_subscriber_on_a_node_that_is_no_neighbor() {
+fn publishers_wait_for_a_subscriber_on_a_non_neighbor() {
     for sender in [Sender::Task, Sender::Server] {
         run_with(partial_view(100 * MILLISECOND), 10, async |_, cluster| {
             for node in cluster.nodes() {
@@ -185,7 +185,7 @@ fn publishers_wait_for_a_lane_that_drains_slowly() {
 }
 
 #[test]
-fn subscriptions_do_not_wait_for_a_frozen_node_and_its_late_confirmation_is_a_gap() {
+fn subscribing_does_not_wait_for_a_frozen_node_and_its_late_confirmation_causes_a_gap() {
     run(3, async |network, cluster| {
         let (here, frozen) = (cluster.node(0), cluster.node(2));
         let mut old = subscribe(here, "old", WhenFull::Miss).await;
@@ -232,7 +232,7 @@ fn a_dead_subscriber_causes_no_flood_of_relays() {
 }
 
 #[test]
-fn publications_go_on_by_relay_when_only_the_direct_way_is_lost() {
+fn publications_are_relayed_when_only_the_direct_link_is_lost() {
     for sender in [Sender::Task, Sender::Server] {
         run(3, async |network, cluster| {
             let (from, to) = (cluster.node(0), cluster.node(1));
@@ -252,7 +252,7 @@ fn publications_go_on_by_relay_when_only_the_direct_way_is_lost() {
 }
 
 #[test]
-fn canceled_subscriptions_to_a_blocked_topic_leave_nothing_and_a_blocker_can_leave() {
+fn canceled_subscriptions_to_a_blocked_topic_leak_nothing_and_the_blocker_can_unsubscribe() {
     run(1, async |_, cluster| {
         let node = cluster.node(0);
         let topic = node.topic::<Publication>("t").await?;
@@ -275,7 +275,7 @@ fn canceled_subscriptions_to_a_blocked_topic_leave_nothing_and_a_blocker_can_lea
 }
 
 #[test]
-fn publications_that_enter_a_mailbox_together_count_and_arrive_one_by_one() {
+fn batched_publications_are_counted_and_delivered_individually() {
     const BOUND: u64 = 50;
     run(2, async |_, cluster| {
         let topic = cluster.node(0).topic::<u64>("t").await?;

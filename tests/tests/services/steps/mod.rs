@@ -1,4 +1,5 @@
-//! The effects of one step of an actor, and its end. `tests/tests/it/drivers` compares the drivers.
+//! The effects of one actor step, and of an actor's exit. `tests/tests/it/drivers` compares the
+//! drivers.
 
 use std::fmt;
 use std::pin::pin;
@@ -40,7 +41,7 @@ fn run(test: impl AsyncFn(Simulation) -> Outcome + Sync) {
 }
 
 #[test]
-fn a_crash_is_known_after_its_grace_and_an_orderly_end_after_the_output() {
+fn a_crash_is_reported_after_a_grace_period_and_a_normal_exit_after_all_output() {
     run(async |simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
@@ -70,7 +71,7 @@ fn a_crash_is_known_after_its_grace_and_an_orderly_end_after_the_output() {
 }
 
 #[test]
-fn short_messages_that_wait_keep_no_long_buffers() {
+fn queued_short_messages_do_not_pin_large_buffers() {
     run(async |simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
@@ -94,7 +95,7 @@ fn short_messages_that_wait_keep_no_long_buffers() {
 }
 
 #[test]
-fn dropped_spawns_monitors_and_aliases_leave_nothing() {
+fn canceled_spawns_monitors_and_aliases_leak_nothing() {
     run(async |simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
@@ -108,7 +109,7 @@ fn dropped_spawns_monitors_and_aliases_leave_nothing() {
         assert!(process.monitor_with(watched.id(), alias).now_or_never().is_none());
         assert!(process.alias().now_or_never().is_none());
         {
-            // This one is dropped after the node has answered.
+            // This future is dropped after the node has replied.
             let mut attaching = pin!(node.attach(SpawnOptions::default()));
             assert!(attaching.as_mut().now_or_never().is_none());
             pass(Duration::from_secs(1)).await;

@@ -1,4 +1,4 @@
-//! The voters and the length of leases change while a service runs, rightly and carelessly.
+//! Changing the voters and the lease length of a running service, both correctly and incorrectly.
 
 mod service;
 
@@ -17,33 +17,36 @@ fn sweep(long: u64) -> Sweep {
     Sweep::new(0..tier::pick(1, long)).deadline(HOUR).once()
 }
 
-/// The first machines. Odd seeds restart them in descending order, as Kubernetes does.
-fn in_turn(service: &Service, machines: usize) -> Vec<usize> {
+/// The restart order of the first `machines` machines. Odd seeds use descending order, as
+/// Kubernetes does.
+fn restart_order(service: &Service, machines: usize) -> Vec<usize> {
     let is_descending = !service.simulation.seed().is_multiple_of(2);
     (0..machines).map(|it| if is_descending { machines - 1 - it } else { it }).collect()
 }
 
-/// Follows the manual. Each clock is set back, so that only the voters can carry the fencing numbers.
+/// Changes the options in two rollouts, as the manual prescribes. All clocks are set back first, so
+/// fencing tokens can increase only if the voters pass them on.
 async fn change(service: &Service, machines: &[usize], from: &LeaseOptions, to: &LeaseOptions) {
     for number in machines {
         set_clock_back(&service.simulation, name(*number).id(), HOUR);
     }
-    service.roll(machines, &to.clone().previous(from.clone())).await;
+    service.rolling_restart(machines, &to.clone().previous(from.clone())).await;
     pass(LENGTH).await;
     for number in machines {
         assert_eq!(service.node(*number).health().await, Ok(()), "n{number}");
     }
-    service.roll(machines, to).await;
+    service.rolling_restart(machines, to).await;
 }
 
 fn no_call_fails(machines: usize, from: &LeaseOptions, to: &LeaseOptions) {
     sweep(2).run(async |simulation: Simulation| {
-        // The numbers of the first voters are far above the clocks of all others.
+        // This makes the first voters' fencing tokens far greater than the clocks of all other
+        // nodes.
         let network = simulation.network();
         let first = name(0).id();
         network.set_wall_clock(first, network.wall_clock(first) + HOUR);
         let service = Service::start(simulation, machines, from).await;
-        change(&service, &in_turn(&service, machines), from, to).await;
+        change(&service, &restart_order(&service, machines), from, to).await;
         service.check_all().await
     });
 }
@@ -68,7 +71,7 @@ fn all_voters_are_replaced_and_no_call_fails() {
 
 #[test]
 #[ignore = "long tier"]
-fn the_length_changes_and_no_call_fails() {
+fn the_lease_length_changes_and_no_call_fails() {
     let short = voters(&[0, 1, 2]).length(SECOND);
     let long = voters(&[0, 1, 2]);
     no_call_fails(3, &short, &long);
@@ -77,20 +80,20 @@ fn the_length_changes_and_no_call_fails() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_voter_that_is_gone_for_good_is_replaced() {
+fn a_permanently_dead_voter_is_replaced() {
     sweep(2).run(async |simulation: Simulation| {
         let from = voters(&[0, 1, 3]);
         let to = voters(&[0, 1, 2]);
         let service = Service::start(simulation, 4, &from).await;
         service.simulation.kill(name(3).id());
-        change(&service, &in_turn(&service, 3), &from, &to).await;
+        change(&service, &restart_order(&service, 3), &from, &to).await;
         service.settle().await;
         service.check_all().await
     });
 }
 
 #[test]
-fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
+fn a_returning_voter_frees_its_vote_for_a_lease_released_in_its_absence() {
     sweep(4).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 3).await?;
         let [holder, other, away] = [0, 1, 2].map(|number| cluster.node(number));
@@ -124,26 +127,26 @@ fn a_change_is_rolled_back_from_its_second_rollout() {
         let to = voters(&[2, 3, 4]);
         let both = to.clone().previous(from.clone());
         let service = Service::start(simulation, 5, &from).await;
-        let machines = in_turn(&service, 5);
-        service.roll(&machines, &both).await;
-        service.roll(&[3, 4], &to).await;
-        service.roll(&[3, 4], &both).await;
-        service.roll(&machines, &from).await;
+        let machines = restart_order(&service, 5);
+        service.rolling_restart(&machines, &both).await;
+        service.rolling_restart(&[3, 4], &to).await;
+        service.rolling_restart(&[3, 4], &both).await;
+        service.rolling_restart(&machines, &from).await;
         service.check_all().await
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_node_that_has_missed_the_first_rollout_is_no_second_holder() {
+fn a_node_that_missed_the_first_rollout_cannot_become_a_second_holder() {
     sweep(4).run(async |simulation: Simulation| {
         let from = voters(&[0, 1]);
         let to = voters(&[2, 3]);
         let service = Service::start(simulation, 6, &from).await;
-        service.roll(&[0, 1, 2, 3, 4], &to.clone().previous(from.clone())).await;
-        service.roll(&[4], &to).await;
+        service.rolling_restart(&[0, 1, 2, 3, 4], &to.clone().previous(from.clone())).await;
+        service.rolling_restart(&[4], &to).await;
         pass(3 * LENGTH).await;
-        service.roll(&[2, 3], &to).await;
+        service.rolling_restart(&[2, 3], &to).await;
         let ready = service.node(5).ready().await;
         assert!(matches!(ready, Err(HealthError::Leases(LeaseStatus::OtherOptions(_)))));
         service.settle().await;
@@ -159,7 +162,7 @@ fn a_change_in_one_rollout_stops_both_sides_and_elects_no_second_holder() {
         sweep(2).run(async |simulation: Simulation| {
             let service = Service::start(simulation, 5, &voters(&[0, 1, 2])).await;
             let mut were_stopped = 0;
-            for number in in_turn(&service, 5) {
+            for number in restart_order(&service, 5) {
                 service.stop(number).await;
                 service.add(number, &to);
                 pass(2 * LENGTH).await;
@@ -177,24 +180,25 @@ fn a_change_in_one_rollout_stops_both_sides_and_elects_no_second_holder() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_stray_node_stops_only_itself_and_both_sides_are_named() {
-    let strays = [
+fn a_misconfigured_node_blocks_only_itself_and_its_error_names_both_configurations() {
+    let cases = [
         (voters(&[0, 1, 2]).length(MINUTE), "n3@h3 has the length 60s", "have the length 2s"),
         (voters(&[3]), "n3@h3 has the voters [n3@h3]", "have the voters [n0@h0, n1@h1, n2@h2]"),
         (LeaseOptions::single_node(&name(3)), "has `single_node(n3@h3)`", "with the length 2s"),
     ];
-    for (options, own, theirs) in strays {
+    for (options, own, theirs) in cases {
         sweep(1).run(async |simulation: Simulation| {
             let service = Service::start(simulation, 3, &voters(&[0, 1, 2])).await;
             service.add(3, &options);
             pass(SECOND).await;
-            let stray = service.node(3);
-            let text = stray.ready().await.unwrap_err().to_string();
+            let misconfigured = service.node(3);
+            let text = misconfigured.ready().await.unwrap_err().to_string();
             assert!(text.contains(own) && text.contains(theirs), "{text}");
-            assert_eq!(stray.health().await.unwrap_err().to_string(), text);
-            let holder = stray.leases(options.clone()).await.unwrap().holder("writer").await;
+            assert_eq!(misconfigured.health().await.unwrap_err().to_string(), text);
+            let holder =
+                misconfigured.leases(options.clone()).await.unwrap().holder("writer").await;
             assert!(matches!(holder, Err(LeaseError::OtherOptions(_))), "{holder:?}");
-            service.roll(&[0, 1], &voters(&[0, 1, 2])).await;
+            service.rolling_restart(&[0, 1], &voters(&[0, 1, 2])).await;
             assert_eq!(service.node(0).health().await, Ok(()));
             assert!(!service.record().steps.contains_key(&3));
             service.check_all().await
@@ -203,7 +207,7 @@ fn a_stray_node_stops_only_itself_and_both_sides_are_named() {
 }
 
 #[test]
-fn numbers_grow_when_other_voters_have_served_meanwhile() {
+fn fencing_tokens_increase_when_other_voters_have_served_in_between() {
     sweep(1).run(async |simulation: Simulation| {
         let service = Service::start(simulation, 1, &voters(&[0])).await;
         for (before, next) in [(0, 1), (1, 0)] {
@@ -233,7 +237,7 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
         }
         let from = voters(&[0]);
         let to = voters(&[0, 1, 2]);
-        service.roll(&[0], &from).await;
+        service.rolling_restart(&[0], &from).await;
         [1, 2]
             .into_iter()
             .for_each(|number| service.add(number, &to.clone().previous(from.clone())));
@@ -249,7 +253,7 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
 
 #[test]
 #[ignore = "long tier"]
-fn health_tells_why_no_keyed_server_can_start() {
+fn the_health_check_explains_why_no_keyed_server_can_start() {
     sweep(1).run(async |simulation: Simulation| {
         let options = voters(&[0, 1, 2]);
         let service = Service::start(simulation, 4, &options).await;

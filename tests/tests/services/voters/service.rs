@@ -71,26 +71,26 @@ impl Service {
     }
 
     /// Restarts machines in turn, each when the one before it is ready.
-    pub(super) async fn roll(&self, machines: &[usize], options: &LeaseOptions) {
+    pub(super) async fn rolling_restart(&self, machines: &[usize], options: &LeaseOptions) {
         for &number in machines {
             self.record().options.insert(number, options.clone());
             self.simulation.restart_in_order(name(number).id()).await;
         }
     }
 
-    /// Lets voters begin to vote, and forgets the calls until then.
+    /// Waits until the voters can vote, and discards the call statistics so far.
     pub(super) async fn settle(&self) {
         pass(2 * LENGTH).await;
         let mut record = self.record();
         (record.answers, record.failures) = (0, Vec::new());
     }
 
-    /// Checks that there were never two holders, and that fencing numbers have grown.
+    /// Checks that there were never two holders, and that the fencing tokens have increased.
     pub(super) fn check_safety(&self) -> Result<(), String> {
         self.record().broken.first().cloned().map_or(Ok(()), Err)
     }
 
-    /// Also checks that the lease is in use, and that no call has failed.
+    /// Checks safety, and also that the lease changes hands and that no call has failed.
     pub(super) async fn check_all(&self) -> Result<(), String> {
         let before = self.record().fence;
         pass(LENGTH).await;
@@ -143,7 +143,9 @@ impl Service {
                 let mut record = self.record();
                 let before = std::mem::replace(&mut record.fence, fence);
                 if before >= fence {
-                    record.broken.push(format!("n{number} got the number {fence} after {before}"));
+                    record
+                        .broken
+                        .push(format!("n{number} got the fencing token {fence} after {before}"));
                 }
             }
             for _ in 0..3 {

@@ -32,12 +32,12 @@ pub(super) struct Cluster {
     members: Arc<Mutex<BTreeMap<usize, Arc<Member>>>>,
 }
 
-/// A node that is in service. It does not depart while an operation holds it.
+/// A node that is in service. It does not depart while an operation holds a reference to it.
 pub(super) struct Member {
     pub(super) number: usize,
     pub(super) node: Node,
     pub(super) publishing: tokio::sync::Mutex<()>,
-    /// Each answers with the number of its host.
+    /// Each room replies with the number of its host.
     rooms: Keyed<Constant<usize>>,
     participant: ProcessId,
 }
@@ -104,7 +104,7 @@ impl Cluster {
             let message = self.history().on_publish(number, topic);
             Ok(handle.publish(&message).await?)
         };
-        self.demand("topics: `publish` succeeds", number, publish).await;
+        self.check_succeeds("topics: `publish` succeeds", number, publish).await;
     }
 
     /// The subscription lasts as long as the node.
@@ -120,7 +120,7 @@ impl Cluster {
             });
             Ok(())
         };
-        self.demand("topics: `subscribe` succeeds", number, subscribe).await;
+        self.check_succeeds("topics: `subscribe` succeeds", number, subscribe).await;
     }
 
     /// Checks the presence and the sessions of every node in service.
@@ -144,19 +144,19 @@ impl Cluster {
                 self.history().check_presence(participant, &listed.into_iter().collect());
                 Ok(())
             };
-            self.demand("presence: a read succeeds", number, read).await;
+            self.check_succeeds("presence: a read succeeds", number, read).await;
         }
     }
 
-    /// Checks the promise that an operation neither fails nor hangs.
-    pub(super) async fn demand(
+    /// Checks the guarantee that an operation neither fails nor hangs.
+    pub(super) async fn check_succeeds(
         &self,
-        promise: &'static str,
+        guarantee: &'static str,
         number: usize,
         operation: impl Future<Output = Outcome>,
     ) {
         let outcome = timeout(MINUTE, operation).await.unwrap_or_else(|it| Err(it.into()));
-        self.ledger.check_ok(promise, outcome.map_err(|error| format!("n{number}: {error}")));
+        self.ledger.check_ok(guarantee, outcome.map_err(|error| format!("n{number}: {error}")));
     }
 
     fn start<T>(&self, simulation: &Simulation, number: usize, program: fn(Self, usize, Node) -> T)

@@ -10,11 +10,11 @@ use crate::ledger::Ledger;
 
 /// How long a publication or a change of presence may take to reach a node.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
-/// How long an outage may have effects: 10 s each to detect it, to spread the news, and for the
-/// leases of the dead nodes to expire.
+/// How long an outage may have effects: 10 s each to detect it, to gossip it, and for the leases of
+/// the dead nodes to expire.
 pub(super) const MAX_RECOVERY: Duration = Duration::from_secs(30);
-/// How long a node may exceed `max_sessions`. It cannot refuse a session that the overlay has
-/// dropped, and ending another one takes the peer's agreement.
+/// How long a node may exceed `max_sessions`. It cannot refuse a session that the overlay no longer
+/// needs, and closing another one requires the peer's agreement.
 const MAX_EXCESS: Duration = Duration::from_secs(5);
 
 /// Nodes are given by their numbers, and times count from the start of the run.
@@ -28,7 +28,7 @@ pub(super) struct History {
     crowded_since: BTreeMap<usize, Duration>,
 }
 
-/// Its index in the history is the message.
+/// A published message. Its payload is its index in `History::publications`.
 struct Publication {
     node: usize,
     topic: String,
@@ -93,11 +93,11 @@ impl History {
         if self.overlaps_outage(began, now) {
             return;
         }
-        let promise = match self.outage_at {
+        let guarantee = match self.outage_at {
             Some(_) => "keys: fail over in time",
             None => "keys: no call fails without a fault",
         };
-        self.ledger.check_at(began, promise, reply.is_ok(), || {
+        self.ledger.check_at(began, guarantee, reply.is_ok(), || {
             format!("n{node} to key {key}, in {:.2?}: {reply:?}", now - began)
         });
     }
@@ -128,7 +128,7 @@ impl History {
         if subscription.until.is_some() {
             return;
         }
-        let (promise, holds) = match *event {
+        let (guarantee, holds) = match *event {
             TopicEvent::Message(message) => {
                 let publisher = self.publications[message].node;
                 let mut later = subscription.received.range(message..);
@@ -142,7 +142,7 @@ impl History {
             }
             _ => ("topics: a subscription lasts", false),
         };
-        self.ledger.check(promise, holds, || format!("{subscription} gets {event:?}"));
+        self.ledger.check(guarantee, holds, || format!("{subscription} gets {event:?}"));
     }
 
     pub(super) fn on_present(&mut self, node: usize, process: ProcessId) {
@@ -167,13 +167,13 @@ impl History {
         }
         for (process, participant) in &self.participants {
             let has_left = participant.until.is_some_and(|until| until + MAX_DELAY < now);
-            let promise = match has_left {
+            let guarantee = match has_left {
                 true if participant.until == self.outage_at => "presence: lists no dead node",
                 true => "presence: lists no departed node",
                 false if participant.is_established(now) => "presence: lists each live node",
                 false => continue,
             };
-            self.ledger.check(promise, listed.contains(process) != has_left, || {
+            self.ledger.check(guarantee, listed.contains(process) != has_left, || {
                 format!("n{} in the replica of n{}", participant.node, reader.node)
             });
         }
@@ -201,7 +201,7 @@ impl History {
                 let is_owed = *topic == subscription.topic
                     && subscription.since < *at
                     && deadline <= subscription.until.unwrap_or(end);
-                let promise = match subscription.notified_at >= Some(*at) {
+                let guarantee = match subscription.notified_at >= Some(*at) {
                     _ if !is_owed => continue,
                     false => "topics: no loss goes unreported",
                     true if self.overlaps_outage(*at, deadline) => continue,
@@ -209,7 +209,7 @@ impl History {
                 };
                 self.ledger.check_at(
                     *at,
-                    promise,
+                    guarantee,
                     subscription.received.contains(&message),
                     || format!("{subscription} lacks message {message} of n{node}"),
                 );

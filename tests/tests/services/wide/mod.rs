@@ -1,19 +1,20 @@
 //! A workload for wide clusters: dozens of nodes, partial views and links with high latency.
 //!
-//! All nodes call keys, publish, subscribe and announce their presence. The seed draws the overlay,
-//! 20 to 60 nodes, a latency of up to 150 ms one way, and sometimes a small `max_sessions`. A run
-//! passes through subscriptions, joins, graceful restarts and a scale-in in random order, with quiet
-//! times in which sessions on demand end. Then a fifth of the nodes die at once. It demands:
+//! All nodes call keys, publish, subscribe and announce their presence. The seed determines the
+//! overlay, 20 to 60 nodes, a one-way latency of up to 150 ms, and sometimes a small
+//! `max_sessions`. A run passes through subscriptions, joins, graceful restarts and a scale-in in
+//! random order, with quiet periods in which sessions on demand close. Then a fifth of the nodes
+//! die at once. The test checks:
 //!
 //! - No call fails, no publication is lost, and no subscriber gets `Gap` or `Missed`, except in the
 //!   30 s after the outage. Even then, subscribers learn of every loss.
 //! - Presence shows a join or a graceful shutdown within 10 s, and a death within 30 s. The first
 //!   read of a ready node is not empty.
-//! - A node keeps to `max_sessions`, and a publisher does not reopen its sessions again and again.
+//! - A node respects `max_sessions`, and a publisher does not keep reopening its sessions.
 //!
-//! The test prints how often each promise was checked, and its first violation after each event. Every
-//! fifth seed has the greatest size. `PARTISAN_SIM_NODES=10..11` sets the size and keeps the rest of
-//! the plan. In the quick tier, five nodes only join and subscribe.
+//! The test prints how often each guarantee was checked, and its first violation after each event.
+//! Every fifth seed has the maximum size. `PARTISAN_SIM_NODES=10..11` sets the size and keeps the
+//! rest of the plan. In the quick tier, five nodes only join and subscribe.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
@@ -45,7 +46,7 @@ use crate::support::{MINUTE, SECOND, name, pass, range};
 
 /// The time between two operations of the whole cluster.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The time between the publications of a burst, which therefore spans a dial.
+/// The interval between the publications of a burst, so that a burst outlasts a dial.
 const BURST_INTERVAL: Duration = Duration::from_millis(50);
 /// Two small clusters under HyParView, one of them with a small `max_sessions`.
 const LIGHT_SEEDS: Range<u64> = 20..22;
@@ -112,7 +113,7 @@ impl Run {
             let topic = format!("room {number}");
             let subscriber = self.any_member();
             self.cluster.subscribe(subscriber.number, &subscriber.node, &topic).await;
-            // The history orders by time.
+            // The history orders events by time, so the publication must be strictly later.
             pass(Duration::from_millis(1)).await;
             self.burst(&self.any_member(), &topic, 2).await;
         };
@@ -121,7 +122,7 @@ impl Run {
     }
 
     async fn join(&self) {
-        // Under every plan, this number is that of a host.
+        // A multiple of 4 is a host under every `host_ratio`.
         let host = self.cluster.plan.nodes.next_multiple_of(4);
         self.note(format!("n{host} and n{} join", host + 1));
         join_all([host, host + 1].map(|number| self.cluster.add(&self.simulation, number))).await;
@@ -146,7 +147,7 @@ impl Run {
         pass(5 * SECOND).await;
     }
 
-    /// A host departs while its callers have no session with it, and then a node under traffic.
+    /// Removes a host while its callers have no session with it, and then a node under traffic.
     async fn scale_in(&self) {
         let cached = self.cache_key().await;
         self.stay_quiet().await;
@@ -166,7 +167,7 @@ impl Run {
         if self.below(2) == 0 {
             self.note(format!("n{number} retires"));
             let retire = async { Ok(node.retire().await?) };
-            self.cluster.demand("nodes: `retire` succeeds", number, retire).await;
+            self.cluster.check_succeeds("nodes: `retire` succeeds", number, retire).await;
         } else {
             self.note(format!("n{number} shuts down for good"));
         }
@@ -174,7 +175,7 @@ impl Run {
         pass(self.below(10) as u32 * SECOND).await;
     }
 
-    /// One node, whose sessions have ended, publishes to all.
+    /// Publishes to all nodes from one node whose sessions on demand have closed.
     async fn stream(&self) {
         let publisher = self.any_member();
         let number = publisher.number;
@@ -307,7 +308,7 @@ async fn repeat_during(
 }
 
 #[test]
-fn a_wide_cluster_keeps_its_promises() {
+fn a_wide_cluster_meets_its_guarantees() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, LIGHT_SEEDS));
     ledger::sweep(Sweep::new(seeds).deadline(120 * MINUTE), async |simulation, ledger| {
         let seed = simulation.seed();

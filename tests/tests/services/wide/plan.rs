@@ -1,4 +1,4 @@
-//! The cluster of a run, as its seed draws it.
+//! The cluster configuration of a run, chosen at random from its seed.
 
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ pub(super) struct Plan {
     pub(super) nodes: usize,
     /// The voters and one in this many other nodes host keys. The rest only call them.
     host_ratio: usize,
-    /// One way. A packet takes up to a tenth less.
+    /// The one-way latency. A packet may take up to a tenth less.
     pub(super) latency: Duration,
-    /// The time after which an unused session on demand ends.
+    /// The idle timeout of a session on demand.
     pub(super) idle: Duration,
     pub(super) max_sessions: usize,
     /// Whether nodes die without closing their connections.

@@ -1,13 +1,13 @@
-//! What would succeed without admission control succeeds with it.
+//! Admission control does no harm: calls that would succeed without it also succeed with it.
 
 use super::*;
 
 #[test]
 #[ignore = "long tier"]
-fn long_polls_and_hung_keys_are_no_overload() {
+fn long_polls_and_hung_keys_do_not_count_as_overload() {
     run(&Shape::new(3_000, DATABASE), async |service| {
         deposit(service).await?;
-        let poll = |random| (1_000 + random % 2_000, Request::Wait(ms(scatter(random) % 4_000)));
+        let poll = |random| (1_000 + random % 2_000, Request::Wait(ms(hash(random) % 4_000)));
         let query = |random| (200 + random % 800, Request::Query(random));
         let (_, polls, queries) = join!(
             CALLERS.call_each(service, 0..200, Request::Wait(10 * SECOND), 200),
@@ -23,7 +23,7 @@ fn long_polls_and_hung_keys_are_no_overload() {
 fn nested_calls_do_not_freeze_a_shard_that_moves() {
     run(&Shape::new(1_000, Store::unlimited(ms(20))), async |service| {
         deposit(service).await?;
-        let chain = |random| (random % 500, Request::Forward(500 + scatter(random) % 2_000));
+        let chain = |random| (random % 500, Request::Forward(500 + hash(random) % 2_000));
         let joins = async {
             for host in 3..7 {
                 service.add(host);
@@ -51,7 +51,8 @@ fn a_burst_that_the_database_finishes_in_time_is_not_shed() {
 #[test]
 #[ignore = "long tier"]
 fn handlers_and_starts_may_await_a_slow_service_with_uneven_latency() {
-    let store = Store { spread: Spread::LogNormal(0.4), ..Store::unlimited(5 * SECOND) };
+    let store =
+        Store { distribution: LatencyDistribution::LogNormal(0.4), ..Store::unlimited(5 * SECOND) };
     for (depth, is_warm) in [(0, true), (0, false), (2, false)] {
         run(&Shape { depth, timeout: MINUTE, ..Shape::new(6_000, store) }, async |service| {
             if is_warm {
@@ -82,7 +83,7 @@ fn healthy_keys_are_not_delayed_while_another_store_is_down() {
             let calls = CALLERS.offer(service, 400, query, pass(30 * SECOND)).await;
             let healthy = calls.to(|account| shape.store_of(account) == 1);
             healthy.check()?;
-            demand(healthy.max_latency() < ms(200), format!("{:?}", healthy.max_latency()))
+            ensure(healthy.max_latency() < ms(200), format!("{:?}", healthy.max_latency()))
         });
     }
 }

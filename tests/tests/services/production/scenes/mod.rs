@@ -1,4 +1,5 @@
-//! One scene for each rule of admission control, and for each kind of work that it must leave alone.
+//! One scenario for each rule of admission control, and for each kind of work that it must not
+//! shed.
 
 mod harm;
 mod overload;
@@ -16,13 +17,13 @@ use tokio::time::Instant;
 
 use super::load::Callers;
 use super::service::{Outage, Request, Service, Shape};
-use super::store::{Spread, Store, scatter};
+use super::store::{LatencyDistribution, Store, hash};
 use crate::ledger;
 use crate::support::{MINUTE, SECOND, ms, name, pass};
 
 const CALLERS: Callers = Callers::DEFAULT;
 const PATIENT: Callers = Callers { timeout: MINUTE, ..CALLERS };
-/// A database for 500 queries a second.
+/// A database that serves 500 queries per second.
 const DATABASE: Store = Store::pooled(10, ms(20));
 
 type Outcome = Result<(), String>;
@@ -37,7 +38,7 @@ fn run(shape: &Shape, scene: impl AsyncFn(&Service) -> Outcome + Sync) {
     });
 }
 
-fn demand(holds: bool, violation: String) -> Outcome {
+fn ensure(holds: bool, violation: String) -> Outcome {
     holds.then_some(()).ok_or(violation)
 }
 
@@ -49,17 +50,17 @@ async fn deposit(service: &Service) -> Outcome {
 
 fn no_write_is_lost(service: &Service) -> Outcome {
     let lost = service.state().lost_writes;
-    demand(lost == 0, format!("{lost} final writes were lost"))
+    ensure(lost == 0, format!("{lost} final writes were lost"))
 }
 
-/// A database for 100 queries a second.
+/// A service whose database serves 100 queries per second.
 fn slow_database() -> Shape {
     Shape::new(2_000, Store::pooled(2, ms(20)))
 }
 
 #[test]
 #[ignore = "long tier"]
-fn timers_survive_a_rolling_restart_only_on_request() {
+fn timers_survive_a_rolling_restart_only_with_restart_for_timers() {
     for is_requested in [true, false] {
         let mut shape = Shape::new(tier::pick(12, 900), Store::pooled(1, ms(20)));
         if is_requested {
@@ -74,7 +75,7 @@ fn timers_survive_a_rolling_restart_only_on_request() {
             }
             pass(50 * SECOND).await;
             let dropped = service.state().reminders.len() as u64;
-            demand(
+            ensure(
                 dropped == if is_requested { 0 } else { shape.keys },
                 format!("{dropped} dropped"),
             )
@@ -90,7 +91,7 @@ fn a_slow_background_timer_keeps_no_server_alive() {
         deposit(service).await?;
         CALLERS.call(service, 0, &Request::Refresh).await?;
         pass(14 * SECOND).await;
-        demand(service.total(KeyedCounts::servers) == 0, "the server still runs".into())?;
+        ensure(service.total(KeyedCounts::servers) == 0, "the server still runs".into())?;
         no_write_is_lost(service)
     });
 }

@@ -1,28 +1,29 @@
-//! A real overload ends with its cause, under a stated limit or an automatic one.
+//! Under a configured ("stated") or automatic limit, a service keeps its goodput during an overload
+//! and recovers when the cause ends.
 
 use super::*;
 use crate::production::DRAIN_TIME;
 
-/// Runs a scene under each kind of limit. It gets the seconds of a spike in which that limit is
-/// promised to work, and the share of the capacity that is useful in them.
+/// Runs `scene` under each kind of limit. The scene receives the range of seconds within a spike
+/// for which that limit is guaranteed to work, and the minimum goodput as a share of the capacity.
 fn under_each_limit(
     shape: &Shape,
-    places_per_call: usize,
+    slots_per_call: usize,
     scene: impl AsyncFn(&Service, Range<u32>, f64) -> Outcome + Sync,
 ) {
-    run(&shape.clone().with_stated_limit(places_per_call), async |service| {
+    run(&shape.clone().with_stated_limit(slots_per_call), async |service| {
         scene(service, 0..20, 0.9).await?;
-        demand(service.total(|it| it.shed_by_limit().stated) > 0, "nothing was shed".into())
+        ensure(service.total(|it| it.shed_by_limit().stated) > 0, "nothing was shed".into())
     });
     run(shape, async |service| {
         scene(service, DRAIN_TIME..DRAIN_TIME + 15, 0.7).await?;
-        demand(service.total(|it| it.shed_by_limit().stated) == 0, "no limit was stated".into())
+        ensure(service.total(|it| it.shed_by_limit().stated) == 0, "no limit was stated".into())
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
+fn a_cold_start_activates_only_servers_that_a_caller_still_waits_for() {
     under_each_limit(
         &Shape::new(0, Store::pooled(5, ms(100))),
         1,
@@ -31,28 +32,28 @@ fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
             let length = seconds.end;
             let goodput =
                 CALLERS.offer(service, 150, new_key, pass(length * SECOND)).await.goodput(seconds);
-            demand(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
+            ensure(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
             pass(10 * SECOND).await;
             let starts = service.state().starts;
-            demand(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
+            ensure(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
         },
     );
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_queue_in_which_all_starts_are_killed_is_no_outage() {
+fn an_overload_that_kills_all_starts_is_not_mistaken_for_an_outage() {
     run(&Shape::new(0, Store::pooled(1, ms(100))), async |service| {
         let new_key = |random| (random, Request::Read);
         let calls = PATIENT.offer(service, 30, new_key, pass(3 * MINUTE)).await;
         let goodput = calls.goodput(120..180);
-        demand(goodput >= 7.0, format!("{goodput} of 10 a second"))
+        ensure(goodput >= 7.0, format!("{goodput} of 10 a second"))
     });
 }
 
 #[test]
 #[ignore = "long tier"]
-fn a_queue_that_ends_at_the_timeout_of_its_pool_is_no_outage() {
+fn an_overload_that_hits_the_pool_timeout_is_not_mistaken_for_an_outage() {
     for max_wait in [5_000, 5_600] {
         let store = Store { max_wait: Some(ms(max_wait)), ..Store::pooled(2, ms(20)) };
         run(&Shape::new(6_000, store), async |service| {
@@ -60,7 +61,7 @@ fn a_queue_that_ends_at_the_timeout_of_its_pool_is_no_outage() {
             let next = Cell::new(0);
             let query = |random| (next.replace(next.get() + 1) % 6_000, Request::Query(random));
             let goodput = CALLERS.offer(service, 300, query, pass(MINUTE)).await.goodput(30..60);
-            demand(goodput >= 70.0, format!("{goodput} of 100 a second"))
+            ensure(goodput >= 70.0, format!("{goodput} of 100 a second"))
         });
     }
 }
@@ -68,23 +69,25 @@ fn a_queue_that_ends_at_the_timeout_of_its_pool_is_no_outage() {
 /// A query takes a tenth of the time that callers wait, and many finish out of order.
 #[test]
 #[ignore = "long tier"]
-fn the_automatic_limit_stays_in_front_of_a_large_pool_with_uneven_queries() {
-    let store = Store { spread: Spread::Uniform(ms(100)), ..Store::pooled(50, ms(200)) };
+fn the_automatic_limit_protects_a_large_pool_with_uneven_query_latency() {
+    let store =
+        Store { distribution: LatencyDistribution::Uniform(ms(100)), ..Store::pooled(50, ms(200)) };
     for keys in [750, 2_500] {
         run(&Shape::new(keys, store), async |service| {
             deposit(service).await?;
             let callers = Callers { cancel_after: 2 * SECOND, retries: 1, ..CALLERS };
             let query = |random| (random % keys, Request::Query(random));
             let goodput = callers.offer(service, 750, query, pass(MINUTE)).await.goodput(30..60);
-            demand(goodput >= 0.7 * 250.0, format!("{goodput} of 250 a second"))
+            ensure(goodput >= 0.7 * 250.0, format!("{goodput} of 250 a second"))
         });
     }
 }
 
-/// The queue stops growing below the time that callers wait, because each key has one query in it.
+/// The queueing delay stays below the callers' timeout, because each key has at most one query in
+/// the queue.
 #[test]
 #[ignore = "long tier"]
-fn the_automatic_limit_begins_although_calls_to_idle_keys_succeed() {
+fn the_automatic_limit_engages_although_calls_to_idle_keys_succeed() {
     for keys in [375, 500] {
         run(&Shape::new(keys, Store::pooled(5, ms(20))), async |service| {
             deposit(service).await?;
@@ -92,7 +95,7 @@ fn the_automatic_limit_begins_although_calls_to_idle_keys_succeed() {
             let query = |random| (random % keys, Request::Query(random));
             let goodput =
                 callers.offer(service, 750, query, pass(45 * SECOND)).await.goodput(30..45);
-            demand(goodput >= 0.7 * 250.0, format!("{keys} keys: {goodput} of 250 a second"))
+            ensure(goodput >= 0.7 * 250.0, format!("{keys} keys: {goodput} of 250 a second"))
         });
     }
 }
@@ -100,12 +103,12 @@ fn the_automatic_limit_begins_although_calls_to_idle_keys_succeed() {
 #[test]
 #[ignore = "long tier"]
 fn chains_of_keys_survive_a_load_spike_and_recover() {
-    // A call through a task takes a place of its own, beside that of its caller.
+    // A call made from a spawned task takes its own concurrency slot, in addition to its caller's.
     let forwards: [fn(u64) -> Request; 2] = [Request::Forward, Request::ForwardByTask];
-    for (forward, places_per_call) in forwards.into_iter().zip([1, 2]) {
-        under_each_limit(&slow_database(), places_per_call, async |service, seconds, _| {
+    for (forward, slots_per_call) in forwards.into_iter().zip([1, 2]) {
+        under_each_limit(&slow_database(), slots_per_call, async |service, seconds, _| {
             deposit(service).await?;
-            let chain = |random| (random % 1_000, forward(1_000 + scatter(random) % 1_000));
+            let chain = |random| (random % 1_000, forward(1_000 + hash(random) % 1_000));
             let callers = Callers { retries: 2, ..CALLERS };
             let length = seconds.end * SECOND;
             let (spike, afterwards) =
@@ -114,7 +117,7 @@ fn chains_of_keys_survive_a_load_spike_and_recover() {
                     callers.offer(service, 50, chain, pass(15 * SECOND)).await
                 });
             let goodput = spike.goodput(seconds);
-            demand(goodput >= 50.0, format!("{:?}: {goodput} of 100 a second", forward(0)))?;
+            ensure(goodput >= 50.0, format!("{:?}: {goodput} of 100 a second", forward(0)))?;
             afterwards
                 .after(CALLERS.timeout)
                 .check()
@@ -138,7 +141,7 @@ fn cheap_requests_pass_while_expensive_ones_are_shed() {
             callers.offer(service, 400, cheap, pass(seconds.end * SECOND)),
         );
         let goodput = queries.goodput(seconds);
-        demand(goodput >= share * 100.0, format!("{goodput} of 100 a second"))?;
+        ensure(goodput >= share * 100.0, format!("{goodput} of 100 a second"))?;
         cheap.check()
     });
 }
@@ -172,7 +175,7 @@ fn without_automatic_limits_nothing_is_shed() {
         let query = |random| (random % 2_000, Request::Query(random));
         let goodput = CALLERS.offer(service, 300, query, pass(40 * SECOND)).await.goodput(30..40);
         let shed = service.total(KeyedCounts::shed);
-        demand(shed == 0 && goodput < 10.0, format!("{shed} were shed, {goodput} of 100 a second"))
+        ensure(shed == 0 && goodput < 10.0, format!("{shed} were shed, {goodput} of 100 a second"))
     });
 }
 
@@ -184,7 +187,7 @@ fn a_stated_limit_bounds_the_starts_and_handlers_of_each_host() {
     run(&shape, async |service| {
         PATIENT.call_each(service, 0..keys, Request::Query(0), keys).await.check()?;
         let max = service.state().max_queries;
-        demand(max == 3, format!("a host had {max} queries in flight"))
+        ensure(max == 3, format!("a host had {max} queries in flight"))
     });
 }
 

@@ -1,4 +1,4 @@
-//! Final writes are paced, and none is lost to that.
+//! The writes of stopping servers are paced, and the pacing loses none of them.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn a_fast_database_is_not_slowed() {
             deposit(service).await?;
             let began = Instant::now();
             service.drain(2).await;
-            demand(began.elapsed() < within, format!("the drain took {:?}", began.elapsed()))?;
+            ensure(began.elapsed() < within, format!("the drain took {:?}", began.elapsed()))?;
             no_write_is_lost(service)
         });
     }
@@ -20,8 +20,10 @@ fn a_fast_database_is_not_slowed() {
 #[ignore = "long tier"]
 fn slow_loads_and_final_writes_that_share_nothing_run_together() {
     for (query, jitter) in [(2 * SECOND, Duration::ZERO), (SECOND, ms(950))] {
-        let shape =
-            Shape::new(2_000, Store { spread: Spread::Uniform(jitter), ..Store::unlimited(query) });
+        let shape = Shape::new(
+            2_000,
+            Store { distribution: LatencyDistribution::Uniform(jitter), ..Store::unlimited(query) },
+        );
         run(&shape, async |service| {
             CALLERS.call_each(service, 0..2_000, Request::Deposit, 2_000).await.check()?;
             service.simulation.stop(name(1).id()).await;
@@ -38,9 +40,9 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
         service.simulation.stop(name(1).id()).await;
         let killed = service.counts(1).killed();
         let state = service.state();
-        demand(killed == state.lost_writes, format!("{killed} of {}", state.lost_writes))?;
-        // The grace has room for 150.
-        demand(state.balances.len() >= 120, format!("{} were saved", state.balances.len()))
+        ensure(killed == state.lost_writes, format!("{killed} of {}", state.lost_writes))?;
+        // The grace period is long enough for 150 final writes.
+        ensure(state.balances.len() >= 120, format!("{} were saved", state.balances.len()))
     });
 }
 
@@ -49,12 +51,12 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
 fn a_shutdown_that_is_too_short_fails_no_nested_call_of_another_host() {
     run(&slow_database(), async |service| {
         deposit(service).await?;
-        let chain = |random| (random % 1_000, Request::Forward(1_000 + scatter(random) % 1_000));
+        let chain = |random| (random % 1_000, Request::Forward(1_000 + hash(random) % 1_000));
         let ((), calls) = join!(service.simulation.stop(name(1).id()), async {
             pass(ms(2_500)).await;
             CALLERS.offer(service, 60, chain, pass(SECOND / 2)).await
         });
-        demand(service.counts(1).killed() > 0, "the grace was long enough".into())?;
+        ensure(service.counts(1).killed() > 0, "the grace was long enough".into())?;
         calls.check()
     });
 }
@@ -62,7 +64,7 @@ fn a_shutdown_that_is_too_short_fails_no_nested_call_of_another_host() {
 #[test]
 #[ignore = "long tier"]
 fn no_final_write_is_lost_if_some_keys_have_a_faster_store() {
-    // With ranges, the fast keys go idle first, and all hosts then meet a run of slow ones.
+    // With key ranges, the fast keys go idle first, and all hosts then hit many slow keys in a row.
     for (pool, fast_weight, has_key_ranges) in [(10, 1, false), (2, 80, false), (1, 30, true)] {
         let fast = Store { weight: fast_weight, ..Store::unlimited(ms(20)) };
         let stores = vec![fast, Store { weight: 9, ..Store::pooled(pool, ms(50)) }];
@@ -84,19 +86,19 @@ fn no_final_write_is_lost_if_some_keys_have_a_faster_store() {
 
 #[test]
 #[ignore = "long tier"]
-fn hung_final_writes_end_and_block_neither_a_drain_nor_a_shutdown() {
+fn hung_final_writes_are_aborted_and_block_neither_a_drain_nor_a_shutdown() {
     for percent in [2, 33, 100] {
         run(&Shape::new(3_000, DATABASE), async |service| {
             deposit(service).await?;
             service.state().outage = Some(Outage { percent, stall: 1_000 * MINUTE });
             let began = Instant::now();
             service.drain(2).await;
-            demand(began.elapsed() < MINUTE, format!("the drain took {:?}", began.elapsed()))?;
+            ensure(began.elapsed() < MINUTE, format!("the drain took {:?}", began.elapsed()))?;
             let lost = service.state().lost_writes as u64;
-            demand(lost <= 11 * percent + 10, format!("{lost} writes were lost"))?;
+            ensure(lost <= 11 * percent + 10, format!("{lost} writes were lost"))?;
             let began = Instant::now();
             service.simulation.stop(name(1).id()).await;
-            demand(began.elapsed() < 4 * SECOND, format!("the shutdown took {:?}", began.elapsed()))
+            ensure(began.elapsed() < 4 * SECOND, format!("the shutdown took {:?}", began.elapsed()))
         });
     }
 }
