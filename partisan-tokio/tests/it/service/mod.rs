@@ -160,23 +160,23 @@ async fn a_setting_that_is_ignored_at_startup_causes_a_warning() {
     let variables = variables.map(|(name, value)| (name.into(), value.into()));
     let read = SettingsFile::read_with_variables(Some(file.path()), None, variables).unwrap();
     let settings = read.settings.driver(Default::default());
-    let message = settings.warnings();
+    let warnings = settings.warnings();
     assert!(
-        message[0].contains("does not apply `join`, `control`, `http`, `leases`"),
-        "{message:?}"
+        warnings[0].contains("does not apply `join`, `control`, `http`, `leases`"),
+        "{warnings:?}"
     );
-    assert!(message[1].contains("PARTISAN_APP_URL is no setting"), "{message:?}");
-    assert_eq!(Service::start(settings).await.unwrap().warnings(), message);
+    assert!(warnings[1].contains("PARTISAN_APP_URL is no setting"), "{warnings:?}");
+    assert_eq!(Service::start(settings).await.unwrap().warnings(), warnings);
 
     let service = Service::start(alone().file(file.path())).await.unwrap();
-    let message = service.warnings().join("\n");
+    let warnings = service.warnings().join("\n");
     for key in ["http", "control"] {
         assert!(
-            message.contains(&format!("`{key}` is not used on a simulated machine")),
-            "{message}"
+            warnings.contains(&format!("`{key}` is not used on a simulated machine")),
+            "{warnings}"
         );
     }
-    assert!(!message.contains("does not apply"), "{message}");
+    assert!(!warnings.contains("does not apply"), "{warnings}");
 }
 
 #[tokio::test(start_paused = true)]

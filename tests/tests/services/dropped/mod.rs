@@ -74,7 +74,7 @@ fn canceling_hold_does_not_release_the_lease_that_another_hold_acquired() {
         let holder = attach(cluster.node(1)).await;
         let hold = || leases.hold("writer", holder.id());
         let ((), lease) = tokio::join!(abandon(hold(), SECOND), hold());
-        // Repeat about as often as the lease server can distinguish requests.
+        // Exceed the number of requests that the lease server tracks per holder (`MAX_BIDS`).
         for _ in 0..100 {
             abandon(hold(), Duration::ZERO).await;
             hold().await?;
