@@ -178,7 +178,7 @@ pub struct NodeSpec {
     /// An upper bound on the encoded size of the spec, in bytes. It is cached because a shuffle
     /// needs it for about a dozen nodes, and computing it would follow a pointer for each list.
     #[serde(skip_serializing)]
-    most_bytes: u32,
+    max_encoded_len: u32,
 }
 
 // A node of a partial view stores dozens of specs, so their size matters.
@@ -253,16 +253,16 @@ impl NodeSpec {
         if has_duplicate || !is_parallelism_valid || channels.len() > MAX_CHANNELS {
             return Err(SpecError::BadChannels);
         }
-        let most_bytes = most_bytes(&name, &addresses, &channels, &tags);
+        let max_encoded_len = max_encoded_len(&name, &addresses, &channels, &tags);
         let addresses = addresses.into();
         let channels = channels.into();
         let tags = tags.into();
-        Ok(Self { name, addresses, channels, tags, most_bytes })
+        Ok(Self { name, addresses, channels, tags, max_encoded_len })
     }
 
     /// An upper bound on the encoded size of the spec, in bytes.
-    pub(crate) const fn most_bytes(&self) -> usize {
-        self.most_bytes as usize
+    pub(crate) const fn max_encoded_len(&self) -> usize {
+        self.max_encoded_len as usize
     }
 
     /// The node's identifier.
@@ -298,7 +298,7 @@ impl NodeSpec {
 }
 
 /// Adds up the greatest encoded size of each field. Every list has a bounded length.
-fn most_bytes(
+fn max_encoded_len(
     name: &NodeName,
     addresses: &[Address],
     channels: &[ChannelSpec],

@@ -60,7 +60,7 @@ pub(super) enum Input {
 #[derive(Clone, Debug)]
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) entrance: Entrance,
+    pub(super) send_gate: SendGate,
     /// Wakes the senders that wait for a congested send queue to drain.
     pub(super) drained: Arc<Notify>,
 }

@@ -99,9 +99,9 @@ impl Node {
         let (inputs, receiver) = mpsc::channel(INPUT_CAPACITY);
         let (view, published) = watch::channel(View::of(&node));
         let events = broadcast::Sender::new(EVENT_CAPACITY);
-        let entrance = Entrance::default();
-        let receiver = entrance.guard(receiver);
-        let requests = Requests { inputs: inputs.clone(), entrance, drained: Arc::default() };
+        let send_gate = SendGate::default();
+        let receiver = send_gate.guard(receiver);
+        let requests = Requests { inputs: inputs.clone(), send_gate, drained: Arc::default() };
         let running = Running {
             spec: Arc::clone(node.spec()),
             mailbox: settings.mailbox.max(1),

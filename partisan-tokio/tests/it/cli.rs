@@ -117,7 +117,7 @@ fn commands_from_a_pipe_are_executed_and_messages_are_printed() {
     assert!(a.ctl(&["send", "b", "well", "met"]).status.success());
     b.await_line("a@127.0.0.1 on default: well met");
     b.type_line("mebmers");
-    b.await_line("`mebmers` is no command");
+    b.await_line("`mebmers` is not a command");
     for what in ["connections", "peers", "counters"] {
         let output = a.ctl(&[what]);
         assert!(output.status.success(), "{what}: {}", errors(&output));
@@ -305,7 +305,7 @@ fn a_broadcast_reaches_another_process_and_its_tree_is_shown() {
     b.await_answer(&["neighbors"], "a@127.0.0.1");
     let told = a.ctl(&["broadcast", "hello", "everybody"]);
     assert!(told.status.success(), "{}", errors(&told));
-    assert_eq!(String::from_utf8_lossy(&told.stdout), "told to all; 1 neighbour passes it on\n");
+    assert_eq!(String::from_utf8_lossy(&told.stdout), "broadcast sent; 1 neighbor forwards it\n");
     b.await_line("a@127.0.0.1 to all: hello everybody");
     b.type_line("broadcast  well  met ");
     a.await_line("b@127.0.0.1 to all: well  met");
@@ -353,7 +353,7 @@ fn a_join_in_progress_is_listed_with_its_failure() {
     let directory = tempfile::tempdir().unwrap();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
-    a.await_answer(&["joins"], "no joins under way");
+    a.await_answer(&["joins"], "no joins in progress");
     let joining = a.ctl(&["join", &closed.to_string(), "--wait", "0s"]);
     assert!(joining.status.success(), "{}", errors(&joining));
     a.await_answer(&["joins"], "refused");

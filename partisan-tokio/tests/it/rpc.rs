@@ -277,7 +277,7 @@ async fn a_process_is_spawned_on_another_node_by_name() {
     assert_eq!((spawned.node, a.whereis("g")), (a.id(), Some(spawned)));
     let taken = b.spawn_on(a.id(), "greeter", &argument, options).await.unwrap_err();
     let Failure::Exited(reason) = failure(taken) else { panic!() };
-    assert!(reason.to_string().contains("stands for"), "{reason}");
+    assert!(reason.to_string().contains("already registered"), "{reason}");
     let plain = SpawnOptions::default;
     let nobody = b.spawn_on(a.id(), "nobody", &argument, plain()).await.unwrap_err();
     assert_eq!(failure(nobody), Failure::NoFunction);

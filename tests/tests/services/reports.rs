@@ -152,7 +152,7 @@ fn a_report_lists_manually_injected_faults_and_their_effects() {
         r#"n1 -> 2 nodes broadcast to default: "to both" (reaches n"#,
         "links are cut: n1 <-> n2",
         "n1 -> n2 call never: Some(7) (has not arrived)",
-        "n1 call never fails: no answer within the timeout",
+        "n1 call never fails: no reply within the timeout",
         "n2 pauses",
         "links are healed: n1 <-> n2",
         "n3 loses its power",

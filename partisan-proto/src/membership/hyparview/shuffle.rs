@@ -262,7 +262,7 @@ pub(super) fn introduction_of_self(cx: &Context<'_>) -> Introduction {
 pub(super) fn introductions(nodes: impl IntoIterator<Item = Introduction>) -> Introductions {
     let mut bytes = 0;
     let fits = |node: &Introduction| {
-        bytes += node.spec.most_bytes();
+        bytes += node.spec.max_encoded_len();
         bytes <= MAX_BYTES
     };
     Bounded::from_first(nodes.into_iter().take_while(fits))

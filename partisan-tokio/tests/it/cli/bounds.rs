@@ -15,7 +15,7 @@ fn an_invalid_input_line_gets_a_short_error_and_the_next_line_is_executed() {
     a.child.stdin.as_ref().unwrap().write_all(b"quit\n\xff\n").unwrap();
     a.await_line("not UTF-8");
     a.type_line(&"\u{e9}".repeat(100_000));
-    a.await_line("is no command");
+    a.await_line("is not a command");
     a.type_line(&format!("remove {}", "y".repeat(100_000)));
     a.type_line("members");
     a.await_line("self");

@@ -37,7 +37,7 @@ impl<M: GenStatem> Postponed<M> {
     /// machine.
     pub(super) fn push(&mut self, cx: &mut ActorContext<'_>, event: Queued<M>, max: usize) {
         while let Some(first) = self.events.front()
-            && first.request().is_some_and(|request| cx.has_gone(&request))
+            && first.request().is_some_and(|request| cx.is_abandoned(&request))
             && !first.claim(cx)
         {
             self.bytes -= first.bytes;
