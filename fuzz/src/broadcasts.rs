@@ -86,6 +86,8 @@ pub(crate) fn run(script: &Script) -> Outcome {
         arena: Arena::new([start("a", 1), start("b", 2)]),
         questions: [const { VecDeque::new() }; 2],
     };
+    // Only one node handles batches, so that scripts also cover unbatching for a driver.
+    game.arena.nodes[0].node.enable_broadcast_batches();
     game.arena.join(false);
     (0..80).for_each(|_| game.arena.proceed());
     for step in script.moves.iter().take(MAX_MOVES) {
@@ -190,7 +192,8 @@ impl Game {
             origin.incarnation = Incarnation(1 + u64::from(dice >> 4 & 3));
         }
         let id = MessageId { origin, sequence: u64::from(dice >> 2 & 7) };
-        BroadcastMessage { id, handler: handler_of(dice >> 3), ..message.clone() }
+        let message = BroadcastMessage { id, handler: handler_of(dice >> 3), ..message.clone() };
+        if message.hops % 4 == 3 { as_batch(message) } else { message }
     }
 
     /// Stores the questions among the actions since `before`.
@@ -200,6 +203,21 @@ impl Game {
                 self.questions[*node].push_back(*id);
             }
         }
+    }
+}
+
+/// Splits a payload into the messages of a batch. A key of odd length makes the batch malformed.
+fn as_batch(message: BroadcastMessage) -> BroadcastMessage {
+    const PAYLOAD_LEN: usize = 4;
+    let payloads = message.payload.chunks(PAYLOAD_LEN).take(32);
+    let count = (payloads.len() + message.key.len() % 2) as u16;
+    let key = [&message.handler.as_u64().to_be_bytes()[..], &count.to_be_bytes()].concat();
+    let records = payloads.flat_map(|payload| [&[0, 0, payload.len() as u8], payload].concat());
+    BroadcastMessage {
+        handler: HandlerId::from_u64(u64::from_be_bytes(*b"\0\0\0batch")),
+        key: key.into(),
+        payload: records.collect(),
+        ..message
     }
 }
 

@@ -369,8 +369,11 @@ impl Watched {
                 assert!(self.node.process(*process).is_none(), "{process:?} still exists");
             }
             Action::DeliverBroadcast(message) => {
-                let first = self.broadcasts.insert(message.id);
-                assert!(first, "{} is delivered twice", message.id);
+                for message in message.unbatch() {
+                    assert!(!message.is_batch(), "a malformed batch is delivered");
+                    let first = self.broadcasts.insert(message.id);
+                    assert!(first, "{} is delivered twice", message.id);
+                }
             }
             Action::Persist(bytes) => {
                 let stored = Snapshot::decode(bytes).expect("a node can read what it stored");

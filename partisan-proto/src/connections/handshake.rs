@@ -28,12 +28,12 @@ use alloc::sync::Arc;
 use super::Slot;
 use super::handshake_steps::claims::Claim;
 use crate::config::Config;
-use crate::interface::Me;
+use crate::interface::{Context, Me};
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
-    FEATURE_CUSTOM, FEATURE_FENCES, FEATURE_FLOW, FEATURE_LEASE_OPTIONS, FEATURE_LEASES,
-    FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES,
-    Hello, Nonce, Proof, Role, VersionRange,
+    FEATURE_BROADCAST_BATCHES, FEATURE_CUSTOM, FEATURE_DIRECT_NEWS, FEATURE_FENCES, FEATURE_FLOW,
+    FEATURE_LEASE_OPTIONS, FEATURE_LEASES, FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER,
+    FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Nonce, Proof, Role, VersionRange,
 };
 
 /// The current state of a handshake.
@@ -69,13 +69,8 @@ pub(super) struct HelloOptions {
     pub(super) dial_kind: u32,
 }
 
-pub(super) fn hello(
-    me: &Me,
-    config: &Config,
-    role: Role,
-    of: &HelloOptions,
-    nonce: Nonce,
-) -> Hello {
+pub(super) fn hello(cx: &Context<'_>, role: Role, of: &HelloOptions, nonce: Nonce) -> Hello {
+    let Context { me, config, .. } = cx;
     // Cannot fail: a channel id always comes from this configuration, and the membership channel
     // always exists.
     let channels = &config.channels;
@@ -84,7 +79,7 @@ pub(super) fn hello(
         versions: VersionRange::OURS,
         features: FEATURE_LZ4
             | FEATURE_CUSTOM
-            | crate::wire::FEATURE_DIRECT_NEWS
+            | FEATURE_DIRECT_NEWS
             | FEATURE_FLOW
             | FEATURE_ORDER
             | FEATURE_LEASES
@@ -94,6 +89,7 @@ pub(super) fn hello(
             | FEATURE_TRACES
             | u64::from(of.dial_kind)
             | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }
+            | if cx.routes.has_broadcast_batches { FEATURE_BROADCAST_BATCHES } else { 0 }
             | if of.tls { FEATURE_TLS } else { 0 },
         max_frame: config.connections.max_frame,
         role,

@@ -41,7 +41,7 @@ impl Connections {
             Origin::Identify(_) => self.anonymous_hello_options(Epoch(0)),
             Origin::Accepted => return,
         };
-        let ours = hello(cx.me, cx.config, Role::Connector, &opening, self.nonces.draw());
+        let ours = hello(cx, Role::Connector, &opening, self.nonces.draw());
         self.set_step(id, Step::ExpectHello(ours.clone()));
         self.send_hello(cx, id, ours);
         cx.set_timer(Timer::EndHandshake(id), cx.config.connections.handshake_timeout);
@@ -212,7 +212,7 @@ impl Connections {
             verdict => verdict?,
         }
         let opening = HelloOptions { tls, ..self.hello_options(slot) };
-        let ours = hello(cx.me, cx.config, Role::Acceptor, &opening, self.nonces.draw());
+        let ours = hello(cx, Role::Acceptor, &opening, self.nonces.draw());
         self.send_hello(cx, id, ours.clone());
         Ok(ours)
     }

@@ -40,6 +40,8 @@ pub struct Routes {
     held: HeldReceivers,
     /// `None` if sessions on demand are disabled.
     gates: Option<Box<Gates>>,
+    /// Whether this node's driver handles batches of broadcasts.
+    pub(crate) has_broadcast_batches: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,6 +205,7 @@ impl Routes {
     #[must_use]
     pub const fn new(fallback: bool) -> Self {
         Self {
+            has_broadcast_batches: false,
             peers: SharedMap::new(),
             fallback: if fallback { Some(ChannelId::DEFAULT) } else { None },
             version: 0,

@@ -10,6 +10,19 @@ use crate::types::{ConnectionId, Instant};
 use crate::wire::{BroadcastMessage, Frame};
 
 impl Node {
+    /// Lets this node send, receive and deliver a burst of broadcasts as one
+    /// [batch](BroadcastMessage::is_batch). Call it before the first event.
+    ///
+    /// The driver then meets batches in [`Frame::Broadcast`] and in
+    /// [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast). It can pass them unchanged to the
+    /// codec, to a [`Subscription`](crate::processes::mailbox::Subscription) and to
+    /// [`Node::broadcast_deliveries`]. For anything else, such as interposers, it must
+    /// [unbatch](BroadcastMessage::unbatch) them. Peers that have not enabled batches get single
+    /// messages.
+    pub const fn enable_broadcast_batches(&mut self) {
+        self.routes.has_broadcast_batches = true;
+    }
+
     /// Handles consecutive broadcasts from one connection. This is equivalent to an
     /// [`Event::Received`](crate::Event::Received) for each of them.
     pub fn receive_broadcasts(

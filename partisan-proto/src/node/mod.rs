@@ -340,22 +340,21 @@ impl Node {
     }
 
     /// Returns the deliveries for an [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast):
-    /// one for each process that subscribes to the message's handler. A process whose mailbox is
-    /// full misses the message.
+    /// one for each process that subscribes to the message's handler, and for each message of a
+    /// batch. A process whose mailbox is full misses the message.
     pub fn broadcast_deliveries(
         &self,
         message: &BroadcastMessage,
     ) -> impl Iterator<Item = Delivery> {
-        let BroadcastMessage { id, handler, payload, .. } = message;
-        let from = id.origin.node;
-        let channel = self.broadcast.channel(*handler);
-        let handler = *handler;
-        let payload = payload.clone();
+        let from = message.id.origin.node;
+        let handler = message.target_handler();
+        let channel = self.broadcast.channel(handler);
         let parts = self.services.get().into_iter();
-        parts.flat_map(move |parts| parts.processes.listeners(handler)).map(move |process| {
-            let destination = Destination::Process(process);
-            let payload = payload.clone();
-            Delivery { from, channel, relayed: true, destination, payload }
+        parts.flat_map(move |parts| parts.processes.listeners(handler)).flat_map(move |process| {
+            message.unbatch().map(move |BroadcastMessage { payload, .. }| {
+                let destination = Destination::Process(process);
+                Delivery { from, channel, relayed: true, destination, payload }
+            })
         })
     }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::DecodeError;
+use super::batch::contents_of;
 use crate::types::{HandlerId, Incarnation, Instance, MessageId, NodeId};
 
 /// The [`Hello::features`](super::Hello::features) bit for direct control broadcasts. A node that
@@ -112,12 +113,13 @@ impl BroadcastMessage {
     }
 }
 
-/// Reads the handler ID from a frame's body, if the body is long enough.
+/// Reads the target handler and the message count from a frame's body, if the body is long enough.
 #[inline]
-pub(super) fn peek_handler(body: &[u8]) -> Option<HandlerId> {
+pub(super) fn peek_contents(body: &[u8]) -> Option<(HandlerId, usize)> {
     // The handler ID is the last fixed field before the one-byte key length.
-    let handler = body.get(..FIXED_LEN - 1)?.last_chunk()?;
-    Some(HandlerId::from_u64(u64::from_be_bytes(*handler)))
+    let ([fields @ .., key_len], rest) = body.split_first_chunk::<FIXED_LEN>()?;
+    let handler = HandlerId::from_u64(u64::from_be_bytes(*fields.last_chunk()?));
+    Some(contents_of(handler, rest.get(..usize::from(*key_len)).unwrap_or_default()))
 }
 
 #[cfg(feature = "arbitrary")]

@@ -8,7 +8,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::app::{INBOX, encoded_destination};
-use super::broadcast::peek_handler;
+use super::broadcast::peek_contents;
 use super::frame::{APP, BROADCAST, COMPRESSED, Front, RELIABLE, decode_outer, front};
 use super::header::header_end;
 use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
@@ -108,18 +108,21 @@ impl Frames {
         Some(ReliableRun { destination, count, bytes, frames })
     }
 
-    /// Like [`Frames::take_reliable`], for [`Frame::Broadcast`] frames of one handler.
+    /// Like [`Frames::take_reliable`], for [`Frame::Broadcast`] frames of one handler. A batch counts
+    /// as its messages against `max_frames`.
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
-        let (mut bytes, handler) = peek_broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
-        let mut count = 1;
-        while count < max_frames
-            && let Some((more, next)) = peek_broadcast(&self.bytes[bytes..])
-            && bytes + more <= max_bytes
-            && next == handler
+        let (mut bytes, (handler, mut count)) =
+            peek_broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
+        while let Some((more_bytes, (next_handler, more_messages))) =
+            peek_broadcast(&self.bytes[bytes..])
+            && count + more_messages <= max_frames
+            && bytes + more_bytes <= max_bytes
+            && next_handler == handler
         {
-            (count, bytes) = (count + 1, bytes + more);
+            count += more_messages;
+            bytes += more_bytes;
         }
         let frames = self.split_to(bytes);
         Some(BroadcastRun { handler, count, bytes, frames })
@@ -198,7 +201,7 @@ pub struct ReliableRun {
 pub struct BroadcastRun {
     /// The handler of all of them.
     pub handler: HandlerId,
-    /// How many frames there are.
+    /// How many messages there are, including those in batches.
     pub count: usize,
     /// The length of all frames together.
     pub bytes: usize,
@@ -213,12 +216,12 @@ fn frame_at(frames: &[u8]) -> Option<(usize, u8)> {
     Some((4 + u32::from_be_bytes(prefix) as usize, kind))
 }
 
-/// The length and handler of the first frame in `frames`, if it is a broadcast.
+/// The length, target handler and message count of the first frame in `frames`, if it is a broadcast.
 #[inline]
-fn peek_broadcast(frames: &[u8]) -> Option<(usize, HandlerId)> {
+fn peek_broadcast(frames: &[u8]) -> Option<(usize, (HandlerId, usize))> {
     let [prefix @ .., BROADCAST] = *frames.first_chunk::<FRAME_PREFIX>()? else { return None };
     let bytes = 4 + u32::from_be_bytes(prefix) as usize;
-    Some((bytes, peek_handler(frames.get(FRAME_PREFIX..bytes)?)?))
+    Some((bytes, peek_contents(frames.get(FRAME_PREFIX..bytes)?)?))
 }
 
 /// The length of the first frame in `frames` and its bytes from the destination onward, if it is a

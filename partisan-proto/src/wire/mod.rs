@@ -25,6 +25,7 @@
 //! ([`Bounded`]).
 
 mod app;
+mod batch;
 mod broadcast;
 mod call;
 mod compress;
@@ -57,6 +58,8 @@ mod varint;
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
+pub use batch::FEATURE_BROADCAST_BATCHES;
+pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_MESSAGES};
 pub use broadcast::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_BROADCAST_HEADER, MAX_KEY};
 pub use call::{
     FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,

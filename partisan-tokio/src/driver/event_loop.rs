@@ -95,6 +95,12 @@ pub(crate) enum LoopEvent {
         run: Box<BroadcastRun>,
         room: [OwnedSemaphorePermit; 2],
     },
+    /// A batch of broadcasts that arrived compressed, with capacity reserved as for a run.
+    Batch {
+        connection: ConnectionId,
+        batch: Arc<BroadcastMessage>,
+        room: [OwnedSemaphorePermit; 2],
+    },
     Closed {
         connection: ConnectionId,
         reason: CloseReason,

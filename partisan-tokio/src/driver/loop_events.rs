@@ -66,6 +66,12 @@ impl EventLoop {
                     self.on_broadcast_run(connection, run.frames, run.count);
                 }
             }
+            LoopEvent::Batch { connection, batch, room } => {
+                self.reservations.extend(room.map(Reservation::room));
+                if self.connections.contains_key(&connection) {
+                    self.core.receive_broadcasts(self.now, connection, &[batch], &mut self.out);
+                }
+            }
             LoopEvent::Closed { connection, reason } => {
                 if self.forget(connection).is_some() {
                     self.ended.push(Ended::Connection(connection));

@@ -76,6 +76,7 @@ pub(crate) async fn start(
     let readiness = Readiness::new(&options);
     let mut out = Outbox::default();
     let mut core = partisan_proto::Node::start(Instant::ZERO, options, Arc::new(config), &mut out)?;
+    core.enable_broadcast_batches();
     core.set_process_grace(limits.process_grace);
     if let Some(encryption) = encryption {
         core.encrypt(encryption);

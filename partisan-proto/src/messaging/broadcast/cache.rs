@@ -10,11 +10,11 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
-use super::run::{Run, follows, id_after};
+use super::run::{Run, follows, id_after, last_id};
 use crate::config::CacheConfig;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, Range};
+use crate::wire::{BatchCursor, BroadcastMessage, Range};
 
 /// Payloads below this size, in bytes, are copied before they are cached, because a slice would
 /// keep the whole read buffer alive.
@@ -46,6 +46,17 @@ struct Entry {
     via: Option<NodeId>,
 }
 
+/// The key and the payload of a message.
+type Content<'a> = (&'a [u8], &'a [u8]);
+
+/// The messages of a run that are not cached yet.
+struct Rest<'a, I> {
+    next: &'a BroadcastMessage,
+    last: MessageId,
+    /// The content of each message, from `next` to `last`.
+    contents: I,
+}
+
 impl Cache {
     /// Caches a run. Returns how many messages had to be evicted before their age limit.
     pub(super) fn insert(
@@ -56,15 +67,20 @@ impl Cache {
         config: &CacheConfig,
     ) -> u64 {
         self.expire(now, config);
-        while let Some(next) = run.first() {
-            let appended = self.append(run, via, now, config);
-            if appended == 0 && !self.contains(next.id) {
-                self.messages += 1;
-                self.bytes += size(next);
-                self.entries.insert(next.id, Entry::new(next, via));
-                self.order.push_back((now, next.id));
+        let last = last_id(run);
+        if let [batch] = run
+            && batch.is_batch()
+        {
+            let mut cursor = BatchCursor::default();
+            while let Some(next) = batch.read_next(&mut { cursor }) {
+                let rest = Rest { next: &next, last, contents: batch.records(cursor) };
+                cursor = batch.skip(cursor, self.insert_some(rest, via, now, config));
             }
-            run = &run[appended.max(1)..];
+        } else {
+            while let Some(next) = run.first() {
+                let contents = run.iter().map(|message| (&message.key[..], &message.payload[..]));
+                run = &run[self.insert_some(Rest { next, last, contents }, via, now, config)..];
+            }
         }
         let before = self.messages;
         while self.messages > config.messages || self.bytes > config.bytes {
@@ -73,34 +89,56 @@ impl Cache {
         (before - self.messages) as u64
     }
 
-    /// Appends as much of `run` as fits to the newest entry, if `run` continues that entry. Returns
-    /// how many messages were appended.
-    fn append(
+    /// Caches the leading messages of `rest`, at least one. Returns how many.
+    fn insert_some<'a>(
         &mut self,
-        run: &Run,
+        rest: Rest<'a, impl Iterator<Item = Content<'a>> + Clone>,
+        via: Option<NodeId>,
+        now: Instant,
+        config: &CacheConfig,
+    ) -> usize {
+        let next = rest.next;
+        let appended = self.append(rest, via, now, config);
+        if appended == 0 && !self.contains(next.id) {
+            self.messages += 1;
+            self.bytes += size(next);
+            self.entries.insert(next.id, Entry::new(next, via));
+            self.order.push_back((now, next.id));
+        }
+        appended.max(1)
+    }
+
+    /// Appends as much of `rest` as fits to the newest entry, if it continues that entry. Returns
+    /// how many messages were appended.
+    fn append<'a>(
+        &mut self,
+        Rest { next, last, contents }: Rest<'a, impl Iterator<Item = Content<'a>> + Clone>,
         via: Option<NodeId>,
         now: Instant,
         config: &CacheConfig,
     ) -> usize {
         let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else { return 0 };
-        let is_cached = self.entries.range(run[0].id..=run[run.len() - 1].id).next().is_some();
+        let is_cached = self.entries.range(next.id..=last).next().is_some();
         let is_continued = |entry: &&mut Entry| {
-            !is_cached && entry.via == via && follows(&entry.first, entry.len(), &run[0])
+            !is_cached && entry.via == via && follows(&entry.first, entry.len(), next)
         };
         let Some(entry) = self.entries.get_mut(&newest).filter(is_continued) else { return 0 };
         let capacity = (config.messages / MAX_ENTRY_DIVISOR).saturating_sub(entry.len());
         let mut count = 0;
         let mut bytes = 0;
-        for message in run.iter().take(capacity) {
-            let total = entry.bytes() + bytes + size(message);
-            if message.payload.len() >= COPY_BELOW || total > config.bytes / MAX_ENTRY_DIVISOR {
+        for (key, payload) in contents.clone().take(capacity) {
+            let size = key.len() + payload.len();
+            if payload.len() >= COPY_BELOW
+                || entry.bytes() + bytes + size > config.bytes / MAX_ENTRY_DIVISOR
+            {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + size(message));
+            count += 1;
+            bytes += size;
         }
         entry.contents.reserve(bytes);
         entry.ends.reserve(count);
-        run[..count].iter().for_each(|message| entry.push(message));
+        contents.take(count).for_each(|content| entry.push(content));
         self.messages += count;
         self.bytes += bytes;
         count
@@ -138,7 +176,7 @@ impl Cache {
             // The rest of the entry stays cached, at the same position in the eviction order.
             let Some(first) = messages.next() else { continue };
             let mut rest = Entry::new(&first, entry.via);
-            messages.for_each(|message| rest.push(&message));
+            messages.for_each(|message| rest.push((&message.key, &message.payload)));
             self.messages += rest.len();
             self.bytes += rest.bytes();
             self.entries.insert(first.id, rest);
@@ -212,10 +250,11 @@ impl Entry {
         Self { first, contents: Vec::new(), ends: Vec::new(), via }
     }
 
-    fn push(&mut self, message: &BroadcastMessage) {
-        self.contents.extend_from_slice(&message.key);
+    #[inline]
+    fn push(&mut self, (key, payload): Content<'_>) {
+        self.contents.extend_from_slice(key);
         let key_end = self.contents.len();
-        self.contents.extend_from_slice(&message.payload);
+        self.contents.extend_from_slice(payload);
         self.ends.push((key_end, self.contents.len()));
     }
 

@@ -9,12 +9,13 @@ use super::control::{
 use super::engine::Engine;
 use super::lazy::generation;
 use super::reused_numbers::hash_content;
-use super::run::{Run, id_after, run_len};
+use super::run::{Run, id_after, last_id, last_in_batch, message_count, run_len, unbatched};
 use super::tree::Tree;
 use crate::interface::{Action, Change, Context, Room, Routes, Share};
 use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
+    Announcement, BroadcastMessage, ControlMessage, FEATURE_BROADCAST_BATCHES, Frame,
+    PlumtreeMessage, Subject, TreeId,
 };
 
 /// How many duplicates a grafted link may deliver before it is pruned. The same limit applies to
@@ -32,8 +33,8 @@ impl Engine {
     /// numbers must be higher than any seen from that origin.
     pub(super) fn mark_run_seen(&mut self, cx: &Context<'_>, run: &Run) -> bool {
         let is_new = self.mark_seen(cx, run[0].id);
-        if let [first, .., last] = run {
-            self.seen.extend(first.id, last.id.sequence);
+        if message_count(run) > 1 {
+            self.seen.extend(run[0].id, last_id(run).sequence);
         }
         is_new
     }
@@ -72,7 +73,8 @@ impl Engine {
     /// Pushes the payloads of a run to a neighbor. Returns `false` if the lane is congested or not
     /// open, or if the neighbor would reject the messages as forged.
     pub(super) fn push(&mut self, cx: &mut Context<'_>, node: NodeId, run: &Run) -> bool {
-        let BroadcastMessage { id, handler, hops, .. } = *run[0];
+        let BroadcastMessage { id, hops, .. } = *run[0];
+        let handler = run[0].target_handler();
         // The neighbor restarted with its clock set back, so its earlier messages have a higher
         // incarnation than it has now. An IHAVE, sent instead, makes it raise its incarnation.
         let origin = id.origin;
@@ -81,10 +83,10 @@ impl Engine {
         }
         let longest = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
         let Ok(lane) = self.lane(cx.routes, node, (id, handler), hops, longest) else {
-            self.counters.held_back += run.len() as u64;
+            self.counters.held_back += message_count(run) as u64;
             return false;
         };
-        self.counters.payloads += run.len() as u64;
+        self.counters.payloads += message_count(run) as u64;
         run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
         true
     }
@@ -97,27 +99,63 @@ impl Engine {
         mut messages: &[Arc<BroadcastMessage>],
     ) {
         let is_link = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
-        while !messages.is_empty() {
-            let (run, rest) = messages.split_at(self.batchable_len(cx, messages).max(1));
-            self.receive_run(cx, from, run, is_link);
+        while let Some(first) = messages.first() {
+            let len = match messages.len() > 1 && !first.is_batch() {
+                true => self.count_unknown(cx, first.id, || run_len(messages)).max(1),
+                false => 1,
+            };
+            let (run, rest) = messages.split_at(len);
+            match first.is_batch() {
+                true => self.receive_batch(cx, from, first, is_link),
+                false => self.receive_run(cx, from, run, is_link),
+            }
             messages = rest;
         }
     }
 
-    /// The length of the leading run of messages that are new and that no neighbor has announced.
-    /// Such a run is processed as a batch. Other messages have individual state, so they cannot be.
-    fn batchable_len(&self, cx: &Context<'_>, messages: &[Arc<BroadcastMessage>]) -> usize {
-        let [first, _, ..] = messages else { return 0 };
-        let first = first.id;
+    /// Handles a batch as one run if possible, and otherwise as single messages.
+    fn receive_batch(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        batch: &Arc<BroadcastMessage>,
+        is_link: bool,
+    ) {
+        let handler = batch.target_handler();
+        if !batch.is_valid_batch() || is_control(handler) {
+            self.counters.forged += 1;
+            return;
+        }
+        let count = batch.message_count();
+        let has_store = self.handlers.get(handler).is_some_and(|handler| handler.has_store());
+        if cx.routes.has_broadcast_batches
+            && !has_store
+            && self.count_unknown(cx, batch.id, || count) == count
+        {
+            self.receive_run(cx, from, core::slice::from_ref(batch), is_link);
+        } else {
+            self.receive(cx, from, &unbatched(batch));
+        }
+    }
+
+    /// Of `len` consecutive messages from `first` on, counts the leading ones that are new and that no
+    /// neighbor has announced. Only those can be handled together, because any other message has
+    /// individual state.
+    fn count_unknown(
+        &self,
+        cx: &Context<'_>,
+        first: MessageId,
+        len: impl FnOnce() -> usize,
+    ) -> usize {
         if first.origin.node == cx.me.instance.node || !self.seen.is_ahead(first) {
             return 0;
         }
-        let len = run_len(messages);
+        let len = len();
         let announced = self.missing.first_within(first, id_after(first, len - 1));
         announced.map_or(len, |id| (id.sequence - first.sequence) as usize)
     }
 
-    /// Handles one message, or a run whose length [`Engine::batchable_len`] has determined.
+    /// Handles one message, or a run whose length [`Engine::count_unknown`] has determined.
     fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let id = run[0].id;
         let me = cx.me.instance;
@@ -141,9 +179,10 @@ impl Engine {
     /// Handles a run that has arrived for the first time.
     fn on_new_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let message = &run[0];
-        let last = &run[run.len() - 1];
-        self.counters.received += run.len() as u64;
-        self.record_activity(cx, message.handler);
+        let last = last_in_batch(run);
+        let last = last.as_ref().unwrap_or(&run[run.len() - 1]);
+        self.counters.received += message_count(run) as u64;
+        self.record_activity(cx, last.handler);
         self.seen.record_content_hash(last.id, hash_content(last));
         if is_control(last.handler) && last.hops < cx.config.relay.ttl {
             cx.change(Change::HeardOf { id: last.id, via: from });
@@ -232,11 +271,11 @@ impl Engine {
     }
 
     fn deliver(&mut self, cx: &mut Context<'_>, run: &Run) {
-        if self.handlers.get(run[0].handler).is_none() {
-            self.counters.unhandled += run.len() as u64;
+        if self.handlers.get(run[0].target_handler()).is_none() {
+            self.counters.unhandled += message_count(run) as u64;
             return;
         }
-        self.counters.delivered += run.len() as u64;
+        self.counters.delivered += message_count(run) as u64;
         run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
     }
 
@@ -260,7 +299,7 @@ impl Engine {
         let pushes_on_new_links =
             is_control(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
         let pushes_on_all_links = pushes_on_new_links && is_flooded(&run[0]);
-        let mut onward: Option<Vec<_>> = None;
+        let mut onward = Onward { run, frames: None, singles: None };
         for index in 0..self.links.len() {
             let node = self.links.at(index);
             let has_it = via == Some(node) || origin_node == Some(node) || known.contains(&node);
@@ -275,16 +314,16 @@ impl Engine {
                 continue;
             }
             let is_sent = is_eager && {
-                let onward = onward.get_or_insert_with(|| run.iter().map(with_next_hop).collect());
+                let onward = onward.for_peer(cx.routes, node);
                 self.push(cx, node, onward)
             };
             if !is_sent {
-                self.queue_ihaves(cx, node, announcement(&run[0]), run.len());
+                self.queue_ihaves(cx, node, announcement(&run[0]), message_count(run));
             } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
-                link.unacknowledged += run.len() as u64;
+                link.unacknowledged += message_count(run) as u64;
             }
         }
-        self.forwarded_since_flush += run.len();
+        self.forwarded_since_flush += message_count(run);
         if self.forwarded_since_flush >= generation(&cx.config.broadcast) {
             self.end_generation(cx);
         }
@@ -387,6 +426,31 @@ impl Engine {
         if tree.parent == Some(from) {
             tree.parent = None;
         }
+    }
+}
+
+/// The copies of a run for the next hop. Each form is built on first use, and shared by all peers.
+struct Onward<'a> {
+    run: &'a Run,
+    frames: Option<Vec<Arc<BroadcastMessage>>>,
+    /// For peers that cannot take the batch in `frames`.
+    singles: Option<Vec<Arc<BroadcastMessage>>>,
+}
+
+impl Onward<'_> {
+    fn for_peer(&mut self, routes: &Routes, node: NodeId) -> &Run {
+        let frames =
+            self.frames.get_or_insert_with(|| self.run.iter().map(with_next_hop).collect());
+        let accepts = |batch: &BroadcastMessage| {
+            routes.has_feature(node, FEATURE_BROADCAST_BATCHES)
+                && routes
+                    .peer(node)
+                    .is_some_and(|peer| batch.frame_len() <= peer.max_frame as usize)
+        };
+        if frames[0].is_batch() && !accepts(&frames[0]) {
+            return self.singles.get_or_insert_with(|| unbatched(&frames[0]));
+        }
+        frames
     }
 }
 

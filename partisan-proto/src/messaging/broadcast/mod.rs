@@ -29,7 +29,8 @@
 //! - Each sender gives its messages sequence numbers, so a node detects duplicates even of messages
 //!   that have left its cache.
 //! - Consecutive messages of one sender form a *run*, which is processed, cached and announced as a
-//!   unit. Above 100,000 messages per second, a sender goes only as fast as its neighbors
+//!   unit, and may travel as one frame (`run.rs`).
+//!   Above 100,000 messages per second, a sender goes only as fast as its neighbors
 //!   acknowledge ([`Pace`]).
 //! - Delivery to an application's store has backpressure and retries (`merging.rs`).
 //! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).

@@ -1,17 +1,42 @@
-//! Runs: batches of consecutive messages with the same origin, handler, hop count and tree.
+//! Runs: consecutive messages with the same origin, handler, hop count and tree.
 //!
-//! A node deduplicates and routes a whole run at once, caches it in one buffer, and announces it as
-//! a range. A single message is a run of one, and no message is delayed to form a run. On the wire
-//! each message still has its own frame, so nodes of all versions can forward it.
+//! A node deduplicates and routes a whole run at once, caches it in shared buffers, and announces it
+//! as a range. A single message is a run of one, and no message is delayed to form a run.
+//!
+//! A burst becomes a [batch](BroadcastMessage::is_batch): a run in one frame, one allocation and one
+//! entry in each subscriber's queue. A node unbatches it for peers and drivers that have not enabled
+//! batches, and whenever its messages need individual decisions.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use super::control::is_control;
 use crate::types::MessageId;
-use crate::wire::BroadcastMessage;
+use crate::wire::{BatchCursor, BroadcastMessage};
 
-/// One message or more, each of which [`follows`] the one before it.
+/// Either one valid batch, or single messages of which each [`follows`] the one before it.
 pub(super) type Run = [Arc<BroadcastMessage>];
+
+/// The number of messages in a run.
+pub(super) fn message_count(run: &Run) -> usize {
+    if let [one] = run { one.message_count() } else { run.len() }
+}
+
+/// The identifier of the last message in a run.
+pub(super) fn last_id(run: &Run) -> MessageId {
+    id_after(run[0].id, message_count(run) - 1)
+}
+
+/// The last message of a run, if the run is a batch.
+pub(super) fn last_in_batch(run: &Run) -> Option<BroadcastMessage> {
+    let batch = run.first().filter(|first| first.is_batch())?;
+    batch.read_next(&mut batch.skip(BatchCursor::default(), batch.message_count() - 1))
+}
+
+/// The messages of a batch, as a run of single ones.
+pub(super) fn unbatched(batch: &BroadcastMessage) -> Vec<Arc<BroadcastMessage>> {
+    batch.unbatch().map(Arc::new).collect()
+}
 
 /// Whether `message` belongs `distance` positions after `first` in a run. Messages of application
 /// stores form no runs, because the store validates each one. Neither do control broadcasts,

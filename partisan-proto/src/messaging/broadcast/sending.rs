@@ -16,21 +16,19 @@
 //! and send none.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
-
-use bytes::Bytes;
 
 use super::control::is_control;
 use super::engine::Engine;
 use super::lazy::generation;
-use super::run::{Run, id_after};
+use super::run::{Run, id_after, last_id, message_count, unbatched};
 use crate::config::Config;
 use crate::interface::{Action, Broadcast, Context, Routes};
 use crate::types::{
     Bounded, CommandError, Duration, HandlerId, Instance, Instant, MessageId, NodeId,
 };
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
+    Announcement, BatchBuilder, BroadcastMessage, ControlMessage, MAX_BATCH_MESSAGES,
+    MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
 };
 
 /// Flow control starts after this many broadcasts, each within [`MAX_GAP`] of the previous one.
@@ -38,7 +36,7 @@ use crate::wire::{
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
 /// A burst is full at this many messages, or at this many bytes of their keys and payloads.
-const MAX_BURST_MESSAGES: usize = 512;
+const MAX_BURST_MESSAGES: usize = MAX_BATCH_MESSAGES;
 const MAX_BURST_BYTES: usize = 48 << 10;
 /// The longest payload in a burst, in bytes.
 const MAX_BURST_PAYLOAD: usize = 8 << 10;
@@ -68,7 +66,7 @@ pub enum Pace {
     },
 }
 
-/// A batch of broadcasts for one handler, which assigns message IDs without access to the node.
+/// A series of broadcasts for one handler, which assigns message IDs without access to the node.
 ///
 /// The IDs are valid only if the driver passes the burst to
 /// [`Node::send_burst`](crate::Node::send_burst) before any other command, frame or timer.
@@ -77,9 +75,7 @@ pub struct Burst {
     handler: HandlerId,
     first: MessageId,
     max_payload: usize,
-    /// The key and the payload of each message.
-    contents: Vec<(Bytes, Bytes)>,
-    bytes: usize,
+    contents: BatchBuilder,
 }
 
 impl Burst {
@@ -93,7 +89,7 @@ impl Burst {
     /// Whether no message was added.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.contents.is_empty()
+        self.contents.len() == 0
     }
 
     /// Adds a broadcast, and returns its identifier.
@@ -102,11 +98,13 @@ impl Burst {
     /// The broadcast itself, if it does not [fit](Self::fits) or the burst is full.
     pub fn add(&mut self, broadcast: Broadcast) -> Result<MessageId, Broadcast> {
         let count = self.contents.len();
-        if count >= MAX_BURST_MESSAGES || self.bytes >= MAX_BURST_BYTES || !self.fits(&broadcast) {
+        if count >= MAX_BURST_MESSAGES
+            || self.contents.bytes() >= MAX_BURST_BYTES
+            || !self.fits(&broadcast)
+        {
             return Err(broadcast);
         }
-        self.bytes += broadcast.key.len() + broadcast.payload.len();
-        self.contents.push((broadcast.key, broadcast.payload));
+        self.contents.push(&broadcast.key, &broadcast.payload);
         Ok(id_after(self.first, count))
     }
 }
@@ -151,19 +149,19 @@ impl Engine {
     ) -> Result<MessageId, CommandError> {
         let found = self.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
         let stored = found.has_store();
-        let most = found.options.max_payload as usize;
+        let limit = found.options.max_payload as usize;
         if key.len() > MAX_KEY {
             return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
         }
-        if payload.len() > most {
-            return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most });
+        if payload.len() > limit {
+            return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most: limit });
         }
         let own = self.has_ready_tree(cx) && !is_control(handler);
         let id = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
         let message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
-        let most = cx.config.connections.max_frame as usize;
-        if message.frame_len() > most {
-            return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most });
+        let limit = cx.config.connections.max_frame as usize;
+        if message.frame_len() > limit {
+            return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most: limit });
         }
         self.check_backpressure(cx.routes, (id, handler), message.frame_len())?;
         let message = self.send_directly(cx, message);
@@ -173,28 +171,30 @@ impl Engine {
 
     /// Broadcasts the messages of a burst, as one run.
     pub(super) fn send_burst(&mut self, cx: &mut Context<'_>, burst: Burst) {
-        let Burst { handler, contents, .. } = burst;
+        if burst.is_empty() {
+            return;
+        }
         let first = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
-        let own = self.has_ready_tree(cx);
-        let message = |(index, (key, payload))| {
-            let id = id_after(first, index);
-            Arc::new(BroadcastMessage { id, hops: 0, own, stored: false, handler, key, payload })
-        };
-        let run: Vec<_> = contents.into_iter().enumerate().map(message).collect();
-        if !run.is_empty() {
-            self.originate(cx, &run);
+        let batch = burst.contents.finish(first, burst.handler, self.has_ready_tree(cx));
+        if cx.routes.has_broadcast_batches && batch.message_count() > 1 {
+            self.originate(cx, &[Arc::new(batch)]);
+        } else {
+            self.originate(cx, &unbatched(&batch));
         }
     }
 
     /// Broadcasts a run that has this node's next sequence numbers.
     fn originate(&mut self, cx: &mut Context<'_>, run: &Run) {
-        let BroadcastMessage { handler, stored, .. } = *run[0];
-        self.sequence += run.len() as u64;
-        self.counters.sent += run.len() as u64;
+        let handler = run[0].target_handler();
+        let count = message_count(run);
+        self.sequence += count as u64;
+        self.counters.sent += count as u64;
         self.record_activity(cx, handler);
         self.mark_run_seen(cx, run);
-        if !stored && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender) {
-            self.counters.delivered += run.len() as u64;
+        if !run[0].stored
+            && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender)
+        {
+            self.counters.delivered += count as u64;
             run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
         }
         self.forward_run(cx, run, None, &[]);
@@ -202,7 +202,7 @@ impl Engine {
             true => self.repair_tree_after_control(cx, &run[0]),
             false => self.maintain_trees_after_send(cx, handler),
         }
-        self.streak.on_sent(cx.now, handler, run.len());
+        self.streak.on_sent(cx.now, handler, count);
     }
 
     /// Applies backpressure: rejects a message if the lanes of all links are congested.
@@ -255,8 +255,7 @@ impl Engine {
             handler: handler.id,
             first,
             max_payload,
-            contents: Vec::new(),
-            bytes: 0,
+            contents: BatchBuilder::default(),
         })
     }
 
@@ -281,7 +280,7 @@ impl Engine {
     /// [`ACK_EVERY`].
     pub(super) fn acknowledge(cx: &mut Context<'_>, run: &Run) {
         let BroadcastMessage { id: first, hops, own, .. } = *run[0];
-        let sequence = id_after(first, run.len() - 1).sequence / ACK_EVERY * ACK_EVERY;
+        let sequence = last_id(run).sequence / ACK_EVERY * ACK_EVERY;
         if sequence >= first.sequence {
             let id = MessageId { sequence, ..first };
             let list = Bounded::from_first([Announcement { id, hops, own, subject: None }]);

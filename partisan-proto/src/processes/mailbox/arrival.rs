@@ -24,7 +24,7 @@ impl<'a> Arrival<'a> {
     pub fn of(frame: &'a Frame, me: NodeId) -> Option<Self> {
         match frame {
             Frame::App { destination, .. } => Some(Self::Plain(destination)),
-            Frame::Broadcast(message) => Some(Self::Broadcast(message.handler)),
+            Frame::Broadcast(message) => Some(Self::Broadcast(message.target_handler())),
             _ => frame.mailbox(me).map(Self::Indirect),
         }
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::*;
 use crate::interface::Event;
 use crate::types::{Epoch, HandlerId, Incarnation, Instance, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, Destination};
+use crate::wire::{BatchBuilder, BroadcastMessage, Destination};
 
 const PLAIN: Arrival<'static> = Arrival::Plain(&Destination::Inbox);
 const INDIRECT: Arrival<'static> = Arrival::Indirect(&Destination::Inbox);
@@ -186,6 +186,30 @@ fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_notified() {
         received,
         [Next::Missed(3), Next::Message(broadcast(4)), Next::Message(broadcast(5))]
     );
+}
+
+/// The broadcasts with these sequence numbers, as one batch.
+fn batch(sequences: core::ops::RangeInclusive<u64>) -> Arc<BroadcastMessage> {
+    let first = broadcast(*sequences.start());
+    let mut builder = BatchBuilder::default();
+    sequences.for_each(|_| builder.push(&first.key, &first.payload));
+    Arc::new(BroadcastMessage { hops: 1, ..builder.finish(first.id, first.handler, first.own) })
+}
+
+#[test]
+fn a_batch_counts_as_its_messages_against_the_limit_of_a_subscriber() {
+    let flow = &mut FlowControl::default();
+    let mut slow = Subscription::lossy(Load { messages: 5, bytes: 1000 });
+    slow.push(batch(1..=4), flow);
+    assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
+    // The second batch does not fit, and displaces a message from the middle of the first.
+    slow.push(batch(5..=7), flow);
+    assert_eq!(slow.pop_owned(flow), Some(Err(1)));
+    let received = core::iter::from_fn(|| slow.pop_owned(flow)).map(|it| Arc::new(it.unwrap()));
+    assert_eq!(Vec::from_iter(received), Vec::from_iter((3..=7).map(broadcast)));
+    // The whole capacity is free again.
+    (8..=12).for_each(|sequence| slow.push(broadcast(sequence), flow));
+    assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(8))));
 }
 
 #[test]

@@ -45,7 +45,9 @@ impl Recording {
                 let call = ReplyTo { node: to, birth: header.birth, request: header.request };
                 self.calls.on_reply(call, header.failure.as_ref().map_or(Ok(payload), Err))
             }
-            Frame::Broadcast(message) => vec![self.read_broadcast(from, message)],
+            Frame::Broadcast(message) => {
+                message.unbatch().map(|message| self.read_broadcast(from, &message)).collect()
+            }
             Frame::Signal(signal) => vec![self.read_signal((from, to), signal)],
             _ => vec![Content::words(Tone::Library, frame_name(frame))],
         }

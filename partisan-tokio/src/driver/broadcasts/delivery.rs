@@ -46,7 +46,11 @@ impl EventLoop {
     /// Buffers a broadcast for [`EventLoop::deliver_broadcasts`]. The buffer holds broadcasts of
     /// one handler only, so a change of handler flushes it first.
     pub(crate) fn buffer_broadcast(&mut self, message: Arc<BroadcastMessage>) {
-        if self.broadcasts.last().is_some_and(|last| last.handler != message.handler) {
+        if self
+            .broadcasts
+            .last()
+            .is_some_and(|last| last.target_handler() != message.target_handler())
+        {
             self.deliver_broadcasts();
         }
         self.broadcasts.push(message);
@@ -67,8 +71,8 @@ impl EventLoop {
                     u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
             }
         }
-        let handler = first.handler;
-        let count = self.broadcasts.len() as u64;
+        let handler = first.target_handler();
+        let count = self.broadcasts.iter().map(|message| message.message_count() as u64).sum();
         if !subscriptions.deliver(handler, self.broadcasts.drain(..)) && !has_process {
             unreceived = count;
         }

@@ -12,7 +12,7 @@ use std::vec::Drain;
 use bytes::Bytes;
 use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
-use partisan_proto::processes::mailbox::{Load, Next, Subscription};
+use partisan_proto::processes::mailbox::{Load, Subscription};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{HandlerId, HandlerName, MessageId, NodeId};
@@ -65,7 +65,7 @@ pub enum Broadcast {
 
 /// A broadcast that another node or this one has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReceivedBroadcast(Arc<BroadcastMessage>);
+pub struct ReceivedBroadcast(BroadcastMessage);
 
 impl ReceivedBroadcast {
     /// The identifier of the message.
@@ -213,7 +213,7 @@ impl Queue {
     /// Pops the next item. If the queue is empty, registers `reader` to be woken by the next push.
     fn take(&self, reader: Option<&Waker>) -> Taken {
         let mut state = self.state.lock();
-        let Some(next) = state.subscription.pop(&mut &*self.flow) else {
+        let Some(next) = state.subscription.pop_owned(&mut &*self.flow) else {
             state.reader = reader.cloned().or_else(|| state.reader.take());
             return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
@@ -223,8 +223,8 @@ impl Queue {
             self.taken.notify_waiters();
         }
         Taken::Some(match next {
-            Next::Message(message) => Broadcast::Message(ReceivedBroadcast(message)),
-            Next::Missed(count) => Broadcast::Missed(count),
+            Ok(message) => Broadcast::Message(ReceivedBroadcast(message)),
+            Err(count) => Broadcast::Missed(count),
         })
     }
 

@@ -18,14 +18,15 @@ use partisan_proto::messaging::fast_path::{ReceiveOrder, ReceivePath};
 use partisan_proto::processes::mailbox::{Arrival, Patience};
 use partisan_proto::types::{DecodeError, TlsError};
 use partisan_proto::wire::{
-    self, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT, ReliableRun,
+    self, BroadcastMessage, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT,
+    ReliableRun,
 };
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::pipelining::Pipeline;
 use super::read_buffer::{MAX_SPARES, ReadBuffer};
-use super::runs::{forward_broadcasts, forward_run, take_broadcasts, take_run};
+use super::runs::{forward_batch, forward_broadcasts, forward_run, take_broadcasts, take_run};
 use super::scattered::{ends_interleaved, sort_by_forwarder};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
@@ -268,6 +269,11 @@ impl Reader {
                     frames += 1;
                     self.renewals.as_ref().inspect(|to| to.send_replace(Some(renewal)));
                 }
+                // Batches get here only if they were compressed, or if there are interposers.
+                Ok(Decoded::Frame(Frame::Broadcast(batch))) if batch.is_batch() => {
+                    frames += batch.message_count();
+                    self.on_batch(connection, batch, driver).await?;
+                }
                 Ok(Decoded::Frame(frame)) => {
                     frames += 1;
                     match driver.interception.is_active() {
@@ -341,6 +347,22 @@ impl Reader {
             }
             None => Ok(()),
         }
+    }
+
+    /// Sends a batch of broadcasts to the event loop. Interposers see each of its messages on its own.
+    async fn on_batch(
+        &mut self,
+        connection: &Arc<Connection>,
+        batch: Arc<BroadcastMessage>,
+        driver: &Arc<Driver>,
+    ) -> Result<(), CloseReason> {
+        if !driver.interception.is_active() {
+            return forward_batch(connection, batch, driver).await;
+        }
+        for message in batch.unbatch() {
+            self.intercept(connection, Frame::Broadcast(Arc::new(message)), driver).await?;
+        }
+        Ok(())
     }
 
     /// Runs the interposers on a frame, and routes the resulting frames. A delayed frame is exempt

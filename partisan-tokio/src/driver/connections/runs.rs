@@ -1,15 +1,15 @@
-//! Batches received frames for the event loop. A *run* is a sequence of consecutive acknowledged
+//! Groups received frames for the event loop. A *run* is a sequence of consecutive acknowledged
 //! messages, or of consecutive broadcasts. The reader acquires capacity once for the whole run.
 //!
 //! The event loop decodes the run, so each header reuses the previous one's allocation and is freed
-//! by the thread that allocated it. Compressed messages are not batched, and nothing is while
+//! by the thread that allocated it. Compressed messages form no runs, and nothing does while
 //! interposers are installed. Without runs, an acknowledged message takes 1.3 to 1.5 times the CPU
 //! time.
 
 use std::sync::Arc;
 
-use partisan_proto::CloseReason;
-use partisan_proto::wire::{BroadcastRun, Frames, ReliableRun};
+use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frames, ReliableRun};
+use partisan_proto::{CloseReason, HandlerId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Connection, Driver};
@@ -53,15 +53,32 @@ pub(super) async fn forward_broadcasts(
     run: BroadcastRun,
     driver: &Driver,
 ) -> Result<(), CloseReason> {
-    // The core must see a message that breaks the protocol even if a subscriber is full.
-    if let Some(lane) = connection.lane().filter(|lane| !lane.is_membership()) {
-        driver.subscriptions.admit(lane, run.handler).await;
-    }
+    admit_broadcasts(connection, run.handler, driver).await;
     let room = reserve_capacity(run.bytes, run.count, driver).await?;
     let connection = connection.id;
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
+}
+
+/// Like [`forward_broadcasts`], for a batch that the reader has decompressed.
+pub(super) async fn forward_batch(
+    connection: &Connection,
+    batch: Arc<BroadcastMessage>,
+    driver: &Driver,
+) -> Result<(), CloseReason> {
+    admit_broadcasts(connection, batch.target_handler(), driver).await;
+    let room = reserve_capacity(batch.frame_len(), batch.message_count(), driver).await?;
+    let sent =
+        driver.events.send(LoopEvent::Batch { connection: connection.id, batch, room }).await;
+    sent.map_err(|_| CloseReason::Stopped)
+}
+
+async fn admit_broadcasts(connection: &Connection, handler: HandlerId, driver: &Driver) {
+    // The core must see a message that breaks the protocol even if a subscriber is full.
+    if let Some(lane) = connection.lane().filter(|lane| !lane.is_membership()) {
+        driver.subscriptions.admit(lane, handler).await;
+    }
 }
 
 async fn reserve_capacity(

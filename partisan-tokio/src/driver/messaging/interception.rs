@@ -84,7 +84,8 @@ impl Interception {
         self.active.load(Ordering::Acquire)
     }
 
-    /// Runs the interposers on an outgoing frame, and queues the resulting frames.
+    /// Runs the interposers on an outgoing frame, and queues the resulting frames. They see each
+    /// message of a batch on its own.
     pub(crate) fn outgoing(
         &self,
         connection: &Arc<Connection>,
@@ -94,6 +95,22 @@ impl Interception {
         if admit == Admit::IfRoom && connection.queue.is_full(outgoing.share()) {
             return Err(EnqueueError::Full);
         }
+        if let Outgoing::Frame(Frame::Broadcast(batch)) = outgoing
+            && batch.is_batch()
+        {
+            return batch.unbatch().try_fold(false, |is_congested, message| {
+                let frame = Frame::Broadcast(Arc::new(message));
+                Ok(self.intercept(connection, Outgoing::Frame(&frame))? || is_congested)
+            });
+        }
+        self.intercept(connection, outgoing)
+    }
+
+    fn intercept(
+        &self,
+        connection: &Arc<Connection>,
+        outgoing: Outgoing<'_>,
+    ) -> Result<bool, EnqueueError> {
         let shown = match &outgoing {
             Outgoing::App { header, payload } => {
                 Some((Kind::Message(&header.destination), payload.bytes()))

@@ -1,5 +1,6 @@
 //! Tests of broadcasts over several nodes.
 
+mod batches;
 mod crossing;
 mod exchange;
 mod hostile;

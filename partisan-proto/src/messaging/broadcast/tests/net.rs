@@ -163,8 +163,12 @@ impl Net {
         for action in self.network.flush(number) {
             match action {
                 Action::DeliverBroadcast(message) => {
-                    assert!(peer.ids.insert(message.id), "{} is delivered twice", message.id);
-                    peer.delivered.push((self.network.now, message));
+                    let has_batches = self.network.nodes[number].routes.has_broadcast_batches;
+                    assert!(has_batches || !message.is_batch(), "the driver expects no batch");
+                    for message in message.unbatch() {
+                        assert!(peer.ids.insert(message.id), "{} is delivered twice", message.id);
+                        peer.delivered.push((self.network.now, Arc::new(message)));
+                    }
                 }
                 Action::Ask { id, question } => peer.asked.push((id, question)),
                 Action::Notify(notification) => peer.notifications.push(notification),

@@ -1,4 +1,4 @@
-//! Runs (batches of consecutive messages): equivalence with single messages, announcement as
+//! Runs of consecutive messages: equivalence with single messages, announcement as
 //! ranges, bursts and flow control.
 
 use alloc::boxed::Box;
@@ -16,7 +16,7 @@ use crate::types::{Bounded, Duration, MessageId};
 use crate::wire::{Announcement, BroadcastMessage, Frame, PlumtreeMessage, StableHasher};
 
 /// Three nodes whose tree is a star around node 0.
-fn triangle() -> Net {
+pub(super) fn triangle() -> Net {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (0, 2), (1, 2)]);
     net.broadcast(0);
@@ -39,7 +39,7 @@ fn fill(burst: &mut Burst) -> Vec<MessageId> {
 }
 
 /// Broadcasts at least `count` messages from node 0, as fast as flow control allows.
-fn send_fast(net: &mut Net, count: usize) -> Vec<MessageId> {
+pub(super) fn send_fast(net: &mut Net, count: usize) -> Vec<MessageId> {
     let mut ids = Vec::new();
     while ids.len() < count {
         match pace(net) {
@@ -55,7 +55,7 @@ fn send_fast(net: &mut Net, count: usize) -> Vec<MessageId> {
 }
 
 /// The messages that a node has delivered after the first one, sorted.
-fn delivered(net: &Net, node: usize) -> Vec<MessageId> {
+pub(super) fn delivered(net: &Net, node: usize) -> Vec<MessageId> {
     let mut ids: Vec<_> = net.peers[node].delivered[1..].iter().map(|(_, one)| one.id).collect();
     ids.sort_unstable();
     ids
