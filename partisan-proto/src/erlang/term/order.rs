@@ -7,6 +7,10 @@ use core::cmp::Ordering;
 
 use super::Term;
 
+/// The ranks of lists among the types: see [`rank`].
+const EMPTY_LIST_RANK: u8 = 9;
+const LIST_RANK: u8 = 10;
+
 /// How an integer compares with a float.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Numbers {
@@ -53,8 +57,8 @@ fn rank(term: &Term) -> u8 {
         Term::Opaque(opaque) => opaque.kind() as u8,
         Term::Tuple(_) => 6,
         Term::Map(_) => 8,
-        Term::List(list) if list.is_empty() => 9,
-        Term::List(_) | Term::ImproperList(_) => 10,
+        Term::List(list) if list.is_empty() => EMPTY_LIST_RANK,
+        Term::List(_) | Term::ImproperList(_) => LIST_RANK,
         Term::Binary(_) | Term::BitString(..) => 11,
     }
 }
@@ -108,14 +112,13 @@ fn lists((a, tail_a): Elements<'_>, (b, tail_b): Elements<'_>, numbers: Numbers)
     if common.is_ne() {
         return common;
     }
-    // What remains are lists, or the tails: the empty list ranks below all other lists.
+    // What remains of each side is a nonempty list, its improper tail, or the empty list.
+    let tail_rank = |tail: Option<&Term>| tail.map_or(EMPTY_LIST_RANK, rank);
     match (a.len().cmp(&b.len()), tail_a, tail_b) {
         (Ordering::Equal, Some(a), Some(b)) => compare(a, b, numbers),
-        (Ordering::Equal, None, None) => Ordering::Equal,
-        (Ordering::Equal, tail, None) => tail.map_or(Ordering::Equal, |tail| rank(tail).cmp(&8)),
-        (Ordering::Equal, None, tail) => tail.map_or(Ordering::Equal, |tail| 8.cmp(&rank(tail))),
-        (Ordering::Less, tail, _) => tail.map_or(8, rank).cmp(&9),
-        (Ordering::Greater, _, tail) => 9.cmp(&tail.map_or(8, rank)),
+        (Ordering::Equal, a, b) => tail_rank(a).cmp(&tail_rank(b)),
+        (Ordering::Less, tail, _) => tail_rank(tail).cmp(&LIST_RANK),
+        (Ordering::Greater, _, tail) => LIST_RANK.cmp(&tail_rank(tail)),
     }
 }
 

@@ -145,6 +145,7 @@ fn terms_have_the_order_of_erlang() {
         map(&[(atom("a"), one()), (atom("b"), one())]),
         map(&[(atom("a"), one()), (atom("c"), Term::Integer(0))]),
         Term::list([]),
+        Term::improper([one()], map(&[])),
         Term::list([one()]),
         Term::list([one(), one()]),
         Term::improper([one()], Term::text("")),
