@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use partisan_proto::wire::{DecodeError, Decoded, Frames};
-use partisan_proto::{ChannelId, CloseReason, ConnectionId, Event};
+use partisan_proto::{ChannelId, CloseReason, ConnectionId, Event, OpenError};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
@@ -27,20 +27,7 @@ impl EventLoop {
                     None => Event::Accepted { connection },
                 });
             }
-            LoopEvent::Dialed { connection, result } => {
-                // Race: the core closed this connection after the dial had queued its result.
-                if self.dials.remove(&connection).is_none() {
-                    return;
-                }
-                match result {
-                    Ok(stream) => {
-                        self.open(connection, stream, None);
-                        self.reseed();
-                        self.feed(Event::Opened { connection });
-                    }
-                    Err(error) => self.feed(Event::OpenFailed { connection, error }),
-                }
-            }
+            LoopEvent::Dialed { connection, result } => self.on_dialed(connection, result),
             LoopEvent::Secured { connection, binding } => {
                 self.feed(Event::Secured { connection, binding });
             }
@@ -86,6 +73,21 @@ impl EventLoop {
                 // Wake blocked senders of broadcasts and relayed messages, which may use any lane.
                 self.driver.version.send_modify(|version| *version += 1);
             }
+        }
+    }
+
+    fn on_dialed(&mut self, connection: ConnectionId, result: Result<Stream, OpenError>) {
+        // Race: the core closed this connection after the dial had queued its result.
+        if self.dials.remove(&connection).is_none() {
+            return;
+        }
+        match result {
+            Ok(stream) => {
+                self.open(connection, stream, None);
+                self.reseed();
+                self.feed(Event::Opened { connection });
+            }
+            Err(error) => self.feed(Event::OpenFailed { connection, error }),
         }
     }
 

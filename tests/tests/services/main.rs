@@ -41,6 +41,7 @@
 //! `whole_api` calls every method of `Node` from several tasks at once, and checks that two runs of
 //! each seed send the same bytes at the same times.
 
+mod bursts;
 mod calls;
 mod directory;
 mod dropped;

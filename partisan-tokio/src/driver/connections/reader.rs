@@ -225,12 +225,12 @@ impl Reader {
         connection: &Arc<Connection>,
         driver: &Arc<Driver>,
     ) -> Result<usize, CloseReason> {
+        let limit = driver.config.connections.max_frame;
         let mut frames = 0;
         let missing = loop {
             if self.frames.is_empty() && self.is_handshake_done {
-                let limit = driver.config.connections.max_frame;
-                let size = self.buffer.size;
-                self.frames = Frames::take_detached(&mut self.buffer.bytes, limit, size);
+                self.frames =
+                    Frames::take_detached(&mut self.buffer.bytes, limit, self.buffer.size);
             }
             if !driver.interception.is_active() {
                 if let Some(run) = take_run(&mut self.frames) {
@@ -244,14 +244,14 @@ impl Reader {
                     continue;
                 }
             }
-            match self.next_frame(driver.config.connections.max_frame) {
+            match self.next_frame(limit) {
                 Ok(Decoded::Frame(Frame::Hello(hello)))
                     if driver.tls.is_some() && !self.is_handshake_done =>
                 {
-                    let needs_tls_first = connection.id.is_dialled() && hello.begins_tls();
                     connection.received.add(0, 1);
                     self.greeting = Some(hello.clone());
-                    if needs_tls_first {
+                    // A connector turns to TLS before the core sees this hello.
+                    if connection.id.is_dialled() && hello.begins_tls() {
                         return Ok(0);
                     }
                     self.pass_to_loop(connection, Frame::Hello(hello), driver).await?;
@@ -288,12 +288,16 @@ impl Reader {
             }
         };
         connection.received.add(0, frames);
-        let has_more = missing.is_ok() && self.buffer.filled && self.reads_ahead < MAX_SPARES;
-        match has_more && ends_interleaved(&self.arrived) {
+        match missing.is_ok() && self.should_read_ahead() {
             true => self.reads_ahead += 1,
             false => self.deliver(connection, driver).await?,
         }
         missing
+    }
+
+    /// Whether to read more before delivering, so that publications can be grouped by topic.
+    fn should_read_ahead(&self) -> bool {
+        self.buffer.filled && self.reads_ahead < MAX_SPARES && ends_interleaved(&self.arrived)
     }
 
     /// Passes a run of acknowledged messages to the core, in order with the plain messages before

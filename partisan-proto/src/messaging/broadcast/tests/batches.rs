@@ -1,0 +1,129 @@
+//! Batches: who gets them, and their equivalence with single messages.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use proptest::prelude::*;
+
+use super::net::{Net, handler, message, ms};
+use super::runs::{delivered, send_fast, triangle};
+use crate::interface::PeerRoutes;
+use crate::services::groups::GROUP_HANDLER;
+use crate::types::{Bounded, Duration, HandlerId};
+use crate::wire::{
+    Announcement, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES, FEATURE_FLOW, Frame,
+    MIN_FRAME_LIMIT, PlumtreeMessage, StableHasher,
+};
+
+const LARGE_FRAME: u32 = 1 << 20;
+
+/// Sets whether a node accepts batches, and its frame limit, as if its hellos had announced them.
+fn announce(net: &mut Net, node: usize, has_batches: bool, max_frame: u32) {
+    let id = net.id(node);
+    let features = FEATURE_FLOW | if has_batches { FEATURE_BROADCAST_BATCHES } else { 0 };
+    net.nodes[node].routes.has_broadcast_batches = has_batches;
+    for other in &mut net.nodes {
+        if let Some(routes) = other.routes.peer(id).cloned() {
+            other.routes.up(PeerRoutes { max_frame, ..PeerRoutes::clone(&routes) }, features);
+        }
+    }
+}
+
+/// Nodes with these links, a settled tree, and batches enabled.
+fn batching(nodes: usize, links: &[(usize, usize)]) -> Net {
+    let mut net = Net::new(nodes);
+    net.connect_all(links);
+    net.broadcast(0);
+    net.advance(Duration::from_secs(1));
+    net.take_log();
+    (0..nodes).for_each(|node| announce(&mut net, node, true, LARGE_FRAME));
+    net
+}
+
+/// A batch from an unknown origin, whose payloads are their sequence numbers.
+fn batch(handler: HandlerId, first: u64, count: u64) -> BroadcastMessage {
+    let mut builder = BatchBuilder::default();
+    (first..first + count).for_each(|sequence| builder.push(b"key", &sequence.to_be_bytes()));
+    let own = false;
+    BroadcastMessage { hops: 1, ..builder.finish(message(7, first).id, handler, own) }
+}
+
+#[test]
+fn only_a_peer_that_accepts_a_batch_gets_one() {
+    let mut net = batching(6, &[(0, 1), (1, 2), (1, 3), (1, 4), (3, 5)]);
+    announce(&mut net, 3, false, LARGE_FRAME);
+    announce(&mut net, 4, true, MIN_FRAME_LIMIT);
+    let ids = send_fast(&mut net, 1_000);
+    net.advance(Duration::from_secs(1));
+    assert!((0..6).all(|node| delivered(&net, node) == ids));
+    let batches = net
+        .log
+        .iter()
+        .filter(|(_, _, frame)| matches!(frame, Frame::Broadcast(it) if it.is_batch()));
+    let links: Vec<_> = batches.map(|(from, to, _)| (*from, *to)).collect();
+    assert_eq!(links, [(0, 1), (0, 1), (1, 2), (1, 2)]);
+    assert_eq!(
+        net.counters().payloads,
+        5 * (1 + ids.len() as u64),
+        "messages are counted, not frames"
+    );
+}
+
+#[test]
+fn a_lost_batch_is_repaired_from_the_cache_of_another_neighbor() {
+    let mut net = triangle();
+    (0..3).for_each(|node| announce(&mut net, node, true, LARGE_FRAME));
+    let is_lost = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.is_batch() && it.id.sequence < 100);
+    net.filter = Box::new(move |from, to, frame| !((from, to) == (0, 2) && is_lost(frame)));
+    let ids = send_fast(&mut net, 1_000);
+    net.advance(Duration::from_secs(5));
+    assert!(delivered(&net, 2) == ids);
+    assert!(net.counters().grafts > 0);
+    assert!(net.peers[2].delivered[20..].iter().all(|(_, message)| message.payload == "short"));
+}
+
+#[test]
+fn a_malformed_batch_and_a_batch_of_control_broadcasts_are_dropped() {
+    let mut net = batching(3, &[(0, 1), (1, 2)]);
+    let valid = batch(handler("default"), 1, 3);
+    net.forge_message(0, 1, BroadcastMessage { payload: valid.payload.slice(1..), ..valid });
+    net.forge_message(0, 1, batch(handler(GROUP_HANDLER), 1, 3));
+    net.advance(Duration::from_secs(1));
+    assert_eq!(net.peers[1].broadcasts.counters().forged, 2);
+    assert!(delivered(&net, 1).is_empty() && delivered(&net, 2).is_empty());
+}
+
+/// The state of a relaying node, and all deliveries, after it has received these frames. One
+/// message was announced to it before.
+fn outcome(frames: Vec<BroadcastMessage>, announced: u64) -> impl PartialEq + core::fmt::Debug {
+    let mut net = batching(4, &[(0, 1), (1, 2), (1, 3), (0, 3)]);
+    let announcement =
+        Announcement { id: message(7, announced).id, hops: 1, own: false, subject: None };
+    net.forge(3, 1, PlumtreeMessage::IHave(Bounded::from_first([announcement])));
+    let from = net.instance(0);
+    for frame in frames {
+        net.run(1, |broadcasts, cx| broadcasts.receive_messages(cx, from, &[Arc::new(frame)]));
+    }
+    let mut state = StableHasher::default();
+    net.peers[1].broadcasts.hash(&mut state);
+    let counters = net.peers[1].broadcasts.counters();
+    net.advance(ms(55));
+    let deliveries: Vec<_> = net.peers.iter().map(|peer| peer.delivered.clone()).collect();
+    (state.finish(), counters, deliveries)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+    /// The batches may overlap, leave gaps, come out of order and span several cache entries.
+    #[test]
+    fn a_batch_has_the_effect_of_its_messages(
+        ranges in proptest::collection::vec((1..600_u64, 1..300_u64), 1..5),
+        announced in 1..1_200_u64,
+    ) {
+        let batches = ranges.into_iter().map(|(first, count)| batch(handler("default"), first, count));
+        let singles = batches.clone().flat_map(|batch| Vec::from_iter(batch.unbatch())).collect();
+        prop_assert_eq!(outcome(batches.collect(), announced), outcome(singles, announced));
+    }
+}
