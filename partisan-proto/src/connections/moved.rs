@@ -4,6 +4,11 @@
 //! An identify dial only reads the hello and does not join, because a join would merge clusters
 //! that share an address range. A node that has moved also identifies its own former addresses,
 //! because two nodes that swap addresses would otherwise dial only themselves.
+//!
+//! A node connects to the peer that it has identified if that peer is a member. Under HyParView and
+//! SCAMP it also connects to unknown nodes. A client of the client-server manager looks only for
+//! servers, and the static manager only for its listed peers. A node that has left its cluster does
+//! not rejoin this way.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;

@@ -8,6 +8,16 @@
 //!
 //! The tradeoff is that a class that filled the queue first keeps its frames there. With all eight
 //! classes, the queue holds less than 2.8 times its limit, plus one frame per class.
+//!
+//! # Order within a class
+//!
+//! - Plain messages and publications share a class. Blocked senders resume in FIFO order.
+//! - Requests, replies, call cancellations and stream chunks share a class. They are FIFO, but the
+//!   library's own servers and the lookups of keyed servers go first.
+//! - Acknowledged messages are FIFO, and so is the class of monitors, links and exit signals.
+//! - This node's broadcasts, its relayed messages and the traffic that it forwards are three
+//!   classes. Blocked senders resume in FIFO order.
+//! - The control traffic of groups, topics and leases does not wait for application traffic.
 
 use alloc::collections::VecDeque;
 use core::mem;

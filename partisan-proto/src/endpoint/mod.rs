@@ -52,6 +52,14 @@
 //! A keyed server or a lease holder needs a fresh clock reading before each step, because its lease
 //! may have expired. Without [`EndpointOptions::set_clocks`], each call of [`Endpoint::poll_io`]
 //! therefore runs at most one such step.
+//!
+//! Such a step runs at the start of a turn, and whenever the driver passes a later time. Registered
+//! functions run while a socket is read, so the limits of a turn do not cover them.
+//!
+//! # Keyed calls
+//!
+//! Once its key is located, a call goes straight to the keyed server, unless it could overtake an
+//! earlier call, or too many are open. Other calls go through the node's router.
 
 mod connection;
 mod discovery;

@@ -23,6 +23,10 @@
 //! | 0 | The peer came from the configuration. |
 //! | The peer's incarnation | A release before 0.1.5 stored the peer, so its origin is unknown. |
 //! | Any other number | The application joined the peer. |
+//!
+//! A peer that the application joined stays a member across restarts, unless the configuration has
+//! listed it since. So does a peer of unknown origin, but the node warns at each start if the
+//! configuration lacks it.
 
 #[deprecated(note = "it is called `Static`")]
 #[doc(hidden)]

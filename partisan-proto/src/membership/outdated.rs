@@ -8,6 +8,14 @@
 //!   removal) that began after it.
 //! - A node that has left or was removed also retires the greater incarnation. Otherwise the peers
 //!   that know that incarnation would pull the node back into the cluster.
+//!
+//! The node raises its incarnation at once if a peer rejects it as outdated. If it only hears of
+//! the greater one through gossip, it does so after 10 to 20 s, unless a peer is connected to
+//! another node with that name.
+//!
+//! A node that started with stored state is an exception to the first rule, because the state could
+//! be a stale copy. It obeys a removal that names a greater incarnation than its own, and the
+//! application must join it to the cluster again.
 
 use crate::interface::Context;
 use crate::types::{Duration, Incarnation, Instant, Refusal};

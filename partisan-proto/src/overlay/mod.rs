@@ -57,6 +57,13 @@
 //! session therefore begins with the same four-message handshake, which checks the cluster name,
 //! the incarnation and the secret, and resolves simultaneous dials. Nothing is encrypted. Overlays
 //! can talk only to each other, not to nodes that use TCP.
+//!
+//! # Costs
+//!
+//! In the `gossip` example, whose views change a lot, two in five messages open, probe or close a
+//! session. Built for x86-64 with `opt-level = "s"`, LTO, `panic = "abort"` and no symbols, its
+//! binary has 1.0 MB, against 3.1 MB for the `std_net` example, which uses an `Endpoint`, and 0.3
+//! MB for an empty program.
 
 pub(crate) mod address;
 pub(crate) mod links;

@@ -17,6 +17,14 @@
 //! the default channel. To and from nodes of version 0.1.0, signals travel on the membership
 //! channel, so messages may overtake them.
 //!
+//! **Effects of a handler** apply in order under every driver, and before the handler's children
+//! run. That holds for names, spawns, links, flags and aliases. Only output for a slow receiver is
+//! delayed. Two different receivers may handle their messages in either order.
+//!
+//! **Cleanup.** An actor is dropped when its last handler returns, before other processes learn of
+//! its exit. A panic in its `Drop` becomes the exit reason. A panic in its `is_full`, `is_waiting`
+//! or `backlog` method counts as one in a handler.
+//!
 //! **Monitors.** The watcher assigns the monitor's ID, so it knows the monitor before a `Down` can
 //! arrive, and setting one costs no round trip. Each monitor ends exactly once: when its target
 //! exits, when the session closes ([`ExitReason::NoConnection`]), or on `Demonitor`. Neither node

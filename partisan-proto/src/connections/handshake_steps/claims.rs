@@ -9,6 +9,9 @@
 //! - If the holder replies, the claimant is refused. A healthy node is not displaced.
 //! - If the holder is silent for [`HOLDER_PING_TIMEOUT`], the claimant replaces it. A restarted
 //!   node does not have to wait for the keep-alive timeout.
+//!
+//! On a slow link, the holder gets four round trips if that is longer. It gets 1.5 s if no round
+//! trip has been measured.
 
 use alloc::vec::Vec;
 

@@ -5,6 +5,12 @@
 //! address and dials. Senders wait until the session opens or the demand times out. An idle session
 //! closes only when both nodes agree.
 //!
+//! A node knows an address from an earlier session, or asks for it by broadcast, and all nodes
+//! cache the answer. A node that has no address dials the sender instead. A graceful shutdown waits
+//! up to a second for a session that is opening. A relayed send uses a session that is already
+//! open, but never waits for one. If the overlay drops a session that is in use, it continues as a
+//! session on demand.
+//!
 //! | Module | Responsibility |
 //! |---|---|
 //! | `addresses` | The address book and address lookups |
@@ -15,6 +21,18 @@
 //!
 //! The node calls [`Connections::poll`] for a peer after each change, and when [`Timer::OnDemand`]
 //! fires. Only the node knows which components use a session, and reports that through [`Users`].
+//!
+//! # Latency
+//!
+//! A keyed call that must open a session takes 8 to 12 round trips. It takes two to four more if
+//! the caller must look up the host's address, and two more with TLS. If the shard moves meanwhile,
+//! the call can take twice as long. From a round trip of about 100 ms, a caller looks up the shard
+//! through the overlay while it dials, which gives the lower figure. Even so, a few such calls
+//! exceed the default timeout of 5 s at 150 ms one way, and one that waits for a quorum may fail
+//! with `NotRunning` instead of `NoMajority`.
+//!
+//! At `max_sessions`, replacing an idle session takes a round trip at each full node. Calls wait
+//! while all sessions are in use, or all but one are being dialed.
 
 mod addresses;
 mod bound;

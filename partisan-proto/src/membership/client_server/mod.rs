@@ -27,6 +27,23 @@
 //!
 //! This module is a [`Strategy`] for the pluggable manager, which handles commands, joins and
 //! persistence.
+//!
+//! # Which servers a client keeps
+//!
+//! About once a minute, a client moves to a server that is up and ranks above one of its own, even
+//! one that it has joined. It connects to the new server before it drops the old one, and keeps the
+//! old session for as long as a monitor, link, call, stream or lease needs it. Without sessions on
+//! demand on both the client and its old server, and before 0.1.5, a client stays until it loses a
+//! server.
+//!
+//! If a `join` list names several servers, the client joins one every 250 ms, until the first
+//! answers and names the others. If that answer takes longer, the client keeps more servers than
+//! configured. It also keeps each server that the application joins, but does not replace such an
+//! extra server when it loses it.
+//!
+//! A client that uses groups or topics is notified of each node that starts or stops using them.
+//! While idle, it compares only a hash of the directory with its servers. It sees the group members
+//! of a dead node leave half a second later than a server does.
 
 mod attach;
 mod balance;

@@ -21,6 +21,15 @@
 //! dial each discovered address once to learn who is there.
 //!
 //! Discovery stops when the node leaves its cluster or is removed from it.
+//!
+//! # Rate limits and failed lookups
+//!
+//! The whole cluster tries about ten contacts per second, and retries a silent contact with a
+//! backoff of 5 s to 5 min. At most 1,000 addresses per lookup are used.
+//!
+//! After a failed lookup, the node keeps the last good result. The tokio driver reports an empty
+//! DNS answer or a malformed line of a file once. Unless `resolvers` is set, it rereads
+//! `/etc/hosts` and the system's resolver configuration for each lookup.
 
 mod contacts;
 #[cfg(test)]

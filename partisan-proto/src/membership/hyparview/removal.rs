@@ -18,6 +18,9 @@
 //! view and the address book regardless of its incarnation, and briefly ignores other nodes that
 //! advertise it. A node that has already joined again keeps its neighbors, and later shuffles
 //! return it to the passive views.
+//!
+//! Removing the same node twice within 10 s may count as one removal, unless the two nodes were in
+//! contact in between.
 
 use alloc::vec::Vec;
 use core::hash::Hash;

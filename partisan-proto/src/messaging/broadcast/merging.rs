@@ -7,6 +7,19 @@
 //! A message is forwarded only after the store's first response, because invalid messages must not
 //! spread. To bound the delay for other nodes, it is forwarded anyway after `question_timeout`, or
 //! when more than `max_questions` messages are waiting.
+//!
+//! # Slow and failing stores
+//!
+//! - Backpressure lasts until the store has worked off its backlog. Senders go on while any other
+//!   neighbor takes their broadcasts.
+//! - If the store fails a merge, does not answer or is not registered yet, the node retries with a
+//!   backoff of 250 ms to 5 s, for about `cache.age`.
+//! - If the store takes no message for `question_timeout`, the node ends the backpressure, so that
+//!   the nodes behind it still get the broadcasts.
+//! - If the backlog holds `cache.bytes`, and at least `max_questions` messages, the node drops and
+//!   reports messages, first those whose merge has failed.
+//! - A node that was cut off for longer than `cache.age` notices its loss only with a later
+//!   broadcast of the same sender. Until then, only the periodic exchanges repair the store.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -10,6 +10,10 @@
 //! link lazy. Neighbors also compare their caches periodically (anti-entropy), which recovers the
 //! messages that one side of a network partition has missed.
 //!
+//! In a full mesh, each node broadcasts over only about 8 to 16 of its links
+//! (`broadcast.max_links`). The trees prefer paths with fewer hops, unless that costs more than 10
+//! ms per hop.
+//!
 //! The [`Engine`] holds the trees, the sequence numbers that were received, a cache of payloads for
 //! answering GRAFTs, and the messages that were announced but are still missing. It is allocated on
 //! first use, because one process may simulate a hundred thousand nodes.

@@ -23,6 +23,9 @@
 //! name is unregistered, the sender retransmits, and messages ordered after this one wait. A
 //! message for a process that has exited fails immediately ([`CommandError::NoReceiver`]).
 //!
+//! With the defaults, a message that no mailbox accepts is retransmitted after 1, 3, 7, 15 and 31
+//! s.
+//!
 //! # Causal order
 //!
 //! Causal messages are acknowledged too. Messages with the same label and receiver are delivered in
@@ -42,6 +45,10 @@
 //!
 //! A failed message is delivered in causal order or not at all. Headers keep listing it as expired,
 //! and the receiver drops it once it has delivered a possible successor.
+//!
+//! With the defaults, other nodes wait for a failed message until 64 s after it was sent (17/16 of
+//! `expire_after`). Only a network that delays it for longer can break its causal order. A message
+//! that does not fit into the receiver's buffer (`max_waiting`) is retransmitted after a second.
 //!
 //! # FIFO order
 //!
@@ -95,6 +102,15 @@
 //! # Monotonic channels
 //!
 //! On a monotonic channel, a newer message replaces an older one that is still unsent (`newest`).
+//!
+//! - A value waits for a disconnected node as long as the membership manager keeps trying to
+//!   reconnect to it. With sessions on demand, the values for any other node are dropped if no
+//!   session opens within `delivery.expire_after` of the last value for that node.
+//! - If the destination name is not registered, the value is dropped. To give a receiver time to
+//!   start, it is retried until `delivery.expire_after` has passed since the receiving node first
+//!   heard from the sender.
+//! - The last value can arrive twice if the sender raises its incarnation before the acknowledgment
+//!   arrives, which happens after its clock was set back.
 //!
 //! # Leaving the cluster
 //!

@@ -38,6 +38,27 @@
 //! The design follows `partisan_gen`, `partisan_rpc` and `partisan_erpc` of Erlang's Partisan,
 //! except that a caller there can mistake a late reply for the reply to its next call.
 //!
+//! # Thresholds of load shedding
+//!
+//! - An overloaded server refuses a new request that it would not answer within 2/3 of its timeout,
+//!   and a queued one that it would not answer within 3/4. The overload ends half a timeout after
+//!   the last refusal.
+//! - As in CoDel, a server that keeps refusing also refuses requests that have waited for 1/16 of
+//!   the timeout plus the time of one or two requests. The low latency leaves time for round trips
+//!   and chains of calls. This rule ends after half a timeout, and applies again if the queue
+//!   refills.
+//! - An overloaded lane refuses a new call while its delay exceeds 1/4 of the timeout, and limits
+//!   the bytes in flight to what the measured throughput needs. The overload ends one timeout after
+//!   the last refusal.
+//!
+//! A call is exempt from the last two rules if its timeout is more than 25% longer than that of the
+//! calls that are timing out.
+//!
+//! If callers keep canceling requests shortly before they would be served, the queue uses the age
+//! of those requests as the effective timeout. Occasional cancellations have no such effect. A
+//! refusal by the caller's own node is delayed by up to 100 ms, so that a tight retry loop does not
+//! starve the server.
+//!
 //! # For drivers
 //!
 //! | type | role |

@@ -14,6 +14,25 @@
 //! | `Directory` | which mailbox a name, an alias or a process ID resolves to |
 //! | [`Service`] | which servers belong to the library, and how they start |
 //! | [`Stop`] | the order in which processes exit during a graceful shutdown |
+//!
+//! # Output for slow receivers
+//!
+//! An actor's output is queued in order for each destination. While that queue pauses the actor, an
+//! exit or `Down` signal does not overtake messages from the same node.
+//!
+//! - An actor that has crashed waits at most 1 s for its receivers. Any exit reason counts as a
+//!   crash except `Normal`, `Shutdown` and `ShutdownWith`. The node logs a warning with the amount
+//!   of output lost in a crash or a kill.
+//! - Messages of an actor to itself never wait. They may exceed the limit of its mailbox, up to
+//!   262,144 messages or 256 MiB.
+//! - The sender cannot tell whether a name and a process identifier on the same peer refer to the
+//!   same process. To preserve order, output for one may therefore wait behind output for the
+//!   other. Two different names count as two destinations.
+//! - Messages that wait for one lane with one ordering key leave in order, whatever their
+//!   destinations. A queued payload below 64 KiB is copied, so it does not pin a read buffer.
+//! - The servers of groups, topics and leases apply no backpressure. They drop their output for a
+//!   peer when 16 MiB are queued for that peer, or 256 MiB for all peers together. They then log a
+//!   warning, and repair the loss later.
 
 mod deaths;
 mod directory;
