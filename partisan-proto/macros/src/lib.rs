@@ -26,6 +26,11 @@ const HOOKS: [&str; 5] =
 /// The expansion needs `partisan-proto` with the features `cbor` and `std`. Its module
 /// `processes::behaviour::methods` describes what is generated.
 ///
+/// A `Vec<u8>` argument or result travels as a byte string, which decodes as bytes or as a sequence
+/// of plain numbers. So another version of the interface refuses the call if it has a
+/// `serde_json::Value` or a `Vec` of a newtype in that place. A call that is itself part of another
+/// self-describing message also carries the array of numbers.
+///
 /// If you have renamed that dependency, write `#[interface(crate = "new_name")]`.
 #[proc_macro_attribute]
 pub fn interface(options: TokenStream, item: TokenStream) -> TokenStream {

@@ -113,6 +113,27 @@ impl Node {
     /// # }
     /// ```
     ///
+    /// # A busy runtime
+    ///
+    /// When the application's tasks saturate the runtime, a helper thread takes over the node's
+    /// heartbeats, renewals and votes within about 50 ms. It stops when the runtime has shown no
+    /// progress for one lease length, so that a blocked node still fails over. The leases are free
+    /// one length after that. With the default length, progress every 15 s keeps them.
+    ///
+    /// Tokio shows progress only when a worker polls for I/O (every `event_interval` tasks) or
+    /// takes a task from the global queue (every `global_queue_interval` tasks):
+    ///
+    /// | Runtime | Most tasks between two signs of progress | Longest safe task |
+    /// |---|---|---|
+    /// | `current_thread` | 31 | 450 ms |
+    /// | `multi_thread` | 61 | 240 ms |
+    /// | `multi_thread`, if long tasks wake or spawn each other | 244 | 60 ms |
+    /// | `multi_thread` with `global_queue_interval(15)` | 60 | 240 ms |
+    ///
+    /// The third count is higher because a worker runs up to four such tasks as one. The default
+    /// `multi_thread` runtime reaches these counts only at the start of an overload, and only if
+    /// all workers do so at once. It then shortens its interval by itself.
+    ///
     /// # Errors
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {

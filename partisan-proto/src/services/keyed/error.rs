@@ -71,7 +71,8 @@ pub enum KeyedError {
     /// The reply does not decode as the expected type.
     #[error("the answer is of another type: {0}")]
     Decode(String),
-    /// The call timed out because this host of the key was not connected, or did not answer.
+    /// The call timed out because this host of the key was not connected, or did not answer for
+    /// two seconds.
     #[error(
         "{0:?} hosts this key, and is not connected or does not answer; if it has crashed, the key \
          is back after the length of a lease"

@@ -88,6 +88,35 @@
 //! The router caches the server in its `Locations`, so later calls take only the last step. A
 //! driver may share that cache, and call the server without the router.
 //!
+//! The cache has 256 tables of 1,024 keys. A full table is emptied, and the next call to each of
+//! its keys takes one more round trip.
+//!
+//! **Placement.** A host is assigned at most one shard more than its fair share, rounded up. When a
+//! host joins, the number of shards that move is on average less than twice its share.
+//!
+//! **Rebalancing.** A shard moves only at a moment when none of its servers is busy. If it was just
+//! looked up, it first waits up to twelve round trips for the call that follows.
+//! - With short requests, the shard pauses new ones for up to 0.5 s, and moves when the running
+//!   ones are answered.
+//! - With one long request, it waits for that request, and does not pause its other keys.
+//! - With long requests that always overlap, its pauses grow to 1/32 of the time that it has waited
+//!   to move, until the running requests fit into one pause. With 2 s handlers, it moves after
+//!   about a minute, and new calls wait for 2 s. Few shards pause at a time.
+//! - Work that no caller waits for may continue for the grace period, and is then killed.
+//!
+//! **Final writes.** During rebalancing, and when many servers go idle together, a host runs
+//! between 2 and 256 final writes at once: as many as its slowest store takes without queueing. A
+//! server keeps serving until its turn.
+//!
+//! A host sees only its own writes. If keys with a slow store follow keys with a fast one, it may
+//! begin 40 writes of one kind at once, or 256 if the fast store takes over 0.1 s. If the slow
+//! store needs longer than the grace period for that burst, a write of another host can be killed
+//! behind it. A [stated limit](KeyedOptions::max_concurrency) prevents that.
+//!
+//! **Late renewals.** If the news of a lease renewal is stuck in the run queue of a busy runtime,
+//! servers pause until it arrives, and keep their state. A server that was starting or stopping
+//! then gets a new grace period, unless the node is shutting down.
+//!
 //! **Admission control.** The servers of a kind often share a database. Each host paces their stops, and
 //! limits their starts and handlers: to a [stated limit](KeyedOptions::max_concurrency), or
 //! [automatically](KeyedOptions::automatic_limits) once an overload has made all calls of a method fail.
@@ -315,6 +344,23 @@ impl KeyedOptions {
     /// a few at a time, and each has its own grace period. It begins at the server's turn to stop,
     /// or when the last caller of a running request stops waiting. It is extended while the server's
     /// final write may be queueing behind those of others, at most to a hundred times its length.
+    ///
+    /// Outside a shutdown, no final write is therefore killed if a single write takes less than a
+    /// tenth of the grace period. A handler that still runs without a caller uses up the same grace
+    /// period.
+    ///
+    /// # During a shutdown
+    ///
+    /// Each shard keeps serving until its turn to stop. In the last 3 s of the grace period, all
+    /// remaining shards stop serving, and new calls wait for the next host. A handler or
+    /// `terminate` can still call keys in shards that are stopping, with four exceptions:
+    /// - A call made through a spawned task or another process waits for the shard's next host. If
+    ///   the handover is waiting for the calling handler, both block until the grace period ends.
+    /// - Two servers that call each other from `terminate` block in the same way.
+    /// - In the last second of the grace period (or its last third, if that is shorter), a call
+    ///   from another node waits for the next host, because it could be killed at the deadline.
+    /// - If no other host is left, a call to a shard that has already stopped fails with
+    ///   [`KeyedError::NoHost`].
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));
@@ -353,14 +399,19 @@ impl KeyedOptions {
     /// keeps waiting if its timeout is over twice the wait of any call that has timed out. A call
     /// whose server waits to start fails with [`KeyedError::Starting`] at its timeout.
     ///
+    /// Methods share the limit evenly. At three times the capacity of one pool, about 0.9 of that
+    /// capacity goes to calls that succeed, from the start of the load spike. Calls succeed again
+    /// one timeout after the spike.
+    ///
     /// A handler counts until it ends, even after its caller has gone. So give queries a timeout.
     ///
     /// Three kinds of work do not count:
     /// - A call that a handler or `before_start` makes to another key, and the start that it causes.
     ///   These run in the place of their caller, so they cannot deadlock. Limit the calling kind too.
     /// - Methods that have never awaited anything, such as reads from memory.
-    /// - `terminate`. Stops are paced separately. They keep to the part of the limit that is spare,
-    ///   unless a shard or a shutdown is waiting for them, or hung writes would block a move.
+    /// - `terminate`. Stops are paced separately. They keep to the part of the limit that is spare
+    ///   (at least one place), unless a shard or a shutdown is waiting for them, or hung writes
+    ///   would block a move.
     ///
     /// A call from a spawned task does count, so all running handlers may be waiting for calls that
     /// are queued. If no start or handler has begun or ended for half a second, a method that has none
@@ -384,7 +435,8 @@ impl KeyedOptions {
     /// As [`KeyedOptions::max_concurrency`], but all kinds that name the same `pool` share the limit
     /// on each host. If they state different limits, the lowest applies.
     ///
-    /// Without the tokio driver, also call [`KeyRouter::sharing_limits`].
+    /// Without the tokio driver, also call [`KeyRouter::sharing_limits`]. Otherwise kinds share
+    /// neither the limit nor the progress of their final writes.
     ///
     /// ```
     /// use partisan_proto::processes::keyed::KeyedOptions;
@@ -403,6 +455,62 @@ impl KeyedOptions {
     /// A host limits a method, or the starts of a kind, once their callers time out and none of them
     /// succeeds any more. It also delays handlers that block all threads. With `false` it does neither.
     /// A stated limit still applies, and stops are still paced.
+    ///
+    /// # When a method is limited
+    ///
+    /// Either of two conditions sets the limit:
+    /// - At least eight calls on one host are late, and none has succeeded for a quarter of their
+    ///   shortest timeout. That time is 0.25 s if callers cancel early, or wait for busy keys.
+    ///   Calls that outlast their timeout count only after two minutes if they often finish out of
+    ///   order, or if they all hang equally long and successes have not risen gradually from quick
+    ///   to almost late.
+    /// - Latency has risen gradually to more than half the timeout, and for a whole timeout a third
+    ///   of the calls that run are late because they waited for their key.
+    ///
+    /// Otherwise a slow service, or one store that is down, costs no healthy call as long as its
+    /// successes are less than a quarter of a timeout apart.
+    ///
+    /// Under the limit, the newest requests go first. The others are shed after half their timeout,
+    /// or after 1/32 of it once the limit has proved to help. The limit opens with the first quick
+    /// successes, and is lifted once it has not been needed for two timeouts.
+    ///
+    /// At three times the capacity of one pool, about 0.7 of that capacity goes to calls that
+    /// succeed, or 0.5 through chains of keys. That holds from six timeouts after the start of the
+    /// load spike. Until then the database works off the calls that began before the limit. Calls
+    /// succeed again one timeout after the spike, or after that backlog if it lasts longer.
+    ///
+    /// # Overloads that the limit misses
+    ///
+    /// [State a limit](KeyedOptions::max_concurrency) in these cases:
+    /// - The method still answers some calls, for example from a cache or a second store, or at
+    ///   idle keys while the others are busy and callers differ in their timeouts.
+    /// - A single call takes more than a third of its timeout.
+    /// - The pool's own timeout equals the callers' or is a little longer, and either a host
+    ///   completes fewer than about ten calls a second, or some queries take more than a sixteenth
+    ///   of the timeout. The limit can then take two minutes to begin.
+    ///
+    /// # False alarms
+    ///
+    /// An outage in which all starts or all calls of a method fail sets the limit in any of these
+    /// cases:
+    /// - It lasts two minutes.
+    /// - The calls end roughly in order after varying times, which is likely by chance at one call
+    ///   a second.
+    /// - Successes had risen gradually from quick to almost late before it.
+    /// - Callers cancel early.
+    ///
+    /// The limit opens soon after the first success. If that success takes a large part of the
+    /// timeout, calls that would have succeeded can fail meanwhile.
+    ///
+    /// A service that gradually gets slower for its own reasons looks like a queue once every call
+    /// takes more than half its timeout and a third of them are late at busy keys. Most calls then
+    /// fail for two to five timeouts, once, until the host sees that the limit does not help.
+    ///
+    /// # Handlers that block their thread
+    ///
+    /// When no thread has been free for 30 ms, new handlers wait up to 30 ms for the runtime to
+    /// service its timers and sockets, at some cost in peak throughput. Without the tokio driver,
+    /// the host detects blocked threads only if you set [`KeyedOptions::clocks`].
     #[must_use]
     pub const fn automatic_limits(mut self, are_on: bool) -> Self {
         self.has_automatic_limits = are_on;

@@ -103,6 +103,10 @@
 //! incarnations. Only in these two cases does the growth depend on clocks. A voter without a store keeps tokens
 //! from overtaking its clock. Voters without [`FEATURE_FENCES`](crate::wire::FEATURE_FENCES) count as unreachable.
 //!
+//! A voter that is connected to enough others recovers its token half a lease length after its
+//! start, before it is ready. Voters without a store issue at most 1,000 tokens per second on
+//! average, unless tokens are already ahead of their clock. Concurrent requests share one token.
+//!
 //! A voter that lacks its token still votes. That is safe because votes carry no token: a holder gets one
 //! afterwards, from a quorum of voters that have theirs. If votes waited too, the first upgraded voter among
 //! older ones would never vote, and leases without tokens would need more voters than a majority.

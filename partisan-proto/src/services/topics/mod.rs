@@ -91,6 +91,54 @@
 //!   that it did not run in between. Under a partial view, so does a node that is first met after a restart
 //!   with stored state.
 //!
+//! **Ordering.** A forwarder buffers up to 2 MiB per topic for 300 ms to restore the order, and
+//! keeps this state even for the last 128 publishing nodes that have gone. [`TopicEvent::Missed`]
+//! arrives with the next message, after those 300 ms, or about two seconds after the last message.
+//! It takes a few seconds longer if 100,000 topics go quiet together.
+//!
+//! **Subscribing.** A node's first subscriber with [`WhenFull::Wait`] waits for confirmations even
+//! if the node already has the topic. In a full mesh, a node's first use of topics waits up to 0.7
+//! s for the members that it is still dialing.
+//!
+//! **Progress.** A subscribing node makes progress whenever bytes are written to the connection to
+//! it, or it acknowledges another 16 KiB of a topic. Actors and endpoints publish through the topic
+//! server, which keeps up to 2 MiB in flight and counts only the acknowledgments. Messages that it
+//! sends during a failed dial count as missed. While a forwarder has no backlog and at most 16
+//! subscribers, the connection may deliver to them without waking it.
+//!
+//! **Relays.** When a relay shuts down, the previous hop sends the publications in flight around
+//! it, up to 1,024 messages or 1 MiB. A driver's publisher relays to a subscriber with
+//! [`WhenFull::Wait`] only if it cannot evict another session. The topic server has its own flow
+//! control, so it relays to such subscribers too.
+//!
+//! **Gaps after a restart.** Every topic gets a gap in these cases:
+//! - A member of a full mesh restarts before this node has ever reached it.
+//! - Under a partial view, a node restarts with stored state before this node has ever reached it,
+//!   and by their clocks that restart is later than the start of this node.
+//! - A member that did not use topics restarts and begins to use them.
+//! - A node restarts after a graceful shutdown, and its state was not stored in every run. This gap
+//!   arrives within 5 s.
+//!
+//! There is no gap, and so a loss can go unreported, if a node that was never reached under a
+//! partial view restarts without stored state, stops again before it can say whether it ran before,
+//! or is older than 0.1.3.
+//!
+//! **Gaps after a graceful shutdown.** Subscribers get a gap, as after a crash, if the goodbye is
+//! lost or more than one second late, or if more than 16,384 topics have unacknowledged messages
+//! for one node.
+//!
+//! **Timeouts.** Each node measures the round trip in its handshakes and pings. Above 25 ms, the
+//! timeouts grow with it:
+//!
+//! | Wait | At least | In round trips | At most |
+//! |---|---|---|---|
+//! | A subscription waits for a silent node. | 0.7 s | 28 | 12 s |
+//! | A new server searches for the others. | 0.2 s | 8 | 4 s |
+//! | A publisher waits for a dial or a relayed reply. | 0.3 s | 12 | 6 s |
+//! | A forwarder waits for an overtaken message. | 0.3 s | 12 | 6 s |
+//! | A publisher waits for a node that makes no progress. | 0.7 s | 12 | 6 s |
+//! | Subscribers wait for the goodbye of a graceful shutdown. | 1 s | 12 | 6 s |
+//!
 //! **Mixed clusters.** Nodes before 0.1.2 have no topics. They get one call at the start of each
 //! session, and relay publications like any message. Nodes of 0.1.2 do not report their
 //! subscribers' [`WhenFull`], so publishers wait for them as long as they are connected.

@@ -81,13 +81,31 @@ const OPTION: &str = "core::option::Option<";
 /// ```
 ///
 /// `Some(())` and `Some(None)` arrive as they were sent, unless a `deserialize_with` supplies the
-/// `Some` itself: see the manual's page on messages. Nodes before 0.1.5 read them as `None`. serde
+/// `Some` itself: see below. Nodes before 0.1.5 read them as `None`. serde
 /// cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
 /// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
 /// A message also contains the name of its struct or enum. It never decodes as a type with another
 /// name, even if all of that type's fields are optional. If you rename the type, keep its old name
 /// for serde: `#[serde(rename = "Order")]`.
+///
+/// Some types have both a compact and a human-readable form, such as `IpAddr`, `SocketAddr`, `Uuid`
+/// and a nested `SelfDescribing`. A message carries both forms, because serde reads only the
+/// human-readable one under `tag`, `untagged` or `flatten`.
+///
+/// # Nested options
+///
+/// A receiver whose type cannot represent `Some(None)` or `Some(())`, such as an `Option<String>`,
+/// reads `None`. Other such values of that message may then become `None` too, so a `try_from`
+/// check on them sees `None`. To read them so, the receiver decodes the message twice. It refuses
+/// the message instead if it has already decoded a nested `SelfDescribing` from bytes. If your own
+/// `Deserialize` decodes nested messages, limit their depth.
+///
+/// In JSON, an `Option<Option<T>>` needs a `deserialize_with` that supplies the outer `Some`. Here
+/// it does not, but that idiom works in ordinary structs. Avoid it under `tag`, `untagged` or
+/// `flatten`, and for types such as `Option<Box<Option<T>>>` and `Option<Option<Option<T>>>`. There
+/// the receiver may lose the other such values of the message, read `Some(None)` as
+/// `Some(Some(Value::Null))`, choose another untagged variant, or refuse the message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SelfDescribing<T>(pub T);
 

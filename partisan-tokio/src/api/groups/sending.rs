@@ -35,6 +35,9 @@ impl Group {
     /// [`Group::offer`] skips such a member instead. If you drop the future, some nodes may already
     /// have the message, and no more copies are sent.
     ///
+    /// A node has forwarders for up to 16,384 groups with two or more local members. Each member of
+    /// a further group is sent its own copy.
+    ///
     /// # Errors
     /// [`GroupError::Request`]; [`GroupError::Send`].
     pub async fn send_with<T: Serialize + ?Sized + Sync>(
