@@ -362,8 +362,12 @@ pub struct PluggableConfig {
     /// membership changes. Default 3.
     pub fanout: usize,
     /// The minimum interval between two batches of membership updates to the same peers. The first
-    /// update is sent immediately, and further ones within this interval are batched. Default
-    /// 100 ms.
+    /// update is sent immediately, and further ones within this interval are batched. Default 100
+    /// ms.
+    ///
+    /// It is also the minimum interval between writes of the stored state. A large state is written
+    /// less often: every 2 s with 10,000 members. On tokio, `members()` may lag as long behind the
+    /// restart or the new address of a member that is not connected.
     #[doc(alias = "update_interval")]
     #[serde(with = "duration_text")]
     pub news_interval: Duration,

@@ -23,7 +23,8 @@ pub struct OnDemandConfig {
     /// The maximum number of such sessions, 1 to 65,536. At the limit, the node closes the session
     /// that has been idle the longest. If all stay in use for `timeout`, the new one fails. Once
     /// three quarters of the limit are open, topic publications are relayed instead of opening
-    /// more. Sessions between lease holders and voters do not count. Default 1,024.
+    /// more. Sessions between lease holders and voters do not count. A session that the overlay
+    /// drops can exceed the limit until another one is idle. Default 1,024.
     pub max_sessions: usize,
     /// The idle timeout: a session closes after this time without traffic, unless a monitor, link,
     /// call or lease needs it. Default 60 s.

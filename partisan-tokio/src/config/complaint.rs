@@ -2,6 +2,10 @@
 //!
 //! A typo can put a secret on any line. So a message quotes only text that is known to belong to a
 //! non-secret setting, and passes all of it through [`excerpt`].
+//!
+//! A line is quoted, without its comment, only if it contains a single known setting that is
+//! neither a secret nor a key. Words that look like a secret are omitted. So is the path of a
+//! missing secret file, if the path may be the secret itself.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;

@@ -142,6 +142,15 @@ impl Service {
     /// Like [`Service::start`], but first deserializes `A` from the `[app]` table and the
     /// `PARTISAN_APP_` variables. A missing table is treated as empty.
     ///
+    /// A variable is parsed as its field's type, so `123456` can be a string. Variables also work
+    /// with enums, and with serde's `alias` and `flatten`. For example,
+    /// `PARTISAN_APP_STORE_KIND=sql` selects the variant of an enum `app.store` that is tagged by
+    /// `kind`.
+    ///
+    /// Serde hides the fields of a flattened struct or an internally tagged enum, so a misspelled
+    /// variable for a flattened field causes no warning. If such a type contains an optional table,
+    /// write that table in the file, or set all of it with one variable.
+    ///
     /// # Errors
     /// [`ServiceError`], including for a setting that `A` has no field for. A struct inside a list
     /// or an enum needs `deny_unknown_fields` for this check, and `flatten` disables the check for

@@ -37,6 +37,16 @@ impl ServiceOptions {
     /// Options for a service that owns this process. It reads the file in `PARTISAN_CONFIG` and the
     /// other `PARTISAN_` variables, handles signals, and reports to systemd.
     ///
+    /// The service reads variables as follows:
+    ///
+    /// - It strips stray quotes from addresses, durations and numbers. If a path, name or secret
+    ///   contains such quotes, or a reference such as `${STATE_DIRECTORY}`, it warns and uses the
+    ///   value as written.
+    /// - It converts the name of a channel, handler or tag in a variable's name to lower case. To
+    ///   configure a name with capitals, use the settings file.
+    /// - It ignores the variables that Kubernetes injects for a Service named `partisan`,
+    ///   `partisan-app` or similar.
+    ///
     /// For a test or the service simulator, convert [`Settings`] instead. Such a service ignores
     /// the environment and signals, and its name cannot be overridden.
     pub fn from_env() -> Self {

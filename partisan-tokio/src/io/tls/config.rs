@@ -13,6 +13,30 @@ use crate::types::error::StartError;
 ///
 /// Nothing here is required. Nodes with a shared secret encrypt their connections without
 /// certificates.
+///
+/// # Files
+///
+/// A file may mix PEM, DER and comments, such as the output of `openssl x509 -text`. The parser
+/// tolerates byte order marks, UTF-16, indentation and missing line breaks. The node warns about
+/// each entry that it does not use, with the line, or the byte offset in DER:
+///
+/// - An entry of an unknown type, one that is commented out, or one without its `BEGIN` line.
+/// - An entry in the wrong file, such as a CRL in `authority`, or a second private key.
+/// - A certificate that follows the node's own but is not part of its chain.
+/// - A CA that is revoked, or whose key type is not supported.
+/// - A CRL whose signer the node cannot verify: see [`TlsConfig::revocation_list`].
+///
+/// # Renewal
+///
+/// The node reloads three parts independently: the certificate with its key, the CAs, and the CRLs.
+/// If one part is invalid, it keeps the old version of that part only. The CRLs that it has loaded
+/// never prevent it from reloading the other parts.
+///
+/// The node presents a new certificate on each open connection, and proves that it has the key with
+/// a signature that is bound to that connection. This does not work for a chain of more than 7
+/// certificates, or with one of more than 8 KiB. The peer then closes the connection when the old
+/// certificate expires, and the nodes reconnect. Acknowledged messages are retransmitted, but plain
+/// messages in flight may be lost, and monitors see the node go down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -37,6 +61,17 @@ pub struct TlsConfig {
     /// A file with any number of certificate revocation lists (CRLs), in PEM or DER. The node
     /// rejects revoked certificates, and closes the connections that use them. Requires
     /// `authority`.
+    ///
+    /// A CRL covers the certificates that its signer has issued, including intermediates. Its
+    /// effect depends on that signer:
+    ///
+    /// - If the signer is in `authority` or in the node's own chain, the CRL applies.
+    /// - If the signer is unknown, the CRL applies to peers that present it as an intermediate. The
+    ///   node warns, because there may be no such peer. To silence the warning, add the signer to
+    ///   `authority`.
+    /// - If the signer has the name of a root in `authority` but another key, or uses an
+    ///   unsupported algorithm, the node ignores the CRL and warns. If the file has only such CRLs,
+    ///   startup fails, and a running node keeps its previous CRLs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_list: Option<PathBuf>,
     /// How often the files are reloaded. Default 5 s.
