@@ -6,7 +6,7 @@
 //! `--quick` the clusters are smaller. The experiments of HyParView and X-BOT ([`hyparview`],
 //! [`xbot`]) work with any manager that has neighbors.
 //!
-//! The manual's page `partisan_tokio::manual::performance` has the figures.
+//! The manual's page `partisan_tokio::manual::verification` has the figures.
 
 pub mod baseline;
 pub mod churn;

@@ -22,6 +22,25 @@ const MIN_TRACE_EVENTS: usize = 60;
 const FAILURE_LINE: &str = "the test fails";
 
 /// A run that failed. Its `Display` form is the report.
+///
+/// The sweep produces the report by replaying the seed with recording on, which does not affect the
+/// run. In a report:
+///
+/// - A message *arrives* when the receiving node reads it. A message to several nodes is one event.
+/// - Each `NodeId` is replaced with the node's name, even in your own error text. Control
+///   characters are escaped.
+/// - A process without a name appears with its type and number, as `Room#12`, or as `process#12`.
+///
+/// The picture has a line for each node, which shows when it is down, paused or cut off, and a
+/// labeled row for each event. The failure is the last row.
+///
+/// A report omits:
+///
+/// - events before the last 262,144, or before the last 256 MiB of payloads;
+/// - the text of an event beyond 300 characters, and the decoding of values above 16 KiB;
+/// - a node's deliveries to its local subscribers and group members, and its broadcasts and
+///   acknowledged messages to itself;
+/// - the chunks of streams, unless you set `PARTISAN_SIM_LIBRARY`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failure {

@@ -29,16 +29,18 @@ pub(super) const BULK_SINK: &str = "simulation.bulk";
 #[non_exhaustive]
 #[doc(alias("fault injection", "chaos"))]
 pub enum ServiceFault {
-    /// A node and its program do not run for a while, as after `SIGSTOP`.
+    /// A node and its program do not run for a while, as after `SIGSTOP`. Time goes on, and
+    /// their tasks resume in a random order.
     Pause,
     /// A machine shuts down gracefully and restarts later. See [`Simulation::stop`].
     Stop,
     /// All machines restart, one at a time. See [`Simulation::restart_in_turn`].
     RollingRestart,
-    /// The wall clock of a machine jumps by up to a day, forward or back.
+    /// The wall clock of a machine jumps by up to a day, forward or back. Servers read it with
+    /// `time_of_day`, and a node reads it when it starts. Leases treat a forward jump as a suspend.
     ClockJump,
-    /// Bulk data saturates the default channel from one node to some others. See
-    /// [`Simulation::flood`].
+    /// Bulk data saturates the default channel from one node to up to four others, over links
+    /// that carry 64 to 256 kB a second. See [`Simulation::flood`].
     Bulk,
     /// A machine's program and its named processes pause, so their mailboxes fill up.
     Receiver,

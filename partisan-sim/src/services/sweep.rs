@@ -47,7 +47,8 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// the first message that differs. Any other failure, in any run and for any seed, takes priority.
 ///
 /// As in production, a panic in a handler or a task terminates only that process, so the test may
-/// still pass. The sweep then prints a warning, or [fails](Sweep::fail_on_panics).
+/// still pass. The sweep then [fails](Sweep::fail_on_panics), or by default prints a warning with
+/// the number of panics, and the seed and text of the first.
 ///
 /// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many faults
 /// of each class were injected.

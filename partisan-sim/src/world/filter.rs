@@ -24,6 +24,10 @@ const LATER: usize = 6;
 /// | `kind=call,fault` | any of `call`, `reply`, `message`, `library`, `ping`, `timer`, `note`, `change` and `fault`, or `all`. The default is all but `ping` and `timer`. |
 /// | `text=rooms/lobby` | events that contain the rest of the filter, so this term comes last |
 ///
+/// The failure of a call has the kind `reply`. A picture shows an outage only if `fault` is
+/// selected. A trace keeps the last 262,144 events of the selected nodes, times and kinds, or with
+/// `from` the first, and says so if it has dropped any.
+///
 /// ```
 /// let filter: partisan_sim::world::Filter = "node=2 from=10s kind=change text=NodeDown".parse()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())

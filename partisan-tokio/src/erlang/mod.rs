@@ -36,6 +36,29 @@
 //!
 //! Messages are Erlang terms. The methods convert them from and to serde types; use [`Term`] for
 //! untyped data. [`partisan_proto::erlang::term`] documents the conversions.
+//!
+//! # Broadcasts
+//!
+//! In a full mesh, the node is a leaf of every Plumtree broadcast tree: it sends and receives, but
+//! does not forward. Until you register [`BROADCAST_NAME`], it answers each broadcast from an
+//! Erlang peer with a *prune*, so that the peer stops pushing. Under HyParView, it forwards each
+//! broadcast once to all neighbors.
+//!
+//! The node prunes peers that send redundant copies, so it gets each broadcast about once. To drop
+//! duplicates, it remembers the handler and identifier of the last 16,384. If a broadcast is
+//! announced but does not arrive, the node requests it up to three times per peer. The peer gets
+//! the payload from its handler's `graft/1`.
+//!
+//! # Monitors of Erlang processes on this node
+//!
+//! An Erlang process that exits does not cancel its monitors. To avoid leaking them, the node in
+//! turn monitors each Erlang process that watches one of its own. It starts once the watcher's
+//! monitor is 5 seconds old, at the next gossip interval at the latest. When the watcher exits, the
+//! monitor is removed on both nodes. At the limit [`Config::max_monitors`], the node evicts
+//! monitors and reports [`Notification::TooManyMonitors`].
+//!
+//! A monitor is bound to the channel in its `{channel, C}` option, or to the default channel. It
+//! fires with `noconnection` when the Erlang node loses a connection of that channel.
 
 mod connection;
 mod error;

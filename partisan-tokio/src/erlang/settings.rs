@@ -94,7 +94,15 @@ impl Settings {
 }
 
 /// The PEM files for TLS, which correspond to Erlang's `tls_server_options` and
-/// `tls_client_options`. The node reloads them shortly after they are replaced.
+/// `tls_client_options`.
+///
+/// - Certificates must be X.509 version 3. With `openssl x509 -req`, pass `-extfile`.
+/// - With a CA, node certificates need `CA:FALSE`. An `extendedKeyUsage` must allow both server and
+///   client use, because one certificate serves both directions.
+/// - The node uses TLS 1.3, which Erlang nodes support unless their option `versions` excludes it.
+///
+/// The files are reloaded every 5 seconds, and apply to new connections. With a CA, a connection is
+/// closed and redialed when the peer's certificate expires or its CA is removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {

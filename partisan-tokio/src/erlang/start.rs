@@ -43,7 +43,8 @@ impl Node {
     ///
     /// The first bytes of a connection identify its protocol. A peer that stays silent for 200 ms
     /// is treated as an Erlang node, because those wait for the acceptor's hello. The port stays
-    /// open as long as the native node runs.
+    /// open as long as the native node runs. If packet loss delays a native peer for longer than
+    /// 200 ms, its dial fails and it retries.
     ///
     /// ```
     /// use partisan_tokio::{Node, NodeName, Settings, erlang};

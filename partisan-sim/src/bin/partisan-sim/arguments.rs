@@ -135,6 +135,9 @@ pub(crate) enum Command {
     },
     /// Count the frames that groups, presence and topics cost. The exit code is 20 if a cost grows
     /// faster than linearly with the cluster size, or misses its target.
+    ///
+    /// From one size to the next, the frames per node may rise by a quarter, plus 12 for a repair
+    /// of the broadcast tree.
     Costs(CostArguments),
     /// Measure events per second and bytes per node at several sizes.
     Bench {
