@@ -1,6 +1,6 @@
 //! Mutation tests: an ordinary sweep over seeds must find each bug that is planted in the protocol
 //! or its driver, and shrink the failing run. With `--nocapture`, each test prints a row of the
-//! table in `docs/performance.md`.
+//! table in `docs/verification.md`.
 
 use std::time::Instant;
 
