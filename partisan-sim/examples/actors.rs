@@ -32,7 +32,7 @@ struct Counter {
     count: u64,
 }
 
-/// The fencing number of an activation, its count and its node.
+/// The fencing token of an activation, its count and its node.
 type Answer = (u64, u64, NodeId);
 
 impl Protocol for Counter {
@@ -104,9 +104,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let took = began.elapsed().as_millis();
     let spread = log.spread(cluster.nodes());
     demand(spread[2] == 0, "those of n3 are new processes")?;
-    say(&format!(
-        "  {took} ms later all {ACTORS} answer, those of n3 with greater fencing numbers"
-    ));
+    say(&format!("  {took} ms later all {ACTORS} answer, those of n3 with greater fencing tokens"));
     say(&format!("  active on n1 and n2: {:?}", &spread[..2]));
 
     say("\nn2 is killed as well, so that n1 is less than half of the voters:");

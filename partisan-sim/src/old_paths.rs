@@ -1,6 +1,6 @@
 //! Deprecated module paths, re-exported for backward compatibility.
 
-#[deprecated(note = "it is in `showcase`")]
+#[deprecated(note = "moved to `showcase`")]
 #[doc(hidden)]
 pub use crate::showcase::{applications, paper};
 

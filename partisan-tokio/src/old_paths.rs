@@ -4,10 +4,10 @@
 //! keeps checking these paths although they are hidden.
 
 #[cfg(feature = "http")]
-#[deprecated(note = "it is in `operations`")]
+#[deprecated(note = "moved to `operations`")]
 #[doc(hidden)]
 pub use crate::operations::{HttpOptions, HttpServer};
-#[deprecated(note = "it is in the module of its subject")]
+#[deprecated(note = "moved to the module of its subject")]
 #[doc(hidden)]
 pub use crate::{
     behaviour::{ServerGroup, ServerHandle, ServerRef, ServerStartError, StartOptions, StopError},

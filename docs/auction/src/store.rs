@@ -1,7 +1,7 @@
 //! The state of all servers, in SQLite.
 //!
 //! A server that has lost its key may not know it yet, and its write may already be on its way. So each server
-//! puts its fencing number on its row when it loads it, and only the number on the row can write there.
+//! puts its fencing token on its row when it loads it, and only the number on the row can write there.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -37,7 +37,7 @@ pub struct Store(Arc<Mutex<Connection>>);
 #[derive(Debug)]
 pub struct Stored<T> {
     store: Store,
-    /// The kind, the key and the fencing number, which is less than 2⁶³.
+    /// The kind, the key and the fencing token, which is less than 2⁶³.
     row: (&'static str, String, i64),
     state: T,
 }

@@ -414,7 +414,7 @@ impl Cluster {
         assert!(holders.iter().all(|holder| *holder == holders[0]), "{holders:?}");
     }
 
-    /// A used name is free or has a holder that runs, and a new one gets a fencing number.
+    /// A used name is free or has a holder that runs, and a new one gets a fencing token.
     fn check_lease(&mut self, node: usize) {
         let server = LeaseServer::on(self.id(node));
         let holder = self.users[node];
@@ -429,7 +429,7 @@ impl Cluster {
             Input::Message { payload, .. } => FenceRequest::read_reply(&payload),
             _ => None,
         });
-        assert!(matches!(fence, Some(Some(_))), "{node} gets no fencing number: {fence:?}");
+        assert!(matches!(fence, Some(Some(_))), "{node} gets no fencing token: {fence:?}");
     }
 }
 

@@ -58,7 +58,7 @@ mod for_drivers {
     pub mod tls;
 }
 #[cfg(feature = "tls")]
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use for_drivers::tls;
 
@@ -69,7 +69,7 @@ pub use on_demand::OnDemandCounters;
 pub(crate) use on_demand::{Need, Users};
 pub use round_trips::RoundTrips;
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {
     pending::{Overflow, Pending},

@@ -53,7 +53,7 @@ pub(crate) use spread::Dissemination;
 pub use timers::{BroadcastTimer, Timer, Timers};
 
 pub(crate) use transport::Transport;
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {
     context::Receivers,

@@ -296,17 +296,17 @@ pub enum LeaseStatus {
     )]
     NoMajority,
     /// This voter cannot persist its highest fencing token, for this reason.
-    #[error("this voter cannot store its fencing number: {0}; free space or fix the permissions")]
+    #[error("this voter cannot store its fencing token: {0}; free space or fix the permissions")]
     NotStored(String),
     /// This voter lacks its highest fencing token, and too few other voters can supply it.
     #[error(
-        "this voter lacks its highest fencing number; start the voters that are missing, and give \
+        "this voter lacks its highest fencing token; start the voters that are missing, and give \
          each voter a `state_dir`"
     )]
     NoNumber,
     /// Too few voters confirm fencing tokens.
     #[error(
-        "too few voters confirm fencing numbers, so no keyed server can start; the health of each \
+        "too few voters confirm fencing tokens, so no keyed server can start; the health of each \
          voter tells why"
     )]
     NoFences,

@@ -279,7 +279,7 @@ impl Routes {
     }
 
     /// The old name of [`Routes::membership_connection`].
-    #[deprecated(note = "it is called `membership_connection`")]
+    #[deprecated(note = "renamed to `membership_connection`")]
     #[doc(hidden)]
     #[must_use]
     pub fn anchor(&self, node: NodeId) -> Option<ConnectionId> {

@@ -28,7 +28,7 @@
 //! listed it since. So does a peer of unknown origin, but the node warns at each start if the
 //! configuration lacks it.
 
-#[deprecated(note = "it is called `Static`")]
+#[deprecated(note = "renamed to `Static`")]
 #[doc(hidden)]
 pub use self::Static as Fixed;
 

@@ -30,7 +30,7 @@ pub(crate) mod testing;
 mod for_drivers {
     pub mod discovery;
 }
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use for_drivers::discovery;
 

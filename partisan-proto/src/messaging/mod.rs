@@ -12,7 +12,7 @@ mod share;
 mod for_drivers {
     pub mod fast_path;
 }
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use for_drivers::fast_path;
 

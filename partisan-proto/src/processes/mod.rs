@@ -91,7 +91,7 @@ mod for_drivers {
     pub mod host;
     pub mod mailbox;
 }
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use for_drivers::{call, host, mailbox};
 

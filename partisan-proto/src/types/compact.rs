@@ -142,35 +142,35 @@ mod tests {
     }
 
     proptest! {
-            /// Compares the map with a `BTreeMap`.
-            #[test]
-            fn behaves_like_a_map(steps in proptest::collection::vec(step(), 0..400)) {
-                let mut sorted = Sorted::new();
-    let mut map = BTreeMap::new();
-                for (number, step) in steps.into_iter().enumerate() {
-                    match step {
-                        Step::Insert(key) => {
-                            sorted.insert(key, number);
-                            map.insert(key, number);
-                        }
-                        Step::Make(key) => {
-                            let made = *sorted.get_or_insert_with(key, || number);
-                            prop_assert_eq!(made, *map.entry(key).or_insert(number));
-                        }
-                        Step::Remove(key) => prop_assert_eq!(sorted.remove(key), map.remove(&key)),
+        /// Compares the map with a `BTreeMap`.
+        #[test]
+        fn behaves_like_a_map(steps in proptest::collection::vec(step(), 0..400)) {
+            let mut sorted = Sorted::new();
+            let mut map = BTreeMap::new();
+            for (number, step) in steps.into_iter().enumerate() {
+                match step {
+                    Step::Insert(key) => {
+                        sorted.insert(key, number);
+                        map.insert(key, number);
                     }
-                    prop_assert!(sorted.iter().eq(map.iter()));
-                    prop_assert!(sorted.keys().eq(map.keys()) && sorted.values().eq(map.values()));
-                    prop_assert_eq!(sorted.first(), map.keys().next().copied());
-                    prop_assert_eq!((sorted.len(), sorted.is_empty()), (map.len(), map.is_empty()));
+                    Step::Make(key) => {
+                        let made = *sorted.get_or_insert_with(key, || number);
+                        prop_assert_eq!(made, *map.entry(key).or_insert(number));
+                    }
+                    Step::Remove(key) => prop_assert_eq!(sorted.remove(key), map.remove(&key)),
                 }
-                for key in 0..=u8::MAX {
-                    prop_assert_eq!(sorted.get(key), map.get(&key));
-                    prop_assert_eq!(sorted.get_mut(key), map.get_mut(&key));
-                    prop_assert_eq!(sorted.contains(key), map.contains_key(&key));
-                }
+                prop_assert!(sorted.iter().eq(map.iter()));
+                prop_assert!(sorted.keys().eq(map.keys()) && sorted.values().eq(map.values()));
+                prop_assert_eq!(sorted.first(), map.keys().next().copied());
+                prop_assert_eq!((sorted.len(), sorted.is_empty()), (map.len(), map.is_empty()));
+            }
+            for key in 0..=u8::MAX {
+                prop_assert_eq!(sorted.get(key), map.get(&key));
+                prop_assert_eq!(sorted.get_mut(key), map.get_mut(&key));
+                prop_assert_eq!(sorted.contains(key), map.contains_key(&key));
             }
         }
+    }
 
     #[test]
     fn a_short_list_has_little_spare_capacity() {

@@ -178,49 +178,49 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn missing_numbers_can_be_counted(
-                numbers in proptest::collection::btree_set(0..40u64, 0..30),
-                first in 0..45u64,
-                last in 0..45u64,
-            ) {
-                let set = set(numbers);
-                let missing = set.missing(first, last).count() as u64;
-                prop_assert_eq!(set.count_missing(first, last), missing);
-            }
+        #[test]
+        fn missing_numbers_can_be_counted(
+            numbers in proptest::collection::btree_set(0..40u64, 0..30),
+            first in 0..45u64,
+            last in 0..45u64,
+        ) {
+            let set = set(numbers);
+            let missing = set.missing(first, last).count() as u64;
+            prop_assert_eq!(set.count_missing(first, last), missing);
+        }
 
-            #[test]
-            fn inserting_the_ranges_of_a_set_forms_the_union(
-                one in proptest::collection::vec(0..60u64, 0..30),
-                other in proptest::collection::vec(0..60u64, 0..30),
-            ) {
-                let mut both = set(one.clone());
-                set(other.clone()).iter().for_each(|(first, last)| both.insert_range(first, last));
-                prop_assert_eq!(both, set(one.into_iter().chain(other)));
-            }
+        #[test]
+        fn inserting_the_ranges_of_a_set_forms_the_union(
+            one in proptest::collection::vec(0..60u64, 0..30),
+            other in proptest::collection::vec(0..60u64, 0..30),
+        ) {
+            let mut both = set(one.clone());
+            set(other.clone()).iter().for_each(|(first, last)| both.insert_range(first, last));
+            prop_assert_eq!(both, set(one.into_iter().chain(other)));
+        }
 
-            /// Compares the ranges with a `BTreeSet`.
-            #[test]
-            fn behaves_like_a_set(steps in proptest::collection::vec((0..40u64, 0..12u8), 0..80)) {
-                let mut ranges = Ranges::default();
-    let mut naive = BTreeSet::<u64>::new();
-                for (number, operation) in steps {
-                    if operation == 0 {
-                        ranges.fill_lowest_gap();
-                        let gap = naive.iter().zip(naive.iter().skip(1)).find(|(a, b)| *a + 1 < **b);
-                        if let Some((a, b)) = gap.map(|(a, b)| (*a, *b)) {
-                            naive.extend(a..b);
-                        }
-                    } else {
-                        prop_assert_eq!(ranges.insert(number), naive.insert(number));
+        /// Compares the ranges with a `BTreeSet`.
+        #[test]
+        fn behaves_like_a_set(steps in proptest::collection::vec((0..40u64, 0..12u8), 0..80)) {
+            let mut ranges = Ranges::default();
+            let mut naive = BTreeSet::<u64>::new();
+            for (number, operation) in steps {
+                if operation == 0 {
+                    ranges.fill_lowest_gap();
+                    let gap = naive.iter().zip(naive.iter().skip(1)).find(|(a, b)| *a + 1 < **b);
+                    if let Some((a, b)) = gap.map(|(a, b)| (*a, *b)) {
+                        naive.extend(a..b);
                     }
-                    let gaps = naive.iter().zip(naive.iter().skip(1)).filter(|(a, b)| *a + 1 < **b);
-                    let expected = if naive.is_empty() { 0 } else { gaps.count() + 1 };
-                    prop_assert_eq!(ranges.len(), expected);
-                    prop_assert!((0..41).all(|n| ranges.contains(n) == naive.contains(&n)));
-                    let missing: Vec<_> = (3..=35).filter(|n| !naive.contains(n)).collect();
-                    prop_assert_eq!(ranges.missing(3, 35).collect::<Vec<_>>(), missing);
+                } else {
+                    prop_assert_eq!(ranges.insert(number), naive.insert(number));
                 }
+                let gaps = naive.iter().zip(naive.iter().skip(1)).filter(|(a, b)| *a + 1 < **b);
+                let expected = if naive.is_empty() { 0 } else { gaps.count() + 1 };
+                prop_assert_eq!(ranges.len(), expected);
+                prop_assert!((0..41).all(|n| ranges.contains(n) == naive.contains(&n)));
+                let missing: Vec<_> = (3..=35).filter(|n| !naive.contains(n)).collect();
+                prop_assert_eq!(ranges.missing(3, 35).collect::<Vec<_>>(), missing);
             }
         }
+    }
 }

@@ -86,10 +86,10 @@ pub use frame::{
 pub use frames::{BroadcastRun, Frames, ReliableRun};
 pub use hash::StableHasher;
 pub use hello::{FEATURE_TLS, Hello, Nonce, PROTOCOL_VERSION, Role, VersionRange};
-#[deprecated(note = "it is called `DisconnectReason`")]
+#[deprecated(note = "renamed to `DisconnectReason`")]
 #[doc(hidden)]
 pub use hyparview::DisconnectReason as Parting;
-#[deprecated(note = "it is called `Priority`")]
+#[deprecated(note = "renamed to `Priority`")]
 #[doc(hidden)]
 pub use hyparview::Priority as Wish;
 pub use hyparview::{
@@ -111,7 +111,7 @@ pub use plumtree::{
 };
 pub use process::{FEATURE_ORDER, ProcessAt, ProcessMessage, TargetAt};
 pub use refuse::Refuse;
-#[deprecated(note = "it is called `RelayedFrame`")]
+#[deprecated(note = "renamed to `RelayedFrame`")]
 #[doc(hidden)]
 pub use relay::RelayedFrame as Cargo;
 pub use relay::{
@@ -122,6 +122,6 @@ pub use scamp::{Introduction, ScampMessage};
 pub use star::{StarMessage, StarPiece};
 pub use tls::{MAX_CERTIFICATE, MAX_CHAIN, MAX_SIGNATURE, RenewedCertificate, tls_protocol};
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use frames::detach;

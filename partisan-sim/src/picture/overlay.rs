@@ -11,7 +11,7 @@ use crate::measure::Overlay;
 pub const MAX_NODES: usize = 2_000;
 
 /// The old name of [`MAX_NODES`].
-#[deprecated(note = "it is called `MAX_NODES`")]
+#[deprecated(note = "renamed to `MAX_NODES`")]
 #[doc(hidden)]
 pub const MOST_NODES: usize = MAX_NODES;
 

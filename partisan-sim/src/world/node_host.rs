@@ -181,7 +181,7 @@ impl NodeHost {
     }
 
     /// The same as [`NodeHost::starts`].
-    #[deprecated(note = "it is called `starts`")]
+    #[deprecated(note = "renamed to `starts`")]
     #[doc(hidden)]
     #[must_use]
     pub const fn births(&self) -> u32 {

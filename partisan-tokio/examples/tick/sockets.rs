@@ -97,7 +97,7 @@ impl Sockets {
         Ok(())
     }
 
-    /// Returns when a loss of power cannot undo the state: it has the fencing number.
+    /// Returns when a loss of power cannot undo the state: it has the fencing token.
     fn store(&self, state: &[u8]) -> io::Result<()> {
         let new = self.file.with_extension("new");
         let mut file = fs::File::create(&new)?;

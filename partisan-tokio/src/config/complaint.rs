@@ -304,7 +304,7 @@ mod tests {
                 "found `hyperview`; write `pluggable`, `static`, `client-server`, `hyparview`",
             ),
             ("name='a'\n[driver]\nlane=1\n", "line 3, `driver.lane`: there is no key `lane` here"),
-            ("name='a'\nlisten=['::1:9']\n", "line 2, `listen`: `::1:9` is no address"),
+            ("name='a'\nlisten=['::1:9']\n", "line 2, `listen`: `::1:9` is not a valid address"),
             ("name=“a”\n", "line 1, `name`: found curly quotes; write straight ones"),
             ("name='a'\n[config]\ncluster = ‘x’\n", "line 3, `config.cluster`: found curly quotes"),
             ("name\u{a0}= 'a'\n", "line 1, `name`: found a non-breaking space"),

@@ -95,7 +95,7 @@ mod host_text {
         let text = String::deserialize(from)?;
         let address: Address = text.parse().map_err(|error| {
             let advice = "write a host name and a port, as in store.example:9000";
-            de::Error::custom(format!("`{text}` is no address: {error}; {advice}"))
+            de::Error::custom(format!("`{text}` is not a valid address: {error}; {advice}"))
         })?;
         let check = Records::host(&address);
         checked(address, check).map_err(de::Error::custom)
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_value_and_suggest_a_fix() {
         for (table, expected) in [
-            ("dns = 'store'", "`store` is no address"),
+            ("dns = 'store'", "`store` is not a valid address"),
             ("dns = '10.0.0.1:9000'", "`10.0.0.1:9000` is no host name with a port; write"),
             ("srv = 'store.example'", "`store.example` is no service name; write one such as"),
             ("resolvers = ['dns.example']", "`dns.example` is not a resolver; write an IP address"),

@@ -293,7 +293,7 @@ pub(crate) mod addresses_as_text {
     }
 
     fn read<E: de::Error>(text: &str) -> Result<Address, E> {
-        text.parse().map_err(|error| E::custom(format!("`{text}` is no address: {error}")))
+        text.parse().map_err(|error| E::custom(format!("`{text}` is not a valid address: {error}")))
     }
 }
 

@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn an_error_names_the_file_and_the_line() {
         let error = read(b"10.0.0.1:9000\n10.0.0.2\n").unwrap_err();
-        assert!(error.contains("nodes, line 2: \"10.0.0.2\" is no address"), "{error}");
+        assert!(error.contains("nodes, line 2: \"10.0.0.2\" is not a valid address"), "{error}");
         let error = read(&vec![b'#'; (1 << 20) + 1]).unwrap_err();
         assert!(error.contains("more than 1 MiB"), "{error}");
         let error = contacts(Path::new("/nowhere/nodes")).unwrap_err().to_string();

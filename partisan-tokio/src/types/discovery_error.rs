@@ -21,7 +21,7 @@ pub enum DiscoveryError {
     },
     /// A line of the file is not an address.
     #[error(
-        "{}, line {line}: {text:?} is no address: {error}; write one on each line, as in \
+        "{}, line {line}: {text:?} is not a valid address: {error}; write one on each line, as in \
          10.0.0.1:9000",
         path.display()
     )]

@@ -157,7 +157,7 @@ pub enum NodeError {
     BadName(NameError),
     /// The name is one of those reserved for the node itself
     /// ([`ProcessName::RESERVED`](partisan_proto::ProcessName::RESERVED)).
-    #[error("names that begin with `partisan.` are the node's own; choose another, not `{0}`")]
+    #[error("names that begin with `partisan.` are reserved; choose a name other than `{0}`")]
     ReservedName(String),
     /// No label for causal delivery with this name is configured.
     #[error("label `{0}` is not configured here; add it to `delivery.labels`, on every node")]

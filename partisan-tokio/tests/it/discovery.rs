@@ -179,7 +179,7 @@ async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported(
             }
         }
     });
-    assert!(told.await.contains("nodes, line 1: \"10.0.0.1\" is no address"));
+    assert!(told.await.contains("nodes, line 1: \"10.0.0.1\" is not a valid address"));
     std::fs::write(&path, format!("{} # b\r\n", b.spec().addresses()[0])).unwrap();
     a.wait_until(DEADLINE, connects(2)).await.unwrap();
 }

@@ -25,7 +25,7 @@ pub extern "C" fn partisan_no_std() -> isize {
 
 fn run() -> Option<isize> {
     let name = NodeName::new("a@h").ok()?;
-let now = Instant::ZERO;
+    let now = Instant::ZERO;
     let options = EndpointOptions::new(name, Vec::new(), Duration::ZERO, || [0; 32]);
     let mut endpoint = Endpoint::start(now, options).ok()?;
     let stranger = endpoint.accept(now, None);

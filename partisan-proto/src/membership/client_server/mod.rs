@@ -54,7 +54,7 @@ mod tests;
 
 pub use roles::{Acceptance, Role, acceptance};
 
-#[deprecated(note = "it is called `ClientServer`")]
+#[deprecated(note = "renamed to `ClientServer`")]
 #[doc(hidden)]
 pub use self::ClientServer as Star;
 

@@ -69,7 +69,7 @@ mod tree;
 
 pub use info::{BroadcastCounters, BroadcastTree};
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use sending::{Burst, Pace};
 

@@ -64,27 +64,27 @@ mod tests {
     use super::*;
 
     proptest! {
-            /// Compares the results with those of a full scan.
-            #[test]
-            fn expiries_match_a_full_scan(
-                steps in prop::collection::vec((0..20_u64, any::<Option<Index>>()), 1..100),
-            ) {
-                let mut expiries = Expiries::default();
-    let mut all = Vec::new();
-                for (number, (keep, removed)) in (0..).zip(steps) {
-                    let expiry = (Instant::from_secs(number + keep), number);
-                    expiries.add(expiry);
-                    all.push(expiry);
-                    if let Some(removed) = removed {
-                        expiries.remove(all.remove(removed.index(all.len())));
-                    }
-                    let mut sorted = all.clone();
-                    sorted.sort_unstable();
-                    prop_assert_eq!(expiries.next(all.first().copied()), sorted.first().copied());
-                    let now = Instant::from_secs(number + 5);
-                    let due = sorted.iter().filter(|(at, _)| *at <= now).map(|(_, number)| *number);
-                    prop_assert_eq!(expiries.due(now, all.iter().copied()), due.collect::<Vec<_>>());
+        /// Compares the results with those of a full scan.
+        #[test]
+        fn expiries_match_a_full_scan(
+            steps in prop::collection::vec((0..20_u64, any::<Option<Index>>()), 1..100),
+        ) {
+            let mut expiries = Expiries::default();
+            let mut all = Vec::new();
+            for (number, (keep, removed)) in (0..).zip(steps) {
+                let expiry = (Instant::from_secs(number + keep), number);
+                expiries.add(expiry);
+                all.push(expiry);
+                if let Some(removed) = removed {
+                    expiries.remove(all.remove(removed.index(all.len())));
                 }
+                let mut sorted = all.clone();
+                sorted.sort_unstable();
+                prop_assert_eq!(expiries.next(all.first().copied()), sorted.first().copied());
+                let now = Instant::from_secs(number + 5);
+                let due = sorted.iter().filter(|(at, _)| *at <= now).map(|(_, number)| *number);
+                prop_assert_eq!(expiries.due(now, all.iter().copied()), due.collect::<Vec<_>>());
             }
         }
+    }
 }

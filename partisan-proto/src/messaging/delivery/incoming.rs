@@ -491,36 +491,36 @@ mod tests {
     }
 
     proptest! {
-            /// Compares `Incoming` with a plain set of the delivered sequence numbers.
-            #[test]
-            fn behaves_like_a_set(numbers in prop::collection::vec((1..40u64, 1..40u64), 0..60)) {
-                let mut incoming = Incoming::new(from(1));
-                let mut known = BTreeSet::new();
-    let mut lowest = 1;
-                for (sequence, floor) in numbers {
-                    let floor = floor.min(sequence);
-                    lowest = lowest.max(floor);
-                    let expected = match sequence < lowest || known.contains(&sequence) {
-                        true => Receipt::Known,
-                        false => Receipt::New,
-                    };
-                    incoming.advance_floor(floor);
-                    prop_assert_eq!(incoming.classify(sequence, 100), expected);
-                    incoming.delivered(from(1), sequence);
-                    known.insert(sequence);
-                    incoming.mark_ack_pending();
-                    let ack = incoming.acknowledgement().unwrap();
-                    let covers = |number: &u64| {
-                        *number <= ack.upto
-                            || ack.also.iter().any(|(first, last)| (first..=last).contains(&number))
-                    };
-                    let all: Vec<u64> = (1..45).filter(covers).collect();
-                    let expected: Vec<u64> =
-                        (1..45).filter(|number| *number < lowest || known.contains(number)).collect();
-                    prop_assert_eq!(all, expected);
-                }
+        /// Compares `Incoming` with a plain set of the delivered sequence numbers.
+        #[test]
+        fn behaves_like_a_set(numbers in prop::collection::vec((1..40u64, 1..40u64), 0..60)) {
+            let mut incoming = Incoming::new(from(1));
+            let mut known = BTreeSet::new();
+            let mut lowest = 1;
+            for (sequence, floor) in numbers {
+                let floor = floor.min(sequence);
+                lowest = lowest.max(floor);
+                let expected = match sequence < lowest || known.contains(&sequence) {
+                    true => Receipt::Known,
+                    false => Receipt::New,
+                };
+                incoming.advance_floor(floor);
+                prop_assert_eq!(incoming.classify(sequence, 100), expected);
+                incoming.delivered(from(1), sequence);
+                known.insert(sequence);
+                incoming.mark_ack_pending();
+                let ack = incoming.acknowledgement().unwrap();
+                let covers = |number: &u64| {
+                    *number <= ack.upto
+                        || ack.also.iter().any(|(first, last)| (first..=last).contains(&number))
+                };
+                let all: Vec<u64> = (1..45).filter(covers).collect();
+                let expected: Vec<u64> =
+                    (1..45).filter(|number| *number < lowest || known.contains(number)).collect();
+                prop_assert_eq!(all, expected);
             }
         }
+    }
 
     #[test]
     fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {

@@ -75,26 +75,26 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(256))]
+        #![proptest_config(ProptestConfig::with_cases(256))]
 
-            /// Compares the results with those of a plain sorted set.
-            #[test]
-            fn behaves_like_a_sorted_set(
-                steps in prop::collection::vec((0..20_u64, 0..6_u64, any::<bool>()), 1..200),
-            ) {
-                let mut times = SendTimes::default();
-    let mut all = BTreeSet::new();
-                for (second, number, add) in steps {
-                    if add && all.insert((at(second), number)) {
-                        times.insert(at(second), number);
-                    } else if !add {
-                        all.remove(&(at(second), number));
-                        times.remove(at(second), number);
-                    }
-                    prop_assert_eq!(times.first(), all.first().map(|(at, _)| *at));
-                    let due = all.iter().take_while(|(due, _)| *due <= at(7));
-                    prop_assert_eq!(times.due(at(10), Duration::from_secs(3)), due.map(|(_, it)| *it).collect::<Vec<_>>());
+        /// Compares the results with those of a plain sorted set.
+        #[test]
+        fn behaves_like_a_sorted_set(
+            steps in prop::collection::vec((0..20_u64, 0..6_u64, any::<bool>()), 1..200),
+        ) {
+            let mut times = SendTimes::default();
+            let mut all = BTreeSet::new();
+            for (second, number, add) in steps {
+                if add && all.insert((at(second), number)) {
+                    times.insert(at(second), number);
+                } else if !add {
+                    all.remove(&(at(second), number));
+                    times.remove(at(second), number);
                 }
+                prop_assert_eq!(times.first(), all.first().map(|(at, _)| *at));
+                let due = all.iter().take_while(|(due, _)| *due <= at(7));
+                prop_assert_eq!(times.due(at(10), Duration::from_secs(3)), due.map(|(_, it)| *it).collect::<Vec<_>>());
             }
         }
+    }
 }

@@ -379,28 +379,28 @@ mod tests {
     }
 
     proptest! {
-            /// Compares the window with a set of numbers.
-            #[test]
-            fn a_window_behaves_like_a_set(steps in proptest::collection::vec(1..400u64, 1..300)) {
-                let mut window = Window::default();
-    let mut seen = BTreeSet::new();
-    let mut newest = 0;
-                // The sequence numbers mostly rise, sometimes go back, and sometimes jump past the
-                // window.
-                let mut base = 1u64;
-                for step in steps {
-                    let sequence = if step < 300 { base + step % 130 } else { base + step };
-                    base = base.max(sequence.saturating_sub(100));
-                    let expected = match newest {
-                        newest if sequence + 128 <= newest => Novelty::TooOld,
-                        _ if seen.insert(sequence) => Novelty::New,
-                        _ => Novelty::Seen,
-                    };
-                    newest = newest.max(sequence);
-                    let held = window.contains(sequence);
-                    prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
-                    prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
-                }
+        /// Compares the window with a set of numbers.
+        #[test]
+        fn a_window_behaves_like_a_set(steps in proptest::collection::vec(1..400u64, 1..300)) {
+            let mut window = Window::default();
+            let mut seen = BTreeSet::new();
+            let mut newest = 0;
+            // The sequence numbers mostly rise, sometimes go back, and sometimes jump past the
+            // window.
+            let mut base = 1u64;
+            for step in steps {
+                let sequence = if step < 300 { base + step % 130 } else { base + step };
+                base = base.max(sequence.saturating_sub(100));
+                let expected = match newest {
+                    newest if sequence + 128 <= newest => Novelty::TooOld,
+                    _ if seen.insert(sequence) => Novelty::New,
+                    _ => Novelty::Seen,
+                };
+                newest = newest.max(sequence);
+                let held = window.contains(sequence);
+                prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
+                prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
             }
         }
+    }
 }

@@ -113,7 +113,7 @@ pub mod __private {
     )]
     pub trait OneInterfacePerServerType: Send {}
 
-    #[deprecated(note = "it is called `OneInterfacePerServerType`")]
+    #[deprecated(note = "renamed to `OneInterfacePerServerType`")]
     #[doc(hidden)]
     pub use OneInterfacePerServerType as Server;
 

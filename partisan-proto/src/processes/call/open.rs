@@ -224,29 +224,29 @@ mod tests {
     use super::*;
 
     proptest! {
-            /// Call numbers that are a multiple of `MAX_SLOTS` apart always collide.
-            #[test]
-            fn calls_are_found_despite_slot_collisions(
-                steps in prop::collection::vec((0..3u64, 0..8u64, 0..3u64, 0..20), 0..200),
-            ) {
-                let mut calls = OpenCalls::new();
-    let mut model = BTreeSet::new();
-                for (owner, low, high, check_roll) in steps {
-                    let number = low + high * MAX_SLOTS as u64;
-                    let address = ReplyTo { request: RequestId { owner: Serial(owner), number }, ..MIN_ADDRESS };
-                    prop_assert_eq!(calls.contains(&address), model.contains(&address));
-                    if model.remove(&address) {
-                        prop_assert_eq!(calls.remove(&address).unwrap().caller, Some(address));
-                    } else {
-                        prop_assert!(calls.remove(&address).is_none());
-                        let caller = Some(address);
-                        calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None, wait: Wait::EXEMPT });
-                        model.insert(address);
-                    }
-                    if check_roll == 0 {
-                        prop_assert_eq!(calls.filter(|_| true), Vec::from_iter(model.iter().copied()));
-                    }
+        /// Call numbers that are a multiple of `MAX_SLOTS` apart always collide.
+        #[test]
+        fn calls_are_found_despite_slot_collisions(
+            steps in prop::collection::vec((0..3u64, 0..8u64, 0..3u64, 0..20), 0..200),
+        ) {
+            let mut calls = OpenCalls::new();
+            let mut model = BTreeSet::new();
+            for (owner, low, high, check_roll) in steps {
+                let number = low + high * MAX_SLOTS as u64;
+                let address = ReplyTo { request: RequestId { owner: Serial(owner), number }, ..MIN_ADDRESS };
+                prop_assert_eq!(calls.contains(&address), model.contains(&address));
+                if model.remove(&address) {
+                    prop_assert_eq!(calls.remove(&address).unwrap().caller, Some(address));
+                } else {
+                    prop_assert!(calls.remove(&address).is_none());
+                    let caller = Some(address);
+                    calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None, wait: Wait::EXEMPT });
+                    model.insert(address);
+                }
+                if check_roll == 0 {
+                    prop_assert_eq!(calls.filter(|_| true), Vec::from_iter(model.iter().copied()));
                 }
             }
         }
+    }
 }

@@ -12,7 +12,7 @@ use crate::types::Duration;
 const MAX_NAMED: usize = 3;
 /// A key is overloaded if its queue may take this long, however few requests it holds.
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
-const STARTING: &str = "this voter gives no votes or no fencing numbers yet";
+const STARTING: &str = "this voter gives no votes or no fencing tokens yet";
 
 impl<N: Display> Overview<N> {
     /// What needs attention, the most serious first: [warnings](Overview::warnings),

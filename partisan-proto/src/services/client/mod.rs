@@ -42,7 +42,7 @@ pub use request::Request;
 pub use source::Source;
 pub use topics::Topic;
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use downs::Downs;
 

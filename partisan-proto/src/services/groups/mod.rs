@@ -122,7 +122,7 @@ pub use server::GroupServer;
 
 pub use crate::processes::overview::counts::GroupCounts;
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {
     super::receiver_poll::RECHECK,

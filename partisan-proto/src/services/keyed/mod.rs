@@ -163,7 +163,7 @@ pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use {
     local::nested_request,

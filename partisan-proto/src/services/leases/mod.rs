@@ -165,7 +165,7 @@ pub use votes::MAX_VOTES;
 
 pub use crate::interface::{LeaseLoss, LeaseStatus};
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use clocks::Clocks;
 

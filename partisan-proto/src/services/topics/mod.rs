@@ -172,7 +172,7 @@ pub use server::TopicServer;
 
 pub use crate::processes::overview::counts::TopicCounts;
 
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use draft::{CopyWay, Draft, WaitingCopy};
 

@@ -324,18 +324,18 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn an_exchange_makes_replicas_equal(
-                writes in proptest::collection::vec((any::<bool>(), 0..60_u16), 0..60),
-            ) {
-                let mut here = Replica::default();
-    let mut there = Replica::default();
-                for (at, key) in writes {
-                    put(if at { &mut here } else { &mut there }, at.into(), key);
-                }
-                exchange(&mut here, &mut there);
-                prop_assert_eq!(here.root(), there.root());
-                prop_assert!(here.iter().eq(there.iter()));
+        #[test]
+        fn an_exchange_makes_replicas_equal(
+            writes in proptest::collection::vec((any::<bool>(), 0..60_u16), 0..60),
+        ) {
+            let mut here = Replica::default();
+            let mut there = Replica::default();
+            for (at, key) in writes {
+                put(if at { &mut here } else { &mut there }, at.into(), key);
             }
+            exchange(&mut here, &mut there);
+            prop_assert_eq!(here.root(), there.root());
+            prop_assert!(here.iter().eq(there.iter()));
         }
+    }
 }

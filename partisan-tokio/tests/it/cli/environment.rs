@@ -92,7 +92,7 @@ fn an_invalid_value_is_reported_with_the_name_of_its_variable() {
     for (name, value, expected) in [
         ("PARTISAN_TLS_ENCRYPTION", "requird", "found `requird`; write `required`"),
         ("PARTISAN_DRIVER_READ_CHUNK", "4k", "found \"4k\"; write a whole number, 0 or greater"),
-        ("PARTISAN_LISTEN", "::1:9", "`::1:9` is no address"),
+        ("PARTISAN_LISTEN", "::1:9", "`::1:9` is not a valid address"),
         ("PARTISAN_DISCOVERY_EVERY", "5", "5"),
     ] {
         let error = read("name = 'a'\n", &[(name, value)]).unwrap_err();
@@ -125,7 +125,7 @@ fn wrong_variables_are_explained_by_the_program() {
     for (name, value, expected) in [
         ("PARTISAN_MANAGER", "hyperview", "PARTISAN_MANAGER: found `hyperview`; write pluggable"),
         ("PARTISAN_DISCOVER", "store:9000", "PARTISAN_DISCOVER: found `store:9000`; write dns:"),
-        ("PARTISAN_LISTEN", "9000", "PARTISAN_LISTEN: `9000` is no address"),
+        ("PARTISAN_LISTEN", "9000", "PARTISAN_LISTEN: `9000` is not a valid address"),
         ("PARTISAN_DRIVER_READ_CHUNK", "0", "(set by PARTISAN_DRIVER_READ_CHUNK)"),
     ] {
         let mut command = partisan(&["node", "--name", "a"]);

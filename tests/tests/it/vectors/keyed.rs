@@ -1,4 +1,4 @@
-//! The payloads of keyed servers and of fencing numbers. Each line of `keyed.txt` has a name and the
+//! The payloads of keyed servers and of fencing tokens. Each line of `keyed.txt` has a name and the
 //! bytes. The test talks to a router and to a voter as other nodes do, so it also pins the hashes
 //! that place keys.
 

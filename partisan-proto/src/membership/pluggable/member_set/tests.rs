@@ -320,22 +320,22 @@ proptest! {
     #[test]
     fn merging_is_commutative(a in entries(), b in entries()) {
         let a = set_of(&a);
-let b = set_of(&b);
+        let b = set_of(&b);
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
     }
 
     #[test]
     fn merging_is_associative(a in entries(), b in entries(), c in entries()) {
         let a = set_of(&a);
-let b = set_of(&b);
-let c = set_of(&c);
+        let b = set_of(&b);
+        let c = set_of(&c);
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
     }
 
     #[test]
     fn merging_is_idempotent(a in entries(), b in entries()) {
         let a = set_of(&a);
-let b = set_of(&b);
+        let b = set_of(&b);
         let once = merged(&a, &b);
         prop_assert_eq!(&merged(&once, &b), &once);
         prop_assert_eq!(&merged(&a, &a), &a);
@@ -385,7 +385,7 @@ let b = set_of(&b);
     #[test]
     fn equal_digests_mean_equal_sets(a in entries(), b in entries()) {
         let a = set_of(&a);
-let b = set_of(&b);
+        let b = set_of(&b);
         prop_assert_eq!(a.digest() == b.digest(), a == b);
     }
 

@@ -113,8 +113,8 @@ proptest! {
         let mut net = cluster(NODES);
         replies(&mut net);
         let mut model = Model::default();
-let mut number = 0;
-let mut wanted = 0;
+        let mut number = 0;
+        let mut wanted = 0;
         for step in steps {
             match step {
                 Step::Send { from, to, order } => {

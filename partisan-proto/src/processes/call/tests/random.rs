@@ -48,15 +48,15 @@ proptest! {
     fn each_call_has_one_outcome(steps in prop::collection::vec(step(), 0..80)) {
         let mut net = cluster(3);
         let mut open = BTreeSet::new();
-let mut requests = Vec::new();
-let mut next = 0;
+        let mut requests = Vec::new();
+        let mut next = 0;
         for step in steps {
             match step {
                 Step::Call { to, millis } => {
                     next += 1;
                     open.insert(next);
                     let server = process(pid(to, 2));
-let lane = Lane { channel: WIDE, key: Some(next) };
+                    let lane = Lane { channel: WIDE, key: Some(next) };
                     let timeout = Some(Duration::from_millis(millis));
                     call_with(&mut net, 0, next, server, timeout, lane);
                 }
