@@ -64,8 +64,8 @@ impl StaticConfig {
         positive("manager.static.verify_interval", self.verify_interval)?;
         within("manager.static.max_peers", self.max_peers as u64, 1, 1 << 20)?;
         within("manager.static.max_joins", self.max_joins as u64, 1, 1 << 16)?;
-        let most = self.max_peers as u64;
-        within("the number of manager.static.peers", self.peers.len() as u64, 0, most)?;
+        let max = self.max_peers as u64;
+        within("the number of manager.static.peers", self.peers.len() as u64, 0, max)?;
         let mut names = OrderedSet::new();
         for peer in &self.peers {
             if !names.insert(&peer.name) {

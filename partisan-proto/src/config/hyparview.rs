@@ -237,8 +237,8 @@ impl HyParViewConfig {
         within("manager.hyparview.max_joins", self.max_joins as u64, 1, 1 << 16)?;
         within("manager.hyparview.max_strangers", self.max_strangers as u64, 1, 1 << 20)?;
         let reserved: usize = self.reservations.values().fold(0, |sum, n| sum.saturating_add(*n));
-        let most = self.active_size as u64;
-        within("the sum of manager.hyparview.reservations", reserved as u64, 0, most)?;
+        let max = self.active_size as u64;
+        within("the sum of manager.hyparview.reservations", reserved as u64, 0, max)?;
         self.xbot.as_ref().map_or(Ok(()), |xbot| xbot.validate(self.active_size))
     }
 }
@@ -248,8 +248,8 @@ impl XBotConfig {
         positive("manager.hyparview.xbot.interval", self.interval)?;
         within("manager.hyparview.xbot.candidates", self.candidates as u64, 1, 100)?;
         // If all neighbors were protected, X-BOT would do nothing.
-        let most = active_size.saturating_sub(1) as u64;
-        within("manager.hyparview.xbot.protected", self.protected as u64, 1, most)?;
+        let max = active_size.saturating_sub(1) as u64;
+        within("manager.hyparview.xbot.protected", self.protected as u64, 1, max)?;
         within("manager.hyparview.xbot.least_gain", u64::from(self.least_gain), 0, 100)?;
         positive("manager.hyparview.xbot.cost_memory", self.cost_memory)?;
         positive("manager.hyparview.xbot.round_timeout", self.round_timeout)

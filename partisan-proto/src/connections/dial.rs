@@ -68,7 +68,8 @@ impl Connections {
         let peer = self.peers.get_or_insert_with(node, fresh);
         let newer = instance.incarnation > peer.incarnation;
         if newer || (instance.incarnation == peer.incarnation && peer.session.is_none()) {
-            (peer.incarnation, peer.spec) = (instance.incarnation, spec.clone());
+            peer.incarnation = instance.incarnation;
+            peer.spec = spec.clone();
         }
         if newer {
             peer.failures = 0;
@@ -117,7 +118,8 @@ impl Connections {
             return cx.change(Change::PeerUp { instance, spec, epoch, contact: None });
         }
         if peer.session.is_none() && instance.incarnation >= peer.incarnation {
-            (peer.incarnation, peer.spec) = (instance.incarnation, spec.clone());
+            peer.incarnation = instance.incarnation;
+            peer.spec = spec.clone();
         }
         peer.is_probed = true;
         if !has_session && peer.dialing.is_none() {
@@ -157,7 +159,9 @@ impl Connections {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        (peer.is_persistent, peer.is_probed, peer.wants_lanes) = (false, false, false);
+        peer.is_persistent = false;
+        peer.is_probed = false;
+        peer.wants_lanes = false;
         let dialing = peer.dialing.take();
         cx.timers.cancel(Slot::membership(node).timer());
         if let Some(connection) = dialing
@@ -248,7 +252,8 @@ impl Connections {
         };
         peer.moved_to = None;
         if slot.is_membership() {
-            (peer.dialing, peer.dial_kind) = (id, 0);
+            peer.dialing = id;
+            peer.dial_kind = 0;
         } else if let Some(lane) = peer.session.as_mut().and_then(|session| session.lane_mut(slot))
         {
             lane.state = id.map_or(LaneState::Missing, LaneState::Dialing);
@@ -316,6 +321,12 @@ impl Connections {
         {
             self.dial_later(cx, slot, counted_failures(error, failures));
         }
+    }
+
+    /// Schedules the next dial with no delay.
+    pub(super) fn dial_without_backoff(&mut self, cx: &mut Context<'_>, slot: Slot) {
+        let failures = 0;
+        self.dial_later(cx, slot, failures);
     }
 
     /// Schedules the next dial: immediately if `failures` is 0, otherwise after a backoff.

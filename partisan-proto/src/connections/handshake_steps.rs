@@ -19,7 +19,7 @@ use crate::wire::{
 
 impl Connections {
     /// Sends the hello on a dialed connection that the driver has just opened.
-    pub(crate) fn opened(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
+    pub(crate) fn on_opened(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let Some(Stage::Opening(origin)) = self.table.get(&id).map(|found| &found.stage) else {
             return;
         };
@@ -301,7 +301,8 @@ impl Connections {
         let prover = self.prover(cx, id);
         let proof = prover.proof(prover.auth.secret, Role::Acceptor, first, second);
         if !slot.is_membership() {
-            self.send_accept(cx, id, proof, None, first.epoch);
+            let spec = None;
+            self.send_accept(cx, id, proof, spec, first.epoch);
             self.begin_lane(cx, id, slot);
             return Ok(None);
         }
@@ -525,7 +526,7 @@ impl Connections {
         self.counters.refused += 1;
         cx.notify(Notification::PeerRefused { node, refusal });
         cx.send_on(id, Frame::Refuse(Refuse { refusal, proof }));
-        self.close(cx, id, CloseReason::Refused(refusal), true);
+        self.flush_and_close(cx, id, CloseReason::Refused(refusal));
     }
 
     fn on_refuse(&mut self, cx: &mut Context<'_>, id: ConnectionId, step: &Step, refuse: Refuse) {
@@ -547,7 +548,7 @@ impl Connections {
             }
             _ => {}
         }
-        self.close(cx, id, CloseReason::Refused(refusal), false);
+        self.close(cx, id, CloseReason::Refused(refusal));
     }
 
     /// Handles an authenticated refusal from a dialed node, if it concerns an incarnation or

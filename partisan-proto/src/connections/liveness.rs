@@ -133,7 +133,7 @@ impl Connections {
 
     /// Handles the driver's report that part of a large message has arrived. Reports this progress
     /// to the peer, because the peer receives nothing on that lane while it sends.
-    pub(crate) fn heard(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
+    pub(crate) fn on_heard(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let Some(open) = self.open_mut(id) else {
             return;
         };
@@ -248,7 +248,7 @@ impl Connections {
             }
             Due::Dead => {
                 self.counters.ping_timeouts += 1;
-                return self.close(cx, id, CloseReason::PingTimeout, false);
+                return self.close(cx, id, CloseReason::PingTimeout);
             }
         };
         self.counters.pings += 1;

@@ -316,7 +316,7 @@ impl Connections {
         self.nonces.mix(seed);
     }
 
-    pub(crate) fn accepted(
+    pub(crate) fn on_accepted(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
@@ -343,7 +343,7 @@ impl Connections {
             if overflow.is_news {
                 cx.notify(Notification::TooManyPending { source: overflow.source });
             }
-            self.close(cx, overflow.close, CloseReason::TooMany, false);
+            self.close(cx, overflow.close, CloseReason::TooMany);
         }
     }
 
@@ -356,7 +356,7 @@ impl Connections {
 
     /// Handles a frame if it concerns the connection itself. Returns any other frame for the node
     /// to dispatch.
-    pub(crate) fn received(
+    pub(crate) fn on_received(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
@@ -403,7 +403,7 @@ impl Connections {
             // connector may still refuse that `Accept`.
             Frame::Refuse(refuse) if !id.is_dialled() => {
                 self.counters.refused_by_peer += 1;
-                self.close(cx, id, CloseReason::Refused(refuse.refusal), false);
+                self.close(cx, id, CloseReason::Refused(refuse.refusal));
             }
             Frame::Hello(_) | Frame::Refuse(_) => {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
@@ -435,7 +435,12 @@ impl Connections {
     }
 
     /// Handles the driver's report that a connection has closed.
-    pub(crate) fn closed(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason) {
+    pub(crate) fn on_closed(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        reason: CloseReason,
+    ) {
         if self.table.contains_key(&id) {
             self.counters.malformed += u64::from(matches!(reason, CloseReason::Malformed(_)));
             if let CloseReason::Tls(error) = reason {
@@ -446,8 +451,25 @@ impl Connections {
         }
     }
 
-    /// Closes a connection from this side.
-    fn close(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason, flush: bool) {
+    /// Closes a connection from this side, without waiting for its queued frames to be written.
+    fn close(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason) {
+        let flush = false;
+        self.close_with(cx, id, reason, flush);
+    }
+
+    /// Closes a connection from this side, after its queued frames have been written.
+    fn flush_and_close(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason) {
+        let flush = true;
+        self.close_with(cx, id, reason, flush);
+    }
+
+    fn close_with(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        reason: CloseReason,
+        flush: bool,
+    ) {
         if self.table.contains_key(&id) {
             cx.act(Action::Close { connection: id, reason, flush });
             self.on_connection_gone(cx, id, DialError::Closed(reason));
@@ -502,7 +524,7 @@ impl Connections {
         self.counters.misbehaved += 1;
         let node = self.open(id).map(|open| open.slot.node);
         cx.notify(Notification::PeerMisbehaved { node, misbehaviour });
-        self.close(cx, id, CloseReason::Misbehaved(misbehaviour), false);
+        self.close(cx, id, CloseReason::Misbehaved(misbehaviour));
     }
 
     /// The peer at the other end of an open connection.
@@ -526,7 +548,7 @@ impl Connections {
         Ok(())
     }
 
-    pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::Admit { connection } => {
                 self.on_admission_decision(cx, *connection, None);
@@ -579,11 +601,11 @@ impl Connections {
         }
     }
 
-    pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
+    pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::EndHandshake(id) => {
                 self.counters.handshake_timeouts += 1;
-                self.close(cx, id, CloseReason::HandshakeTimeout, false);
+                self.close(cx, id, CloseReason::HandshakeTimeout);
             }
             Timer::Dial(node, channel, lane) => self.dial(cx, Slot { node, channel, lane }),
             Timer::DialContact(number) => self.dial_contact(cx, ContactId(number)),

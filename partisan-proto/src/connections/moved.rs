@@ -58,7 +58,7 @@ impl Connections {
         {
             cx.change(Change::Identified { former, name: Box::new(theirs.name) });
         }
-        self.close(cx, id, CloseReason::NotWanted, false);
+        self.close(cx, id, CloseReason::NotWanted);
     }
 
     /// Dials a peer once at these addresses. Later dials use its known addresses again, so that an

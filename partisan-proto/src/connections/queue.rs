@@ -88,7 +88,8 @@ impl QueueGauge {
 
     /// Records that the writer has taken all control frames from the queue.
     pub const fn on_control_taken(&mut self) {
-        (self.control_bytes, self.signal_bytes) = (0, 0);
+        self.control_bytes = 0;
+        self.signal_bytes = 0;
     }
 
     /// Whether processes may send signals.

@@ -17,7 +17,8 @@ impl Connections {
         let Some(connection) = self.table.get_mut(&id) else { return false };
         let before = connection.full | connection.paused;
         connection.full = if Bug::IgnoresFullQueue.is_planted() { 0 } else { room.full };
-        (connection.paused, connection.share_kib) = (0, room.share_kib);
+        connection.paused = 0;
+        connection.share_kib = room.share_kib;
         room == Room::ALL || before & !room.full != 0
     }
 

@@ -235,7 +235,7 @@ impl Connections {
         if let Some(old) = existing {
             // The dialing side would not dial a lane that it still has, so the old connection must
             // be dead.
-            self.close(cx, old, CloseReason::Replaced, false);
+            self.close(cx, old, CloseReason::Replaced);
         }
         self.mark_established(cx, id, slot, instance);
         self.on_lane_opened(cx, slot, id);
@@ -276,7 +276,8 @@ impl Connections {
         };
         let first = !session.is_open(channel);
         if let Some(lane) = session.lane_mut(slot) {
-            (lane.state, lane.failures) = (LaneState::Open(id), 0);
+            lane.state = LaneState::Open(id);
+            lane.failures = 0;
         }
         for lane in session.lanes.iter().filter(|lane| lane.channel == channel) {
             let connection = lane.connection().and_then(|id| self.table.get_mut(&id));
@@ -326,7 +327,7 @@ impl Connections {
         cx.change(Change::LaneClosed { node: slot.node, connection });
         match said_goodbye {
             Some(_) => self.close_if_drained(cx, slot.node),
-            None if is_connector => self.dial_later(cx, slot, 0),
+            None if is_connector => self.dial_without_backoff(cx, slot),
             None => {}
         }
     }
@@ -413,7 +414,7 @@ impl Connections {
             _ if reason.is_on_purpose() || failures > 0 => {
                 self.dial_later(cx, Slot::membership(node), failures + 1);
             }
-            _ if session.is_connector => self.dial_later(cx, Slot::membership(node), 0),
+            _ if session.is_connector => self.dial_without_backoff(cx, Slot::membership(node)),
             // The peer dialed this session, so give it time to redial first.
             _ => cx.set_timer(Slot::membership(node).timer(), config.dial_grace),
         }
@@ -490,7 +491,7 @@ impl Connections {
         cx.set_timer(Timer::EndGoodbye(node), wait);
         for id in dialing {
             if !self.may_be_open_at_peer(id) {
-                self.close(cx, id, CloseReason::SessionOver, false);
+                self.close(cx, id, CloseReason::SessionOver);
             }
         }
     }
@@ -518,7 +519,7 @@ impl Connections {
             self.drop_contact(cx, contact);
         }
         while let Some(id) = self.pending.first() {
-            self.close(cx, id, reason, false);
+            self.close(cx, id, reason);
         }
         let nodes: Vec<_> = self.peers.keys().copied().collect();
         for node in nodes {

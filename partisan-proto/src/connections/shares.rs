@@ -111,7 +111,8 @@ impl LaneShares {
         {
             let share = *share;
             let written = bytes.min(*left);
-            (*left, bytes) = (*left - written, bytes - written);
+            *left -= written;
+            bytes -= written;
             if *left == 0 {
                 self.earlier.pop_front();
             }

@@ -27,7 +27,7 @@ pub(super) struct Connection {
     pub(super) signals_paused_to: Option<NodeId>,
     /// Received frames that have passed the interposers, and wait for their receiver to admit them.
     pub(super) arrived: VecDeque<Frame>,
-    pub(super) patience: Patience,
+    pub(super) admission_timeout: Patience,
     /// When the first frame in `arrived` stops waiting for capacity in its mailbox.
     pub(super) admission_deadline: Option<Instant>,
     /// When the node last got `Event::Heard` for this connection.
@@ -73,7 +73,7 @@ impl Connection {
             is_writing: false,
             signals_paused_to: None,
             arrived: VecDeque::new(),
-            patience: Patience::default(),
+            admission_timeout: Patience::default(),
             admission_deadline: None,
             heard_at: now,
             is_busy: false,

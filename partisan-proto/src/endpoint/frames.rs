@@ -124,11 +124,11 @@ impl Endpoint {
                     && !mailbox.admits(arrival, sender, flow)
                 {
                     match connection.admission_deadline.take_if(|until| *until <= self.now) {
-                        Some(_) => connection.patience.expire(self.now, mailbox),
+                        Some(_) => connection.admission_timeout.expire(self.now, mailbox),
                         None if connection.admission_deadline.is_some() => return None,
                         None => {
                             connection.admission_deadline =
-                                connection.patience.begin(self.now, mailbox);
+                                connection.admission_timeout.begin(self.now, mailbox);
                         }
                     }
                 }

@@ -90,7 +90,8 @@ impl Endpoint {
         group: &Group,
         message: &(impl Serialize + ?Sized),
     ) -> RequestHandle<SendOutcome> {
-        self.send_fanout(now, group, write_whole(message), false)
+        let is_offer = false;
+        self.send_fanout(now, group, write_whole(message), is_offer)
     }
 
     /// Like [`Endpoint::send_to_group`], but skips the members whose mailboxes are full, and lists
@@ -101,7 +102,8 @@ impl Endpoint {
         group: &Group,
         message: &(impl Serialize + ?Sized),
     ) -> RequestHandle<SendOutcome> {
-        self.send_fanout(now, group, write_whole(message), true)
+        let is_offer = true;
+        self.send_fanout(now, group, write_whole(message), is_offer)
     }
 
     /// Consumes the outcome of a recipient lookup or membership check that a group send has made.

@@ -324,8 +324,9 @@ impl Endpoint {
             self.group_sends.wake_at(),
             self.requests.wake_at(),
         ];
-        let patience = self.blocked.iter().map(|id| self.connections.get(id)?.admission_deadline);
-        timers.into_iter().chain(patience).flatten().min()
+        let admission_deadlines =
+            self.blocked.iter().map(|id| self.connections.get(id)?.admission_deadline);
+        timers.into_iter().chain(admission_deadlines).flatten().min()
     }
 
     /// Joins the cluster of a contact, in the background: see [`Command::Join`].

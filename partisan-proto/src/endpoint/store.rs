@@ -37,8 +37,10 @@ impl Store {
     pub(super) fn open(stored: &mut Option<Snapshot>, manager: &ManagerConfig) -> Self {
         let mut fence = None;
         if let Some(Snapshot { name, entries, .. }) = stored {
-            let numbers = entries.extract_if(.., |entry| entry.node == fence_entry_id(name.id()));
-            fence = numbers.map(|entry| entry.removed.0).max();
+            let token_entries =
+                entries.extract_if(.., |entry| entry.node == fence_entry_id(name.id()));
+            // Such an entry stores the token in place of a removed incarnation.
+            fence = token_entries.map(|entry| entry.removed.0).max();
         }
         // If a custom manager stored nothing, the snapshot only carried the token, so discard it.
         let is_custom = matches!(manager, ManagerConfig::Custom);

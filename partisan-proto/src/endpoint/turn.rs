@@ -177,7 +177,9 @@ impl Endpoint {
             if self.now > turn.stepped_at {
                 self.fire_timers();
             }
-            (turn.steps, turn.stepped_at, is_stale) = (turn.steps + 1, self.now, true);
+            turn.steps += 1;
+            turn.stepped_at = self.now;
+            is_stale = true;
             self.take_step(step);
         }
         self.poll_waiting_actors();

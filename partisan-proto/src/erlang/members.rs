@@ -98,16 +98,22 @@ impl MemberSet {
         if self == other {
             return Ok(false);
         }
-        let new = |(spec, tokens): (&Arc<NodeSpec>, &OrderedMap<Token, bool>)| {
+        let count_new = |(spec, tokens): (&Arc<NodeSpec>, &OrderedMap<Token, bool>)| {
             let known = self.0.get(spec);
             let unknown = |token: &&Token| known.is_none_or(|known| !known.contains_key(*token));
             (usize::from(known.is_none()), tokens.keys().filter(unknown).count())
         };
-        let new = other.0.iter().map(new).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-        if self.0.len() + new.0 > MAX_SPECS || self.tokens() + new.1 > MAX_TOKENS {
+        let (new_specs, new_tokens) = other
+            .0
+            .iter()
+            .map(count_new)
+            .fold((0, 0), |(specs, tokens), (more_specs, more_tokens)| {
+                (specs + more_specs, tokens + more_tokens)
+            });
+        if self.0.len() + new_specs > MAX_SPECS || self.tokens() + new_tokens > MAX_TOKENS {
             return Err(MembershipError::TooMany);
         }
-        let mut changed = new != (0, 0);
+        let mut changed = (new_specs, new_tokens) != (0, 0);
         for (spec, tokens) in &other.0 {
             let known = self.0.entry(Arc::clone(spec)).or_default();
             for (token, active) in tokens {

@@ -45,19 +45,19 @@ pub(crate) struct MembershipStatus {
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct GossipedIncarnation {
     pub(crate) known: Incarnation,
-    pub(crate) heard: Instant,
+    pub(crate) heard_at: Instant,
 }
 
 impl GossipedIncarnation {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
-        now.since(self.heard) >= DUPLICATE_MEMORY
+        now.since(self.heard_at) >= DUPLICATE_MEMORY
     }
 
     /// The rejection that the gossip amounts to, unless a duplicate may be alive. `duplicate` is
     /// when one was last detected. Only dials detect it, so the wait exceeds the maximum backoff.
     pub(crate) fn refusal(self, cx: &Context<'_>, duplicate: Option<Instant>) -> Option<Refusal> {
         let memory = cx.config.connections.retry_most.saturating_add(DUPLICATE_MEMORY);
-        let is_unique = duplicate.is_none_or(|heard| cx.now.since(heard) >= memory);
+        let is_unique = duplicate.is_none_or(|heard_at| cx.now.since(heard_at) >= memory);
         (is_unique && self.known < Incarnation::MAX)
             .then_some(Refusal::StaleIncarnation(self.known))
     }
@@ -85,7 +85,8 @@ impl MembershipStatus {
         let own = cx.me.instance.incarnation;
         // While a duplicate is alive, the greater incarnation belongs to it. Catching up would make
         // the two nodes outbid each other forever.
-        let is_unique = self.duplicate.is_none_or(|heard| cx.now.since(heard) >= DUPLICATE_MEMORY);
+        let is_unique =
+            self.duplicate.is_none_or(|heard_at| cx.now.since(heard_at) >= DUPLICATE_MEMORY);
         // Only a node without a snapshot can be sure that it joined after the removal, because a
         // snapshot may be an old copy from the very membership period that was removed.
         let began_here = self.has_members && self.stored == Incarnation::NONE;

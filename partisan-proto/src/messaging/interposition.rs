@@ -179,7 +179,8 @@ impl Fate {
             None => {}
         }
         if !delay.is_zero() && !may_delay {
-            (delay, refused) = (Duration::ZERO, refused + 1);
+            delay = Duration::ZERO;
+            refused += 1;
         }
         Some(Passage { frame, times: copies.saturating_add(1), delay, refused })
     }

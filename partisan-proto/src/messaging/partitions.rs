@@ -108,7 +108,7 @@ impl Partitions {
     }
 
     /// Handles a change from another component.
-    pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             // This node may have missed a `Resolve` while it was disconnected, so ask the peer.
             Change::PeerUp { instance, .. }

@@ -37,7 +37,9 @@ impl Node {
         self.run(out, None, |parts, cx| {
             // Validate only the first frame, because the result is the same for all of them.
             let first = Frame::Broadcast(first.clone());
-            if let Some((source, _)) = parts.transport.connections.received(cx, connection, first) {
+            if let Some((source, _)) =
+                parts.transport.connections.on_received(cx, connection, first)
+            {
                 parts.broadcast.receive_messages(cx, source.peer, messages);
             }
         });

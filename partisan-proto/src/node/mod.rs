@@ -145,7 +145,7 @@ impl Node {
         match event {
             Event::Wake => {
                 while let Some(timer) = self.timers.pop_due(self.now) {
-                    self.run(out, receivers, |parts, cx| parts.fire(cx, timer));
+                    self.run(out, receivers, |parts, cx| parts.on_timer(cx, timer));
                 }
             }
             event => self.run(out, receivers, |parts, cx| parts.dispatch(cx, event)),

@@ -70,7 +70,8 @@ impl Waiting {
             ENTRY_BYTES + if let Entry::Message(send) = &entry { send.payload.len() } else { 0 };
         let (queue, bytes) = self.queues.entry(node).or_default();
         queue.push_back(entry);
-        (*bytes, self.bytes) = (*bytes + size, self.bytes + size);
+        *bytes += size;
+        self.bytes += size;
     }
 
     fn take(&mut self, node: NodeId) -> VecDeque<Entry> {
@@ -135,14 +136,14 @@ impl Parts<'_> {
             Step::Up(peer) => {
                 let Some(parts) = services.get_mut() else { return };
                 parts.processes.on_sessions_changed(cx);
-                parts.deliveries.change(cx, transport, &peer.up());
+                parts.deliveries.on_change(cx, transport, &peer.up());
             }
             Step::Down(peer, reason) => {
                 let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
-                broadcast.change(cx, &down);
+                broadcast.on_change(cx, &down);
                 let Some(parts) = services.get_mut() else { return };
                 if reason.is_some() {
-                    parts.change(cx, transport, &down);
+                    parts.on_change(cx, transport, &down);
                     parts.processes.notify_possible_loss(cx, peer.instance.node);
                     if *reason != Some(CloseReason::NotWanted) {
                         parts
@@ -152,15 +153,15 @@ impl Parts<'_> {
                 } else {
                     parts.processes.on_idle_end(cx, peer.instance.node);
                     parts.change_calls(cx, transport.connections, &down);
-                    parts.deliveries.change(cx, transport, &down);
+                    parts.deliveries.on_change(cx, transport, &down);
                 }
             }
             Step::Released(peer) => {
                 let down = peer.down(CloseReason::NotWanted);
                 transport.manager.change(cx, &down);
-                broadcast.change(cx, &down);
+                broadcast.on_change(cx, &down);
                 let Some(parts) = services.get_mut() else { return };
-                parts.relay.change(cx, transport, &down);
+                parts.relay.on_change(cx, transport, &down);
                 parts.processes.notify_node_down(
                     cx,
                     peer.instance,
@@ -356,7 +357,7 @@ impl Parts<'_> {
             cx.notify(Notification::MessagesDropped { node, count: dropped });
             self.services.processes(cx).notify_possible_loss(cx, node);
         }
-        self.drained(cx, node);
+        self.on_drained(cx, node);
         self.release_causal(cx);
     }
 
@@ -414,9 +415,14 @@ impl Parts<'_> {
         for action in &all {
             if let Action::DeliverBroadcast(message) = action
                 && message.id.origin.node != cx.me.instance.node
-                && let Ok(news) = postcard::from_bytes::<AddressAnnouncement>(&message.payload)
+                && let Ok(announcement) =
+                    postcard::from_bytes::<AddressAnnouncement>(&message.payload)
             {
-                self.transport.connections.on_address_broadcast(cx, message.id.origin, &news);
+                self.transport.connections.on_address_broadcast(
+                    cx,
+                    message.id.origin,
+                    &announcement,
+                );
             }
         }
         !all.is_empty()
@@ -424,9 +430,9 @@ impl Parts<'_> {
 
     pub(super) fn broadcast_address(&mut self, cx: &mut Context<'_>) {
         let broadcasts = &mut *self.broadcast;
-        self.transport.connections.broadcast_address(cx, |cx, news| {
+        self.transport.connections.broadcast_address(cx, |cx, announcement| {
             let handler = HandlerId::of_library(ADDRESS_HANDLER);
-            let payload = write_whole(news).unwrap_or_default();
+            let payload = write_whole(announcement).unwrap_or_default();
             broadcasts.send(cx, Broadcast { handler, key: Bytes::new(), payload }).is_ok()
         });
     }

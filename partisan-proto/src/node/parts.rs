@@ -39,23 +39,23 @@ impl Parts<'_> {
     /// Passes each change to every component, until none is left.
     pub(super) fn propagate_changes(&mut self, cx: &mut Context<'_>) {
         while let Some(change) = cx.changes.pop_front() {
-            self.change(cx, &change);
+            self.on_change(cx, &change);
         }
     }
 
-    fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         if let Change::OnDemand(change) = change {
             return self.on_demand(cx, &change.0);
         }
-        self.transport.connections.change(cx, change);
+        self.transport.connections.on_change(cx, change);
         self.transport.manager.change(cx, change);
-        self.broadcast.change(cx, change);
+        self.broadcast.on_change(cx, change);
         let services = match change {
             Change::Relay(_) => Some(self.services.get_or_create(cx)),
             _ => self.services.get_mut(),
         };
         if let Some(services) = services {
-            services.change(cx, &mut self.transport, change);
+            services.on_change(cx, &mut self.transport, change);
         }
     }
 
@@ -63,12 +63,12 @@ impl Parts<'_> {
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>, event: Event) {
         match event {
             Event::Accepted { connection } => {
-                self.transport.connections.accepted(cx, connection, None)
+                self.transport.connections.on_accepted(cx, connection, None)
             }
             Event::AcceptedFrom { connection, source } => {
-                self.transport.connections.accepted(cx, connection, Some(source));
+                self.transport.connections.on_accepted(cx, connection, Some(source));
             }
-            Event::Opened { connection } => self.transport.connections.opened(cx, connection),
+            Event::Opened { connection } => self.transport.connections.on_opened(cx, connection),
             Event::OpenFailed { connection, error } => {
                 self.transport.connections.open_failed(cx, connection, error);
             }
@@ -76,14 +76,14 @@ impl Parts<'_> {
                 self.transport.connections.secured(connection, binding);
             }
             Event::Received { connection, frame } => {
-                let received = self.transport.connections.received(cx, connection, frame);
+                let received = self.transport.connections.on_received(cx, connection, frame);
                 if let Some((source, frame)) = received {
                     self.on_frame(cx, source, frame);
                 }
             }
-            Event::Heard { connection } => self.transport.connections.heard(cx, connection),
+            Event::Heard { connection } => self.transport.connections.on_heard(cx, connection),
             Event::Closed { connection, reason } => {
-                self.transport.connections.closed(cx, connection, reason)
+                self.transport.connections.on_closed(cx, connection, reason)
             }
             Event::Congested { connection } => self.on_room(cx, connection, Room::NONE),
             Event::Drained { connection } => self.on_room(cx, connection, Room::ALL),
@@ -121,7 +121,7 @@ impl Parts<'_> {
     /// Sends the frames that were under backpressure on a connection.
     fn flush(&mut self, cx: &mut Context<'_>, connection: ConnectionId) {
         let Some(node) = self.transport.connections.peer_of(connection) else { return };
-        self.drained(cx, node);
+        self.on_drained(cx, node);
         if self.services.get().is_some() {
             self.transport.connections.set_flushing(true);
             self.calls(cx, |calls| calls.flush());
@@ -130,12 +130,12 @@ impl Parts<'_> {
     }
 
     /// Resumes sending to a peer, because one of its lanes or receivers has capacity again.
-    pub(super) fn drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(super) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(services) = self.services.get_mut() {
             self.transport.connections.set_flushing(true);
-            services.deliveries.drained(cx, &mut self.transport, node);
+            services.deliveries.on_drained(cx, &mut self.transport, node);
             self.transport.connections.set_flushing(false);
-            services.processes.drained(cx, &mut self.transport, node);
+            services.processes.on_drained(cx, &mut self.transport, node);
         }
     }
 
@@ -146,7 +146,7 @@ impl Parts<'_> {
             Response::Merge(_)
             | Response::IsStale(_)
             | Response::Fetch(_)
-            | Response::ExchangeEnded(_) => self.broadcast.answered(cx, id, response),
+            | Response::ExchangeEnded(_) => self.broadcast.on_response(cx, id, response),
         }
     }
 
@@ -165,7 +165,7 @@ impl Parts<'_> {
             Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
             Frame::Relayed { header, payload } => {
                 let by = (peer.node, channel);
-                services.relay(cx).arrived(cx, transport, by, *header, payload);
+                services.relay(cx).on_frame(cx, transport, by, *header, payload);
             }
             Frame::Request { header, payload } => {
                 self.calls(cx, |calls| calls.on_request(route, *header, payload));
@@ -235,7 +235,7 @@ impl Parts<'_> {
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
             ControlMessage::Flow(message) => {
                 if transport.connections.on_flow(cx, from.node, message) {
-                    self.drained(cx, from.node);
+                    self.on_drained(cx, from.node);
                 }
             }
             ControlMessage::Partition(message) => {
@@ -405,7 +405,7 @@ impl Parts<'_> {
         }
     }
 
-    pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
+    pub(super) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(id) => {
                 self.transport.connections.on_keep_alive_timer(cx, self.services, id)
@@ -414,7 +414,7 @@ impl Parts<'_> {
             | Timer::Dial(..)
             | Timer::DialContact(_)
             | Timer::EndGoodbye(_) => {
-                self.transport.connections.fire(cx, timer);
+                self.transport.connections.on_timer(cx, timer);
             }
             Timer::Gossip
             | Timer::News
@@ -430,14 +430,14 @@ impl Parts<'_> {
             | Timer::EndRound => {
                 self.transport.manager.fire(cx, timer);
             }
-            Timer::Broadcast(timer) => self.broadcast.fire(cx, timer),
+            Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             Timer::Process(timer) => {
-                if let Some(late) = self.services.processes(cx).fire(cx, timer) {
+                if let Some(late) = self.services.processes(cx).on_timer(cx, timer) {
                     self.send_late(cx, late);
                 }
             }
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
-                self.services.deliveries(cx).fire(cx, &mut self.transport, timer);
+                self.services.deliveries(cx).on_timer(cx, &mut self.transport, timer);
             }
             Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
             Timer::Flush(connection) => {

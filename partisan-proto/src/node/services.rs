@@ -151,17 +151,17 @@ impl OptionalComponents {
     }
 
     /// Passes a change to each component.
-    pub(super) fn change(
+    pub(super) fn on_change(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut NodeTransport<'_>,
         change: &Change,
     ) {
         self.change_waiting(cx, change);
-        self.relay.change(cx, transport, change);
-        self.partitions.change(cx, change);
-        self.processes.change(cx, transport, change);
+        self.relay.on_change(cx, transport, change);
+        self.partitions.on_change(cx, change);
+        self.processes.on_change(cx, transport, change);
         self.change_calls(cx, transport.connections, change);
-        self.deliveries.change(cx, transport, change);
+        self.deliveries.on_change(cx, transport, change);
     }
 }

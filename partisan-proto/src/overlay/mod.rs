@@ -289,7 +289,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         let (connection, reason) = match self.demultiplex(now, from, message) {
             Arrival::Ignored => return Ok(()),
             Arrival::Accepted(connection, frame) => {
-                self.step(|parts, cx| parts.connections.accepted(cx, connection, None));
+                self.step(|parts, cx| parts.connections.on_accepted(cx, connection, None));
                 self.step(|parts, cx| parts.receive(cx, connection, frame));
                 return Ok(());
             }
@@ -306,7 +306,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
                 (connection, CloseReason::Broken)
             }
         };
-        self.step(|parts, cx| parts.connections.closed(cx, connection, reason));
+        self.step(|parts, cx| parts.connections.on_closed(cx, connection, reason));
         Ok(())
     }
 
@@ -314,7 +314,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
     pub fn on_link_up(&mut self, now: Instant, peer: &NodeName) {
         self.set_time(now);
         for connection in self.links.on_up(peer.id()) {
-            self.step(|parts, cx| parts.connections.opened(cx, connection));
+            self.step(|parts, cx| parts.connections.on_opened(cx, connection));
         }
     }
 
@@ -325,7 +325,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         let (was_up, connections) = self.links.on_down(peer.id());
         for connection in connections {
             self.step(|parts, cx| match was_up {
-                true => parts.connections.closed(cx, connection, CloseReason::Broken),
+                true => parts.connections.on_closed(cx, connection, CloseReason::Broken),
                 false => parts.connections.open_failed(cx, connection, OpenError::Unreachable),
             });
         }
@@ -345,7 +345,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.set_time(now);
         self.step(|parts, cx| match response {
             Response::Cost(_) => parts.manager.answered(cx, id, &response),
-            _ => parts.broadcast.answered(cx, id, response),
+            _ => parts.broadcast.on_response(cx, id, response),
         });
     }
 
@@ -353,7 +353,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
     pub fn on_wake(&mut self, now: Instant) {
         self.set_time(now);
         while let Some(timer) = self.environment.timers.pop_due(self.environment.now) {
-            self.step(|parts, cx| parts.fire(cx, timer));
+            self.step(|parts, cx| parts.on_timer(cx, timer));
         }
     }
 

@@ -43,9 +43,9 @@ impl<M: Manager + ?Sized> Overlay<M> {
         while !(self.environment.changes.is_empty() && self.environment.actions.is_empty()) {
             let cx = &mut self.environment.context();
             while let Some(change) = cx.changes.pop_front() {
-                self.connections.change(cx, &change);
+                self.connections.on_change(cx, &change);
                 self.manager.change(cx, &change);
-                self.broadcast.change(cx, &change);
+                self.broadcast.on_change(cx, &change);
             }
             for action in core::mem::take(&mut self.environment.actions) {
                 self.perform(action);
@@ -61,7 +61,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
                 match addresses.iter().find_map(name_of) {
                     None => connections.open_failed(cx, connection, OpenError::Unresolved),
                     Some(peer) if links.dial(connection, &peer, output) => {
-                        connections.opened(cx, connection);
+                        connections.on_opened(cx, connection);
                     }
                     // Set a timeout, because the transport may never report the link as up or down.
                     Some(_) => {
@@ -85,7 +85,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
 
 impl<M: Manager + ?Sized> Parts<'_, M> {
     pub(super) fn receive(&mut self, cx: &mut Context<'_>, connection: ConnectionId, frame: Frame) {
-        let Some((Source { peer, .. }, frame)) = self.connections.received(cx, connection, frame)
+        let Some((Source { peer, .. }, frame)) =
+            self.connections.on_received(cx, connection, frame)
         else {
             return;
         };
@@ -111,7 +112,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
         }
     }
 
-    pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
+    pub(super) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(connection) => {
                 self.connections.on_keep_alive_timer(cx, &NoUsers, connection);
@@ -119,8 +120,8 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
             Timer::EndHandshake(_)
             | Timer::Dial(..)
             | Timer::DialContact(_)
-            | Timer::EndGoodbye(_) => self.connections.fire(cx, timer),
-            Timer::Broadcast(timer) => self.broadcast.fire(cx, timer),
+            | Timer::EndGoodbye(_) => self.connections.on_timer(cx, timer),
+            Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             _ => self.manager.fire(cx, timer),
         }
     }

@@ -324,7 +324,8 @@ impl OutgoingStream {
                 Some(self.on_piece_reply(cx, piece, result))
             }
             Signal::Timer { number, .. } if self.retry.on_timer(*number) => {
-                (self.is_paused, self.limit) = (false, self.limit.div_ceil(2));
+                self.is_paused = false;
+                self.limit = self.limit.div_ceil(2);
                 self.retransmit(cx);
                 Some(Progress::Continues)
             }
@@ -340,7 +341,9 @@ impl OutgoingStream {
         match read_whole::<Acceptance>(answer) {
             Ok(Acceptance { receiver, window }) => {
                 let window = (window as usize).clamp(1, StreamWindow::MAX.pieces);
-                (self.receiver, self.window, self.limit) = (Some(receiver), window, window);
+                self.receiver = Some(receiver);
+                self.window = window;
+                self.limit = window;
                 Progress::Continues
             }
             Err(_) => Progress::Failed(CallError::Failed(Failure::NotUnderstood)),

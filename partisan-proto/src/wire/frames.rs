@@ -102,7 +102,8 @@ impl Frames {
             && bytes + more <= max_bytes
             && rest.starts_with(encoded)
         {
-            (count, bytes) = (count + 1, bytes + more);
+            count += 1;
+            bytes += more;
         }
         let frames = self.split_to(bytes);
         Some(ReliableRun { destination, count, bytes, frames })

@@ -86,7 +86,8 @@ impl Addresses {
         if cx.neighbors.is_empty() {
             return cx.now + MIN_BROADCAST_INTERVAL;
         }
-        (entry.last_lookup, entry.lookups) = (Some(cx.now), entry.lookups.saturating_add(1));
+        entry.last_lookup = Some(cx.now);
+        entry.lookups = entry.lookups.saturating_add(1);
         let next = cx.now + delay(entry.lookups);
         self.sought.insert(node);
         self.broadcast_soon(cx);
@@ -132,19 +133,19 @@ impl Connections {
         &mut self,
         cx: &mut Context<'_>,
         from: Instance,
-        news: &AddressAnnouncement,
+        announcement: &AddressAnnouncement,
     ) {
-        if !self.cache_address(cx, from, &news.spec) {
+        if !self.cache_address(cx, from, &announcement.spec) {
             self.on_sign_of_life(cx, from.node);
         }
         let Some(state) = &mut self.on_demand else { return };
         let addresses = &mut state.addresses;
         let me = cx.me.instance.node;
-        for node in news.sought.iter().filter(|node| **node != me) {
+        for node in announcement.sought.iter().filter(|node| **node != me) {
             addresses.entry(cx.config, *node).last_lookup = Some(cx.now);
             addresses.sought.remove(node);
         }
-        if !news.sought.contains(&me) {
+        if !announcement.sought.contains(&me) {
             return;
         }
         if cx.me.spec.addresses().is_empty() {
@@ -169,12 +170,13 @@ impl Connections {
         if sought.is_empty() && !addresses.is_reply_due {
             return;
         }
-        let news =
+        let announcement =
             AddressAnnouncement { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) };
-        if broadcast(cx, &news) {
+        if broadcast(cx, &announcement) {
             state.counters.broadcasts += 1;
-            (addresses.is_reply_due, addresses.last_broadcast) = (false, Some(cx.now));
-            news.sought.iter().for_each(|node| _ = addresses.sought.remove(node));
+            addresses.is_reply_due = false;
+            addresses.last_broadcast = Some(cx.now);
+            announcement.sought.iter().for_each(|node| _ = addresses.sought.remove(node));
         }
         addresses.sought.retain(|node| state.demands.contains_key(node));
         if addresses.is_reply_due || !addresses.sought.is_empty() {

@@ -151,7 +151,8 @@ impl Connections {
             idle_time.filter(|(idle_time, node)| *idle_time >= min_idle_time(*node)).collect();
         idle.sort_unstable();
         for (_, node) in idle.into_iter().rev().take(count.saturating_sub(ending)) {
-            self.propose_close(cx, node, true);
+            let is_urgent = true;
+            self.propose_close(cx, node, is_urgent);
             cx.on_demand(Step::Poll(node));
         }
     }
@@ -173,7 +174,9 @@ impl Connections {
         let is_used = has_sent || self.is_needed(cx, users, node);
         let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
         if is_used {
-            (entry.used_at, entry.is_released, entry.refusals) = (cx.now, false, 0);
+            entry.used_at = cx.now;
+            entry.is_released = false;
+            entry.refusals = 0;
             entry.next_sample = entry.next_sample.min(cx.now + cx.config.on_demand.idle);
         }
         cx.now.since(entry.used_at)
@@ -232,7 +235,7 @@ impl Connections {
         // The marker may even overtake `Released`, so the entry may not exist yet.
         let entry = state.usages.entry(node).or_insert_with(|| Usage::new(cx.now));
         match entry.markers {
-            (known, count) if known == round => entry.markers.1 = count.saturating_add(1),
+            (known, count) if known == round => entry.markers = (round, count.saturating_add(1)),
             (known, _) if known < round => entry.markers = (round, 1),
             _ => {}
         }
@@ -259,7 +262,8 @@ impl Connections {
         };
         let round = *round;
         let timeout = cx.config.on_demand.timeout;
-        let arrived = if markers.0 == round { markers.1 } else { 0 };
+        let (marker_round, marker_count) = *markers;
+        let arrived = if marker_round == round { marker_count } else { 0 };
         if !ending.is_drained {
             if ending.since + timeout <= cx.now {
                 self.cancel_close(cx, node);
@@ -301,7 +305,8 @@ impl Connections {
         let Some(entry) = self.usage_of(node).filter(|entry| entry.round == round) else { return };
         entry.round += 1;
         let Some(ending) = entry.ending.take() else { return };
-        (entry.used_at, entry.is_released) = (cx.now, false);
+        entry.used_at = cx.now;
+        entry.is_released = false;
         entry.refusals = (entry.refusals + 1).min(MAX_BACKOFF_DOUBLINGS);
         for connection in ending.closed {
             cx.change(Change::LaneClosed { node, connection });

@@ -226,7 +226,8 @@ impl Connections {
     /// stopping.
     pub(super) fn fail_demands(&mut self, cx: &mut Context<'_>) {
         let Some(state) = &mut self.on_demand else { return };
-        (state.addresses, state.has_left) = (Addresses::default(), true);
+        state.addresses = Addresses::default();
+        state.has_left = true;
         cx.timers.cancel(Timer::Addresses);
         cx.timers.cancel(Timer::WantSessions);
         state.failed.keys().for_each(|node| cx.on_demand(Step::Poll(*node)));

@@ -40,7 +40,8 @@ pub(super) struct Demand {
 
 impl Demand {
     pub(super) const fn dial_at(&mut self, at: Instant) {
-        (self.next_dial, self.needs_lookup) = (at, false);
+        self.next_dial = at;
+        self.needs_lookup = false;
     }
 
     pub(super) fn on_session_ended(&mut self, now: Instant, is_agreed: bool) {

@@ -71,7 +71,8 @@ impl Connections {
         node: NodeId,
     ) {
         if let Some(dial) = self.contacts.get_mut(&contact) {
-            (dial.reached, dial.dialing) = (Some(node), None);
+            dial.reached = Some(node);
+            dial.dialing = None;
         }
         self.request_admission(cx, node);
     }
@@ -115,7 +116,8 @@ impl Connections {
             _ if self.overlay_state(node) != Some(OverlayState::AwaitingManager) => {}
             None => {
                 send(cx, node, OnDemandMessage::Admitted);
-                self.enter_overlay(cx, node, false);
+                let is_local_request = false;
+                self.enter_overlay(cx, node, is_local_request);
             }
             Some(refusal) => {
                 self.set_overlay_state(node, OverlayState::Outside);
@@ -136,7 +138,8 @@ impl Connections {
         let has_asked = self.overlay_state(node) == Some(OverlayState::AwaitingPeer);
         if has_asked && (is_wanted || !self.contacts_at(node).is_empty()) && !self.is_closing(node)
         {
-            return self.enter_overlay(cx, node, true);
+            let is_local_request = true;
+            return self.enter_overlay(cx, node, is_local_request);
         }
         self.set_overlay_state(node, OverlayState::Outside);
         send(cx, node, OnDemandMessage::Released);
@@ -178,7 +181,8 @@ impl Connections {
         else {
             return;
         };
-        (peer.last_failure, peer.failures) = (Some(error), peer.failures.saturating_add(1));
+        peer.last_failure = Some(error);
+        peer.failures = peer.failures.saturating_add(1);
         let failures = peer.failures;
         cx.notify(Notification::DialFailed { node: Some(node), error, failures });
         if core::mem::take(&mut peer.is_probed) && !peer.is_persistent {
@@ -188,14 +192,14 @@ impl Connections {
         }
     }
 
-    /// Moves a session into the overlay, and notifies the manager. `is_own` is true if this node
-    /// requested the admission.
-    fn enter_overlay(&mut self, cx: &mut Context<'_>, node: NodeId, is_own: bool) {
+    /// Moves a session into the overlay, and notifies the manager. `is_local_request` is true if
+    /// this node requested the admission.
+    fn enter_overlay(&mut self, cx: &mut Context<'_>, node: NodeId, is_local_request: bool) {
         let Some(interface::Peer { instance, spec, epoch }) = self.session_peer(node) else {
             return;
         };
         let mut contacts = self.contacts_at(node);
-        let contact = if is_own { contacts.pop() } else { None };
+        let contact = if is_local_request { contacts.pop() } else { None };
         contact.into_iter().for_each(|contact| _ = self.remove_contact(contact));
         for contact in contacts {
             self.remove_contact(contact);
@@ -231,7 +235,8 @@ impl Connections {
         let can_go_on = self.supports_on_demand(cx, node);
         let peer = self.peers.get_mut(node).filter(|peer| can_go_on || peer.dial_kind != 0);
         let Some(peer) = peer else { return false };
-        (peer.is_persistent, peer.is_probed) = (false, false);
+        peer.is_persistent = false;
+        peer.is_probed = false;
         cx.timers.cancel(Slot::membership(node).timer());
         self.leave_overlay(cx, node);
         true

@@ -26,7 +26,8 @@ impl Network {
         for id in own.into_iter().chain(peer) {
             if let Some(socket) = self.sockets.get_mut(&id) {
                 socket.unread.clear();
-                (socket.peer, socket.has_ended) = (None, true);
+                socket.peer = None;
+                socket.has_ended = true;
             }
         }
     }

@@ -223,23 +223,25 @@ impl Network {
     }
 
     fn connect(&mut self, dialer: SocketId, address: &Address) {
+        let (machine, connection) = dialer;
         let now = self.now;
         let listens =
             |index: &usize| Self::address(*index) == *address && !self[*index].is_stopped();
         let Some(listener) = (0..self.machines.len()).find(listens) else {
-            return self[dialer.0].on_connect_failed(now, dialer.1, OpenError::Refused);
+            return self[machine].on_connect_failed(now, connection, OpenError::Refused);
         };
         let acceptor = (listener, self[listener].accept(now, None));
         for (own, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
             self.sockets.insert(own, Socket { peer, ..Socket::default() });
         }
-        self[dialer.0].on_connected(now, dialer.1);
+        self[machine].on_connected(now, connection);
     }
 
     fn close(&mut self, id: SocketId) {
         let peer = self.sockets.remove(&id).and_then(|socket| socket.peer);
         if let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) {
-            (peer.peer, peer.has_ended) = (None, true);
+            peer.peer = None;
+            peer.has_ended = true;
         }
     }
 

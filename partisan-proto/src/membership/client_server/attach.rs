@@ -96,10 +96,10 @@ impl ClientServer {
         let spec = peer.spec.clone();
         let joining = peer.joining;
         out.push(Outcome::Synced { node: from });
-        let lacks_server = self.kept.len() < self.config.servers;
+        let lacks_server = self.attached_servers.len() < self.config.servers;
         let is_move = self.moves.on_synced(from, lacks_server);
         if joining || lacks_server || is_move {
-            self.kept.insert(from);
+            self.attached_servers.insert(from);
             self.attempts.0.remove(&from);
             out.push(Outcome::Keep { instance, spec });
         } else {
@@ -134,9 +134,11 @@ impl ClientServer {
     pub(super) fn apply_as_client(&mut self, out: &mut Outcomes, outcome: Outcome) {
         match &outcome {
             // A client stays connected only to the servers that it chose.
-            Outcome::Keep { instance, .. } if !self.kept.contains(&instance.node) => return,
+            Outcome::Keep { instance, .. } if !self.attached_servers.contains(&instance.node) => {
+                return;
+            }
             Outcome::Left { node } | Outcome::Forgotten { node } => {
-                self.moves.on_lost(*node, self.kept.remove(node));
+                self.moves.on_lost(*node, self.attached_servers.remove(node));
                 self.up.remove(node);
                 self.attempts.0.remove(node);
             }
@@ -157,7 +159,7 @@ impl ClientServer {
     /// Handles a lost session or a failed dial. That server is retried after an exponential backoff
     /// with jitter, while other servers are dialed immediately.
     pub(super) fn on_server_lost(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.moves.on_lost(node, self.kept.remove(&node));
+        self.moves.on_lost(node, self.attached_servers.remove(&node));
         if self.role != Role::Client {
             return;
         }
@@ -184,7 +186,7 @@ impl ClientServer {
         }
         let unsynced = |peer: &&super::Peer| peer.role == Role::Server && !peer.synced;
         let syncing = self.peers.values().filter(unsynced).count();
-        let missing = self.config.servers.saturating_sub(self.kept.len() + syncing);
+        let missing = self.config.servers.saturating_sub(self.attached_servers.len() + syncing);
         if missing == 0 {
             return;
         }
@@ -275,8 +277,10 @@ impl ClientServer {
         }
         out.push(Outcome::Referred { by: from });
         out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
-        let synced =
-            self.peers.iter().find(|(node, peer)| peer.synced && self.kept.contains(*node));
+        let synced = self
+            .peers
+            .iter()
+            .find(|(node, peer)| peer.synced && self.attached_servers.contains(*node));
         if let Some((node, _)) = synced {
             out.push(Outcome::Synced { node: *node });
         }

@@ -53,9 +53,10 @@ impl ClientServer {
         if self.role != Role::Client || !cx.config.on_demand.enabled {
             return;
         }
-        let mut kept: Vec<NodeId> = self.kept.iter().copied().collect();
-        kept.sort_unstable_by_key(|node| self.rank(*node));
-        let (chosen, replaced) = kept.split_at(kept.len().saturating_sub(self.moves.spares));
+        let mut attached_servers: Vec<NodeId> = self.attached_servers.iter().copied().collect();
+        attached_servers.sort_unstable_by_key(|node| self.rank(*node));
+        let (chosen, replaced) =
+            attached_servers.split_at(attached_servers.len().saturating_sub(self.moves.spares));
         if chosen.iter().all(|node| cx.routes.peer(*node).is_some_and(|peer| peer.is_full())) {
             replaced.iter().for_each(|node| cx.on_demand(Step::Replaced(*node)));
         }

@@ -90,7 +90,7 @@ pub struct ClientServer {
     random: Random,
     peers: OrderedMap<NodeId, Peer>,
     /// On a client: the servers that it stays connected to.
-    kept: OrderedSet<NodeId>,
+    attached_servers: OrderedSet<NodeId>,
     /// On a client: the servers that were last reported as up.
     up: OrderedSet<NodeId>,
     /// On a client: the dial state of each server.
@@ -153,7 +153,7 @@ impl ClientServer {
                 full,
                 random: Random::fork(seed, "client-server manager"),
                 peers: OrderedMap::new(),
-                kept: OrderedSet::new(),
+                attached_servers: OrderedSet::new(),
                 up: OrderedSet::new(),
                 attempts: Attempts::default(),
                 moves: Moves::default(),
@@ -467,7 +467,7 @@ impl Strategy for ClientServer {
         self.full.begin_anew(cx, &mut outcomes, removed);
         out.extend(outcomes.into_iter().filter(|outcome| !hidden.contains(outcome)));
         self.peers.clear();
-        self.kept.clear();
+        self.attached_servers.clear();
         self.up.clear();
         self.attempts = Attempts::default();
         self.moves = Moves::default();
@@ -525,7 +525,7 @@ impl Strategy for ClientServer {
     fn is_joined(&self, node: NodeId) -> bool {
         match self.role {
             Role::Server => self.full.member(node).is_some(),
-            Role::Client | Role::Other => self.kept.contains(&node),
+            Role::Client | Role::Other => self.attached_servers.contains(&node),
         }
     }
 
@@ -534,7 +534,9 @@ impl Strategy for ClientServer {
         let others = known.filter(|node| *node != self.me);
         let (active, passive) = match self.role {
             Role::Server => others.partition(|node| self.is_server(*node)),
-            Role::Client | Role::Other => others.partition(|node| self.kept.contains(node)),
+            Role::Client | Role::Other => {
+                others.partition(|node| self.attached_servers.contains(node))
+            }
         };
         Views { active, passive }
     }
@@ -548,7 +550,9 @@ impl Strategy for ClientServer {
             }
             Role::Client | Role::Other => {
                 let synced = self.peers.iter().filter(|(node, peer)| {
-                    peer.role == Role::Server && peer.synced && self.kept.contains(*node)
+                    peer.role == Role::Server
+                        && peer.synced
+                        && self.attached_servers.contains(*node)
                 });
                 // Always pick the same server for a given target, to preserve message order.
                 let servers: Vec<NodeId> = synced.map(|(node, _)| *node).collect();
@@ -571,7 +575,7 @@ impl Strategy for ClientServer {
         for (node, peer) in &self.peers {
             (node, peer.synced, peer.joining).hash(hasher);
         }
-        self.kept.hash(hasher);
+        self.attached_servers.hash(hasher);
         self.up.hash(hasher);
         self.attempts.hash(hasher);
         self.moves.hash(hasher);

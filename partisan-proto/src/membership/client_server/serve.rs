@@ -112,14 +112,14 @@ impl ClientServer {
         let up: Vec<NodeId> = self.remote_clients.keys().copied().collect();
         let down = self.servers.iter().filter(|node| !self.remote_clients.contains_key(*node));
         let down: Vec<NodeId> = down.copied().collect();
-        send_attached(cx, client, &up, true);
-        send_attached(cx, client, &down, false);
+        send_attached(cx, client, &up);
+        send_detached(cx, client, &down);
     }
 
     /// Notifies all clients that another server has connected to this one, or disconnected.
     pub(super) fn announce_server(&self, cx: &mut Context<'_>, server: NodeId, attached: bool) {
         for client in self.peers_of(Role::Client) {
-            send_attached(cx, client, &[server], attached);
+            send_clients(cx, client, &[server], attached);
         }
     }
 
@@ -128,7 +128,7 @@ impl ClientServer {
         let clients =
             self.peers.iter().filter(|(_, peer)| peer.role == Role::Client && peer.synced);
         let clients: Vec<NodeId> = clients.map(|(node, _)| *node).collect();
-        send_attached(cx, server, &clients, true);
+        send_attached(cx, server, &clients);
     }
 
     /// Notifies all other servers that clients have connected to this one, or disconnected.
@@ -142,7 +142,7 @@ impl ClientServer {
             return;
         }
         for server in self.remote_clients.keys() {
-            send_attached(cx, *server, clients, attached);
+            send_clients(cx, *server, clients, attached);
         }
     }
 
@@ -221,8 +221,20 @@ impl ClientServer {
     }
 }
 
-/// Reports to a peer that `nodes` are connected to this server, or that they are not.
-fn send_attached(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId], attached: bool) {
+/// Reports to a peer that `nodes` are connected to this server.
+fn send_attached(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId]) {
+    let attached = true;
+    send_clients(cx, peer, nodes, attached);
+}
+
+/// Reports to a peer that `nodes` are not connected to this server.
+fn send_detached(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId]) {
+    let attached = false;
+    send_clients(cx, peer, nodes, attached);
+}
+
+/// Reports to a peer whether `nodes` are connected to this server.
+fn send_clients(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId], attached: bool) {
     for nodes in nodes.chunks(MAX_SUMMARY) {
         let nodes = Bounded::from_first(nodes.iter().copied());
         cx.send(peer, ControlMessage::Star(StarMessage::Clients { nodes, attached }));

@@ -254,7 +254,8 @@ impl Discovery {
         self.lookup_at = Some(now + self.lookup_backoff);
         self.lookup_backoff = (self.lookup_backoff * 2).min(MAX_LOOKUP_BACKOFF);
         if self.failure.as_ref() != Some(&reason) {
-            (self.failure, self.is_failure_reported) = (Some(reason), false);
+            self.failure = Some(reason);
+            self.is_failure_reported = false;
             self.check_at = now;
         }
     }
@@ -314,7 +315,8 @@ impl Discovery {
         if incarnation > self.incarnation {
             self.incarnation = incarnation;
             if self.stage == Stage::Joined {
-                (self.stage, self.check_at) = (Stage::Left, Instant::ZERO);
+                self.stage = Stage::Left;
+                self.check_at = Instant::ZERO;
             }
         }
     }
@@ -322,7 +324,8 @@ impl Discovery {
     /// Resends unsupported `TryJoin` commands as `SyncJoin`, and fails joins that have timed out.
     fn continue_joins(&mut self, now: Instant, steps: &mut Vec<Step>) {
         for join in self.joins.iter_mut().filter(|join| join.command == JoinCommand::SyncDue) {
-            (join.command, join.reply_deadline) = (JoinCommand::SyncSent, now + REPLY_TIMEOUT);
+            join.command = JoinCommand::SyncSent;
+            join.reply_deadline = now + REPLY_TIMEOUT;
             let command =
                 Command::SyncJoin { contact: join.contact.clone(), deadline: JOIN_DEADLINE };
             steps.push(Step::Join { id: join.id, command });

@@ -129,6 +129,7 @@ impl AddressBook {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.entries, self.unreachable) = (VecDeque::new(), 0);
+        self.entries = VecDeque::new();
+        self.unreachable = 0;
     }
 }

@@ -319,11 +319,11 @@ impl HyParView {
     }
 
     /// Dials the contacts of earlier joins, because no other node can be reached.
-    pub(super) fn dial_old_contacts(&mut self, cx: &mut Context<'_>) {
-        if self.is_dialing_old_contacts {
+    pub(super) fn dial_fallback_contacts(&mut self, cx: &mut Context<'_>) {
+        if self.is_dialing_fallback_contacts {
             return;
         }
-        self.is_dialing_old_contacts = !self.contacts.is_empty();
+        self.is_dialing_fallback_contacts = !self.contacts.is_empty();
         for (contact, target) in (FIRST_FALLBACK_ID..).map(ContactId).zip(self.contacts.clone()) {
             let lanes = false;
             let failures = 0;
@@ -332,8 +332,8 @@ impl HyParView {
     }
 
     /// Stops dialing the contacts of earlier joins.
-    pub(super) fn stop_old_contacts(&mut self, cx: &mut Context<'_>) {
-        if core::mem::take(&mut self.is_dialing_old_contacts) {
+    pub(super) fn stop_dialing_fallback_contacts(&mut self, cx: &mut Context<'_>) {
+        if core::mem::take(&mut self.is_dialing_fallback_contacts) {
             for contact in (FIRST_FALLBACK_ID..).map(ContactId).take(MAX_CONTACTS) {
                 cx.change(Change::DropContact { contact });
             }
@@ -341,19 +341,29 @@ impl HyParView {
     }
 
     /// Whether this ID belongs to a dial of a fallback contact.
-    pub(super) const fn is_old_contact(contact: ContactId) -> bool {
+    pub(super) const fn is_fallback_contact(contact: ContactId) -> bool {
         contact.0 >= FIRST_FALLBACK_ID && !AnonymousDials::is_anonymous(contact)
     }
 
-    /// Handles a successful contact dial: an anonymous dial, a fallback contact or a current join.
-    pub(super) fn on_reached(&mut self, cx: &mut Context<'_>, contact: ContactId, node: NodeId) {
+    /// Handles a dial by address that has reached `node`. The range in which `contact` lies tells
+    /// why this node dialed.
+    pub(super) fn on_contact_reached(
+        &mut self,
+        cx: &mut Context<'_>,
+        contact: ContactId,
+        node: NodeId,
+    ) {
         if AnonymousDials::is_anonymous(contact) {
+            // An earlier dial found an unexpected node at this address, so this one accepted any.
             self.on_anonymous_dial_connected(cx, contact, node);
-        } else if Self::is_old_contact(contact) {
+        } else if Self::is_fallback_contact(contact) {
+            // This node could reach no other node, and dialed the contact of an earlier join. It
+            // rejoins there, unless the contact is a neighbor by now or a request to it is pending.
             if let Some(State::Idle | State::Draining) = self.peers.state(node) {
                 self.on_session_ready(cx, node, Purpose::Join);
             }
         } else {
+            // The dial belongs to a join that is in progress.
             self.joining.reached(contact, node);
             self.join_at(cx, node);
         }

@@ -94,13 +94,15 @@ pub struct HyParView {
     checks: Option<Box<Checks>>,
     removals: Removals,
     search: Search,
-    /// The sequence number of the last shuffle that this node sent, and the nodes in its sample.
-    last_shuffle: (u32, Vec<NodeId>),
+    /// The sequence number of the last shuffle that this node sent.
+    last_shuffle_number: u32,
+    /// The nodes in the sample of that shuffle.
+    last_shuffle_sample: Vec<NodeId>,
     joining: Joining,
     /// The contacts of earlier joins, dialed as a fallback when no other node is reachable.
     contacts: Vec<Contact>,
     /// Whether these contacts are being dialed.
-    is_dialing_old_contacts: bool,
+    is_dialing_fallback_contacts: bool,
     anonymous_dials: AnonymousDials,
     former: PreviousAddresses,
     /// The nodes that recently joined through this node, if there are any.
@@ -154,10 +156,11 @@ impl HyParView {
             checks: None,
             removals: Removals::new(config.max_removals, config.removal_memory),
             search: Search::default(),
-            last_shuffle: (0, Vec::new()),
+            last_shuffle_number: 0,
+            last_shuffle_sample: Vec::new(),
             joining: Joining::new(config.max_joins, false),
             contacts: Vec::new(),
-            is_dialing_old_contacts: false,
+            is_dialing_fallback_contacts: false,
             anonymous_dials: AnonymousDials::default(),
             former: PreviousAddresses::default(),
             join_burst: None,
@@ -244,7 +247,7 @@ impl HyParView {
             self.notify_removed_peer(cx, node);
         }
         if let Some(contact) = contact {
-            self.on_reached(cx, contact, node);
+            self.on_contact_reached(cx, contact, node);
         } else if self.joining.is_through(node) {
             self.join_at(cx, node);
         }
@@ -409,14 +412,16 @@ impl Manager for HyParView {
             Change::ContactFailed { contact, error } => {
                 if AnonymousDials::is_anonymous(*contact) {
                     self.on_anonymous_dial_failed(cx, *contact);
-                } else if !Self::is_old_contact(*contact) {
+                } else if !Self::is_fallback_contact(*contact) {
                     self.joining.failed(cx, *contact, *error);
                     if is_self_connection(*error) {
                         self.on_own_contact(cx, *contact);
                     }
                 }
             }
-            Change::ContactReached { contact, node } => self.on_reached(cx, *contact, *node),
+            Change::ContactReached { contact, node } => {
+                self.on_contact_reached(cx, *contact, *node)
+            }
             Change::ProbeFailed { node, error } => self.on_probe_failed(cx, *node, *error),
             Change::NotMember { node, upto } => self.on_not_member(cx, *node, *upto),
             Change::Outdated { refusal } => self.on_outdated(cx, *refusal),
@@ -506,7 +511,7 @@ impl Manager for HyParView {
     fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
         (self.own.incarnation, self.joined, self.ended).hash(&mut hasher);
-        (self.is_dialing_old_contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
+        (self.is_dialing_fallback_contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
         (self.unsaved, self.stored_alone).hash(&mut hasher);
         (self.last_eviction, self.last_merge, self.last_non_neighbor_shuffle).hash(&mut hasher);
         self.peers.hash(&mut hasher);
@@ -515,7 +520,7 @@ impl Manager for HyParView {
         self.checks.hash(&mut hasher);
         self.removals.hash(&mut hasher);
         self.search.hash(&mut hasher);
-        self.last_shuffle.hash(&mut hasher);
+        (self.last_shuffle_number, &self.last_shuffle_sample).hash(&mut hasher);
         self.join_burst.hash(&mut hasher);
         self.exchanges.hash(&mut hasher);
         self.stats.hash(&mut hasher);

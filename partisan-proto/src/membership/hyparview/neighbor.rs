@@ -45,8 +45,8 @@ impl HyParView {
         }
         let open = self.config.reservations.iter().map(|(tag, slots)| {
             let holders = self.peers.active().filter(|peer| peer.has(tag)).count();
-            let kept = slots.saturating_sub(holders);
-            if spec.tags().contains(tag) { 0 } else { kept }
+            let free_reserved = slots.saturating_sub(holders);
+            if spec.tags().contains(tag) { 0 } else { free_reserved }
         });
         taken + open.sum::<usize>() < self.config.active_size
     }
@@ -326,7 +326,7 @@ impl HyParView {
     }
 
     fn activate_for(&mut self, cx: &mut Context<'_>, node: NodeId, replaced: Option<NodeId>) {
-        let alone = self.is_isolated();
+        let was_isolated = self.is_isolated();
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
@@ -349,11 +349,11 @@ impl HyParView {
         self.search.failed_searches = 0;
         self.send_recent_removals(cx, node);
         // After a join burst no shuffle is needed, because the contact has just sent a sample.
-        if alone && !self.search.joined_in_burst {
+        if was_isolated && !self.search.joined_in_burst {
             self.send_shuffle(cx);
         }
-        self.stop_old_contacts(cx);
-        if alone {
+        self.stop_dialing_fallback_contacts(cx);
+        if was_isolated {
             self.start_fast_search(cx);
         }
         self.finish_joins(cx, node);

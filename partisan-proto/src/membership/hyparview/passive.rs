@@ -169,7 +169,8 @@ impl PassiveView {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.known, self.suspects) = (Vec::new(), Vec::new());
+        self.known = Vec::new();
+        self.suspects = Vec::new();
     }
 
     /// A random node for which `eligible` returns true.

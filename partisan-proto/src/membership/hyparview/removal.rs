@@ -337,7 +337,7 @@ impl HyParView {
         cx.begin_stay_after(self.ended);
         self.joined = cx.me.instance.incarnation;
         self.duplicate = None;
-        self.stop_old_contacts(cx);
+        self.stop_dialing_fallback_contacts(cx);
         cx.change(Change::Reborn { reason });
         self.reset_exchanges(cx);
         let active: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
@@ -356,7 +356,7 @@ impl HyParView {
         self.former.forget();
         self.join_burst = None;
         self.search = Default::default();
-        self.last_shuffle.1.clear();
+        self.last_shuffle_sample.clear();
         // Persist immediately, so that a restart after a crash does not restore the old views.
         self.unsaved = true;
         self.save(cx);

@@ -77,8 +77,8 @@ impl HyParView {
     /// Whether this node joined in a burst and lacks just one neighbor. It then uses a walk instead
     /// of a request.
     fn prefers_walk(&self) -> bool {
-        let alone = self.is_isolated() && self.peers.count_pending(Purpose::Fill) == 0;
-        self.search.joined_in_burst && self.missing() < self.neighbors_per_request() && !alone
+        let is_isolated = self.is_isolated() && self.peers.count_pending(Purpose::Fill) == 0;
+        self.search.joined_in_burst && self.missing() < self.neighbors_per_request() && !is_isolated
     }
 
     pub(super) fn is_isolated(&self) -> bool {
@@ -252,7 +252,7 @@ impl HyParView {
             self.joining.retry(cx, me);
         }
         if self.is_isolated() && self.search.failed_searches > 0 {
-            self.dial_old_contacts(cx);
+            self.dial_fallback_contacts(cx);
             self.dial_former_address(cx);
         }
         // Do not back off during the fast search phase, because other nodes are still joining.

@@ -48,12 +48,12 @@ impl HyParView {
         };
         let own = introduction_of_self(cx);
         let some = self.sample_views(hop);
-        self.last_shuffle.0 = self.last_shuffle.0.wrapping_add(1);
-        self.last_shuffle.1.clear();
-        self.last_shuffle.1.reserve_exact(some.len());
-        self.last_shuffle.1.extend(some.iter().map(|node| node.spec.id()));
+        self.last_shuffle_number = self.last_shuffle_number.wrapping_add(1);
+        self.last_shuffle_sample.clear();
+        self.last_shuffle_sample.reserve_exact(some.len());
+        self.last_shuffle_sample.extend(some.iter().map(|node| node.spec.id()));
         let shuffle = Shuffle {
-            number: self.last_shuffle.0,
+            number: self.last_shuffle_number,
             hops: self.config.active_walk,
             path: Bounded::from_first([self.me]),
             nodes: introductions([own].into_iter().chain(some)),
@@ -170,8 +170,8 @@ impl HyParView {
         if !reply.path.is_empty() {
             return self.send_back(cx, reply);
         }
-        let sent = match reply.number == self.last_shuffle.0 {
-            true => core::mem::take(&mut self.last_shuffle.1),
+        let sent = match reply.number == self.last_shuffle_number {
+            true => core::mem::take(&mut self.last_shuffle_sample),
             false => Vec::new(),
         };
         self.integrate(cx, reply.nodes.into(), sent);

@@ -157,7 +157,8 @@ impl Joining {
             return Ok(JoinStart::Dialed(contact));
         }
         let contact = self.joins.begin(target.clone(), cx.now)?;
-        self.dial(cx, contact, target, 0);
+        let failures = 0;
+        self.dial(cx, contact, target, failures);
         Ok(JoinStart::Dialed(contact))
     }
 
@@ -293,7 +294,8 @@ impl Joining {
         self.joins.resume(cx.now);
         for (old, contact, target) in self.joins.renew(|_| true) {
             cx.change(Change::DropContact { contact: old });
-            self.dial(cx, contact, target, 0);
+            let failures = 0;
+            self.dial(cx, contact, target, failures);
         }
     }
 

@@ -31,8 +31,8 @@ impl MembershipCommands for Pluggable {
 
     fn leave(&mut self, cx: &mut Context<'_>) {
         self.joining.cancel_all(cx, &CommandError::Join(JoinError::Cancelled));
-        let alone = self.strategy.members().len() <= 1;
-        if alone && cx.routes.peers().next().is_none() {
+        let is_only_member = self.strategy.members().len() <= 1;
+        if is_only_member && cx.routes.peers().next().is_none() {
             return;
         }
         self.strategy.leave(cx);

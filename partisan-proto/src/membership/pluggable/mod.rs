@@ -204,7 +204,7 @@ impl Pluggable {
                 Outcome::DuplicateName { spec } => self.notify_duplicate(cx, Some(&spec)),
                 Outcome::Outdated { known } => {
                     let rumor =
-                        self.rumor.get_or_insert(GossipedIncarnation { known, heard: cx.now });
+                        self.rumor.get_or_insert(GossipedIncarnation { known, heard_at: cx.now });
                     rumor.known = rumor.known.max(known);
                 }
                 Outcome::Changed => self.is_dirty = true,
@@ -397,8 +397,8 @@ impl Pluggable {
         peer: (Instance, &Arc<NodeSpec>),
         contact: Option<ContactId>,
     ) {
-        let instance = peer.0;
-        self.check_peer_moved(cx, peer.1);
+        let (instance, spec) = peer;
+        self.check_peer_moved(cx, spec);
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
         }

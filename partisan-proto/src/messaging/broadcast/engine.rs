@@ -199,7 +199,7 @@ impl Engine {
         !cx.config.broadcast.heartbeats || tree != TreeId::Shared
     }
 
-    pub(super) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    pub(super) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::NeighborUp { instance } => self.on_neighbor_up(cx, instance.node),
             Change::NeighborDown { node } => self.on_neighbor_down(cx, *node),
@@ -227,7 +227,7 @@ impl Engine {
         self.missing.on_lane_closed(node, cx.now + cx.config.broadcast.max_graft_timeout);
         self.set_graft_timer(cx);
         if self.links.contains(node) && !self.cache.is_empty() {
-            self.send_holdings(cx, node, false);
+            self.send_holdings(cx, node);
         }
         if cx.neighbors.contains(node) {
             self.schedule_control_repair(cx);
@@ -329,7 +329,7 @@ impl Engine {
         }
         self.send_all_heartbeats(cx, node);
         if !self.cache.is_empty() {
-            self.send_holdings(cx, node, false);
+            self.send_holdings(cx, node);
         }
         self.send_last_number(cx, node);
     }
@@ -353,7 +353,8 @@ impl Engine {
         self.own.clear();
         self.shared = Tree::flood(&self.links);
         let heartbeats = self.root_state.last_number;
-        (self.root_state, self.sender) = (RootState::default(), Sender::default());
+        self.root_state = RootState::default();
+        self.sender = Sender::default();
         if cx.me.instance.incarnation == Incarnation::MAX {
             // The incarnation cannot increase any further, so the sequence numbers must continue.
             self.skip_heartbeats(heartbeats);

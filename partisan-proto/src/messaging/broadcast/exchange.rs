@@ -145,7 +145,7 @@ impl Engine {
         self.exchanges.running.push(Running { exchange, handler, peer, question, deadline });
         if handler.is_none() {
             self.exchanges.may_have_lost_control = false;
-            self.send_holdings(cx, peer, true);
+            self.exchange_holdings(cx, peer);
         }
     }
 
@@ -174,13 +174,24 @@ impl Engine {
         peers.get(index).copied()
     }
 
-    /// Sends a neighbor the ranges of cached messages. `answer` asks it to reply with its own.
-    pub(super) fn send_holdings(&self, cx: &mut Context<'_>, node: NodeId, answer: bool) {
+    /// Sends a neighbor the ranges of cached messages.
+    pub(super) fn send_holdings(&self, cx: &mut Context<'_>, node: NodeId) {
+        let wants_reply = false;
+        self.send_cached_ranges(cx, node, wants_reply);
+    }
+
+    /// Sends a neighbor the ranges of cached messages, and asks it to reply with its own.
+    pub(super) fn exchange_holdings(&self, cx: &mut Context<'_>, node: NodeId) {
+        let wants_reply = true;
+        self.send_cached_ranges(cx, node, wants_reply);
+    }
+
+    fn send_cached_ranges(&self, cx: &mut Context<'_>, node: NodeId, wants_reply: bool) {
         let mut ranges = self.cache.ranges().peekable();
         let mut first = true;
         while first || ranges.peek().is_some() {
             let chunk = Bounded::from_first(ranges.by_ref().take(MAX_HOLDINGS));
-            let answer = answer && first;
+            let answer = wants_reply && first;
             first = false;
             let holdings = Holdings { answer, ranges: chunk };
             cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Holdings(holdings)));
@@ -206,7 +217,7 @@ impl Engine {
         }
         self.set_graft_timer(cx);
         if answer {
-            self.send_holdings(cx, from, false);
+            self.send_holdings(cx, from);
         } else {
             let ours = |one: &Running| one.handler.is_none() && one.peer == from;
             self.end_exchanges(cx, ExchangeOutcome::Done, ours);

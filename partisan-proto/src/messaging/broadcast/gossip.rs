@@ -279,6 +279,13 @@ impl Engine {
         run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
     }
 
+    /// Caches and forwards a run that came from no neighbor, so that none is skipped.
+    pub(super) fn forward_own_run(&mut self, cx: &mut Context<'_>, run: &Run) {
+        let via = None;
+        let known = &[];
+        self.forward_run(cx, run, via, known);
+    }
+
     /// Caches a run, and forwards it by eager push and lazy push. Skips `via`, which sent it, and
     /// the nodes in `known`, which already have it.
     pub(super) fn forward_run(

@@ -203,7 +203,8 @@ impl Engine {
         let now = cx.now;
         if let Some(tree) = self.tree_mut(id) {
             tree.lead(me, number);
-            (tree.last_heartbeat_at, tree.used) = (now, now);
+            tree.last_heartbeat_at = now;
+            tree.used = now;
         }
         self.flood(cx, id);
     }
@@ -313,7 +314,8 @@ impl Engine {
                 let now = cx.now;
                 if let Some(tree) = self.tree_mut(id) {
                     tree.follow(root, number, from, hops);
-                    (tree.last_heartbeat_at, tree.used) = (now, now);
+                    tree.last_heartbeat_at = now;
+                    tree.used = now;
                 }
                 self.flood(cx, id);
             }

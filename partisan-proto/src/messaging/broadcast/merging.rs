@@ -185,7 +185,7 @@ impl Engine {
             cx.send_in_session(node, ControlMessage::Flow(resume));
             // Start a cache exchange, because IHAVEs beyond the neighbor's quota were dropped.
             if self.links.contains(node) {
-                self.send_holdings(cx, node, true);
+                self.exchange_holdings(cx, node);
             }
         }
         self.missing.make_due(cx.now, |_, entry| {

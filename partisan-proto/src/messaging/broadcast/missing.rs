@@ -81,7 +81,8 @@ pub(super) struct Load {
 impl Load {
     /// Counts a request in the batch that is being built.
     pub(super) const fn add(&mut self) {
-        (self.outstanding, self.asked) = (self.outstanding + 1, true);
+        self.outstanding += 1;
+        self.asked = true;
     }
 }
 

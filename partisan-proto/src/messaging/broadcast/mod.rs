@@ -175,7 +175,7 @@ impl Broadcasts {
     }
 
     /// Handles a state change that another component of the node has published.
-    pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
+    pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
         let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) else {
             match change {
                 Change::Stopping => self.stopped = true,
@@ -188,7 +188,7 @@ impl Broadcasts {
             self.stopped = true;
             engine.stop(cx);
         } else {
-            engine.change(cx, change);
+            engine.on_change(cx, change);
         }
     }
 
@@ -237,14 +237,14 @@ impl Broadcasts {
     }
 
     /// Handles the application's response to a query from this component.
-    pub(crate) fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
+    pub(crate) fn on_response(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
         if let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) {
             engine.on_response(cx, id, response);
         }
     }
 
     /// Handles an expired broadcast timer.
-    pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: BroadcastTimer) {
+    pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>, timer: BroadcastTimer) {
         let Some(engine) = self.engine.as_mut() else {
             return;
         };
@@ -281,8 +281,8 @@ impl Broadcasts {
             root: tree.root.map(|root| root.node),
             parent: tree.parent,
             hops: tree.hops,
-            eager: tree.nodes(true).collect(),
-            lazy: tree.nodes(false).collect(),
+            eager: tree.eager_peers().collect(),
+            lazy: tree.lazy_peers().collect(),
         }
     }
 

@@ -75,7 +75,7 @@ impl Engine {
             let id = MessageId { origin: cx.me.instance, sequence: self.sequence };
             self.mark_seen(cx, id);
             let message = BroadcastMessage { id, hops: 0, ..message };
-            self.forward_run(cx, &[Arc::new(message)], None, &[]);
+            self.forward_own_run(cx, &[Arc::new(message)]);
         }
     }
 
@@ -92,8 +92,8 @@ impl Engine {
         if from != id.origin.node || message.stored {
             return;
         }
-        let kept = self.cache.get(id).map(|kept| hash_content(&kept));
-        let known = kept.or_else(|| self.seen.content_hash(id));
+        let cached = self.cache.get(id).map(|cached| hash_content(&cached));
+        let known = cached.or_else(|| self.seen.content_hash(id));
         if known.is_some_and(|known| known != hash_content(message)) {
             let list = Bounded::from_first([id]);
             cx.send(from, ControlMessage::Plumtree(PlumtreeMessage::NotFound(list)));

@@ -47,6 +47,10 @@ const MIN_INTERVAL: Duration = Duration::from_micros(10);
 /// The bounds on a throttled sender's wait. The minimum is the resolution of timers.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_millis(20);
+/// The hop count of a message on its way from the origin to a neighbor.
+const FIRST_HOP: u8 = 1;
+/// The frame length with which to check a lane for congestion before there is a message to send.
+const EMPTY_FRAME_LEN: usize = 0;
 
 /// How the next broadcasts of a node should be sent, as returned by
 /// [`Node::broadcast_pace`](crate::Node::broadcast_pace).
@@ -118,8 +122,9 @@ pub(super) struct Streak {
     count: usize,
     /// How many of the latest broadcasts were for the handler in `last`, up to [`MIN_STREAK`].
     same_handler_count: usize,
-    /// When a sender limited to one message per [`MIN_INTERVAL`] would have sent them all.
-    due: Instant,
+    /// When a throttled sender may continue: each broadcast adds [`MIN_INTERVAL`], up to
+    /// [`MAX_WAIT`] from now. It runs ahead of the clock while the sender exceeds that rate.
+    throttled_until: Instant,
 }
 
 impl Streak {
@@ -136,7 +141,8 @@ impl Streak {
         self.count = add(self.count, last.is_some());
         self.same_handler_count = add(self.same_handler_count, last == Some(handler));
         self.last = Some((handler, now));
-        self.due = (self.due.max(now) + MIN_INTERVAL * count as u32).min(now + MAX_WAIT);
+        self.throttled_until =
+            (self.throttled_until.max(now) + MIN_INTERVAL * count as u32).min(now + MAX_WAIT);
     }
 }
 
@@ -197,7 +203,7 @@ impl Engine {
             self.counters.delivered += count as u64;
             run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
         }
-        self.forward_run(cx, run, None, &[]);
+        self.forward_own_run(cx, run);
         match is_control(handler) {
             true => self.repair_tree_after_control(cx, &run[0]),
             false => self.maintain_trees_after_send(cx, handler),
@@ -212,17 +218,17 @@ impl Engine {
         message: (MessageId, HandlerId),
         frame: usize,
     ) -> Result<(), CommandError> {
-        let mut full = None;
+        let mut congested = None;
         for node in self.links.nodes() {
-            match self.lane(routes, node, message, 1, frame) {
-                Err(CommandError::QueueFull(node)) => full = Some(node),
+            match self.lane(routes, node, message, FIRST_HOP, frame) {
+                Err(CommandError::QueueFull(node)) => congested = Some(node),
                 _ => return Ok(()),
             }
         }
-        full.map_or(Ok(()), |node| Err(CommandError::QueueFull(node)))
+        congested.map_or(Ok(()), |node| Err(CommandError::QueueFull(node)))
     }
 
-    /// How the next messages should be sent.
+    /// Decides how the next broadcasts should be sent: singly, in a burst, or after a wait.
     pub(super) fn pace(
         &self,
         now: Instant,
@@ -235,22 +241,30 @@ impl Engine {
             return Pace::Single;
         };
         let first = MessageId { origin: me, sequence: self.sequence + 1 };
-        let until = self.streak.due;
+        // Backpressure applies only if the sender is ahead of one message per `MIN_INTERVAL`, by
+        // more than a timer can resolve, and a neighbor cannot keep up.
+        let until = self.streak.throttled_until;
         if until.since(now) > MIN_WAIT
             && let Some(node) = self.lagging_link(config, routes, (first, handler.id))
         {
             return Pace::Wait { node, until };
         }
-        // Messages of application stores and control broadcasts form no runs.
-        let is_single = self.streak.same_handler_count < MIN_STREAK
+        // A burst is sent as one unit, for one handler. That rules out a handler with a store,
+        // which validates each message, and control broadcasts, which are routed individually.
+        let must_send_singly = self.streak.same_handler_count < MIN_STREAK
             || handler.has_store()
             || is_control(handler.id);
-        if is_single || self.check_backpressure(routes, (first, handler.id), 0).is_err() {
+        // A burst cannot fail, so if all lanes are congested the sender must use single commands,
+        // which return the error.
+        if must_send_singly
+            || self.check_backpressure(routes, (first, handler.id), EMPTY_FRAME_LEN).is_err()
+        {
             return Pace::Single;
         }
-        let in_frame =
+        let max_frame_payload =
             (config.connections.max_frame as usize).saturating_sub(1 + MAX_BROADCAST_HEADER);
-        let max_payload = MAX_BURST_PAYLOAD.min(in_frame).min(handler.options.max_payload as usize);
+        let max_payload =
+            MAX_BURST_PAYLOAD.min(max_frame_payload).min(handler.options.max_payload as usize);
         Pace::Burst(Burst {
             handler: handler.id,
             first,
@@ -269,10 +283,14 @@ impl Engine {
         next: (MessageId, HandlerId),
     ) -> Option<NodeId> {
         let window = (generation(&config.broadcast) - MAX_BURST_MESSAGES) as u64;
-        let tree = self.tree(self.known_tree(true, next.0))?;
-        tree.nodes(true).find(|node| match self.lane(routes, *node, next, 1, 0) {
-            Ok(_) => self.links.get(*node).is_some_and(|link| link.unacknowledged >= window),
-            Err(error) => matches!(error, CommandError::QueueFull(_)),
+        let (next_id, _) = next;
+        let prefers_own_tree = true;
+        let tree = self.tree(self.known_tree(prefers_own_tree, next_id))?;
+        tree.eager_peers().find(|node| {
+            match self.lane(routes, *node, next, FIRST_HOP, EMPTY_FRAME_LEN) {
+                Ok(_) => self.links.get(*node).is_some_and(|link| link.unacknowledged >= window),
+                Err(error) => matches!(error, CommandError::QueueFull(_)),
+            }
         })
     }
 

@@ -61,7 +61,9 @@ impl Branch {
 
     /// Resets the per-heartbeat state when a new heartbeat starts.
     const fn reset(&mut self) {
-        (self.hops, self.duplicates, self.is_new_link) = (UNKNOWN, 0, false);
+        self.hops = UNKNOWN;
+        self.duplicates = 0;
+        self.is_new_link = false;
     }
 }
 
@@ -90,10 +92,14 @@ impl Tree {
         self.index(node).is_ok_and(|index| self.branches[index].eager)
     }
 
-    /// The eager push peers if `eager` is set, and otherwise the lazy push peers.
-    pub(super) fn nodes(&self, eager: bool) -> impl Iterator<Item = NodeId> {
-        let has_mode = move |branch: &&Branch| branch.eager == eager;
-        self.branches.iter().filter(has_mode).map(|branch| branch.node)
+    /// The eager push peers.
+    pub(super) fn eager_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.branches.iter().filter(|branch| branch.eager).map(|branch| branch.node)
+    }
+
+    /// The lazy push peers.
+    pub(super) fn lazy_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.branches.iter().filter(|branch| !branch.eager).map(|branch| branch.node)
     }
 
     /// Whether the tree has another node as its root, but this node has no parent in it. Missing
@@ -119,9 +125,12 @@ impl Tree {
     pub(super) fn promote(&mut self, node: NodeId) -> bool {
         let Some(branch) = self.branch_mut(node) else { return false };
         let was_lazy = !core::mem::replace(&mut branch.eager, true);
-        (branch.is_fallback, branch.grafted, branch.duplicates) = (false, false, 0);
+        branch.is_fallback = false;
+        branch.grafted = false;
+        branch.duplicates = 0;
         for other in self.branches.iter_mut().filter(|other| other.is_fallback) {
-            (other.eager, other.is_fallback) = (false, false);
+            other.eager = false;
+            other.is_fallback = false;
         }
         was_lazy
     }
@@ -161,12 +170,13 @@ impl Tree {
 
     /// Makes a link lazy, except for the last eager one. Returns whether it is lazy now.
     pub(super) fn demote(&mut self, node: NodeId) -> bool {
-        if self.is_eager(node) && self.nodes(true).nth(1).is_none() {
+        if self.is_eager(node) && self.eager_peers().nth(1).is_none() {
             return false;
         }
         match self.branch_mut(node) {
             Some(branch) => {
-                (branch.eager, branch.grafted) = (false, false);
+                branch.eager = false;
+                branch.grafted = false;
                 true
             }
             None => false,
@@ -176,7 +186,7 @@ impl Tree {
     /// Adds a link, and returns whether it is eager. It is eager if `flood` is set, if the tree has
     /// no root yet, or if there is no other eager link.
     pub(super) fn add(&mut self, node: NodeId, flood: bool) -> bool {
-        let eager = flood || self.root.is_none() || self.nodes(true).next().is_none();
+        let eager = flood || self.root.is_none() || self.eager_peers().next().is_none();
         if let Err(index) = self.index(node) {
             self.branches.insert(index, Branch::new(node, eager));
         }
@@ -198,7 +208,8 @@ impl Tree {
     /// Replaces a node with another one, which inherits its role.
     pub(super) fn replace(&mut self, gone: NodeId, node: NodeId) {
         let Ok(index) = self.index(gone) else {
-            self.add(node, false);
+            let flood = false;
+            self.add(node, flood);
             return;
         };
         let eager = self.branches.remove(index).eager;
@@ -212,7 +223,8 @@ impl Tree {
 
     /// Adopts a new heartbeat, and makes `from`, which delivered it first, the parent.
     pub(super) fn follow(&mut self, root: Instance, number: u64, from: NodeId, hops: u8) {
-        (self.root, self.number) = (Some(root), number);
+        self.root = Some(root);
+        self.number = number;
         self.branches.iter_mut().for_each(Branch::reset);
         self.attach(from);
         self.set_neighbor_hops(from, hops);
@@ -221,7 +233,10 @@ impl Tree {
 
     /// Makes this node the root, as the origin of the heartbeat `number`.
     pub(super) fn lead(&mut self, me: Instance, number: u64) {
-        (self.root, self.number, self.hops, self.parent) = (Some(me), number, 0, None);
+        self.root = Some(me);
+        self.number = number;
+        self.hops = 0;
+        self.parent = None;
         self.branches.iter_mut().for_each(Branch::reset);
     }
 
@@ -280,7 +295,7 @@ mod tests {
     fn a_node_that_is_not_a_link_cannot_be_promoted_or_demoted() {
         let mut tree = tree(2);
         assert!(!tree.promote(node(9)) && !tree.demote(node(9)) && !tree.is_eager(node(9)));
-        assert_eq!(tree.nodes(true).count() + tree.nodes(false).count(), 2);
+        assert_eq!(tree.eager_peers().count() + tree.lazy_peers().count(), 2);
     }
 
     #[test]

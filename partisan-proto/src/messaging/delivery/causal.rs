@@ -220,7 +220,8 @@ impl Causal {
         let Some(waiting) = found.filter(|one| one.header.after != header.after) else {
             return false;
         };
-        (waiting.header, waiting.dated) = (header, now);
+        waiting.header = header;
+        waiting.dated = now;
         true
     }
 

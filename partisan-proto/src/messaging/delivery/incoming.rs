@@ -148,7 +148,8 @@ impl Incoming {
     /// for the application's identifiers and the pending acknowledgement.
     pub(super) fn begin(&mut self, from: Instance, now: Instant) {
         if Bug::IgnoresIncarnations.is_planted() && self.from != from {
-            (self.from, self.content_hashes) = (from, ContentHashes::default());
+            self.from = from;
+            self.content_hashes = ContentHashes::default();
         }
         if self.from != from {
             let ack_pending = self.ack_pending;
@@ -403,7 +404,8 @@ impl Incoming {
                 true => latest.number < number,
                 false => (latest.number, latest.content_hash) != (number, content_hash),
             };
-            (latest.at, latest.is_from_this_session) = (at, true);
+            latest.at = at;
+            latest.is_from_this_session = true;
             if newer {
                 *latest = received;
             }

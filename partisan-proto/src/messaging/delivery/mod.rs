@@ -239,7 +239,7 @@ impl Deliveries {
         self.labels.values_mut().for_each(|causal| causal.skip(gap as u64));
     }
 
-    pub(crate) fn fire(
+    pub(crate) fn on_timer(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -254,7 +254,7 @@ impl Deliveries {
         }
     }
 
-    pub(crate) fn change(
+    pub(crate) fn on_change(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -293,7 +293,7 @@ impl Deliveries {
             }
             Change::Partitioned => {
                 let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
-                peers.into_iter().for_each(|node| self.drained(cx, transport, node));
+                peers.into_iter().for_each(|node| self.on_drained(cx, transport, node));
             }
             Change::Stopping => self.end(cx, &CommandError::Stopping),
             Change::Reborn { .. } => self.end(cx, &CommandError::Left),

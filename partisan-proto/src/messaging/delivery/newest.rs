@@ -163,7 +163,8 @@ impl Newest {
             // This sequence number was never sent, so this node was restored from a VM snapshot.
             // Renumber the message, because the receiver would discard it as old.
             self.last = self.last.max(upto) + 1;
-            (known.newest.0, known.renumbered) = (self.last, true);
+            known.newest.0 = self.last;
+            known.renumbered = true;
             known.unacknowledged.clear();
             self.unsent.insert(place);
             return true;

@@ -246,9 +246,9 @@ impl Deliveries {
         // Monotonic messages wait for a disconnected node while it is known, so poll for that. If
         // no session on demand opens, they are dropped `expire_after` after the last one was
         // accepted.
-        let kept = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
-        let kept = kept.filter(|_| cx.routes.session(to).is_none());
-        let next_poll = kept.map(|outgoing| {
+        let waiting = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
+        let waiting = waiting.filter(|_| cx.routes.session(to).is_none());
+        let next_poll = waiting.map(|outgoing| {
             // Every attempt to open a session on demand runs this, and must not postpone the poll.
             let age =
                 outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
@@ -394,7 +394,7 @@ impl Deliveries {
     }
 
     /// Resumes sending after a lane to `node` has drained.
-    pub(crate) fn drained(
+    pub(crate) fn on_drained(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,

@@ -72,7 +72,8 @@ impl ReceiveOrder {
             return if may_open { ReceivePath::Wait(self.last) } else { ReceivePath::Loop };
         }
         if handled >= self.barrier {
-            (self.barrier, self.followers) = (0, 0);
+            self.barrier = 0;
+            self.followers = 0;
             ReceivePath::Fast
         } else if self.followers < FOLLOWERS_MAX {
             self.followers += 1;

@@ -30,7 +30,7 @@ impl World {
         self.net.link(a, b);
         for (one, other) in [(a, b), (b, a)] {
             let change = Change::NeighborUp { instance: instance(other) };
-            self.step(one, |partitions, cx| partitions.change(cx, &change));
+            self.step(one, |partitions, cx| partitions.on_change(cx, &change));
         }
         self.settle();
     }
@@ -215,7 +215,7 @@ fn a_new_incarnation_is_in_no_partition() {
     let mut world = World::linked(2, &line(2));
     let partition = world.inject(0, 0);
     let reborn = Change::Reborn { reason: CloseReason::Left };
-    world.step(0, |partitions, cx| partitions.change(cx, &reborn));
+    world.step(0, |partitions, cx| partitions.on_change(cx, &reborn));
     assert!(world.reached().is_empty());
     assert_eq!(world.check(0, 1), Ok(()));
     assert_eq!(
@@ -256,7 +256,7 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
     let spec = spec(1);
     let epoch = Epoch(2);
     let up = Change::PeerUp { instance, spec, epoch, contact: None };
-    world.step(0, |partitions, cx| partitions.change(cx, &up));
+    world.step(0, |partitions, cx| partitions.on_change(cx, &up));
     world.settle();
     assert!(world.reached().is_empty());
 }

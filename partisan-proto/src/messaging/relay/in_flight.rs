@@ -59,9 +59,9 @@ impl InFlight {
     /// Removes and returns the publications that may have been lost with a relay.
     pub(super) fn take(&mut self, now: Instant, hop: NodeId) -> Vec<InTransit> {
         let recent = self.entries.drain(..).filter(|entry| now <= entry.expires_at);
-        let (lost, kept): (VecDeque<_>, _) = recent.partition(|entry| entry.hop == hop);
-        self.bytes = kept.iter().map(|entry| entry.transit.payload.len()).sum();
-        self.entries = kept;
+        let (lost, remaining): (VecDeque<_>, _) = recent.partition(|entry| entry.hop == hop);
+        self.bytes = remaining.iter().map(|entry| entry.transit.payload.len()).sum();
+        self.entries = remaining;
         lost.into_iter().map(|entry| entry.transit).collect()
     }
 }

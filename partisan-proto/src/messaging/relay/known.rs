@@ -79,7 +79,8 @@ impl Known {
         // Only the newest message may replace the next hop. Each hop on a path has then seen a
         // sequence number at least as high as the hop before it, which rules out loops.
         if novelty == Novelty::New && (id.sequence == entry.seen.newest || entry.via.is_none()) {
-            (entry.via, entry.last_flood) = (Some(from), None);
+            entry.via = Some(from);
+            entry.last_flood = None;
         }
         novelty
     }
@@ -111,7 +112,8 @@ impl Known {
     ) {
         let entry = self.entry(node, bounds);
         if entry.via.is_none() || entry.last_flood == Some(flood) {
-            (entry.via, entry.last_flood) = (Some(via), None);
+            entry.via = Some(via);
+            entry.last_flood = None;
         }
     }
 
@@ -125,7 +127,8 @@ impl Known {
         let entry = self.entry(id.origin.node, bounds);
         let number = (id.origin.incarnation, id.sequence);
         if number > entry.broadcast || entry.broadcast_via.is_none() {
-            (entry.broadcast, entry.broadcast_via) = (number, Some(via));
+            entry.broadcast = number;
+            entry.broadcast_via = Some(via);
         }
     }
 
@@ -150,7 +153,8 @@ impl Known {
     /// Removes the path to a node, whichever it is.
     pub(crate) fn clear_next_hop(&mut self, node: NodeId) {
         if let Some(entry) = self.nodes.get_mut(&node) {
-            (entry.via, entry.broadcast_via) = (None, None);
+            entry.via = None;
+            entry.broadcast_via = None;
         }
     }
 

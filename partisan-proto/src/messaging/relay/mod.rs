@@ -115,8 +115,10 @@ pub(crate) struct Relay {
     in_flight: InFlight,
     /// The most recently forwarded unicast messages, each with its next hop.
     forwarded: VecDeque<(RelayId, NodeId)>,
-    /// The rate limiter for notices: the start of the current second, and the count sent in it.
-    notices_sent: (Instant, u32),
+    /// The start of the current one-second window of the rate limit on notices.
+    notice_window_start: Instant,
+    /// How many notices were sent in that window.
+    notices_sent: u32,
     counters: RelayCounters,
 }
 
@@ -172,7 +174,7 @@ impl Relay {
     }
 
     /// Handles a relayed message from a peer, which came on a lane of this channel.
-    pub(crate) fn arrived(
+    pub(crate) fn on_frame(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -378,8 +380,8 @@ impl Relay {
             let unsent = outcome.is_err();
             let flooded = true;
             let queued = Queued { unsent, ..Queued::new(cx.now, transit, flooded, closed) };
-            let kept = self.wait(cx, queued);
-            outcome = outcome.or(kept);
+            let queue_outcome = self.wait(cx, queued);
+            outcome = outcome.or(queue_outcome);
         }
         match (outcome, failed) {
             (Err(_), Some(error)) => Err(error),
@@ -519,21 +521,22 @@ impl Relay {
 
     /// Sends a notice towards the origin of a message, up to `notices_per_second`.
     fn send_notice(&mut self, cx: &mut Context<'_>, origin: NodeId, message: RelayMessage) {
-        if cx.now.since(self.notices_sent.0) >= Duration::from_secs(1) {
-            self.notices_sent = (cx.now, 0);
+        if cx.now.since(self.notice_window_start) >= Duration::from_secs(1) {
+            self.notice_window_start = cx.now;
+            self.notices_sent = 0;
         }
         let Some(via) = self.known.next_hop(origin) else {
             return;
         };
-        if self.notices_sent.1 >= cx.config.relay.notices_per_second {
+        if self.notices_sent >= cx.config.relay.notices_per_second {
             self.counters.unsaid += 1;
         } else if cx.send(via, ControlMessage::Relay(message)) {
-            self.notices_sent.1 += 1;
+            self.notices_sent += 1;
         }
     }
 
     /// Handles a change from another component.
-    pub(crate) fn change(
+    pub(crate) fn on_change(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -580,7 +583,7 @@ impl Relay {
         self.known.hash(hasher);
         self.waiting.hash(hasher);
         self.forwarded.hash(hasher);
-        self.notices_sent.hash(hasher);
+        (self.notice_window_start, self.notices_sent).hash(hasher);
     }
 }
 

@@ -130,7 +130,7 @@ impl World {
         let sender = self.net.instance(from);
         self.step(to, |relay, cx, transport| match frame {
             Frame::Relayed { header, payload } => {
-                relay.arrived(cx, transport, (sender.node, ChannelId::DEFAULT), *header, payload);
+                relay.on_frame(cx, transport, (sender.node, ChannelId::DEFAULT), *header, payload);
             }
             Frame::Control(ControlMessage::Relay(message)) => {
                 relay.receive(cx, sender, message);
@@ -162,7 +162,7 @@ impl World {
     }
 
     /// Checks that no message crossed a connection twice in one direction.
-    fn check_edges(&self) {
+    fn assert_no_duplicate_sends(&self) {
         let sent = self.sent();
         assert_eq!(BTreeSet::from_iter(&sent).len(), sent.len(), "{sent:?}");
     }
@@ -192,7 +192,7 @@ fn a_message_travels_one_hop_more_than_its_ttl() {
             let (at, from, _) = &world.delivered[0];
             assert_eq!((*at, *from), (count - 1, id(0)), "the sender is the origin");
         }
-        world.check_edges();
+        world.assert_no_duplicate_sends();
     }
 }
 
@@ -245,7 +245,7 @@ fn a_flood_in_a_clique_crosses_each_edge_once_each_way_and_delivers_once() {
     let mut world = World::with(7, &edges, &Config { manager, ..Config::default() });
     world.send(0, 6, "hello").unwrap();
     assert_eq!(world.texts(6), ["hello"]);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
     assert!(world.transmissions() <= 2 * edges.len());
     // A node forwards only the first copy.
     assert_eq!(
@@ -282,7 +282,7 @@ fn a_message_that_loops_back_takes_the_updated_path() {
     world.relays[1].known.learn(id(5), id(4), bounds);
     world.settle();
     assert_eq!((world.texts(5), &world.failed[..]), (vec!["on time"], &[][..]));
-    world.check_edges();
+    world.assert_no_duplicate_sends();
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn no_copy_returns_to_its_sender_or_origin() {
     assert!(sent.iter().all(|(from, to, id)| !sent.contains(&(*to, *from, *id))
         || !sent.contains(&(*from, *to, *id))
         || (*from, *to) != (1, 0)));
-    world.check_edges();
+    world.assert_no_duplicate_sends();
     assert!(world.delivered.is_empty());
 }
 
@@ -305,7 +305,7 @@ fn copies_on_both_sides_of_a_ring_cause_one_delivery() {
         let target = count / 2;
         world.send(0, target, "hello").unwrap();
         assert_eq!(world.texts(target).len(), usize::from(target <= 6), "{count} nodes");
-        world.check_edges();
+        world.assert_no_duplicate_sends();
         let at_target = world.counters(target);
         if count % 2 == 0 && target <= 6 {
             assert_eq!(at_target.duplicates, 1, "the copy on the other side");
@@ -351,7 +351,7 @@ fn a_flood_finds_a_new_path_after_the_old_one_is_lost() {
     assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)], "the sender is notified");
     world.send(0, 2, "by 3 and 4").unwrap();
     assert_eq!(world.texts(2), ["by 1", "by 3 and 4"]);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_message_in_a_loop_stops_and_its_sender_is_notified() {
     world.send_to(0, id(4), "nowhere").unwrap();
     assert_eq!(world.transmissions(), 4, "0 to 1 to 2 to 3 to 1");
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
 }
 
 #[test]
@@ -402,7 +402,7 @@ fn a_stale_path_is_invalidated_after_one_lost_message() {
     world.send(0, 5, "by 4").unwrap();
     world.send(0, 5, "by 4 alone").unwrap();
     assert_eq!(world.texts(5), ["by 1", "by 4", "by 4 alone"]);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
 }
 
 #[test]
@@ -540,7 +540,7 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
     world.send(2, 0, "2").unwrap();
     assert_eq!(world.relays[0].known.next_hop(id(2)), Some(id(1)));
     let reborn = Change::Reborn { reason: CloseReason::Left };
-    world.step(0, |relay, cx, transport| relay.change(cx, transport, &reborn));
+    world.step(0, |relay, cx, transport| relay.on_change(cx, transport, &reborn));
     assert_eq!(world.relays[0].known.next_hop(id(2)), None);
     let header = RelayHeader {
         id: RelayId { origin: id(2), incarnation: Incarnation(1), sequence: 1 },

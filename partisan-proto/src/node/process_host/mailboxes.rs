@@ -219,7 +219,8 @@ impl ProcessHost {
         let key = Key::Process(process);
         if let Some(mailbox) = self.mailboxes.all.get_mut(&key) {
             mailbox.entries.push_front(Entry::Other(Input::Signal(Offer::ROOM)));
-            self.on_entry(key, false);
+            let is_first = false;
+            self.on_entry(key, is_first);
         }
     }
 

@@ -175,7 +175,8 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn begin(&mut self, cx: &mut ActorContext<'_>, starter: Option<ReplyTo>) {
-        (self.phase, self.since) = (Phase::Beginning, cx.now());
+        self.phase = Phase::Beginning;
+        self.since = cx.now();
         self.parent = starter.map(|starter| starter.caller());
         self.starter = starter.map(Box::new);
         cx.trace_start(starter);
@@ -347,7 +348,8 @@ impl<E: Engine> Behaviour<E> {
         let RequestKind::Call(call) = envelope::request_kind(payload) else {
             return self.refuse(cx, reply_to, None);
         };
-        self.trace_typed(cx, true, call);
+        let is_call = true;
+        self.trace_typed(cx, is_call, call);
         self.statistics.calls += 1;
         match self.engine.call(cx, reply_to, call) {
             Ok(flow) => self.apply_flow(cx, flow),
@@ -378,7 +380,8 @@ impl<E: Engine> Behaviour<E> {
         let Some(cast) = envelope::as_cast(payload) else {
             return false;
         };
-        self.trace_typed(cx, false, cast);
+        let is_call = false;
+        self.trace_typed(cx, is_call, cast);
         self.statistics.casts += 1;
         match self.engine.cast(cx, cast) {
             Ok(flow) => self.apply_flow(cx, flow),
@@ -404,9 +407,9 @@ impl<E: Engine> Behaviour<E> {
         self.apply_flow(cx, flow);
     }
 
-    fn trace_typed(&self, cx: &mut ActorContext<'_>, call: bool, payload: &[u8]) {
-        let kind = if call { TraceEvent::Call } else { TraceEvent::Cast };
-        self.trace(cx, || self.engine.describe(call, payload).map(kind));
+    fn trace_typed(&self, cx: &mut ActorContext<'_>, is_call: bool, payload: &[u8]) {
+        let kind = if is_call { TraceEvent::Call } else { TraceEvent::Cast };
+        self.trace(cx, || self.engine.describe(is_call, payload).map(kind));
     }
 
     fn trace(&self, cx: &mut ActorContext<'_>, event: impl FnOnce() -> Option<TraceEvent>) {

@@ -317,7 +317,8 @@ impl<D: CallDriver> Calls<D> {
         let server = process_of(&servant);
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
         let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
-        if self.begin(reply_to, call, fault, false).is_some() {
+        let is_for_library = false;
+        if self.begin(reply_to, call, fault, is_for_library).is_some() {
             self.store_trace(reply_to, self.0.trace());
             self.serve(Request { reply_to, servant, payload });
         }
@@ -423,7 +424,8 @@ impl<D: CallDriver> Calls<D> {
         let caller = Some(caller);
         let wait = Wait::EXEMPT;
         let call = OpenCall { caller, route: None, server: None, deadline: None, wait };
-        self.begin(address, call, Some(error), false);
+        let is_for_library = false;
+        self.begin(address, call, Some(error), is_for_library);
     }
 
     #[inline]

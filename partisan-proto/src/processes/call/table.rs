@@ -310,7 +310,8 @@ impl<C> CallTable<C> {
         let wait = Wait { stage: Stage::Refused, ..Wait::EXEMPT };
         let call = OpenCall { route: None, server: None, deadline: Some(deadline), wait, ..call };
         self.open.insert(address, call);
-        (self.made, self.local) = (self.made + 1, self.local + 1);
+        self.made += 1;
+        self.local += 1;
         Refused::Later(deadline)
     }
 

@@ -126,7 +126,8 @@ impl Handlers {
         self.notify_observer(|observer| observer.on_end());
         self.is_observed = false;
         if let Some(traces) = &mut self.traces {
-            (traces.inherited, traces.chosen) = (None, None);
+            traces.inherited = None;
+            traces.chosen = None;
         }
     }
 

@@ -342,7 +342,8 @@ impl Output {
             && let Some(&place) = state.queues.heads.back()
             && let Some(effect) = state.queues.get(place)
         {
-            state.retries.wait_for_lane(place, effect, false);
+            let is_awaited = false;
+            state.retries.wait_for_lane(place, effect, is_awaited);
         }
     }
 
@@ -351,7 +352,8 @@ impl Output {
         if let Some(state) = &mut self.state
             && let Some(effect) = state.queues.get(place)
         {
-            state.retries.wait_for_lane(place, effect, true);
+            let is_awaited = true;
+            state.retries.wait_for_lane(place, effect, is_awaited);
         }
     }
 

@@ -227,8 +227,9 @@ impl EffectQueues {
     /// The head of a queue. `None` for a [`Receiver::All`] queue while the node's other queues are
     /// not empty.
     fn head(&self, queue: QueueId) -> Option<Place> {
-        let others = QueueId(queue.0, Receiver::Inbox)..queue;
-        if queue.1 == Receiver::All && self.loads.range(others).next().is_some() {
+        let QueueId(node, receiver) = queue;
+        let others = QueueId(node, Receiver::Inbox)..queue;
+        if receiver == Receiver::All && self.loads.range(others).next().is_some() {
             return None;
         }
         let (first, _) = self.effects.range(Place { queue, position: 0 }..).next()?;

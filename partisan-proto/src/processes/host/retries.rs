@@ -44,7 +44,8 @@ impl Retries {
     pub(super) fn defer_if_behind(&mut self, place: Place, effect: &Effect) -> bool {
         let is_behind = self.is_behind(place.position, effect);
         if is_behind {
-            self.wait_for_lane(place, effect, false);
+            let is_awaited = false;
+            self.wait_for_lane(place, effect, is_awaited);
         }
         is_behind
     }

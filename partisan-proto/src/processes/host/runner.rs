@@ -328,7 +328,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         let actor = &mut *self.actor;
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
-        (cx.clock, cx.runs) = (Some(&self.clock), self.runs.as_deref());
+        cx.clock = Some(&self.clock);
+        cx.runs = self.runs.as_deref();
         cx.rtt = self.rtt.as_ref();
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);

@@ -128,7 +128,7 @@ impl Backpressure {
     ) -> bool {
         let node = sender.node;
         let known =
-            self.paused.iter_mut().find(|paused| (paused.0.node, paused.1) == (node, receiver));
+            self.paused.iter_mut().find(|(paused, by)| (paused.node, *by) == (node, receiver));
         let before = known.map(|(known, _)| mem::replace(known, sender));
         flow.with(|flow| {
             if before.is_none() {

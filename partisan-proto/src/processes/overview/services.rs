@@ -224,7 +224,8 @@ impl Losses {
         self.missed = self.missed.saturating_add(missed);
         self.gaps = self.gaps.saturating_add(gaps);
         let entry = self.by_topic.entry(topic.into()).or_insert((now, 0, 0));
-        *entry = (now, entry.1.saturating_add(missed), entry.2.saturating_add(gaps));
+        let (_, topic_missed, topic_gaps) = *entry;
+        *entry = (now, topic_missed.saturating_add(missed), topic_gaps.saturating_add(gaps));
         if self.by_topic.len() > MAX_LOSSES {
             let oldest = self.by_topic.iter().min_by_key(|(_, entry)| **entry);
             let oldest = oldest.map(|(name, _)| name.clone());

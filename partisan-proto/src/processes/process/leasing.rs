@@ -254,7 +254,8 @@ impl Server {
         if mail.messages.is_empty() && mail.routes.is_empty() && mail.name.is_none() {
             return;
         }
-        (self.receiving, self.bytes) = (None, 0);
+        self.receiving = None;
+        self.bytes = 0;
         let payload = write_whole(&mail).unwrap_or_default();
         cx.act(Action::Signal { process: self.process, signal: Signal::Timer { number, payload } });
     }

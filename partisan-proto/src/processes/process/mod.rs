@@ -168,7 +168,8 @@ impl Processes {
         }
         let process = self.id(cx, serial);
         if let Some(MonitorId { owner, number }) = monitor {
-            self.monitor(cx, MonitorId { owner, number }, process.into(), Lane::default(), 0);
+            let tag = 0;
+            self.monitor(cx, MonitorId { owner, number }, process.into(), Lane::default(), tag);
         }
         if let Some(parent) = link {
             self.link(cx, parent, process);
@@ -492,7 +493,11 @@ impl Processes {
 
     /// Fires a timer. If its target is its owner, delivers a timer signal. Otherwise returns the
     /// message to send.
-    pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<DelayedMessage> {
+    pub(crate) fn on_timer(
+        &mut self,
+        cx: &mut Context<'_>,
+        timer: TimerId,
+    ) -> Option<DelayedMessage> {
         let late = self.timers.take(timer)?;
         let DelayedMessage { target, payload } = late;
         let to_itself = matches!(&target, Target::Process(process)

@@ -55,10 +55,11 @@ impl Processes {
         let Some(target) = self.resolve(target) else {
             return Some(ExitReason::NoProcess);
         };
+        let (watcher_node, monitor) = watcher;
         // Monitors on helpers are exempt from the limit too, because each keyed server monitors its
         // shard.
-        let is_exempt = watcher.0 == cx.me.instance.node
-            && (self.is_of_library(watcher.1.owner) || self.is_helper(target));
+        let is_exempt = watcher_node == cx.me.instance.node
+            && (self.is_of_library(monitor.owner) || self.is_helper(target));
         let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
         let added = self.watchers.add(watcher, target, lane, limit);
         (!added).then(|| self.limits.on_reached(cx, Limit::Monitors))

@@ -40,7 +40,8 @@ impl<'a> ActorContext<'a> {
     /// If this is called again, the first `kind` is kept.
     pub(crate) fn defer_requests(&mut self, kind: ServerKind) {
         if let Some(callers) = self.callers.as_mut().filter(|callers| !callers.is_deferring) {
-            (callers.is_deferring, callers.serving.kind) = (true, kind);
+            callers.is_deferring = true;
+            callers.serving.kind = kind;
         }
     }
 

@@ -12,7 +12,7 @@ use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpe
 use crate::wire::ProcessMessage;
 
 impl Processes {
-    pub(crate) fn change(
+    pub(crate) fn on_change(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -44,7 +44,7 @@ impl Processes {
     }
 
     /// Sends the `Down` signals for a peer that were waiting for a congested lane.
-    pub(crate) fn drained(
+    pub(crate) fn on_drained(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,

@@ -171,12 +171,12 @@ impl<K, V> OrderedMap<K, V> {
         if self.chunks[at.chunk].len() == MAX_CHUNK {
             // When appending, start a new chunk, so that ascending keys leave full chunks behind.
             let is_last = at == Position { chunk: self.chunks.len() - 1, entry: MAX_CHUNK };
-            let kept = if is_last { MAX_CHUNK } else { MAX_CHUNK / 2 };
-            let mut upper = self.chunks[at.chunk].split_off(kept);
-            upper.reserve_exact(kept);
+            let lower_len = if is_last { MAX_CHUNK } else { MAX_CHUNK / 2 };
+            let mut upper = self.chunks[at.chunk].split_off(lower_len);
+            upper.reserve_exact(lower_len);
             self.chunks.insert(at.chunk + 1, upper);
-            if at.entry >= kept {
-                at = Position { chunk: at.chunk + 1, entry: at.entry - kept };
+            if at.entry >= lower_len {
+                at = Position { chunk: at.chunk + 1, entry: at.entry - lower_len };
             }
         }
         let chunk = &mut self.chunks[at.chunk];

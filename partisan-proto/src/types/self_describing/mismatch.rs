@@ -86,7 +86,8 @@ pub fn read_or_explain<'de, T: DeserializeOwned, D: Deserializer<'de>>(
         }
 
         fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Self::Value, E> {
-            super::read(bytes, false).map(Ok).or_else(|mismatch| {
+            let is_in_wrapper = false;
+            super::read(bytes, is_in_wrapper).map(Ok).or_else(|mismatch| {
                 let explanation = Explanation::new(bytes, type_name::<T>(), mismatch);
                 explanation
                     .map(|it| Err(it.reason))

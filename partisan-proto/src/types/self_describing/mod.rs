@@ -133,7 +133,8 @@ impl<T: DeserializeOwned> SelfDescribing<T> {
     pub fn read(payload: &[u8]) -> Result<Self, SelfDescribingError> {
         let content = super::read_whole::<Content<'_>>(payload);
         let Content(message) = content.map_err(|_| SelfDescribingError::NotSelfDescribing)?;
-        read(message, false).map(Self).map_err(Mismatch::into_error)
+        let is_in_wrapper = false;
+        read(message, is_in_wrapper).map(Self).map_err(Mismatch::into_error)
     }
 }
 
@@ -170,7 +171,8 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
             }
 
             fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<T, E> {
-                read(bytes, false).map_err(E::custom)
+                let is_in_wrapper = false;
+                read(bytes, is_in_wrapper).map_err(E::custom)
             }
         }
 

@@ -82,7 +82,8 @@ impl<'de> Input<'de> {
     /// outer `Some` itself.
     fn enter_some(&mut self, expects_option: bool) -> bool {
         let offset = self.form.cbor.len() - self.rest.len();
-        let entered = if self.entered.0 == offset { self.entered.1 } else { 0 };
+        let (last_offset, last_entered) = self.entered;
+        let entered = if last_offset == offset { last_entered } else { 0 };
         let mut left = somes_at(&self.form.somes, offset).iter().rev().skip(entered);
         let Some(skipped) = left.position(|some| expects_option || !some.holds_option) else {
             return false;

@@ -388,12 +388,13 @@ impl Strategy for Full {
         peer: (Instance, &Arc<NodeSpec>),
         _joining: bool,
     ) {
-        let node = peer.0.node;
+        let (instance, _) = peer;
+        let node = instance.node;
         let membership = cx.routes.membership_connection(node);
         let is_dialer = membership.is_some_and(|connection| connection.is_dialled());
         let session = Session { is_dialer, since: cx.now, ..Session::default() };
         self.sessions.insert(node, session);
-        self.on_session_opened(cx, peer.0);
+        self.on_session_opened(cx, instance);
         self.send_entries(cx, node, &[self.me]);
         if is_dialer {
             self.send_digest(cx, node);

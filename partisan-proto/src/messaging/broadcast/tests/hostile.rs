@@ -60,12 +60,12 @@ fn a_peer_that_is_not_a_neighbor_cannot_change_the_tree() {
 #[test]
 fn a_payload_from_a_non_neighbor_is_delivered_without_changing_the_tree() {
     let mut net = line();
-    let before: Vec<_> = net.peers[1].engine().shared.nodes(true).collect();
+    let before: Vec<_> = net.peers[1].engine().shared.eager_peers().collect();
     let forged = message(99, 1);
     net.forge_message(3, 1, forged.clone());
     net.advance(Duration::from_secs(1));
     assert_eq!(net.receivers(forged.id), [0, 1, 2]);
-    assert_eq!(net.peers[1].engine().shared.nodes(true).collect::<Vec<_>>(), before);
+    assert_eq!(net.peers[1].engine().shared.eager_peers().collect::<Vec<_>>(), before);
 }
 
 #[test]

@@ -146,13 +146,13 @@ impl Net {
             if let Change::Measure { node } = change {
                 measured.push(node);
             }
-            self.peers[number].broadcasts.change(&mut cx, &change);
+            self.peers[number].broadcasts.on_change(&mut cx, &change);
         }
         self.perform(number);
         for node in measured {
             let span = self.delay_between(number, self.number(node)) * 2;
             self.run(number, |broadcasts, cx| {
-                broadcasts.change(cx, &Change::RoundTrip { node, span })
+                broadcasts.on_change(cx, &Change::RoundTrip { node, span })
             });
         }
         self.check(number);
@@ -221,7 +221,7 @@ impl Net {
         self.empty_lanes(a, b);
         for (one, other) in [(a, b), (b, a)] {
             let closed = Change::LaneClosed { node: self.id(other), connection: lane(other) };
-            self.run(one, |broadcasts, cx| broadcasts.change(cx, &closed));
+            self.run(one, |broadcasts, cx| broadcasts.on_change(cx, &closed));
         }
     }
 
@@ -270,7 +270,7 @@ impl Net {
     }
 
     pub(super) fn answer(&mut self, node: usize, id: QuestionId, response: Response) {
-        self.run(node, |broadcasts, cx| broadcasts.answered(cx, id, response));
+        self.run(node, |broadcasts, cx| broadcasts.on_response(cx, id, response));
     }
 
     /// Injects a Plumtree message at node `to`, as if `from` had sent it.
@@ -321,7 +321,7 @@ impl Net {
                 Some(Due::Frame(frame)) => self.arrive(frame),
                 Some(Due::Timer { node, timer }) => {
                     let Timer::Broadcast(own) = timer else { panic!("{timer:?}") };
-                    self.run(node, |broadcasts, cx| broadcasts.fire(cx, own));
+                    self.run(node, |broadcasts, cx| broadcasts.on_timer(cx, own));
                     let again = self.nodes[node].timers.due(timer);
                     assert!(again.is_none_or(|at| at > self.now), "{timer:?} is set to now again");
                 }
@@ -338,7 +338,7 @@ impl Net {
         let links: Vec<_> = engine.links.nodes().collect();
         for id in engine.tree_ids() {
             let tree = engine.tree(id).unwrap();
-            let mut both: Vec<_> = tree.nodes(true).chain(tree.nodes(false)).collect();
+            let mut both: Vec<_> = tree.eager_peers().chain(tree.lazy_peers()).collect();
             both.sort_unstable();
             assert_eq!(both, links, "each link of node {number} must be eager or lazy");
             assert!(tree.parent.is_none_or(|parent| tree.is_eager(parent)), "a lazy parent");

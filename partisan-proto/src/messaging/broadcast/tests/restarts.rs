@@ -59,7 +59,7 @@ fn a_node_that_left_and_joined_again_forwards_known_messages() {
     net.disconnect(0, 1);
     net.nodes[1].me.instance.incarnation = Incarnation(2);
     net.run(1, |broadcasts, cx| {
-        broadcasts.change(cx, &Change::Reborn { reason: CloseReason::Left })
+        broadcasts.on_change(cx, &Change::Reborn { reason: CloseReason::Left })
     });
     net.connect_all(&[(0, 1), (1, 2)]);
     net.advance(Duration::from_secs(2));
@@ -77,7 +77,7 @@ fn numbers_do_not_repeat_when_the_incarnation_cannot_grow() {
     net.advance(ms(500));
     net.disconnect(0, 1);
     net.run(0, |broadcasts, cx| {
-        broadcasts.change(cx, &Change::Reborn { reason: CloseReason::Left })
+        broadcasts.on_change(cx, &Change::Reborn { reason: CloseReason::Left })
     });
     net.connect(0, 1);
     let second = net.broadcast(0);

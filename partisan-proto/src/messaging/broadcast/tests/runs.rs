@@ -184,10 +184,10 @@ fn outcome(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
-fn receiving_a_batch_is_equivalent_to_receiving_its_messages_singly(
+    fn receiving_a_batch_is_equivalent_to_receiving_its_messages_singly(
         steps in proptest::collection::vec(step(), 1..60),
         announced in 1..40_u64,
-batch_len in 2..60_usize,
+        batch_len in 2..60_usize,
     ) {
         let mut last = 0_u64;
         let next = |(origin, distance, hops)| {
@@ -196,6 +196,8 @@ batch_len in 2..60_usize,
             Arc::new(BroadcastMessage { hops, payload, ..message(origin, last) })
         };
         let messages: Vec<_> = steps.into_iter().map(next).collect();
-prop_assert_eq!(outcome(&messages, announced, batch_len), outcome(&messages, announced, 1));
+        let batched = outcome(&messages, announced, batch_len);
+        let one_by_one = outcome(&messages, announced, 1);
+        prop_assert_eq!(batched, one_by_one);
     }
 }

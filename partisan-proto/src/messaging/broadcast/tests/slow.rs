@@ -47,7 +47,7 @@ fn the_graft_timeout_adapts_to_slow_replies() {
 #[test]
 fn an_uncongested_path_replaces_a_congested_one() {
     let mut net = diamond(Config::default());
-    let eager = |net: &Net| net.peers[3].engine().shared.nodes(true).collect::<Vec<_>>();
+    let eager = |net: &Net| net.peers[3].engine().shared.eager_peers().collect::<Vec<_>>();
     let parent = net.peers[3].engine().shared.parent.unwrap();
     assert_eq!(eager(&net), [parent]);
     net.congest(net.number(parent), 3, true);

@@ -64,7 +64,7 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
         net.forge(from, 0, PlumtreeMessage::Heartbeats(list));
     };
     let eager = |net: &Net| {
-        let nodes = net.peers[0].engine().shared.nodes(true);
+        let nodes = net.peers[0].engine().shared.eager_peers();
         nodes.map(|node| net.number(node)).collect::<Vec<_>>()
     };
     send_heartbeat(&mut net, 2, 1, false);

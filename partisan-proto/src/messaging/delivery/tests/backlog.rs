@@ -76,7 +76,7 @@ fn backlog() -> (Environment, Deliveries, FullLanes) {
 fn transmission_is_attempted_on_send_and_when_a_lane_drains() {
     let (mut node, mut deliveries, mut lanes) = backlog();
     assert_eq!(core::mem::take(&mut lanes.attempts), 2 * MESSAGES);
-    deliveries.drained(&mut node.context(), &mut lanes, id(1));
+    deliveries.on_drained(&mut node.context(), &mut lanes, id(1));
     assert_eq!(lanes.attempts, MESSAGES, "once for each key");
 }
 
@@ -95,7 +95,7 @@ fn an_expiry_does_not_retry_the_backlog() {
     let mut lanes = FullLanes::default();
     while let Some((at, timer)) = node.context().timers.next() {
         node.now = at;
-        deliveries.fire(&mut node.context(), &mut lanes, timer);
+        deliveries.on_timer(&mut node.context(), &mut lanes, timer);
     }
     assert_eq!((deliveries.counters().expired, lanes.attempts), (MESSAGES, 0));
 }
@@ -118,6 +118,6 @@ fn queued_causal_dependencies_move_to_the_new_incarnation() {
         deliveries.send(cx, &mut lanes, Ticket(number), message);
     }
     lanes.origins.clear();
-    deliveries.drained(cx, &mut lanes, id(1));
+    deliveries.on_drained(cx, &mut lanes, id(1));
     assert_eq!(lanes.origins, [cx.me.instance; 2]);
 }

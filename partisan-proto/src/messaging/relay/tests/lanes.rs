@@ -8,7 +8,7 @@ use crate::types::Epoch;
 impl World {
     /// Passes a change to a node's relay component, and delivers the resulting frames.
     fn change(&mut self, node: usize, change: &Change) {
-        self.step(node, |relay, cx, transport| relay.change(cx, transport, change));
+        self.step(node, |relay, cx, transport| relay.on_change(cx, transport, change));
         self.settle();
     }
 
@@ -38,7 +38,7 @@ fn a_target_with_a_closed_lane_is_reached_through_other_nodes() {
     world.net.link(1, 3);
     world.send(0, 2, "by 1 and 3").unwrap();
     assert_eq!(world.texts(2), ["by 1", "by 1 and 3"]);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
 }
 
 #[test]
@@ -58,18 +58,25 @@ fn a_closed_lane_at_the_last_hop_is_not_reported_as_an_exceeded_ttl() {
 }
 
 #[test]
-fn a_new_neighbor_gets_its_copy_once_its_lane_is_open() {
+fn a_flooded_message_waits_for_a_closed_lane_and_is_forwarded_once_when_it_opens() {
+    // The only path to node 3 is 0 - 1 - 2 - 3. Node 4 is a dead end that is linked to node 1.
     let mut world = World::new(5, &line(4));
     world.net.link(1, 4);
+
+    // Node 1 floods the message to node 4, but must queue the copy for node 2.
     world.net.close_lane(1, 2);
     world.send(0, 3, "early").unwrap();
     assert!(world.texts(3).is_empty());
+
+    // Only the lane to node 2 releases that copy.
     world.open_lane(1, 4);
     assert!(world.texts(3).is_empty(), "another lane");
     world.open_lane(1, 2);
     assert_eq!(world.texts(3), ["early"]);
+
+    // A second `LaneOpened` sends no duplicate, and node 1 has dropped nothing.
     world.open_lane(1, 2);
-    world.check_edges();
+    world.assert_no_duplicate_sends();
     assert_eq!(world.counters(1).ended, 0);
 }
 

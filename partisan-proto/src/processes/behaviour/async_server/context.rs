@@ -136,8 +136,9 @@ impl<T> Slot<T> {
     async fn value(&self) -> T {
         poll_fn(|task| {
             let mut slot = lock(&self.0);
-            slot.1 = Some(task.waker().clone());
-            slot.0.take().map_or(Poll::Pending, Poll::Ready)
+            let (value, waker) = &mut *slot;
+            *waker = Some(task.waker().clone());
+            value.take().map_or(Poll::Pending, Poll::Ready)
         })
         .await
     }

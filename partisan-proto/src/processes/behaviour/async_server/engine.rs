@@ -98,7 +98,8 @@ impl<S: AsyncServer> AsyncEngine<S> {
             let has_acted = shared.perform(cx);
             match polled {
                 Poll::Ready((server, reply)) => {
-                    (self.server, self.handler) = (Some(server), None);
+                    self.server = Some(server);
+                    self.handler = None;
                     if let Some((caller, reply)) = reply {
                         if let Some(error) = S::__error(&reply) {
                             cx.fail_handler("error", &format_args!("{error:?}"));

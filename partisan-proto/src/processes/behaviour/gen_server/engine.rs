@@ -136,7 +136,8 @@ impl<S: GenServer> Engine for ServerEngine<S> {
             if self.timer != Some(*number) {
                 return ControlFlow::Continue(());
             }
-            (self.timer, self.timeout) = (None, None);
+            self.timer = None;
+            self.timeout = None;
             let next = self.server.handle_timeout(cx);
             return self.run(cx, next);
         }

@@ -210,7 +210,8 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
         let Outcome { to, actions } = preset_initial.unwrap_or_else(|| self.machine.init(cx));
         match to {
             First::State(state) => {
-                (self.state, self.initial_actions) = (Some(state), actions);
+                self.state = Some(state);
+                self.initial_actions = actions;
                 ControlFlow::Continue(Some(Started::Running))
             }
             First::Ignore => ControlFlow::Continue(Some(Started::Ignored)),

@@ -71,7 +71,8 @@ impl Children {
     /// Records that a child is running as this process.
     pub(super) fn set_running(&mut self, key: Key, process: ProcessId) {
         if let Some(entry) = self.known.get_mut(&key) {
-            (entry.process, entry.restarting) = (Some(process), false);
+            entry.process = Some(process);
+            entry.restarting = false;
             self.running.insert(process, key);
         }
     }

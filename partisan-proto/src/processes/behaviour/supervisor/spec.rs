@@ -275,7 +275,8 @@ impl Supervisor {
     /// Sets how many restarts are allowed within the period. One more shuts the supervisor down.
     #[must_use]
     pub const fn intensity(mut self, restarts: usize, period: Duration) -> Self {
-        (self.intensity, self.period) = (restarts, period);
+        self.intensity = restarts;
+        self.period = period;
         self
     }
 

@@ -116,7 +116,8 @@ impl HyParView {
             self.evict_random_neighbor(cx);
         }
         self.disconnected.remove(name);
-        (self.search_at, self.searches) = (0, 0);
+        self.search_at = 0;
+        self.searches = 0;
         self.views.activate(Arc::clone(spec));
         cx.notify(Notification::MemberJoined(Arc::clone(spec)));
         connect(cx, spec);
@@ -143,7 +144,8 @@ impl HyParView {
             self.contact = Some(Arc::clone(&spec));
         }
         insert_bounded(&mut self.tried, name);
-        (self.search_at, self.searches) = (0, 0);
+        self.search_at = 0;
+        self.searches = 0;
         cx.notify(Notification::MemberLeft(name.clone()));
         cx.change(Change::Disconnect(name.clone(), CloseReason::NotWanted));
         Some(spec)
