@@ -108,7 +108,7 @@ impl GroupServer {
 
     fn compare_with_hubs(&self, cx: &mut ActorContext<'_>) {
         for hub in self.neighbors(cx.now()).filter(|node| self.is_hub(*node)).collect::<Vec<_>>() {
-            self.send_heartbeats(cx, hub, false);
+            self.exchange_heartbeats(cx, hub);
         }
     }
 
@@ -123,7 +123,8 @@ impl GroupServer {
             let delay = cx.rtt().overlay(NOTICE_DELAY);
             let fresh = (lost, cx.now() + delay);
             let known = self.digests.notices.entry(lost.node).or_insert(fresh);
-            if (known.0.server, known.0.beat) < (lost.server, lost.beat) {
+            let (pending, _) = *known;
+            if (pending.server, pending.beat) < (lost.server, lost.beat) {
                 *known = fresh;
             }
             self.schedule(cx, delay, Task::AcceptNotices);

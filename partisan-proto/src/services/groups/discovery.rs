@@ -226,7 +226,7 @@ impl GroupServer {
             .is_none_or(|accepted_at| now.since(accepted_at) >= MIN_INVITATION_INTERVAL);
         if is_solicited || is_first {
             self.discovery.accepted_at = Some(now);
-            self.request_all(cx, from, false);
+            self.request_all(cx, from);
             // An unsolicited invitation means that the peer lacks this node's record. The nodes
             // behind it may lack it too, so greet them all.
             if !is_solicited && self.connected.contains_key(&from) {

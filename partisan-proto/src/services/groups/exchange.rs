@@ -264,7 +264,7 @@ impl GroupServer {
     pub(super) fn apply_values(&mut self, values: NodeValues) -> bool {
         let is_remote = Some(values.node) != self.node;
         let changed = is_remote.then(|| self.values.apply(&self.records, values)).flatten();
-        changed.iter().flatten().for_each(|member| self.followers.on_change(member, true, true));
+        changed.iter().flatten().for_each(|member| self.followers.on_new_value(member));
         changed.is_some()
     }
 
@@ -312,8 +312,8 @@ impl GroupServer {
     /// Begins a comparison, in the compact form if the node's release supports it.
     fn compare_with(&self, cx: &mut ActorContext<'_>, node: NodeId) {
         match self.records.can_gossip(node) {
-            true => self.send_heartbeats(cx, node, false),
-            false => self.request_all(cx, node, true),
+            true => self.exchange_heartbeats(cx, node),
+            false => self.exchange_all(cx, node),
         }
     }
 
@@ -327,9 +327,15 @@ impl GroupServer {
         self.connected_servers().filter(move |node| self.is_settled(now, *node))
     }
 
+    /// Starts a compact comparison. The receiver sends its own heartbeats in return.
+    pub(super) fn exchange_heartbeats(&self, cx: &mut ActorContext<'_>, with: NodeId) {
+        let is_answer = false;
+        self.send_heartbeats(cx, with, is_answer);
+    }
+
     /// Sends the compact form of a comparison: the heartbeat and the version of each live record.
     /// Unless `is_answer` is set, the receiver sends its own in return.
-    pub(super) fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
+    fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let roster = self.records.roster();
         let numbers = self.records.states().map(|state| (state.beat, state.version)).collect();
         Self::send(cx, to, MemberMessage::Heartbeats { roster, numbers, is_answer }.write());
@@ -346,7 +352,7 @@ impl GroupServer {
         numbers: Vec<(u64, u64)>,
     ) {
         if roster != self.records.roster() {
-            return self.request_all(cx, from, true);
+            return self.exchange_all(cx, from);
         }
         for (own, (beat, version)) in self.records.states().zip(numbers).collect::<Vec<_>>() {
             if beat > own.beat || version > own.version {
@@ -354,14 +360,25 @@ impl GroupServer {
             }
         }
         if !is_answer {
-            self.send_heartbeats(cx, from, true);
+            let is_answer = true;
+            self.send_heartbeats(cx, from, is_answer);
         }
         self.repair(cx, Some(from));
     }
 
-    /// Asks a server for everything that this one lacks. With `mutual`, that server asks in return
-    /// if it is behind.
-    pub(super) fn request_all(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
+    /// Asks a server for everything that this one lacks.
+    pub(super) fn request_all(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+        let mutual = false;
+        self.send_comparison(cx, node, mutual);
+    }
+
+    /// Like [`Self::request_all`], but the other server asks in return if it is behind.
+    fn exchange_all(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+        let mutual = true;
+        self.send_comparison(cx, node, mutual);
+    }
+
+    fn send_comparison(&self, cx: &mut ActorContext<'_>, node: NodeId, mutual: bool) {
         let from = cx.me().node;
         let known = self.records.states().collect();
         Self::send(cx, node, GroupNews::Compare { from, known, all: true, mutual }.write());
@@ -377,7 +394,7 @@ impl GroupServer {
         if self.catch_up.is_some() {
             // The catch-up would mistake the answer to a partial request for a complete one, and
             // end early.
-            return self.request_all(cx, node, false);
+            return self.request_all(cx, node);
         }
         let known = records.iter().filter_map(|other| self.records.state(*other)).collect();
         let from = cx.me().node;
@@ -408,7 +425,7 @@ impl GroupServer {
         }
         self.send_death_notices(cx, from, known);
         if mutual && self.records.is_behind(known) {
-            self.request_all(cx, from, false);
+            self.request_all(cx, from);
         }
     }
 
@@ -457,7 +474,7 @@ impl GroupServer {
         // Stop at a record that this server rejects or skips, because the peer would send it again
         // at once. The next periodic comparison fetches the rest.
         if more && !has_skipped && known.iter().all(|state| self.records.can_keep(state)) {
-            self.request_all(cx, from, false);
+            self.request_all(cx, from);
         }
     }
 }

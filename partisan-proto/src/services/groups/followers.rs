@@ -42,7 +42,8 @@ impl Followers {
     /// Adds a follower, whose first updates report all current members as joined.
     pub(super) fn add(&mut self, records: &Records, follower: Follower) {
         if !self.contains(&follower) {
-            let group = Place::Group(follower.0.clone());
+            let (name, _) = &follower;
+            let group = Place::Group(name.clone());
             let members = records.at(&group).map(|member| (member, false));
             self.updates.insert(follower.clone(), members.collect());
             self.due.insert(follower);
@@ -54,13 +55,19 @@ impl Followers {
         self.blocked.remove(follower);
     }
 
-    /// Records that a process joined, left or has a new value.
-    pub(super) fn on_change(
-        &mut self,
-        (group, process): &Member,
-        was_member: bool,
-        is_member: bool,
-    ) {
+    /// Records that a process has joined or left.
+    pub(super) fn on_membership(&mut self, member: &Member, joined: bool) {
+        self.on_change(member, !joined, joined);
+    }
+
+    /// Records that a member has a new value.
+    pub(super) fn on_new_value(&mut self, member: &Member) {
+        let was_member = true;
+        let is_member = true;
+        self.on_change(member, was_member, is_member);
+    }
+
+    fn on_change(&mut self, (group, process): &Member, was_member: bool, is_member: bool) {
         let of_group = (group.clone(), Serial(0))..=(group.clone(), Serial(u64::MAX));
         for (follower, updates) in self.updates.range_mut(of_group) {
             let is_known_to_follower = *updates.entry(*process).or_insert(was_member);

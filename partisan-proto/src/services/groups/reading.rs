@@ -107,10 +107,12 @@ impl GroupServer {
             }
             MemberRequest::Values(group) => MemberReply::Values(self.values.of_group(group)),
             MemberRequest::Recipients(group) => {
-                MemberReply::Recipients(self.recipients(group, false))
+                let is_offer = false;
+                MemberReply::Recipients(self.recipients(group, is_offer))
             }
             MemberRequest::OfferRecipients(group) => {
-                MemberReply::Recipients(self.recipients(group, true))
+                let is_offer = true;
+                MemberReply::Recipients(self.recipients(group, is_offer))
             }
             MemberRequest::Reachable { group, is_offer } => {
                 let mut probes = self.sizes.nodes(group).filter_map(|node| self.probe_of(node));

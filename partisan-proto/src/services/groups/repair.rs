@@ -50,11 +50,11 @@ struct Requests {
 }
 
 impl Gaps {
-    /// Resets the backoff because some missing data has arrived. If `is_coming`, more is in flight,
-    /// so the next request waits.
-    pub(super) fn on_progress(&mut self, now: Instant, node: NodeId, is_coming: bool) {
+    /// Resets the backoff because some missing data has arrived. If `expects_more`, more is in
+    /// flight, so the next request waits.
+    pub(super) fn on_progress(&mut self, now: Instant, node: NodeId, expects_more: bool) {
         if let Some(gap) = self.by_node.get_mut(&node) {
-            gap.due = if is_coming { now + MIN_BACKOFF } else { now };
+            gap.due = if expects_more { now + MIN_BACKOFF } else { now };
             gap.attempts = 0;
         }
     }
@@ -73,8 +73,8 @@ impl GroupServer {
             return;
         }
         // Values are broadcast right after their changes, so they are probably still in flight.
-        let is_coming = !is_behind && self.records.can_gossip(state.node);
-        let due = if is_coming { cx.now() + MIN_BACKOFF } else { cx.now() };
+        let expects_more = !is_behind && self.records.can_gossip(state.node);
+        let due = if expects_more { cx.now() + MIN_BACKOFF } else { cx.now() };
         let gap =
             self.gaps.by_node.entry(state.node).or_insert(Gap { wanted: state, due, attempts: 0 });
         if (state.server, state.version) > (gap.wanted.server, gap.wanted.version) {
@@ -198,7 +198,8 @@ impl GroupServer {
     pub(super) fn on_new_values(&mut self, now: Instant, values: NodeValues) {
         let node = values.node;
         if self.apply_values(values) {
-            self.gaps.on_progress(now, node, true);
+            let expects_more = true;
+            self.gaps.on_progress(now, node, expects_more);
         }
     }
 
@@ -213,7 +214,8 @@ impl GroupServer {
         for values in all {
             let node = values.node;
             if self.apply_values(values) {
-                self.gaps.on_progress(cx.now(), node, false);
+                let expects_more = false;
+                self.gaps.on_progress(cx.now(), node, expects_more);
                 has_progress = true;
             }
         }

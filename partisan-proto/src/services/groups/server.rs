@@ -271,23 +271,32 @@ impl GroupServer {
                     // it.
                     let joined = self.local.get(&serial).map(|local| local.joined.clone());
                     joined.into_iter().flatten().for_each(|place| self.leave(cx, place, forwarder));
-                    self.announce_forwarder(cx, &group, forwarder, true);
+                    self.announce_forwarder(cx, &group, forwarder);
                 }
             }
         }
     }
 
-    /// Registers or frees the reserved cluster name by which senders find a group's forwarder on
-    /// this node.
+    /// Registers the reserved cluster name by which senders find a group's forwarder on this node.
     fn announce_forwarder(
         &mut self,
         cx: &mut ActorContext<'_>,
         group: &ProcessName,
         process: ProcessId,
-        joined: bool,
     ) {
         let place = forwarder_name(process.node, GroupDigest::of(group));
-        self.change(cx, Change { place, process, joined });
+        self.change(cx, Change { place, process, joined: true });
+    }
+
+    /// Frees the reserved cluster name of a forwarder that has stopped.
+    fn withdraw_forwarder(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        group: &ProcessName,
+        process: ProcessId,
+    ) {
+        let place = forwarder_name(process.node, GroupDigest::of(group));
+        self.change(cx, Change { place, process, joined: false });
     }
 
     /// Propagates changes of the records to values, counts, followers, watchers and forwarders.
@@ -320,12 +329,12 @@ impl GroupServer {
         let me = cx.me().node;
         let place = Place::Group(group.clone());
         self.sizes.on_change(me, group, process.node, joined);
-        self.followers.on_change(&(group.clone(), process), !joined, joined);
+        self.followers.on_membership(&(group.clone(), process), joined);
         self.notify(cx, group, process, joined);
         if process.node == me {
             let members = self.records.on_node(&place, me);
             if let Some(ended) = self.forwarders.on_change(cx, group, process, joined, members) {
-                self.announce_forwarder(cx, group, ended, false);
+                self.withdraw_forwarder(cx, group, ended);
             }
         }
     }
@@ -430,11 +439,12 @@ impl GroupServer {
         if !self.values.has_room(&member, &value) {
             return MemberReply::ValuesFull;
         }
-        if self.join(cx, Place::Group(member.0.clone()), member.1) == GroupReply::Full {
+        let (ref group, process) = member;
+        if self.join(cx, Place::Group(group.clone()), process) == GroupReply::Full {
             return MemberReply::Full;
         }
-        if self.values.get(&member) != Some(&value) && !self.forwarders.contains(member.1.serial) {
-            self.followers.on_change(&member, true, true);
+        if self.values.get(&member) != Some(&value) && !self.forwarders.contains(process.serial) {
+            self.followers.on_new_value(&member);
             self.values.set(&mut self.records, cx.now(), cx.me(), member, value);
             self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
         }
@@ -613,7 +623,7 @@ impl GenServer for GroupServer {
                 self.catch_up.iter_mut().for_each(|it| it.on_down(target.node(), number));
                 self.on_process_end(cx, number);
                 if let Some((group, forwarder)) = self.forwarders.on_down(number) {
-                    self.announce_forwarder(cx, &group, forwarder, false);
+                    self.withdraw_forwarder(cx, &group, forwarder);
                 }
             }
             Info::Signal(Signal::Members { version, members, .. }) => {

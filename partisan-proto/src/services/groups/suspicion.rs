@@ -58,7 +58,9 @@ const MAX_SLOT: u32 = 32;
 
 /// The suspected nodes.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions(OrderedMap<NodeId, Suspicion>);
+pub(super) struct Suspicions {
+    by_node: OrderedMap<NodeId, Suspicion>,
+}
 
 #[derive(Debug)]
 struct Suspicion {
@@ -110,11 +112,11 @@ impl Suspicion {
 
 impl Suspicions {
     pub(super) fn contains(&self, node: NodeId) -> bool {
-        self.0.contains_key(&node)
+        self.by_node.contains_key(&node)
     }
 
     pub(super) fn on_heartbeat_sent(&mut self) {
-        self.0.values_mut().for_each(|suspicion| suspicion.has_sent_heartbeat = true);
+        self.by_node.values_mut().for_each(|suspicion| suspicion.has_sent_heartbeat = true);
     }
 }
 
@@ -152,7 +154,7 @@ impl GroupServer {
             return;
         }
         self.probes.on_node_down(state);
-        self.suspicions.0.insert(node, Suspicion::new(state, Cause::SessionEnded));
+        self.suspicions.by_node.insert(node, Suspicion::new(state, Cause::SessionEnded));
         let stagger = stagger(cx, node, self.connected.len());
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
         self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
@@ -182,13 +184,13 @@ impl GroupServer {
     ) {
         let Some(state) = self.records.state(node) else { return };
         let is_covered = self.connected.contains_key(&node)
-            || self.suspicions.0.get(&node).is_some_and(|known| !known.is_refuted);
+            || self.suspicions.by_node.get(&node).is_some_and(|known| !known.is_refuted);
         // An isolated node could not send the challenge, and a server before 0.1.3 would not answer.
         let can_challenge = !self.connected.is_empty() && self.records.can_gossip(node);
         if node == cx.me().node || is_covered || !can_challenge {
             return;
         }
-        self.suspicions.0.insert(node, Suspicion::new(state, cause));
+        self.suspicions.by_node.insert(node, Suspicion::new(state, cause));
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
         self.schedule(
@@ -216,13 +218,17 @@ impl GroupServer {
         let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
             suspicion.is_heartbeat_owed() && !self.is_settled(cx.now(), *node)
         };
-        if !self.suspicions.0.iter().any(is_open) {
+        if !self.suspicions.by_node.iter().any(is_open) {
             return;
         }
         let is_indirect = |node| {
             node != me
                 && !self.connected.contains_key(&node)
-                && self.suspicions.0.get(&node).is_none_or(|suspicion| suspicion.is_indirect())
+                && self
+                    .suspicions
+                    .by_node
+                    .get(&node)
+                    .is_none_or(|suspicion| suspicion.is_indirect())
         };
         if self.records.states().any(|state| is_indirect(state.node)) {
             return self.broadcast_heartbeat(cx, Dissemination::Thorough);
@@ -238,7 +244,7 @@ impl GroupServer {
     pub(super) fn challenge(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
         let is_due =
             |suspicion: &Suspicion| !suspicion.is_challenged && suspicion.is_heartbeat_owed();
-        if self.suspicions.0.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
+        if self.suspicions.by_node.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
             self.broadcast_extension(cx, &MemberMessage::Challenge(state), Dissemination::Usual);
             self.broadcast_heartbeat(cx, Dissemination::Usual);
         }
@@ -246,7 +252,7 @@ impl GroupServer {
 
     /// Challenges a suspect that has not reacted to this server's heartbeat.
     pub(super) fn last_challenge(&self, cx: &mut ActorContext<'_>, state: RecordState) {
-        let Some(suspicion) = self.suspicions.0.get(&state.node) else { return };
+        let Some(suspicion) = self.suspicions.by_node.get(&state.node) else { return };
         if !suspicion.is_challenged && self.is_silent(&state) {
             // Only in a direct suspicion has this server's heartbeat repaired the broadcast tree.
             let spread = if suspicion.is_indirect() {
@@ -262,7 +268,7 @@ impl GroupServer {
     pub(super) fn on_challenge(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
         if state.node == cx.me().node {
             self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
-        } else if let Some(suspicion) = self.suspicions.0.get_mut(&state.node) {
+        } else if let Some(suspicion) = self.suspicions.by_node.get_mut(&state.node) {
             // An indirect suspicion may have begun with the answer to an older challenge, which has
             // overtaken that challenge. No further answer to it will come.
             suspicion.is_challenged |=
@@ -274,7 +280,7 @@ impl GroupServer {
     /// it suspects this node too.
     pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
         let is_connected = self.is_settled(cx.now(), state.node);
-        let Some(suspicion) = self.suspicions.0.get_mut(&state.node) else { return };
+        let Some(suspicion) = self.suspicions.by_node.get_mut(&state.node) else { return };
         suspicion.is_refuted |= !is_no_fresher(state, &suspicion.state);
         if suspicion.is_refuted && suspicion.is_heartbeat_owed() && !is_connected {
             self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
@@ -286,9 +292,12 @@ impl GroupServer {
         self.probes.on_suspicion_ended(&state);
         // The node may have reconnected and disconnected again. That newer suspicion has its own
         // timer.
-        let is_current =
-            self.suspicions.0.get(&state.node).is_some_and(|suspicion| suspicion.state == state);
-        let suspicion = is_current.then(|| self.suspicions.0.remove(&state.node)).flatten();
+        let is_current = self
+            .suspicions
+            .by_node
+            .get(&state.node)
+            .is_some_and(|suspicion| suspicion.state == state);
+        let suspicion = is_current.then(|| self.suspicions.by_node.remove(&state.node)).flatten();
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
         let cause = match &suspicion {
             Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
@@ -346,7 +355,10 @@ impl GroupServer {
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT) / 2, Task::ForwardDeathNotice(lost));
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT), Task::AcceptDeath(lost));
         }
-        self.suspicions.0.entry(node).and_modify(|suspicion| suspicion.is_declared_dead = true);
+        self.suspicions
+            .by_node
+            .entry(node)
+            .and_modify(|suspicion| suspicion.is_declared_dead = true);
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

@@ -82,15 +82,17 @@ impl Values {
     fn insert(&mut self, member: Member, value: Value, number: u64) {
         self.remove(&member);
         if number > 0 {
-            self.by_number.insert((member.1.node, number), member.clone());
+            let (_, process) = member;
+            self.by_number.insert((process.node, number), member.clone());
         }
         self.by_member.insert(member, (value, number));
     }
 
     fn remove(&mut self, member: &Member) {
         let Some((value, number)) = self.by_member.remove(member) else { return };
-        self.by_number.remove(&(member.1.node, number));
-        if self.own == Some(member.1.node) {
+        let (_, process) = member;
+        self.by_number.remove(&(process.node, number));
+        if self.own == Some(process.node) {
             self.own_bytes -= value.len();
         }
     }

@@ -181,7 +181,8 @@ impl KeyedProcess {
         while self.can_take_input(cx) {
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
-                reading.0 < Duration::from_nanos(self.checked_at) + STEP_TIME
+                let (steady, _) = reading;
+                steady < Duration::from_nanos(self.checked_at) + STEP_TIME
                     && tenure.is_valid(cx.now() + STEP_TIME)
                     && tenure.is_trusted(Offset::of(reading))
             });
@@ -550,7 +551,10 @@ impl Actor for KeyedProcess {
                 inputs.extend(input);
                 self.catch_up(cx);
             }
-            (None, Some(input)) => self.take(cx, input, true),
+            (None, Some(input)) => {
+                let can_begin = true;
+                self.take(cx, input, can_begin);
+            }
             (None, None) => {
                 if self.can_take_input(cx) {
                     self.begin_due_input(cx);

@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "it would be stopped as idle")]
-    fn a_planted_relaxed_store_is_found() {
+    fn the_model_checker_detects_a_store_that_is_weakened_to_relaxed() {
         check_with_relaxed_stores(last_timer_fires);
     }
 

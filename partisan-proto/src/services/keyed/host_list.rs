@@ -192,9 +192,11 @@ impl HostList {
         let node = presence.router.node;
         let has_restarted = self.get(node).is_some_and(|known| known.router != presence.router);
         if has_restarted {
-            self.declare_dead(now, node, true);
+            let notifies_others = true;
+            self.declare_dead(now, node, notifies_others);
         }
-        self.merge(now, Listing::alive(presence), false) || has_restarted
+        let is_fresh = false;
+        self.merge(now, Listing::alive(presence), is_fresh) || has_restarted
     }
 
     /// Records a change of this router, and broadcasts it if this router is or was a host.
@@ -204,12 +206,12 @@ impl HostList {
         }
     }
 
-    /// Marks the router of a node as dead. With `tells_others`, the next broadcast says so.
-    pub(super) fn declare_dead(&mut self, now: Instant, node: NodeId, tells_others: bool) {
+    /// Marks the router of a node as dead. With `notifies_others`, the next broadcast says so.
+    pub(super) fn declare_dead(&mut self, now: Instant, node: NodeId, notifies_others: bool) {
         let Some(presence) = self.get(node) else { return };
         let listing = Listing { presence, is_dead: true };
         self.listed.insert(node, (listing, now));
-        if tells_others {
+        if notifies_others {
             self.news.push(listing);
         }
     }
@@ -402,6 +404,7 @@ mod tests {
         Presence { router, version: Presence::FIRST_VERSION, role: Role::Host }
     }
 
+    /// A broadcast with a listing for each `(presence, is_dead)`.
     fn news(kind: NewsKind, listings: &[(Presence, bool)]) -> Bytes {
         let listings = listings.iter().map(|&(presence, is_dead)| Listing { presence, is_dead });
         MARK.write(&HostNews {
@@ -433,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_list_revives_no_dead_host_and_a_router_with_an_earlier_incarnation_follows_it() {
+    fn a_stale_list_revives_no_dead_host_and_a_restart_may_have_a_lower_incarnation() {
         let mut me = host(1, 1);
         let dead = host(2, 9);
         let next = host(2, 5);
@@ -461,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_take_turns_at_the_list_and_it_is_bounded() {
+    fn hosts_stagger_their_broadcasts_of_the_list_and_it_is_bounded() {
         let mut me = host(2, 1);
         let mut list = host_list(me);
         let node = me.router.node;

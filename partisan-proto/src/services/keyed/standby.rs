@@ -130,6 +130,7 @@ mod tests {
             let router = ProcessId { node, birth: Incarnation(second), serial: Serial(3) };
             starts.on_router(Instant::ZERO + Duration::from_secs(second), router)
         };
+        // A new router starts at each of these seconds. The repeated 0 is the same router.
         let verdicts = [0, 0, 20, 40, 60, 90, 95].map(|second| start(&mut starts, second));
         assert_eq!(verdicts, [false, false, false, true, true, false, false]);
         starts.on_graceful_shutdown(node);

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn votes_are_trusted_from_the_last_time_that_the_clocks_were_apart() {
+    fn votes_are_trusted_only_since_the_clocks_last_diverged() {
         let reading =
             |monotonic, wall| (Duration::from_millis(monotonic), Duration::from_millis(wall));
         let at = Instant::from_secs;

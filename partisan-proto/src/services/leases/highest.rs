@@ -105,21 +105,21 @@ impl HighestToken {
         let mut highest = initial_token(me);
         let mut is_founder = false;
         let mut lost = alloc::vec![me];
-        let mut kept = Vec::new();
+        let mut with_token = Vec::new();
         for &(voter, report) in reports {
             match report {
                 TokenReport::Lost(server) => lost.push(server),
                 TokenReport::Kept(token) | TokenReport::Founded(token) => {
                     highest = highest.max(token);
                     is_founder |= report == TokenReport::Founded(token);
-                    kept.push(voter);
+                    with_token.push(voter);
                 }
             }
         }
-        // If the voters that reported no token are not a majority, every past quorum overlaps `kept`. Then
-        // `highest` covers every token that was ever confirmed.
+        // If the voters that reported no token are not a majority, every past quorum overlaps
+        // `with_token`. Then `highest` covers every token that was ever confirmed.
         let is_covered =
-            |voters| is_founder || !is_majority(voters, |voter| !kept.contains(&voter));
+            |voters| is_founder || !is_majority(voters, |voter| !with_token.contains(&voter));
         let is_lost = |voter| {
             lost.iter().any(|server| server.node == voter) || peers.is_tokenless_voter(voter)
         };

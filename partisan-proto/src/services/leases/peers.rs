@@ -130,7 +130,10 @@ impl Peers {
             }
             match route {
                 VoterRoute::Unreachable => {}
-                VoterRoute::Introductions => self.introduce(cx, node, false),
+                VoterRoute::Introductions => {
+                    let is_answer = false;
+                    self.introduce(cx, node, is_answer);
+                }
                 _ => self.compare.begin(cx.now()),
             }
         }
@@ -140,7 +143,8 @@ impl Peers {
             if self.route(from) == VoterRoute::Introductions {
                 self.on_introduction(from, postcard::from_bytes(&message.content).ok());
                 if !message.is_answer {
-                    self.introduce(cx, from, true);
+                    let is_answer = true;
+                    self.introduce(cx, from, is_answer);
                 }
             }
         }
@@ -157,7 +161,8 @@ impl Peers {
             // Its lease server may start later, and will not say so.
             _ => return self.compare.on_failure(cx.now(), self.options.min_length()),
         };
-        self.on_counted(node, false);
+        let is_counted = false;
+        self.on_counted(node, is_counted);
         self.set(node, Some(Server { options, name: None, incarnation: Incarnation(0) }));
     }
 

@@ -175,7 +175,8 @@ impl Rounds {
             && bytes < MAX_NAME_BYTES
             && let Some(item) = next()
         {
-            bytes += item.0.name.as_str().len();
+            let (subject, ..) = &item;
+            bytes += subject.name.as_str().len();
             items.push(item);
         }
         if items.is_empty() {

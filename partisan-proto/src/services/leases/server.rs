@@ -256,7 +256,8 @@ impl LeaseServer {
             // A local process has the lease, so the voters need not be asked.
             Some(claim @ Claim { state: State::Holder { .. } | State::Lost { .. }, .. }) => {
                 if claim.process == process {
-                    claim.bids.add(bid, true);
+                    let is_holder = true;
+                    claim.bids.add(bid, is_holder);
                 }
                 return self.local_reply(now, &name, Some(process));
             }
@@ -266,7 +267,8 @@ impl LeaseServer {
                 state: State::Candidate { callers, .. }, process: owner, bids, ..
             }) => {
                 if *owner == process {
-                    bids.add(bid, false);
+                    let is_holder = false;
+                    bids.add(bid, is_holder);
                 }
                 callers.push(waiter);
             }

@@ -432,7 +432,8 @@ fn ordering_key(topic: &TopicName) -> u64 {
 
 /// Sends a watermark with relaying allowed, because it is not worth opening a session for.
 fn send_watermark(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, next: Stamp) {
-    send(cx, forwarder, lane, true, ForwarderMessage::Watermark(next).write());
+    let relay = true;
+    send(cx, forwarder, lane, relay, ForwarderMessage::Watermark(next).write());
 }
 
 fn send(cx: &mut ActorContext<'_>, forwarder: ProcessId, lane: Lane, relay: bool, payload: Bytes) {

@@ -152,7 +152,7 @@ impl Forwarder {
             it.is_up_to_date() && it.detached_copies == 0 && mailboxes.has_room(*to, load)
         };
         self.subscribers.iter().all(is_ready).then_some(())?;
-        feed.next.1 = first.number.saturating_add(load.messages as u64);
+        feed.next = (first.feed, first.number.saturating_add(load.messages as u64));
         feed.bytes = feed.bytes.saturating_add(message.len());
         // The last subscriber gets the original, because the first clone of a buffer allocates.
         let runs = iter::repeat_n(EventRun::new(mem::take(message), load), self.subscribers.len());
@@ -267,7 +267,8 @@ impl Forwarder {
         let Stamp { run, path, feed, number } = stamp;
         let (known, missed) = match self.feeds.get_mut(&(run, path)) {
             Some(known) => {
-                let expected = if known.next.0 == feed { known.next.1 } else { 0 };
+                let (known_feed, next_number) = known.next;
+                let expected = if known_feed == feed { next_number } else { 0 };
                 (known, Some(number.saturating_sub(expected)))
             }
             // This feed may have been evicted, so a nonzero number shows a loss of unknown size.
@@ -316,13 +317,14 @@ impl Forwarder {
         message: &Bytes,
         event: &[u8],
     ) {
+        let (node, channel) = from;
         for (to, subscriber) in self.subscribers.iter_mut() {
-            let kept = if subscriber.detached_copies > 0 { message.len() } else { 0 };
+            let pinned_bytes = if subscriber.detached_copies > 0 { message.len() } else { 0 };
             subscriber.detached_copies = subscriber.detached_copies.saturating_sub(1);
             let wake = subscriber.wake(cx);
             let copy = || {
-                let payload = detach(message.slice_ref(event), kept);
-                Offer { wake, ..Offer::new(*to, from.0, from.1, payload) }
+                let payload = detach(message.slice_ref(event), pinned_bytes);
+                Offer { wake, ..Offer::new(*to, node, channel, payload) }
             };
             // A publication must not overtake the notice of an earlier loss.
             if subscriber.report_losses(cx, &self.topic, *to) && cx.offer(copy()) {

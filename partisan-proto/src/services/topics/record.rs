@@ -118,6 +118,7 @@ mod tests {
 
     use super::*;
 
+    /// A message with one record for each `(feed, sequence number)`.
     fn message(stamps: &[(u64, u64)]) -> Bytes {
         let path = FeedPath { channel: ChannelId::DEFAULT, is_direct: true };
         let record = |&(feed, number): &(u64, u64)| {
@@ -141,10 +142,10 @@ mod tests {
     #[test]
     fn a_message_with_a_loss_another_feed_or_a_malformed_record_is_not_a_run() {
         let whole = message(&[(1, 4), (1, 5)]);
-        let broken = whole.slice(..whole.len() - 1);
+        let truncated = whole.slice(..whole.len() - 1);
         let stamps: [&[_]; 4] =
             [&[], &[(1, 4), (1, 6)], &[(1, 4), (2, 5)], &[(1, u64::MAX), (1, 0)]];
-        for message in stamps.map(message).into_iter().chain([broken]) {
+        for message in stamps.map(message).into_iter().chain([truncated]) {
             assert_eq!(EventRun::measure(&message), None);
         }
     }

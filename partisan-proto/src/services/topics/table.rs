@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_that_another_topic_has_taken_is_corrected() {
+    fn a_cached_index_that_another_topic_has_reused_is_corrected() {
         let [a, b, c] = ["a", "b", "c"].map(|name| TopicName::new(name).unwrap());
         let mut table = Table::default();
         let mut index = 9;

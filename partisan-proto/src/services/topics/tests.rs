@@ -50,12 +50,16 @@ fn publication(stamp: Stamp, message: &impl Serialize) -> Bytes {
     draft.send(|_, _| false).remove(0).1
 }
 
-/// A forwarder whose subscribers have the serials 7, 8 and so on.
-struct Delivery(Forwarder, Bench);
+/// A forwarder on node 1 whose subscribers have the serials 7, 8 and so on.
+struct Delivery {
+    forwarder: Forwarder,
+    bench: Bench,
+}
 
 impl Delivery {
     fn new(subscribers: &[WhenFull]) -> Self {
-        let mut delivery = Self(Forwarder::new(process(1, 2), topic("t")), Bench::new());
+        let mut delivery =
+            Self { forwarder: Forwarder::new(process(1, 2), topic("t")), bench: Bench::new() };
         for (serial, when_full) in (7..).zip(subscribers) {
             delivery.send(1, &ForwarderMessage::Add(Serial(serial), *when_full));
         }
@@ -66,37 +70,39 @@ impl Delivery {
         self.put(node, message.write());
     }
 
+    /// Delivers a publication from node 2, whose content is its own sequence number.
     fn publish(&mut self, feed: u64, number: u64) {
         self.put(2, publication(stamp(feed, number), &number));
     }
 
     fn put(&mut self, node: u64, payload: Bytes) {
         let from = NodeId::from_u64(node);
-        self.1.handle(&mut self.0, Input::Message { from, channel: CHANNEL, payload });
+        self.bench.handle(&mut self.forwarder, Input::Message { from, channel: CHANNEL, payload });
     }
 
-    /// Takes the payloads of the messages that are effects.
+    /// Takes the payloads that the forwarder has sent as [`Effect::Send`].
     fn sent(&mut self) -> Vec<Bytes> {
-        let sends = self.1.effects.extract_if(.., |effect| matches!(effect, Effect::Send(_)));
+        let sends = self.bench.effects.extract_if(.., |effect| matches!(effect, Effect::Send(_)));
         let payload =
             |effect| if let Effect::Send(send) = effect { Some(send.payload) } else { None };
         sends.filter_map(payload).collect()
     }
 
+    /// Takes the events that a subscriber has received.
     fn events(&mut self, serial: u64) -> Vec<TopicEvent<u64>> {
-        self.1.take(serial).iter().map(|it| TopicEvent::read(&it.payload).unwrap().1).collect()
+        self.bench.take(serial).iter().map(|it| TopicEvent::read(&it.payload).unwrap().1).collect()
     }
 }
 
 #[test]
 fn a_slow_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
     let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
-    delivery.1.full.insert(Serial(7));
+    delivery.bench.full.insert(Serial(7));
     (0..3).for_each(|number| delivery.publish(1, number));
-    assert!(!delivery.0.is_full());
+    assert!(!delivery.forwarder.is_full());
     assert_eq!(delivery.events(8), [0, 1, 2].map(Message));
-    delivery.1.full.clear();
-    delivery.1.fire(&mut delivery.0);
+    delivery.bench.full.clear();
+    delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!(delivery.events(7), [Missed(3)], "it needs no later publication");
     let lost = ServerMessage::Lost { topic: topic("t"), missed: 3, gaps: 0 };
     assert_eq!(delivery.sent().last(), Some(&lost.write()));
@@ -108,14 +114,14 @@ fn a_slow_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
 fn a_subscriber_can_opt_into_backpressure_on_its_forwarder() {
     let mut delivery = Delivery::new(&[WhenFull::Wait]);
     delivery.publish(1, 0);
-    delivery.1.full.insert(Serial(7));
+    delivery.bench.full.insert(Serial(7));
     delivery.publish(1, 2);
-    delivery.1.fire(&mut delivery.0);
-    delivery.1.fire(&mut delivery.0);
-    assert!(delivery.0.is_full());
-    delivery.1.full.clear();
-    delivery.1.fire(&mut delivery.0);
-    assert!(!delivery.0.is_full());
+    delivery.bench.fire(&mut delivery.forwarder);
+    delivery.bench.fire(&mut delivery.forwarder);
+    assert!(delivery.forwarder.is_full());
+    delivery.bench.full.clear();
+    delivery.bench.fire(&mut delivery.forwarder);
+    assert!(!delivery.forwarder.is_full());
     assert_eq!(delivery.events(7), [Message(0), Missed(1), Message(2)]);
 }
 
@@ -123,27 +129,28 @@ fn a_subscriber_can_opt_into_backpressure_on_its_forwarder() {
 fn a_forwarder_resumes_in_the_middle_of_a_run_of_publications() {
     let mut delivery = Delivery::new(&[WhenFull::Wait, WhenFull::Miss]);
     let run = [0, 1, 3].map(|number| publication(stamp(1, number), &number)).concat();
-    assert_eq!(delivery.0.describe().meanings(Payload::Message(&run)).len(), 3);
-    delivery.1.full.insert(Serial(7));
+    assert_eq!(delivery.forwarder.describe().meanings(Payload::Message(&run)).len(), 3);
+    delivery.bench.full.insert(Serial(7));
     delivery.put(2, run.into());
-    delivery.1.fire(&mut delivery.0);
+    delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!((delivery.events(7), delivery.events(8)), (vec![], vec![Message(0)]));
-    delivery.1.full.clear();
-    delivery.1.fire(&mut delivery.0);
-    delivery.1.fire(&mut delivery.0);
+    delivery.bench.full.clear();
+    delivery.bench.fire(&mut delivery.forwarder);
+    delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!(delivery.events(7), [Message(0), Message(1), Missed(1), Message(3)]);
     assert_eq!(delivery.events(8), [Message(1), Missed(1), Message(3)]);
+    // A truncated publication is dropped.
     let whole = publication(stamp(1, 4), &4_u64);
     (0..whole.len()).for_each(|cut| delivery.put(2, whole.slice(..cut)));
-    assert_eq!((delivery.0.is_full(), delivery.events(7)), (false, vec![]));
+    assert_eq!((delivery.forwarder.is_full(), delivery.events(7)), (false, vec![]));
 }
 
 #[test]
-fn a_subscriber_that_misses_publications_keeps_no_whole_message_for_one_of_them() {
+fn a_lagging_subscriber_gets_copies_that_do_not_pin_the_whole_message() {
     let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
-    delivery.1.full.insert(Serial(7));
+    delivery.bench.full.insert(Serial(7));
     delivery.publish(1, 0);
-    delivery.1.full.clear();
+    delivery.bench.full.clear();
     let run: Vec<_> = (1..100).map(|number| publication(stamp(1, number), &number)).collect();
     let message = Bytes::from(run.concat());
     delivery.put(2, message.clone());
@@ -151,7 +158,7 @@ fn a_subscriber_that_misses_publications_keeps_no_whole_message_for_one_of_them(
         let crate::processes::Offer { payload, .. } = offer;
         message.as_ptr_range().contains(&payload.as_ptr())
     };
-    let slices = [7, 8].map(|serial| delivery.1.take(serial).iter().filter(is_slice).count());
+    let slices = [7, 8].map(|serial| delivery.bench.take(serial).iter().filter(is_slice).count());
     assert_eq!(slices, [0, 99]);
 }
 
@@ -170,6 +177,7 @@ fn a_node_is_skipped_after_seven_polls_without_progress() {
         )
     };
     let miss = Some(WhenFull::Miss);
+    // Times are in milliseconds, and the poll interval is 100 ms.
     assert_eq!((0..800).find(|now| poll(*now, 0, miss)), Some(700));
     assert!(!poll(800, 0, Some(WhenFull::Wait)) && !poll(800, 0, None));
     assert!(!poll(900, 900, miss), "the lane has written");
@@ -182,14 +190,14 @@ fn sequence_numbers_reveal_losses_and_late_publications_are_dropped() {
     for publications in [&[(1, 0), (1, 3)][..], &[(1, 2), (1, 3), (2, 1)]] {
         publications.iter().for_each(|(feed, number)| delivery.publish(*feed, *number));
         // The wait for the missing ones times out.
-        delivery.1.fire(&mut delivery.0);
+        delivery.bench.fire(&mut delivery.forwarder);
     }
     delivery.publish(1, 4);
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
     for _ in 0..2 {
         delivery.send(2, &ForwarderMessage::Watermark(stamp(2, 6)));
     }
-    delivery.1.fire(&mut delivery.0);
+    delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!(delivery.events(7), [Missed(4)]);
 }
 
@@ -199,10 +207,11 @@ fn out_of_order_publications_are_reordered_in_a_bounded_buffer() {
     delivery.send(2, &ForwarderMessage::Watermark(stamp(1, 3)));
     [3, 1, 3, 0, 2].into_iter().for_each(|number| delivery.publish(1, number));
     assert_eq!(delivery.events(7), [0, 1, 2, 3].map(Message));
+    // Number 4 is missing. The third large publication overflows the buffer, which ends the wait.
     let long = vec![0_u8; MAX_REORDER_BYTES / 3];
     for (number, delivered) in [(5, 0), (6, 0), (7, 4)] {
         delivery.put(2, publication(stamp(1, number), &long));
-        assert_eq!(delivery.1.take(7).len(), delivered);
+        assert_eq!(delivery.bench.take(7).len(), delivered);
     }
 }
 
@@ -221,10 +230,10 @@ fn only_a_publication_that_precedes_a_subscription_of_its_topic_may_be_missed() 
 }
 
 #[test]
-fn late_publications_of_a_server_that_is_gone_are_dropped_until_many_more_are_gone() {
+fn late_publications_of_an_exited_server_are_dropped_until_its_tombstone_is_evicted() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     [0, 4].into_iter().for_each(|number| delivery.publish(1, number));
-    delivery.1.fire(&mut delivery.0);
+    delivery.bench.fire(&mut delivery.forwarder);
     delivery.send(1, &ForwarderMessage::Gone(Run::default()));
     assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
     for run in (1..=MAX_GONE as u64).map(Run) {
@@ -262,10 +271,10 @@ fn a_forwarder_that_evicts_its_feeds_reports_a_gap() {
 #[test]
 fn a_forwarder_exits_with_its_server_and_notifies_the_subscribers() {
     let mut delivery = Delivery::new(&[WhenFull::Wait; 2]);
-    let down = delivery.1.start_watcher(&mut delivery.0);
-    delivery.1.handle(&mut delivery.0, down);
+    let down = delivery.bench.start_watcher(&mut delivery.forwarder);
+    delivery.bench.handle(&mut delivery.forwarder, down);
     assert_eq!(delivery.sent(), [(); 2].map(|()| topic("t").notice(&Ended)));
-    assert!(matches!(delivery.1.effects[..], [Effect::End(_)]));
+    assert!(matches!(delivery.bench.effects[..], [Effect::End(_)]));
 }
 
 #[test]
@@ -276,7 +285,7 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
     };
     let mut draft = Draft::default();
     let stamps = [stamp(1, 0), longest, stamp(1, 300)];
-    let description = Delivery::new(&[]).0.describe();
+    let description = Delivery::new(&[]).forwarder.describe();
     for text in ["a long one", "", &"x".repeat(5_000), "short"] {
         draft.write(&topic("t"), text).unwrap();
         draft.copies.extend(stamps.map(|stamp| (process(2, 9), stamp)));
@@ -337,6 +346,7 @@ fn the_watermarks_of_many_topics_are_sent_in_steps() {
         audiences.begin(&name, CHANNEL, &mut Draft::default());
         audiences.end(&name);
     }
+    // The first sweep only notices that the topics are active. The second sends their watermarks.
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
         audiences.begin_sweep();
         bench.step(|cx| audiences.sweep(cx, |_| true));
@@ -356,6 +366,7 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
     let mut bench = Bench::new();
     let t = topic("t");
     audiences.set(process(2, 1), t.clone(), Some(Serial(9)));
+    // Each publication has 256 KiB.
     let long = Publication { topic: t.clone(), channel: CHANNEL, event: vec![0; 1 << 18] };
     let mut fill = |audiences: &mut Audiences| {
         let mut sent = 0;
@@ -394,20 +405,19 @@ fn interests_are_batched_in_order_and_a_tombstone_is_kept_until_it_is_confirmed(
 fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
     let mut peer = Peer::new(4);
     let from = process(2, 1);
-    let link = |number, peer_epoch, known| Link {
-        from,
-        epoch: number,
-        peer_epoch,
-        known,
-        has_published: false,
-    };
+    let link =
+        |epoch, peer_epoch, known| Link { from, epoch, peer_epoch, known, has_published: false };
     let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
+    // The peer has a stale epoch of this side (3 instead of 4), so its batch is ignored.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 3, Some(1)), batch(0, 5), 9);
     assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
+    // With the right epoch, the batch is accepted.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(2)), batch(0, 5), 9);
     assert_eq!((synced.batch, synced.learned), (batch(0, 5), Some((0, 2))));
+    // A batch after a gap is ignored.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(1)), batch(6, 8), 9);
     assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
+    // A confirmation beyond the local version (9) is clamped.
     assert_eq!(
         peer.on_sync(Instant::ZERO, &link(7, 4, Some(u64::MAX)), None, 9).learned,
         Some((2, 9))
@@ -416,6 +426,7 @@ fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
         !peer.on_sync(Instant::ZERO, &link(6, 4, None), batch(5, 6), 9).needs_answer,
         "an older link"
     );
+    // A greater epoch resets the link.
     let synced = peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9);
     assert!(synced.is_reset && synced.needs_answer, "the answer exposes a corrupt epoch");
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
@@ -427,19 +438,24 @@ fn an_absent_node_causes_a_gap_unless_its_incarnation_rules_out_a_loss() {
     let node = NodeId::from_u64;
     let run = Incarnation;
     let members = |nodes: &[u64]| nodes.iter().map(|it| (node(*it), run(1))).collect();
+    // The nodes 1 to 3 are in contact, and 4 to 6 are absent from the start.
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5, 6]), |it| it <= node(3)));
-    let back = |absent: &mut Absent, it, number| absent.on_returned(node(it), run(number), None);
-    assert_eq!(back(&mut absent, 1, 2), Loss::None, "it was in touch");
-    assert_eq!(back(&mut absent, 4, 1), Loss::None, "the same run");
-    assert_eq!(back(&mut absent, 5, 2), Loss::Gap);
+    let on_return =
+        |absent: &mut Absent, it, number| absent.on_returned(node(it), run(number), None);
+    assert_eq!(on_return(&mut absent, 1, 2), Loss::None, "it was in touch");
+    assert_eq!(on_return(&mut absent, 4, 1), Loss::None, "the same run");
+    assert_eq!(on_return(&mut absent, 5, 2), Loss::Gap);
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5]), |_| false), "it was never in touch");
-    assert_eq!(back(&mut absent, 5, 3), Loss::None, "a member is absent only from its start");
+    assert_eq!(on_return(&mut absent, 5, 3), Loss::None, "a member is absent only from its start");
     assert_eq!([2, 3].map(|it| absent.add(node(it), Absence::Lost)), [false; 2]);
-    assert_eq!([(); 2].map(|()| back(&mut absent, 2, 1)), [Loss::Gap, Loss::None]);
+    assert_eq!([(); 2].map(|()| on_return(&mut absent, 2, 1)), [Loss::Gap, Loss::None]);
     assert!(absent.on_members(&members(&[1, 2]), |_| true), "a lost node has left");
     let gaps = (0..=MAX_ABSENT as u64).filter(|it| absent.add(node(*it), Absence::Lost));
     assert_eq!(gaps.count(), 1);
-    assert_eq!([0, MAX_ABSENT as u64].map(|it| back(&mut absent, it, 1)), [Loss::None, Loss::Gap]);
+    assert_eq!(
+        [0, MAX_ABSENT as u64].map(|it| on_return(&mut absent, it, 1)),
+        [Loss::None, Loss::Gap]
+    );
 }
 
 #[test]
@@ -501,7 +517,7 @@ fn receive(server: &mut Server, from: NodeId, message: &ServerMessage) {
 }
 
 #[test]
-fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is_gone_or_is_late() {
+fn a_subscription_waits_until_each_peer_confirms_has_no_topics_disconnects_or_times_out() {
     for case in ["confirms", "has no topics", "is gone", "is late"] {
         let (mut server, instance, number) = connected();
         let subscriber = server.other();
@@ -540,6 +556,7 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is
             (vec![add], None),
             "{case}"
         );
+        // The caller gets its reply only when the forwarder has added the subscriber.
         receive(&mut server, subscriber.node, &ServerMessage::Added(topic("t"), Serial(2)));
         assert_eq!(reply(&mut server, request), Some(TopicReply::Done), "{case}");
     }
@@ -584,6 +601,7 @@ fn names_and_messages_are_bounded() {
         Err(TopicRefusal::NameTooLong(MAX_TOPIC_NAME + 1))
     );
     let write = |bytes| topic("t").append(Vec::new(), &"x".repeat(bytes)).map(drop);
+    // The encoding adds a length prefix of three bytes.
     assert_eq!(write(MAX_PUBLICATION - 3), Ok(()));
     assert_eq!(write(MAX_PUBLICATION - 2), Err(TopicRefusal::MessageTooLong(MAX_PUBLICATION + 1)));
     let event = topic("t").append(Vec::new(), "text").unwrap();
@@ -629,5 +647,6 @@ fn a_message_is_retransmitted_and_two_without_a_reply_mark_a_server_as_silent() 
             sent.push((millis, peer.is_silent));
         }
     }
+    // The retransmission timeout doubles from 100 ms.
     assert_eq!(sent, [(0, false), (100, false), (300, true), (700, true)]);
 }

@@ -1,4 +1,4 @@
-//! What a server sends to servers of 0.1.2, which know only the released messages.
+//! Tests of compatibility with servers of release 0.1.2, which know only that release's messages.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,11 +15,12 @@ use crate::services::groups::*;
 use crate::types::HandlerId;
 use crate::types::{CloseReason, Duration};
 
+/// The node that runs 0.1.2.
 const OLD: NodeId = NodeId::from_u64(5);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A server with this peer that has caught up, and the records of an old server that has greeted
-/// it.
+/// Returns a server that is connected to `peer` and has finished its catch-up, and the records of
+/// the old server, whose record it has received. With `has_values`, that record announces values.
 fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let mut old = records(5);
@@ -34,13 +35,14 @@ fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
     (server, old)
 }
 
+/// Delivers the old server's record, with a new heartbeat.
 fn greet(server: &mut Server, old: &mut Records) {
     old.raise_heartbeat(at(0), OLD);
     server.message(GroupNews::Record(old.since(OLD, 0).unwrap()).write());
     server.run();
 }
 
-/// The messages to the old server within a time, and the broadcasts that it gets.
+/// Advances time by `span`. Returns the messages to the old server, and the broadcasts.
 fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
     server.advance(span);
     let mut messages = Vec::new();
@@ -57,8 +59,8 @@ fn sent(server: &mut Server, span: Duration) -> (Vec<Bytes>, Vec<Bytes>) {
     (messages, broadcasts)
 }
 
-/// The state of the server after its greeting and so many further heartbeats.
-fn own(server: &Server, beats: u64) -> RecordState {
+/// The state of the server's own record after its first announcement and `beats` more heartbeats.
+fn own_state(server: &Server, beats: u64) -> RecordState {
     let ProcessId { node, birth, serial } = server.me();
     RecordState { node, server: ServerRun { term: 0, birth, serial }, beat: 2 + beats, version: 1 }
 }
@@ -67,9 +69,10 @@ fn own(server: &Server, beats: u64) -> RecordState {
 fn a_joining_non_neighbor_gets_a_short_offer_and_then_full_comparisons() {
     let (mut server, old) = greeted(9, false);
     let from = server.me().node;
-    let offer = GroupNews::Compare { from, known: vec![own(&server, 1)], all: false, mutual: true };
+    let offer =
+        GroupNews::Compare { from, known: vec![own_state(&server, 1)], all: false, mutual: true };
     assert_eq!(sent(&mut server, SECOND), (vec![offer.write()], vec![]));
-    let mut known = vec![own(&server, 2), old.state(OLD).unwrap()];
+    let mut known = vec![own_state(&server, 2), old.state(OLD).unwrap()];
     known.sort_unstable();
     let comparison = GroupNews::Compare { from, known, all: true, mutual: true };
     assert_eq!(sent(&mut server, 10 * SECOND).0, [comparison.write()]);
@@ -90,7 +93,7 @@ fn a_request_for_values_gets_a_reply_in_the_released_format() {
     let (mut server, _) = greeted(9, false);
     let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
     server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
-    let asked = ValuesRequest { server: own(&server, 0).server, known: 4, after: 0 };
+    let asked = ValuesRequest { server: own_state(&server, 0).server, known: 4, after: 0 };
     server.message(MemberMessage::AskValues(asked).write());
     server.run();
     let answer = server.take_effects().into_iter().find_map(|effect| match effect {
@@ -110,12 +113,13 @@ fn a_former_peer_gets_a_heartbeat_even_after_a_graceful_disconnect() {
     server.signal(Signal::NodeDown { instance: instance(5), reason: CloseReason::NotWanted });
     server.advance(SECOND / 4);
     greet(&mut server, &mut old);
-    let life = GroupNews::Record(RecordPart::empty(own(&server, 2))).write();
-    assert_eq!(sent(&mut server, SECOND / 10).1, [life]);
-    assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not given up");
+    let heartbeat = GroupNews::Record(RecordPart::empty(own_state(&server, 2))).write();
+    assert_eq!(sent(&mut server, SECOND / 10).1, [heartbeat]);
+    assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not declared dead");
 }
 
-/// The clients of the old server may be connected to no hub, so its heartbeats must come from itself.
+/// The old server's clients may be connected to no hub, so a hub must get heartbeats from it
+/// directly.
 #[test]
 fn a_hub_compares_with_an_old_server_in_every_round() {
     let (mut server, _) = greeted(5, false);

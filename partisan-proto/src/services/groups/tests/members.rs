@@ -36,43 +36,51 @@ fn request(server: &mut Server, request: MemberRequest) -> MemberReply {
     ServerRef::<MemberProtocol>::read_reply(&server.take_reply(call).unwrap().unwrap()).unwrap()
 }
 
-/// Tells a server the whole record of another node.
-fn tell(server: &mut Server, node: u64, changes: &[Change]) {
-    let mut there = records(node);
-    changes.iter().for_each(|change| _ = there.change(at(0), change));
-    let news = GroupNews::Record(there.since(NodeId::from_u64(node), 0).unwrap());
+/// Delivers to `server` the whole record of another node, which consists of these changes.
+fn deliver_record(server: &mut Server, node: u64, changes: &[Change]) {
+    let mut remote = records(node);
+    changes.iter().for_each(|change| _ = remote.change(at(0), change));
+    let news = GroupNews::Record(remote.since(NodeId::from_u64(node), 0).unwrap());
     server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
     server.run();
 }
 
-/// The records and the values of one node.
-struct Side(Records, Values);
+/// The records and the values that one node stores. The owner of the members is always node 1.
+struct Replica {
+    records: Records,
+    values: Values,
+}
 
-impl Side {
+impl Replica {
     fn new(node: u64) -> Self {
-        Self(records(node), Values::default())
+        Self { records: records(node), values: Values::default() }
     }
 
+    /// Joins a process of node 1 to the group "a", and sets its value.
     fn set(&mut self, serial: u64, text: &str) {
-        self.0.change(at(0), &change("a", process(1, serial), true));
+        self.records.change(at(0), &change("a", process(1, serial), true));
         let member = (name("a"), process(1, serial));
-        self.1.set(&mut self.0, at(0), process(1, 1), member, value(text));
+        self.values.set(&mut self.records, at(0), process(1, 1), member, value(text));
     }
 
     fn leave(&mut self, serial: u64) {
         let left = change("a", process(1, serial), false);
-        self.0.change(at(0), &left);
-        self.1.on_change(&left);
+        self.records.change(at(0), &left);
+        self.values.on_change(&left);
     }
 
     fn learn_members(&mut self, owner: &Self) {
-        let known: Vec<_> = self.0.states().collect();
-        for part in owner.0.newer(&known, true).0 {
-            self.0.apply(at(0), part).changes.iter().for_each(|change| self.1.on_change(change));
+        let known: Vec<_> = self.records.states().collect();
+        for part in owner.records.newer(&known, true).0 {
+            self.records
+                .apply(at(0), part)
+                .changes
+                .iter()
+                .for_each(|change| self.values.on_change(change));
         }
     }
 
-    /// Asks the owner as a server of 0.1.2 is asked: the answer has no numbers.
+    /// Fetches values as from a server of 0.1.2, whose reply has no sequence numbers.
     fn ask(&self, owner: &Self) -> Option<NodeValues> {
         let mut answer = self.ask_neighbor(owner)?;
         answer.values.iter_mut().for_each(|(number, _)| *number = 0);
@@ -81,15 +89,20 @@ impl Side {
 
     fn ask_neighbor(&self, neighbor: &Self) -> Option<NodeValues> {
         let owner = NodeId::from_u64(1);
-        neighbor.1.answer(&neighbor.0, owner, self.1.request(&self.0, owner)?, &mut 0)
+        neighbor.values.answer(
+            &neighbor.records,
+            owner,
+            self.values.request(&self.records, owner)?,
+            &mut 0,
+        )
     }
 
     fn apply(&mut self, answer: Option<NodeValues>) {
-        self.1.apply(&self.0, answer.unwrap());
+        self.values.apply(&self.records, answer.unwrap());
     }
 
     fn values(&self) -> Vec<(u64, String)> {
-        let values = self.1.of_group(&name("a")).into_iter();
+        let values = self.values.of_group(&name("a")).into_iter();
         values.map(|(process, value)| (process.serial.0, value.decode().unwrap())).collect()
     }
 }
@@ -101,7 +114,7 @@ fn application_names_do_not_collide_with_library_names() {
     let user = server.other();
     let topics = name(TOPIC_GROUP);
     let node = server.me().node;
-    tell(&mut server, 7, &[change(TOPIC_GROUP, process(7, 1), true)]);
+    deliver_record(&mut server, 7, &[change(TOPIC_GROUP, process(7, 1), true)]);
     let places = [
         messages::offers_name(node),
         values_name(node),
@@ -137,17 +150,17 @@ fn application_names_do_not_collide_with_library_names() {
         assert_eq!(ask(&mut server, &GroupCall::Register(name.clone(), user)), GroupReply::Done);
         assert_eq!(ask(&mut server, &GroupCall::Whereis(name)), GroupReply::Taken(user));
     }
-    let passer = |reply| matches!(reply, MemberReply::Recipients(all) if all[0].is_member);
+    let is_member = |reply| matches!(reply, MemberReply::Recipients(all) if all[0].is_member);
     assert!(
-        passer(request(&mut server, MemberRequest::Recipients(topics))),
+        is_member(request(&mut server, MemberRequest::Recipients(topics))),
         "it is not a forwarder"
     );
 }
 
 #[test]
 fn a_value_is_fetched_once_and_only_for_a_known_member() {
-    let mut owner = Side::new(1);
-    let mut other = Side::new(2);
+    let mut owner = Replica::new(1);
+    let mut other = Replica::new(2);
     owner.set(7, "old");
     other.learn_members(&owner);
     owner.set(7, "new");
@@ -164,13 +177,14 @@ fn a_value_is_fetched_once_and_only_for_a_known_member() {
 
 #[test]
 fn a_late_reply_does_not_restore_a_removed_value() {
-    let mut owner = Side::new(1);
-    let mut other = Side::new(2);
+    let mut owner = Replica::new(1);
+    let mut other = Replica::new(2);
     owner.set(7, "gone");
     other.learn_members(&owner);
     let late = other.ask(&owner);
+    // The member leaves and rejoins without a value, while the reply is in flight.
     owner.leave(7);
-    owner.0.change(at(0), &change("a", process(1, 7), true));
+    owner.records.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
     other.apply(late);
     assert_eq!(other.values(), []);
@@ -178,30 +192,35 @@ fn a_late_reply_does_not_restore_a_removed_value() {
 
 #[test]
 fn the_values_of_a_lost_node_are_refetched_in_several_replies() {
-    let mut owner = Side::new(1);
-    let mut other = Side::new(2);
+    let mut owner = Replica::new(1);
+    let mut other = Replica::new(2);
     let me = NodeId::from_u64(1);
+    // 20 values of 4,000 bytes need three replies.
     (10..30).for_each(|serial| owner.set(serial, &"x".repeat(4_000)));
     for _ in 0..2 {
-        catch_up(at(0), &owner.0, &mut other.0);
+        catch_up(at(0), &owner.records, &mut other.records);
         let mut answers = 0;
         while let answer @ Some(_) = other.ask(&owner) {
             other.apply(answer);
             answers += 1;
         }
         assert_eq!((answers, other.values()), (3, owner.values()));
-        let lost = other.0.state(me).unwrap();
-        other.0.mark_dead(at(0), &lost).iter().for_each(|change| other.1.on_change(change));
+        let lost = other.records.state(me).unwrap();
+        other
+            .records
+            .mark_dead(at(0), &lost)
+            .iter()
+            .for_each(|change| other.values.on_change(change));
         assert_eq!(other.values(), []);
-        owner.0.raise_heartbeat(at(0), me);
+        owner.records.raise_heartbeat(at(0), me);
     }
 }
 
 #[test]
 fn a_node_that_announces_no_values_is_not_queried() {
-    let mut owner = Side::new(1);
-    let mut other = Side::new(2);
-    owner.0.change(at(0), &change("a", process(1, 7), true));
+    let mut owner = Replica::new(1);
+    let mut other = Replica::new(2);
+    owner.records.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
     assert_eq!(other.ask(&owner), None);
     owner.set(7, "now");
@@ -211,7 +230,7 @@ fn a_node_that_announces_no_values_is_not_queried() {
 
 #[test]
 fn a_neighbor_forwards_values_but_never_a_stale_one() {
-    let [mut owner, mut behind, mut other] = [1, 2, 3].map(Side::new);
+    let [mut owner, mut behind, mut other] = [1, 2, 3].map(Replica::new);
     owner.set(7, "old");
     owner.set(8, "stays");
     behind.learn_members(&owner);
@@ -228,15 +247,16 @@ fn a_neighbor_forwards_values_but_never_a_stale_one() {
 }
 
 #[test]
-fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() {
-    let mut owner = Side::new(1);
-    let mut other = Side::new(2);
+fn broadcast_values_apply_only_after_their_members_and_all_earlier_values() {
+    let mut owner = Replica::new(1);
+    let mut other = Replica::new(2);
     let me = NodeId::from_u64(1);
     owner.set(7, "first");
-    let first = owner.1.since(&owner.0, me, 0);
+    let first = owner.values.since(&owner.records, me, 0);
     owner.set(8, "second");
-    let second = owner.1.since(&owner.0, me, first.as_ref().unwrap().last);
-    assert_eq!(owner.1.since(&owner.0, me, second.as_ref().unwrap().last), None);
+    let second = owner.values.since(&owner.records, me, first.as_ref().unwrap().last);
+    assert_eq!(owner.values.since(&owner.records, me, second.as_ref().unwrap().last), None);
+    // The first broadcast arrives before its member is known, so the second one follows a gap.
     other.apply(first.clone());
     other.learn_members(&owner);
     other.apply(second.clone());
@@ -247,19 +267,20 @@ fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() 
 
 #[test]
 fn values_are_bounded_individually_and_in_total() {
+    // The encoding adds a length prefix of two bytes.
     assert_eq!(Value::new(&"x".repeat(MAX_VALUE - 1)), Err(ValueError::TooLong(MAX_VALUE + 1)));
-    let mut owner = Side::new(1);
+    let mut owner = Replica::new(1);
     let long = value(&"x".repeat(MAX_VALUE - 2));
     let member = |serial: usize| (name("a"), process(1, serial as u64));
     let count = MAX_VALUE_BYTES / MAX_VALUE;
     for serial in 0..count {
-        assert!(owner.1.has_room(&member(serial), &long));
-        owner.1.set(&mut owner.0, at(0), process(1, 1), member(serial), long.clone());
+        assert!(owner.values.has_room(&member(serial), &long));
+        owner.values.set(&mut owner.records, at(0), process(1, 1), member(serial), long.clone());
     }
-    assert!(!owner.1.has_room(&member(count), &value("")));
-    assert!(owner.1.has_room(&member(0), &long), "it replaces one");
+    assert!(!owner.values.has_room(&member(count), &value("")));
+    assert!(owner.values.has_room(&member(0), &long), "it replaces one");
     owner.leave(0);
-    assert!(owner.1.has_room(&member(count), &long));
+    assert!(owner.values.has_room(&member(count), &long));
 }
 
 #[test]
@@ -286,38 +307,39 @@ fn a_follower_gets_the_members_and_then_each_difference() {
         MemberChange::Left(one),
     ];
     assert_eq!(changes.collect::<Vec<_>>(), expected);
-    let far = MemberRequest::Join(a, process(9, 1), value(""));
-    assert_eq!(request(&mut server, far), MemberReply::NotHere);
+    let remote = MemberRequest::Join(a, process(9, 1), value(""));
+    assert_eq!(request(&mut server, remote), MemberReply::NotHere);
 }
 
 #[test]
-fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
-    let mut side = Side::new(1);
+fn a_follower_with_a_full_mailbox_later_gets_only_the_net_changes() {
+    let mut replica = Replica::new(1);
     let mut followers = Followers::default();
     let mut bench = Bench::new();
     let member = |serial| (name("a"), process(1, serial));
-    side.set(7, "stays");
-    side.set(8, "returns");
-    followers.add(&side.0, (name("a"), Serial(5)));
-    bench.step(|cx| followers.flush(cx, &side.0, &side.1));
+    replica.set(7, "stays");
+    replica.set(8, "returns");
+    followers.add(&replica.records, (name("a"), Serial(5)));
+    bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
     bench.take(5);
+    // While the follower's mailbox is full, 7 changes twice, 9 comes and goes, and 8 rejoins.
     bench.full.insert(Serial(5));
     for round in ["one", "two"] {
-        side.set(7, round);
-        followers.on_change(&member(7), true, true);
-        side.set(9, "passes");
-        followers.on_change(&member(9), false, true);
-        bench.step(|cx| followers.flush(cx, &side.0, &side.1));
-        side.leave(9);
-        followers.on_change(&member(9), true, false);
+        replica.set(7, round);
+        followers.on_new_value(&member(7));
+        replica.set(9, "passes");
+        followers.on_membership(&member(9), true);
+        bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
+        replica.leave(9);
+        followers.on_membership(&member(9), false);
     }
-    side.leave(8);
-    followers.on_change(&member(8), true, false);
-    side.0.change(at(0), &change("a", process(1, 8), true));
-    followers.on_change(&member(8), false, true);
+    replica.leave(8);
+    followers.on_membership(&member(8), false);
+    replica.records.change(at(0), &change("a", process(1, 8), true));
+    followers.on_membership(&member(8), true);
     bench.full.clear();
     followers.on_timer(bench.timers()[0]);
-    bench.step(|cx| followers.flush(cx, &side.0, &side.1));
+    bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
     let changes = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
     let expected = [
         MemberChange::Changed(process(1, 7), value("two")),
@@ -342,8 +364,8 @@ fn members_are_picked_round_robin_and_local_ones_first() {
     };
     assert_eq!(turns(&mut server), [None; 3]);
     let [below, above, one, two] = [process(0, 5), process(2, 5), process(1, 7), process(1, 8)];
-    tell(&mut server, 0, &[change("a", below, true)]);
-    tell(&mut server, 2, &[change("a", above, true), change("b", above, true)]);
+    deliver_record(&mut server, 0, &[change("a", below, true)]);
+    deliver_record(&mut server, 2, &[change("a", above, true), change("b", above, true)]);
     assert_eq!(turns(&mut server), [below, above, below].map(Some));
     for process in [one, two] {
         ask(&mut server, &GroupCall::Join(a.clone(), process));
@@ -361,14 +383,15 @@ fn a_node_with_a_forwarder_gets_one_copy_and_any_other_one_for_each_member() {
     let members = |node| [7, 8].map(|serial| change("a", process(node, serial), true)).to_vec();
     let place = forwarder_name(NodeId::from_u64(3), GroupDigest::of(&a));
     let announced = Change { place, process: process(3, 9), joined: true };
-    tell(&mut server, 2, &members(2));
-    tell(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
+    deliver_record(&mut server, 2, &members(2));
+    deliver_record(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
     let member = |serial| Recipient { process: process(2, serial), members: 1, is_member: true };
     let forwarder = Recipient { process: process(3, 9), members: 2, is_member: false };
     let expected = MemberReply::Recipients(vec![member(7), member(8), forwarder]);
     assert_eq!(request(&mut server, MemberRequest::Recipients(a.clone())), expected);
+    // Once its forwarder has exited, node 3 gets one copy per member too.
     let ended = Change { joined: false, ..announced.clone() };
-    tell(&mut server, 3, &[members(3), vec![announced, ended]].concat());
+    deliver_record(&mut server, 3, &[members(3), vec![announced, ended]].concat());
     let reply = request(&mut server, MemberRequest::Recipients(a));
     assert!(matches!(reply, MemberReply::Recipients(all) if all.len() == 4));
 }
@@ -378,6 +401,7 @@ fn a_forwarder_runs_from_the_second_member_to_the_last_within_a_bound() {
     let mut forwarders = Forwarders::default();
     let mut bench = Bench::new();
     let two = [process(1, 7); 2];
+    // Sets a group's number of local members. Returns whether a forwarder (started, stopped).
     let mut change = |group: usize, members: usize| {
         let group = name(&alloc::format!("{group}"));
         let local = two.into_iter().take(members);

@@ -38,7 +38,7 @@ fn known(records: &Records) -> Vec<RecordState> {
     records.states().collect()
 }
 
-/// Gives `to` what it lacks, in as many answers as necessary. Returns how many.
+/// Transfers to `to` the changes that it lacks. Returns the number of replies that this takes.
 fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
     for answers in 1.. {
         let (parts, more) = from.newer(&known(to), true);
@@ -76,14 +76,14 @@ fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_t
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
     // The node starts again, and its clock has gone back.
-    let mut again = Records::default();
+    let mut restarted = Records::default();
     let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(1) };
     let own = RecordState { node: NodeId::from_u64(1), server, beat: 1, version: 0 };
-    again.begin(at(1), own);
-    catch_up(at(1), &again, &mut other);
+    restarted.begin(at(1), own);
+    catch_up(at(1), &restarted, &mut other);
     assert_eq!(other.processes(own.node, name("a")), [process(1, 7)], "the old record is greater");
-    assert!(again.supersede(&other.state(own.node).unwrap()));
-    catch_up(at(1), &again, &mut other);
+    assert!(restarted.supersede(&other.state(own.node).unwrap()));
+    catch_up(at(1), &restarted, &mut other);
     assert_eq!(other.processes(own.node, name("a")), []);
 }
 
@@ -127,6 +127,7 @@ fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     catch_up(at(0), &one, &mut other);
     one.change(at(1), &change("a", process(1, 7), false));
     one.change(at(1), &change("b", process(1, 9), true));
+    // By now, the owner has pruned the tombstone of the leave.
     one.expire(at(700), me);
     let part = &one.newer(&known(&other), true).0[0];
     assert!(part.anew);
@@ -154,9 +155,9 @@ fn maximum_counters_from_a_faulty_peer_do_no_harm() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
     ask(&mut server, &GroupCall::Join(name("a"), other));
-    let most = ServerRun { term: u64::MAX, birth: Incarnation::MAX, serial: Serial(u64::MAX) };
+    let max = ServerRun { term: u64::MAX, birth: Incarnation::MAX, serial: Serial(u64::MAX) };
     for node in [server.me().node, NodeId::from_u64(9)] {
-        let state = RecordState { node, server: most, beat: u64::MAX, version: u64::MAX };
+        let state = RecordState { node, server: max, beat: u64::MAX, version: u64::MAX };
         let known = vec![state, state];
         let from = NodeId::from_u64(9);
         let change = RecordChange {
@@ -201,8 +202,8 @@ fn connect(server: &mut Server, node: u64) {
     server.run();
 }
 
-/// The changes that the server sent to processes.
-fn told(server: &mut Server) -> Vec<Change> {
+/// Takes the notifications that the server has sent to its watchers.
+fn notifications(server: &mut Server) -> Vec<Change> {
     let effects = server.take_effects().into_iter();
     let sends = effects.filter_map(|effect| match effect {
         Effect::Send(send) => Some(postcard::from_bytes(&send.payload).unwrap()),
@@ -224,13 +225,13 @@ fn a_server_notifies_its_watchers_of_additions_and_removals() {
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(process(9, 1))), GroupReply::NotHere);
-    assert_eq!(told(&mut server), [change("a", other, true)]);
+    assert_eq!(notifications(&mut server), [change("a", other, true)]);
     assert_eq!(ask(&mut server, &GroupCall::Groups), GroupReply::Groups(vec![a.clone()]));
     assert_eq!(ask(&mut server, &GroupCall::Leave(a.clone(), other)), GroupReply::Done);
-    assert_eq!(told(&mut server), [change("a", other, false)]);
+    assert_eq!(notifications(&mut server), [change("a", other, false)]);
     assert_eq!(ask(&mut server, &GroupCall::Unwatch(a.clone(), other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
-    assert_eq!(told(&mut server), []);
+    assert_eq!(notifications(&mut server), []);
     assert_eq!(ask(&mut server, &GroupCall::Processes(a)), GroupReply::Processes(vec![other]));
 }
 
@@ -238,9 +239,9 @@ fn a_server_notifies_its_watchers_of_additions_and_removals() {
 fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let from = NodeId::from_u64(9);
-    let mut there = records(5);
-    there.change(at(0), &change("a", process(5, 1), true));
-    let part = there.since(NodeId::from_u64(5), 0).unwrap();
+    let mut remote = records(5);
+    remote.change(at(0), &change("a", process(5, 1), true));
+    let part = remote.since(NodeId::from_u64(5), 0).unwrap();
     let lost = GroupNews::Lost(part.state);
     for news in [lost, GroupNews::Answer { from, parts: vec![part], more: true }] {
         server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
@@ -251,8 +252,8 @@ fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
         _ => None,
     });
     let sends: Vec<_> = sends.collect();
-    let told = RecordState { version: 0, ..there.state(NodeId::from_u64(5)).unwrap() };
-    let correction = ServerRef::<GroupServer>::write_cast(&GroupNews::Lost(told)).unwrap();
+    let dead = RecordState { version: 0, ..remote.state(NodeId::from_u64(5)).unwrap() };
+    let correction = ServerRef::<GroupServer>::write_cast(&GroupNews::Lost(dead)).unwrap();
     assert_eq!((sends.len(), &sends[0]), (2, &(from, correction)));
 }
 
@@ -274,17 +275,19 @@ fn changes_at_the_same_time_are_broadcast_together() {
 
 #[test]
 fn servers_begin_their_comparisons_at_different_nodes_and_leave_none_out() {
+    // Multiplying by a large odd constant scatters the node identifiers.
     let nodes = || (1..=100_u64).map(|it| NodeId::from_u64(it.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     let firsts: Vec<_> = nodes().map(|me| exchange::next_in_turn(me, None, nodes())).collect();
-    let most = nodes().map(|node| firsts.iter().filter(|it| **it == Some(node)).count()).max();
-    assert!(most <= Some(6), "{most:?}");
+    // No node is the first choice of more than 6 of the 100 servers.
+    let max = nodes().map(|node| firsts.iter().filter(|it| **it == Some(node)).count()).max();
+    assert!(max <= Some(6), "{max:?}");
     let next = |last: &NodeId| exchange::next_in_turn(NodeId::from_u64(7), Some(*last), nodes());
     let round: BTreeSet<_> = core::iter::successors(firsts[0], next).take(100).collect();
     assert_eq!(round.len(), 100);
 }
 
 #[test]
-fn few_servers_have_the_first_turn_however_many_detect_a_failure() {
+fn few_servers_get_the_earliest_time_slot_however_many_detect_a_failure() {
     for peers in [5, 30, 1_000] {
         let node = |number: u64| NodeId::from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let firsts = (0..20).map(|dead| {
@@ -293,6 +296,7 @@ fn few_servers_have_the_first_turn_however_many_detect_a_failure() {
             let turns: Vec<_> = (0..peers as u64).map(time_slot).collect();
             turns.iter().filter(|time_slot| Some(*time_slot) == turns.iter().min()).count()
         });
+        // Over 20 failures, on average at most 1.5 servers share the earliest slot.
         assert!(firsts.sum::<usize>() <= 30, "{peers}");
     }
 }
@@ -312,11 +316,11 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
     server.take_effects();
 
     // Another node has registered the name at the same time.
-    let mut there = records(0);
+    let mut remote = records(0);
     let holder = process(0, 9);
     let place = Place::Name(leader.clone());
-    there.change(at(0), &Change { place, process: holder, joined: true });
-    let news = GroupNews::Record(there.since(holder.node, 0).unwrap());
+    remote.change(at(0), &Change { place, process: holder, joined: true });
+    let news = GroupNews::Record(remote.since(holder.node, 0).unwrap());
     server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
     server.run();
     assert_eq!(ask(&mut server, &GroupCall::Whereis(leader)), GroupReply::Taken(holder));

@@ -10,7 +10,8 @@ use crate::types::escape::encode;
 #[test]
 fn only_the_names_of_the_library_and_their_escapes_are_escaped() {
     let forwarder = format!("partisan.courier.00000000000000a7.{:032x}", 7);
-    for (names, own, other) in [
+    // Each row has a namespace, a name that it reserves, and a similar name that it does not.
+    for (names, reserved, other) in [
         (GROUP_NAMES, "partisan.topics", "partisan.fans"),
         (CLUSTER_NAMES, "partisan.offers.00000000000000a7", "partisan.offers.today"),
         (CLUSTER_NAMES, "partisan.values.00000000000000a7", "partisan.topics"),
@@ -18,10 +19,10 @@ fn only_the_names_of_the_library_and_their_escapes_are_escaped() {
         (Namespace::LEASES, "partisan-keyed-rooms-007", "partisan-keyed-rooms"),
         (Namespace::LEASES, "partisan-keyed-5%-a-255", "partisan-keyed-rooms-256"),
     ] {
-        let [own, other] = [own, other].map(|text| ProcessName::new(text).unwrap());
-        let once = encode(own.as_str());
-        let twice = encode(encode(own.as_str()).as_str());
-        for (name, on_wire) in [(&own, &once), (&once, &twice), (&other, &other)] {
+        let [reserved, other] = [reserved, other].map(|text| ProcessName::new(text).unwrap());
+        let once = encode(reserved.as_str());
+        let twice = encode(encode(reserved.as_str()).as_str());
+        for (name, on_wire) in [(&reserved, &once), (&once, &twice), (&other, &other)] {
             assert_eq!(names.to_wire(name), *on_wire);
             assert_eq!(names.to_application(on_wire), *name);
         }

@@ -240,9 +240,10 @@ impl AutomaticLimit {
         misses.max_declared = misses.max_declared.max(declared);
         misses.began = misses.began.max(job.began);
         let Misses { timeout, max_declared, .. } = *misses;
-        // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
-        let may_be_sick = latency >= declared;
-        if may_be_sick && self.limit.is_none() && now.since(misses.since) < MAX_OUTAGE {
+        // A job that outlasts any caller may just be unhealthy, and slow healthy jobs cannot
+        // overtake it.
+        let may_be_unhealthy = latency >= declared;
+        if may_be_unhealthy && self.limit.is_none() && now.since(misses.since) < MAX_OUTAGE {
             if misses.began.since(job.began) > latency / 16 {
                 misses.count = 0;
                 misses.counted_since = now;
@@ -257,7 +258,7 @@ impl AutomaticLimit {
         }
         misses.count += 1;
         misses.latency = latency;
-        let min_outage = if may_be_sick { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
+        let min_outage = if may_be_unhealthy { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
         if misses.count >= MIN_MISSES && now.since(misses.counted_since) >= min_outage {
             self.set_limit(now, job, timeout);
         }

@@ -173,8 +173,10 @@ impl Admission {
     ) -> Ticket {
         let method = self.method(stage);
         self.issue(cx, stage, (Priority::Normal, since), |now, _, pool, place| {
-            pool.on_first_step(method, true);
-            pool.begin(now, method, place, false);
+            let awaits = true;
+            let was_queued = false;
+            pool.on_first_step(method, awaits);
+            pool.begin(now, method, place, was_queued);
         })
     }
 

@@ -154,7 +154,8 @@ impl Pool {
         let has_room = self.has_room() || id.stage.is_nested();
         let method = self.methods.entry(id).or_default();
         if has_room && method.queue.is_empty() && method.automatic.admits(now) {
-            self.begin(now, id, place, false);
+            let was_queued = false;
+            self.begin(now, id, place, was_queued);
         } else {
             method.queue.push(place, waiter);
         }
@@ -200,8 +201,12 @@ impl Pool {
                 (method.queue.priority(), method.jobs.len(), method.last_turn)
             });
             let Some((&id, method)) = next else { return };
-            let Some((place, waiter)) = method.queue.pop(method.automatic.is_set()) else { return };
-            self.begin(now, id, place, true);
+            let Some((place, waiter)) = method.queue.pop_under_load(method.automatic.is_set())
+            else {
+                return;
+            };
+            let was_queued = true;
+            self.begin(now, id, place, was_queued);
             admitted.push((place, waiter));
         }
     }

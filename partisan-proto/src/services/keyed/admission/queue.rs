@@ -68,9 +68,15 @@ impl Queue {
         self.waiters.insert(place, waiter);
     }
 
-    /// Removes the next waiter. The order is FIFO, but LIFO during an overload unless a waiter has
-    /// high priority. `is_overloaded` says that there is other evidence of one than an expiry.
-    pub(super) fn pop(&mut self, is_overloaded: bool) -> Option<(Place, Waiter)> {
+    /// Removes the next waiter. The order is FIFO, but LIFO after an expiry unless a waiter has
+    /// high priority.
+    pub(super) fn pop(&mut self) -> Option<(Place, Waiter)> {
+        let is_overloaded = false;
+        self.pop_under_load(is_overloaded)
+    }
+
+    /// Like [`Self::pop`], but also uses LIFO if the caller has other evidence of an overload.
+    pub(super) fn pop_under_load(&mut self, is_overloaded: bool) -> Option<(Place, Waiter)> {
         let is_overloaded = is_overloaded || self.futile_wait.is_some();
         let is_lifo = is_overloaded && self.priority()? != Priority::High;
         let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };

@@ -82,7 +82,7 @@ struct Stop {
     /// The span of the window at its admission, with itself.
     span: usize,
     /// Whether the window was at its smallest then.
-    is_alone: bool,
+    has_min_window: bool,
 }
 
 /// What the stops of one burst have shown.
@@ -147,7 +147,7 @@ impl Stops {
     /// Admits the waiting stops for which there is room.
     pub(super) fn admit(&mut self, now: Instant, admitted: &mut Vec<(Place, Waiter)>) {
         while self.queue.priority().is_some_and(|priority| self.has_room(now, priority))
-            && let Some((place, waiter)) = self.queue.pop(false)
+            && let Some((place, waiter)) = self.queue.pop()
         {
             self.estimate.needed_at = now;
             self.begin(now, place, waiter);
@@ -218,8 +218,8 @@ impl Stops {
         let is_too_slow = self.in_flight.values().next().is_some_and(|oldest| {
             // Admitting more would not help a stop that only waits for the others in the window.
             let age = now.since(oldest.began);
-            let is_slow_alone = oldest.is_alone || age > 2 * self.estimate.target();
-            is_slow_alone && age > self.grace / WRITES_PER_GRACE && self.is_behind(now)
+            let is_slow_itself = oldest.has_min_window || age > 2 * self.estimate.target();
+            is_slow_itself && age > self.grace / WRITES_PER_GRACE && self.is_behind(now)
         });
         let time_left = (shutdown.began + self.grace).since(now);
         let is_last_chance = time_left < shutdown.max_latency * 5 / 4 + 2 * POLL_INTERVAL;
@@ -271,12 +271,12 @@ impl Stops {
             self.reservations.insert(place.id, stops);
             return;
         }
-        let is_alone = self.estimate.window == MIN_WINDOW;
+        let has_min_window = self.estimate.window == MIN_WINDOW;
         let mut writes = self.writes.lock();
         let write = writes.count;
         writes.count += 1;
         writes.advanced_at.insert(write, now);
-        let stop = Stop { began: now, write, span: self.span() + 1, is_alone };
+        let stop = Stop { began: now, write, span: self.span() + 1, has_min_window };
         self.in_flight.insert(self.next_number, stop);
         self.numbers.insert(place.id, self.next_number);
         self.next_number += 1;
@@ -290,7 +290,7 @@ impl Estimate {
 
     /// Applies Little's law to a stop that took `latency`.
     fn adjust(&mut self, stop: Stop, latency: Duration, is_behind: bool) {
-        if stop.is_alone {
+        if stop.has_min_window {
             self.base = self.base.max(latency);
         }
         let target = self.target();

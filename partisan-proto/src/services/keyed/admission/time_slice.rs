@@ -96,6 +96,6 @@ impl TimeSlice {
         }
         // Waking far more servers than can run would itself flood the runtime.
         let batch = mem::take(&mut self.runs).saturating_mul(2).max(MIN_BATCH);
-        woken.extend(iter::from_fn(|| self.queue.pop(false)).take(batch));
+        woken.extend(iter::from_fn(|| self.queue.pop()).take(batch));
     }
 }

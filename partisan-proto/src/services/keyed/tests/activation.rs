@@ -1,4 +1,4 @@
-//! The process of one server.
+//! Tests of the process that runs one keyed server.
 
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
@@ -7,7 +7,7 @@ use crate::services::keyed::activity::{Activity, Gate, Tenure};
 use crate::services::keyed::messages::{STARTED, STOP};
 use crate::services::leases::Offset;
 
-/// Takes a second for its start, and for each call. It never answers 0.
+/// Takes a second to start, a second for each call, and 1,000 s for [`NO_REPLY`].
 #[derive(Debug)]
 struct Slow;
 
@@ -23,12 +23,17 @@ impl AsyncServer for Slow {
     }
 
     async fn handle_call(&mut self, call: u8, cx: &AsyncContext) -> u8 {
-        cx.sleep(if call == 0 { 1_000 * SECOND } else { SECOND }).await;
+        cx.sleep(if call == NO_REPLY { 1_000 * SECOND } else { SECOND }).await;
         call
     }
 }
 
-/// Starts a server that may work for ten seconds, as its shard does.
+/// The shard that owns the server under test.
+fn shard() -> ProcessId {
+    process(1, 50)
+}
+
+/// Starts a server as its shard would, under a lease that is valid for ten seconds.
 fn start_of(kind: Arc<Kind>, key: &str) -> (Solo<KeyedProcess>, Arc<Activity>) {
     let (server, activity) = server_of(kind, key);
     (Solo::start(server), activity)
@@ -40,7 +45,7 @@ fn server_of(kind: Arc<Kind>, key: &str) -> (KeyedProcess, Arc<Activity>) {
     activity.tenure.extend(Instant::from_secs(10));
     let permit = kind.counts.servers.take(1).unwrap();
     let activation = Activation { key: key.into(), fence: 1, activity: Arc::clone(&activity) };
-    (KeyedProcess::new(kind, activation, process(1, 50), permit), activity)
+    (KeyedProcess::new(kind, activation, shard(), permit), activity)
 }
 
 fn idle_since(activity: &Activity) -> Option<Instant> {
@@ -77,13 +82,13 @@ fn an_exiting_server_distinguishes_started_requests_from_the_others() {
     for (is_aborted, reason) in [(true, ExitReason::Shutdown), (false, ExitReason::Normal)] {
         let (mut solo, activity) = start_of(kind(options()), "a");
         let answered = call(&mut solo, 5);
-        let begun = call(&mut solo, 0);
+        let begun = call(&mut solo, NO_REPLY);
         if is_aborted {
             stop(&activity);
             activity.abort();
             solo.message(STOP.write(&()));
         } else {
-            call(&mut solo, 1);
+            call(&mut solo, REPLY_AND_STOP);
         }
         solo.run();
         assert_eq!(reply(&mut solo, answered), Some(5_u8));
@@ -95,9 +100,10 @@ fn an_exiting_server_distinguishes_started_requests_from_the_others() {
 #[test]
 fn started_requests_keep_a_server_alive_until_its_node_reports_them_complete() {
     let (mut solo, activity) = start_of(kind(options()), "a");
-    let begun: Vec<_> = (0..3_000).map(|_| call(&mut solo, 0)).collect();
+    let begun: Vec<_> = (0..3_000).map(|_| call(&mut solo, NO_REPLY)).collect();
     stop(&activity);
     solo.message(STOP.write(&()));
+    // The node reports all requests but the first as complete, and later that one too.
     answer_call(&mut solo, Ok(&begun[1..]));
     assert_eq!((solo.ended(), idle_since(&activity)), (None, None));
     solo.advance(SHORT_CHECK_INTERVAL);
@@ -107,29 +113,30 @@ fn started_requests_keep_a_server_alive_until_its_node_reports_them_complete() {
 }
 
 #[test]
-fn a_handler_without_a_caller_is_reported_once_and_ends_only_at_a_limit() {
+fn a_handler_whose_caller_is_gone_is_reported_once_and_aborted_only_at_the_hang_limit() {
     for limit in [None, Some(8 * SECOND)] {
         let (mut solo, activity) =
             start_slow(limit.map_or_else(options, |it| options().hang_limit(it)));
         activity.tenure.extend(Instant::from_secs(100));
         solo.advance(SECOND);
-        let hanging = call(&mut solo, 0);
-        let held = call(&mut solo, 5);
+        let hanging = call(&mut solo, NO_REPLY);
+        let queued = call(&mut solo, 5);
         solo.advance(20 * SECOND);
+        // The node reports that the caller no longer waits. The hang is timed from here.
         answer_call(&mut solo, Ok(vec![hanging]));
         solo.advance(7 * SECOND);
         let report = Report::KeyHangs { kind: "echo".into(), key: "a".into(), waited: 5 * SECOND };
         assert_eq!((reports(&mut solo), solo.ended()), (vec![report], None));
         solo.advance(SECOND);
         assert_eq!(solo.ended(), limit.map(|_| unserved(solo.me())).as_ref());
-        assert_eq!(solo.take_reply(held), limit.map(|_| Err(Failure::NoProcess)));
+        assert_eq!(solo.take_reply(queued), limit.map(|_| Err(Failure::NoProcess)));
     }
 }
 
 #[test]
 fn a_crash_keeps_its_reason_and_fails_only_started_requests() {
     let mut solo = start("a");
-    let begun = call(&mut solo, 0);
+    let begun = call(&mut solo, NO_REPLY);
     let in_mailbox = solo.request(ServerRef::<Echo>::write_call(&5).unwrap());
     solo.panicked("oh");
     solo.run();
@@ -150,19 +157,22 @@ fn after_a_suspend_a_server_takes_no_step_until_its_lease_is_renewed() {
     let later = call(&mut solo, 6);
     solo.advance(3 * SECOND);
     assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
+    // The shard renews the lease after the suspend.
     activity.tenure.trust(Some(Offset(1_000)));
     solo.advance(SECOND + SHORT_CHECK_INTERVAL);
     assert_eq!([begun, later].map(|it| reply(&mut solo, it)), [Some(5_u8), Some(6)]);
 
+    // If the shard exits instead, the paused server exits without running the request.
     suspend();
     let lost = call(&mut solo, 7);
-    down(&mut solo, 1, process(1, 50), ExitReason::Killed);
+    down(&mut solo, 1, shard(), ExitReason::Killed);
     assert_eq!((solo.take_reply(lost), solo.ended()), (None, Some(&unserved(solo.me()))));
 }
 
 #[test]
 fn a_server_waits_for_a_renewal_that_its_shard_sees_late() {
     let (mut solo, activity) = start_slow(options());
+    // The lease seems to expire at second 10, in the middle of the first call.
     solo.advance(10 * SECOND - SECOND / 2);
     let begun = call(&mut solo, 5);
     solo.advance(SECOND);
@@ -186,7 +196,7 @@ fn a_server_takes_no_step_after_its_lease_expires_and_exits_with_its_shard() {
         let mut solo = start("a");
         solo.advance(if is_paused { 10 * SECOND } else { SECOND });
         let request = call(&mut solo, 5);
-        down(&mut solo, 1, process(1, 50), ExitReason::Killed);
+        down(&mut solo, 1, shard(), ExitReason::Killed);
         assert_eq!(solo.take_reply(request).is_none(), is_paused);
         assert_eq!(solo.ended(), Some(&unserved(solo.me())));
     }
@@ -213,14 +223,15 @@ fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
         (time, time)
     }));
     let (mut solo, _) = start_of(Arc::clone(&kind), "a");
-    let is_held = |_| {
+    let try_queue_call = |_| {
         let request = call(&mut solo, 5);
         reply::<_, u8>(&mut solo, request).is_none().then_some(request)
     };
-    let held = (0..8).find_map(is_held).expect("one of seven steps is timed");
+    let queued = (0..8).find_map(try_queue_call).expect("one of seven steps is timed");
     solo.advance(2 * SECOND);
-    assert_eq!(solo.take_reply(held), None);
+    assert_eq!(solo.take_reply(queued), None);
 
+    // The router polls twice: the first poll begins the gap, and the second renews the slice.
     let mut effects = Vec::new();
     let router = process(1, 9);
     for _ in 0..2 {
@@ -236,7 +247,7 @@ fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
     let [Effect::Send(wake)] = &effects[..] else { panic!("{effects:?}") };
     solo.message(wake.payload.clone());
     solo.advance(SHORT_CHECK_INTERVAL);
-    assert_eq!(reply(&mut solo, held), Some(5_u8));
+    assert_eq!(reply(&mut solo, queued), Some(5_u8));
 }
 
 #[test]
@@ -259,15 +270,15 @@ fn a_server_is_in_use_until_its_start_or_its_last_handler_has_returned() {
 }
 
 #[test]
-fn a_server_that_must_stop_finishes_one_request_and_refuses_those_behind_it() {
+fn a_stopping_server_finishes_its_current_request_and_refuses_the_queued_ones() {
     let (mut solo, activity) = start_slow(options());
     solo.advance(SECOND);
     let begun = call(&mut solo, 5);
-    let held = call(&mut solo, 6);
+    let queued = call(&mut solo, 6);
     stop(&activity);
     let late = call(&mut solo, 7);
     let refused = Some(Err(Failure::NoProcess));
-    assert_eq!([held, late].map(|it| solo.take_reply(it)), [refused.clone(), refused]);
+    assert_eq!([queued, late].map(|it| solo.take_reply(it)), [refused.clone(), refused]);
     solo.message(STOP.write(&()));
     solo.advance(SECOND);
     assert_eq!(reply(&mut solo, begun), Some(5_u8));

@@ -1,4 +1,4 @@
-//! Tests of each process alone. Tests on whole nodes are in the simulators and in `partisan-tokio`.
+//! Unit tests of each process. Tests on whole nodes are in the simulators and in `partisan-tokio`.
 
 mod activation;
 mod moving;
@@ -35,7 +35,13 @@ use crate::types::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Answers with its call. It never answers 0, stops after 1, and does not start for the key `bad`.
+/// The call to which a test server does not reply in time.
+const NO_REPLY: u8 = 0;
+/// The call after which [`Echo`] stops.
+const REPLY_AND_STOP: u8 = 1;
+
+/// Replies with the value of the call, except as [`NO_REPLY`] and [`REPLY_AND_STOP`] say. It
+/// refuses to start for the key `bad`.
 #[derive(Debug)]
 struct Echo(Activation);
 
@@ -59,8 +65,8 @@ impl GenServer for Echo {
         _: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         match call {
-            0 => CallResult::later(),
-            1 => CallResult::Reply(1, Next::stop()),
+            NO_REPLY => CallResult::later(),
+            REPLY_AND_STOP => CallResult::Reply(call, Next::stop()),
             call => CallResult::reply(call),
         }
     }
@@ -111,7 +117,7 @@ fn calls<A: Actor>(solo: &mut Solo<A>) -> Vec<(u64, Target, Bytes)> {
     calls.collect()
 }
 
-/// Answers the only new call of an actor. Returns its target.
+/// Replies to the actor's only new call. Returns the target of that call.
 #[track_caller]
 fn answer_call<A: Actor>(solo: &mut Solo<A>, result: Result<impl Serialize, CallError>) -> Target {
     let [(number, target, _)] = <[_; 1]>::try_from(calls(solo)).unwrap();
@@ -125,13 +131,21 @@ fn reply<A: Actor, T: DeserializeOwned>(solo: &mut Solo<A>, request: ReplyTo) ->
     Some(read_whole(&solo.take_reply(request)?.unwrap()).unwrap())
 }
 
+/// Signals to the actor's monitor `number` that `process` has exited.
 fn down<A: Actor>(solo: &mut Solo<A>, number: u64, process: ProcessId, reason: ExitReason) {
     solo.signal(Signal::Down { number, target: process.into(), reason, tag: 0 });
     solo.run();
 }
 
+/// The router of a host that runs release 0.1.2.
 fn host(node: u64) -> Presence {
     Presence { router: process(node, 1), version: 1, role: Role::Host }
+}
+
+/// Caches the location of a server that accepts nested calls.
+fn cache(locations: &mut Locations, key: &str, server: ProcessId) {
+    let takes_nested = true;
+    locations.insert(key, server, takes_nested);
 }
 
 #[test]
@@ -154,7 +168,7 @@ fn only_a_request_that_no_server_has_started_is_retried() {
         (CallError::NoConnection, false),
     ] {
         let mut locations = Locations::default();
-        locations.insert("a", server, true);
+        cache(&mut locations, "a", server);
         let verdict = locations.on_failure("a", server, error);
         assert_eq!(verdict.is_ok(), is_repeated);
         assert!(verdict.err().is_none_or(|error| error.may_have_run()));
@@ -184,7 +198,7 @@ fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
 fn a_node_caches_a_bounded_number_of_keys() {
     let mut locations = Locations::default();
     for number in 0..=MAX_PER_PART {
-        locations.insert(&format!("{number}"), process(2, 7), true);
+        cache(&mut locations, &format!("{number}"), process(2, 7));
         assert!(locations.get(&format!("{number}")).is_some());
         assert_eq!(locations.get("0").is_some(), number < MAX_PER_PART);
     }
@@ -195,7 +209,7 @@ fn a_handle_is_made_once_for_each_location() {
     let mut locations = Locations::default();
     assert_eq!(locations.handle("a", |_| 0_u64), None);
     for server in [process(2, 7), process(2, 8)] {
-        locations.insert("a", server, true);
+        cache(&mut locations, "a", server);
         let expected = Some((server, Arc::new(server.serial.0)));
         assert_eq!(locations.handle("a", |server| server.serial.0), expected);
         assert_eq!(locations.handle("a", |_| 0_u64), expected);
@@ -210,6 +224,7 @@ fn a_router_forwards_the_call_that_a_server_expects() {
     let call = ServerRef::<Echo>::write_call(&9).unwrap();
     let expected = Request::Call(KeyedCall { key: "a".into(), timeout: SECOND, call });
     assert_eq!(Request::read(&written), Some(expected));
+    // Malformed requests are rejected.
     assert_eq!([&[0, 5, b'a'][..], &[2, 9], &[3]].map(Request::read), [None, None, None]);
 }
 
@@ -233,7 +248,7 @@ fn hedged_lookups_keep_their_encoding() {
 }
 
 #[test]
-fn a_direct_call_that_has_not_run_goes_to_the_router_with_the_time_that_is_left() {
+fn a_direct_call_that_has_not_run_falls_back_to_the_router_with_its_remaining_time() {
     let at = Instant::from_secs;
     let timeout = Duration::from_secs(5);
     for (takes_nested, is_in_server) in [(true, true), (true, false), (false, true)] {
@@ -242,6 +257,7 @@ fn a_direct_call_that_has_not_run_goes_to_the_router_with_the_time_that_is_left(
         locations.insert("a", process(2, 7), takes_nested);
         let (call, _) = locations.begin_call(at(1), "a", timeout, is_in_server, drop).unwrap();
         assert_eq!((call.server, call.is_nested), (process(2, 7), takes_nested && is_in_server));
+        // The call began at second 1 with a timeout of 5 s, so 3 s remain at second 3.
         let missed = CallError::Failed(Failure::NoProcess);
         assert_eq!(locations.on_call_failed(at(3), "a", call, missed), Ok(Duration::from_secs(3)));
         let late = locations.on_call_failed(at(6), "a", call, CallError::Timeout);

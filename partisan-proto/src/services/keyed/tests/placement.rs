@@ -1,4 +1,4 @@
-//! The shares of the hosts, and the router of a host.
+//! Tests of the assignment of shards to hosts, and of the router of a host.
 
 use super::*;
 use crate::services::keyed::placement::AGREEMENT_TIMEOUT;
@@ -7,8 +7,8 @@ use crate::services::keyed::shares::{Shares, score};
 use crate::services::leases::{LEASE_SERVER, LeaseReply};
 use crate::types::{Channels, Instance, NodeName, NodeSpec};
 
-/// A host of this version.
-fn even(node: u64) -> Presence {
+/// A host of the current release, which assigns the shards in equal shares.
+fn current_host(node: u64) -> Presence {
     Presence { version: Presence::FIRST_VERSION, ..host(node) }
 }
 
@@ -18,7 +18,7 @@ fn owners(hosts: impl Iterator<Item = Presence>) -> Vec<ProcessId> {
     (0..=ShardId::MAX).filter_map(|shard| shares.owner(shard)).collect()
 }
 
-/// Answers the open check of a router.
+/// Replies to the router's pending health check of its lease server.
 fn answer_check(solo: &mut Solo<KeyRouter>, reply: &LeaseReply) {
     let is_check = |to: &Target| matches!(to, Target::Name(_, it) if it.as_str() == LEASE_SERVER);
     let (number, ..) = calls(solo).into_iter().find(|(_, to, _)| is_check(to)).expect("a check");
@@ -26,7 +26,7 @@ fn answer_check(solo: &mut Solo<KeyRouter>, reply: &LeaseReply) {
     solo.run();
 }
 
-/// The router of a host that is connected to these.
+/// The router of a host that is connected to these peers.
 fn hosting(peers: impl IntoIterator<Item = Presence>) -> Solo<KeyRouter> {
     let mut solo = Solo::start(KeyRouter::new(options(), |it| ServerProcess::new(Echo(it))));
     answer_check(&mut solo, &LeaseReply::Free);
@@ -47,10 +47,10 @@ fn find(solo: &mut Solo<KeyRouter>, shard: ShardId) -> Found {
 
 #[test]
 fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
-    let mut before = owners((1..=3).map(|it| even(mix(it))));
+    let mut before = owners((1..=3).map(|it| current_host(mix(it))));
     let mut ratios = 0.0;
     for hosts in 4..=100 {
-        let after = owners((1..=hosts as u64).map(|it| even(mix(it))));
+        let after = owners((1..=hosts as u64).map(|it| current_host(mix(it))));
         let share = |owner| after.iter().filter(|other| *other == owner).count();
         assert_eq!(after.len(), SHARDS);
         assert!(after.iter().map(share).max() <= Some(SHARDS.div_ceil(hosts) + 1), "{hosts}");
@@ -58,21 +58,22 @@ fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
         ratios += (moved * hosts) as f64 / SHARDS as f64;
         before = after;
     }
+    // The mean over the 97 joins of the shards moved, relative to the new host's fair share.
     assert!(ratios / 97.0 < 2.0, "{}", ratios / 97.0);
 }
 
-/// All nodes must find the same owners, so these never change.
+/// All nodes must compute the same owners, so a checksum pins the assignment across releases.
 #[test]
 fn the_owners_follow_from_the_hosts_alone() {
-    let found = owners((1..=30).map(even));
-    assert_eq!(found, owners((1..=30).rev().map(even)));
+    let found = owners((1..=30).map(current_host));
+    assert_eq!(found, owners((1..=30).rev().map(current_host)));
     assert_eq!(
         found.iter().fold(0, |sum, owner| mix(sum ^ owner.node.as_u64())),
         14_937_519_790_334_850_984
     );
     let others =
         [Role::CutOff, Role::Client, Role::Leaving].map(|role| Presence { role, ..host(31) });
-    assert_eq!(owners((1..=30).map(even).chain(others)), found);
+    assert_eq!(owners((1..=30).map(current_host).chain(others)), found);
     assert_eq!(owners(others.into_iter()), []);
 }
 
@@ -80,30 +81,33 @@ fn the_owners_follow_from_the_hosts_alone() {
 fn beside_a_host_of_0_1_2_each_shard_goes_to_its_best_host() {
     let best = |shard| (1..=30).map(|node| process(node, 1)).max_by_key(|it| score(*it, shard));
     let expected: Vec<_> = (0..=ShardId::MAX).filter_map(best).collect();
-    assert_eq!(owners((1..30).map(even).chain([host(30)])), expected);
-    assert_ne!(owners((1..=30).map(even)), expected);
+    assert_eq!(owners((1..30).map(current_host).chain([host(30)])), expected);
+    assert_ne!(owners((1..=30).map(current_host)), expected);
 }
 
 /// A client of 0.1.2 asks the host with the best score, also if that one is full.
 #[test]
 fn a_lookup_is_forwarded_only_to_a_lower_score_and_a_persistent_one_gets_the_shard() {
-    let is_higher = |owners: &[ProcessId], shard: ShardId| {
+    let compare_owner_score = |owners: &[ProcessId], shard: ShardId| {
         score(owners[usize::from(shard)], shard).cmp(&score(process(1, 1), shard))
     };
-    let mut cases = (3..40).map(|last| (last, owners((1..=last).map(even))));
-    let (last, owners, passed) = cases
+    // Find a cluster size at which some shard's owner has a lower score than this host (node 1).
+    let mut cases = (3..40).map(|last| (last, owners((1..=last).map(current_host))));
+    let (last, owners, forwarded) = cases
         .find_map(|(last, owners)| {
-            let shard = (0..=ShardId::MAX).find(|it| is_higher(&owners, *it).is_lt())?;
+            let shard = (0..=ShardId::MAX).find(|it| compare_owner_score(&owners, *it).is_lt())?;
             Some((last, owners, shard))
         })
         .unwrap();
-    let mut solo = hosting((2..=last).map(even));
-    assert_eq!(find(&mut solo, passed), Ok(owners[usize::from(passed)]));
+    let mut solo = hosting((2..=last).map(current_host));
+    assert_eq!(find(&mut solo, forwarded), Ok(owners[usize::from(forwarded)]));
 
-    let refused = (0..=ShardId::MAX).find(|it| is_higher(&owners, *it).is_gt()).unwrap();
-    for pause in [AGREEMENT_TIMEOUT + SECOND, AGREEMENT_TIMEOUT / 2, AGREEMENT_TIMEOUT / 2] {
+    // A lookup for an owner with a higher score is refused, until lookups have kept arriving for
+    // `AGREEMENT_TIMEOUT`. The first, longer delay restarts that time.
+    let refused = (0..=ShardId::MAX).find(|it| compare_owner_score(&owners, *it).is_gt()).unwrap();
+    for delay in [AGREEMENT_TIMEOUT + SECOND, AGREEMENT_TIMEOUT / 2, AGREEMENT_TIMEOUT / 2] {
         assert_eq!(find(&mut solo, refused), Err(KeyedError::NotRunning));
-        solo.advance(pause);
+        solo.advance(delay);
     }
     assert_eq!(find(&mut solo, refused).map(|shard| shard.node), Ok(NodeId::from_u64(1)));
 }
@@ -116,10 +120,10 @@ fn a_host_whose_lease_server_begins_to_refuse_stops_within_a_second_and_says_why
         (LeaseReply::Unavailable, KeyedError::NoMajority, 2),
     ] {
         let mut solo = hosting([]);
-        for pause in [SECOND * 4 / 5, SECOND / 5].into_iter().take(checks) {
+        for delay in [SECOND * 4 / 5, SECOND / 5].into_iter().take(checks) {
             let probe = solo.request(Bytes::new());
             assert_eq!(reply(&mut solo, probe).map(|it: Presence| it.role), Some(Role::Host));
-            solo.advance(pause);
+            solo.advance(delay);
             answer_check(&mut solo, &refusal);
         }
         assert_eq!(find(&mut solo, 0), Err(cause.clone()));
@@ -137,6 +141,7 @@ fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
     );
     let mut solo = hosting([]);
     let shard = find(&mut solo, 0).unwrap();
+    // One drain more than the limit evicts the oldest.
     let drains: Vec<_> =
         (0..=MAX_DRAINS).map(|_| solo.request(HostRequest::Drain.write())).collect();
     assert_eq!(reply::<_, bool>(&mut solo, drains[1]), None);
@@ -144,6 +149,7 @@ fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
     assert_eq!(find(&mut solo, 1), Err(KeyedError::NotRunning));
     solo.request(HostRequest::Undrain.write());
     assert_eq!(reply(&mut solo, drains[1]), Some(false));
+    // A drain succeeds when the last shard exits.
     let drain = solo.request(HostRequest::Drain.write());
     down(&mut solo, u64::MAX, shard, ExitReason::Normal);
     assert_eq!(reply(&mut solo, drain), Some(true));

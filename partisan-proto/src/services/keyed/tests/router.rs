@@ -1,4 +1,4 @@
-//! The router of a node that only calls.
+//! Tests of the router of a client, which calls keys but hosts none.
 
 use super::*;
 use crate::processes::description::Payload;
@@ -11,7 +11,7 @@ fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
     solo.request(ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap())
 }
 
-/// A router that has probed node 2, and got this answer.
+/// A router that has probed node 2 and received this reply.
 fn probed(answer: Result<Presence, CallError>) -> Solo<KeyRouter> {
     let mut solo = Solo::start(KeyRouter::client(options()));
     let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
@@ -26,6 +26,8 @@ fn located<const N: usize>() -> (Solo<KeyRouter>, [ReplyTo; N]) {
     let mut solo = probed(Ok(host(2)));
     answer_call(&mut solo, Ok(host(2)));
     let requests = [(); N].map(|()| call(&mut solo, "a"));
+    // The remote router (serial 1) names the shard (5), which confirms and then names the server
+    // (7).
     for (asked, found) in [(1, 5), (5, 5), (5, 7)] {
         let target = answer_call(&mut solo, Ok(Found::Ok(process(2, found))));
         assert_eq!(target, process(2, asked).into());
@@ -121,6 +123,7 @@ fn requests_beyond_a_limit_fail_at_once_and_the_others_wait() {
     assert_eq!(reply(&mut solo, long), Some(Outcome::Err(KeyedError::KeyTooLong)));
     let mut large = KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap().to_vec();
     large.resize(MAX_WAITING_BYTES + 8, 0);
+    // This request alone exhausts the limit on bytes. The second half tests the limit on the count.
     solo.request(large);
     let behind = call(&mut solo, "a");
     assert_eq!(reply(&mut solo, behind), Some(Outcome::Err(KeyedError::TooManyWaiting)));

@@ -1,4 +1,4 @@
-//! The process of one shard.
+//! Tests of the process that owns one shard.
 
 use super::*;
 use crate::processes::Input;
@@ -12,16 +12,24 @@ use crate::services::keyed::slot::MAX_WAITERS;
 use crate::services::leases::LeaseReply;
 use crate::types::{ChannelId, write_behind};
 
-fn acquiring(options: KeyedOptions) -> Solo<Shard> {
-    let lease = options.lease_name(0).unwrap();
-    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, process(1, 9_999)))
+/// The router that owns the shard under test.
+fn router() -> ProcessId {
+    process(1, 9_999)
 }
 
+/// A shard that has requested its lease.
+fn acquiring(options: KeyedOptions) -> Solo<Shard> {
+    let lease = options.lease_name(0).unwrap();
+    Solo::start(Shard::new(Instant::ZERO, kind(options), lease, router()))
+}
+
+/// Grants the lease until second 200, and replies to the request for a fencing token.
 fn give_lease(solo: &mut Solo<Shard>, fence: Option<u64>) {
     answer_call(solo, Ok(LeaseReply::Held(Instant::from_secs(200))));
     solo.message(write_behind(b"\xFFfence", &fence).unwrap());
 }
 
+/// A shard that holds its lease with the fencing token 3.
 fn serving(options: KeyedOptions) -> Solo<Shard> {
     let mut solo = acquiring(options);
     give_lease(&mut solo, Some(3));
@@ -82,13 +90,14 @@ fn a_shard_serves_only_with_its_lease_and_a_fencing_token() {
 #[test]
 fn the_next_server_of_a_key_starts_after_the_last_has_exited_and_has_a_greater_token() {
     let mut solo = serving(options().idle(SECOND));
-    let asked = [locate(&mut solo, "a"), locate(&mut solo, "a")];
+    let lookups = [locate(&mut solo, "a"), locate(&mut solo, "a")];
     on_started(&mut solo, 2);
     assert_eq!(
-        asked.map(|it| reply(&mut solo, it)),
+        lookups.map(|it| reply(&mut solo, it)),
         [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
     );
     start(&mut *spawned(&mut solo).remove(0), solo.now());
+    // The server becomes idle and is told to stop, but has not exited yet.
     solo.advance(QUESTION_TIMEOUT);
     let meanwhile = locate(&mut solo, "a");
     assert_eq!((spawned(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
@@ -96,6 +105,7 @@ fn the_next_server_of_a_key_starts_after_the_last_has_exited_and_has_a_greater_t
     assert_eq!(reply(&mut solo, meanwhile), Some(Found::Err(KeyedError::NotRunning)));
     locate(&mut solo, "a");
     solo.run();
+    // The high bits of a server's token are the shard's token, and the low bits count activations.
     assert!(format!("{:?}", solo.take_effects()).contains(&format!("fence: {}", (3 << 20) + 1)));
 }
 
@@ -121,10 +131,12 @@ fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
 #[test]
 fn a_shard_exits_when_its_fencing_tokens_are_exhausted() {
     let lease = options().lease_name(0).unwrap();
-    let shard = Shard::new(Instant::ZERO, kind(options()), lease, process(1, 9_999));
+    let shard = Shard::new(Instant::ZERO, kind(options()), lease, router());
+    // Only one token is left, so "a" starts and "b" does not.
     let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
     give_lease(&mut solo, Some(3));
-    let (_, beyond) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    locate(&mut solo, "a");
+    let beyond = locate(&mut solo, "b");
     assert!(format!("{:?}", spawned(&mut solo)).contains(&format!("fence: {}", (4 << 20) - 1)));
     assert_eq!(reply(&mut solo, beyond), Some(Found::Err(KeyedError::NotRunning)));
     down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
@@ -152,16 +164,19 @@ fn a_start_that_fails_is_not_tried_again_at_once() {
 #[test]
 fn a_node_runs_at_most_max_servers() {
     let mut solo = serving(options().max_servers(1));
-    let (_, second) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
+    locate(&mut solo, "a");
+    let second = locate(&mut solo, "b");
     assert_eq!(reply(&mut solo, second), Some(Found::Err(KeyedError::TooManyServers)));
 }
 
 #[test]
 fn a_shard_stores_a_bounded_number_of_lookups_and_failures() {
     let mut solo = serving(options());
-    let asked: Vec<_> = (0..=MAX_WAITERS).map(|_| locate(&mut solo, "a")).collect();
-    let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_WAITERS - back]));
+    let lookups: Vec<_> = (0..=MAX_WAITERS).map(|_| locate(&mut solo, "a")).collect();
+    let answers = [1, 0].map(|back| reply(&mut solo, lookups[MAX_WAITERS - back]));
     assert_eq!(answers, [None, Some(Found::Err(KeyedError::NotRunning))]);
+    // One start more than the limit fails. That failure is not stored, so only its key starts
+    // again.
     for number in 0..=MAX_FAILURES {
         locate(&mut solo, &format!("{number}"));
         down(&mut solo, 0, process(1, 3 + number as u64), ExitReason::Killed);
@@ -200,7 +215,7 @@ fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
     let kind = kind(options());
     let start = || {
         let lease = options().lease_name(7).unwrap();
-        Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)))
+        Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, router()))
     };
     let mut solo = start();
     give_lease(&mut solo, Some(3));
@@ -225,14 +240,13 @@ fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
 }
 
 #[test]
-fn a_start_reports_no_wait_and_the_last_host_no_move() {
+fn no_vote_wait_is_reported_at_startup_and_no_move_by_the_last_host() {
     let kind = kind(options());
     kind.counts.begin(Instant::ZERO);
     kind.counts.set_alone(true);
     for fence in [None, Some(3)] {
         let lease = options().lease_name(7).unwrap();
-        let mut solo =
-            Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, process(1, 9_999)));
+        let mut solo = Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, router()));
         give_lease(&mut solo, fence);
         solo.message(MOVE.write(&true));
         solo.advance(SECOND);
@@ -242,7 +256,7 @@ fn a_start_reports_no_wait_and_the_last_host_no_move() {
 }
 
 #[test]
-fn a_shard_that_may_stay_after_all_serves_again() {
+fn a_shard_whose_move_is_canceled_serves_again() {
     let mut solo = serving(options());
     locate(&mut solo, "a");
     solo.message(MOVE.write(&true));
@@ -277,7 +291,7 @@ fn after_a_suspend_servers_start_only_with_votes_from_after_it() {
     }
 }
 
-/// Sets a timer for a message, and another at its end.
+/// Sets a timer whenever it receives a message, and another one when it terminates.
 #[derive(Debug)]
 struct Waking;
 
@@ -305,8 +319,7 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
         let create = Box::new(|_| Box::new(AsyncServerProcess::of_async(Waking)) as _);
         let kind = Kind { create, ..Arc::into_inner(kind(options().idle(SECOND))).unwrap() };
         let lease = options().lease_name(0).unwrap();
-        let mut solo =
-            Solo::start(Shard::new(Instant::ZERO, kind.into(), lease, process(1, 9_999)));
+        let mut solo = Solo::start(Shard::new(Instant::ZERO, kind.into(), lease, router()));
         give_lease(&mut solo, Some(3));
         locate(&mut solo, "a");
         let mut server = spawned(&mut solo).remove(0);
@@ -314,6 +327,7 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
         on_started(&mut solo, 2);
         solo.advance(QUESTION_TIMEOUT);
 
+        // The shard has decided to stop the server, which now handles one last message.
         let mut numbers = 9;
         let serials = &mut || Serial(9);
         let mut effects = Vec::new();

@@ -15,10 +15,11 @@ fn single(node: u64) -> LeaseOptions {
     LeaseOptions { is_single_node: true, ..options(&[node]) }
 }
 
-/// What node `me` knows of nodes with these options. Nodes with smaller numbers are older.
+/// The view of node `me`, given groups of peers and their options. Smaller nodes are older.
 fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], Option<&LeaseOptions>)]) -> Peers {
     let mut peers = Peers::new(own.clone());
-    (peers.me, peers.incarnation) = (NodeId::from_u64(me), Incarnation(me));
+    peers.me = NodeId::from_u64(me);
+    peers.incarnation = Incarnation(me);
     for (numbers, options) in others {
         for &number in *numbers {
             let options = options.cloned();
@@ -29,7 +30,7 @@ fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], Option<&LeaseOptions>)]
     peers
 }
 
-fn is_enough(peers: &Peers, voters: &[u64]) -> bool {
+fn is_quorum(peers: &Peers, voters: &[u64]) -> bool {
     peers.quorum.is_met(|node| voters.contains(&node.as_u64()))
 }
 
@@ -58,7 +59,7 @@ fn options_keep_their_encoding_and_lose_nothing() {
 }
 
 #[test]
-fn holders_count_with_the_shorter_length_and_voters_with_the_longer() {
+fn during_a_change_holders_use_the_shorter_lease_length_and_voters_the_longer() {
     let long = options(&[1]);
     let short = options(&[1]).length(LENGTH / 2);
     for both in [long.clone().previous(short.clone()), short.clone().previous(long)] {
@@ -73,15 +74,17 @@ fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them()
     let both = new.clone().previous(old.clone());
     for own in [&both, &new] {
         let early = peers(7, own, &[(&[4, 5], Some(&both)), (&[6], Some(&new))]);
-        assert!(!is_enough(&early, &[1, 4, 5, 6]) && !is_enough(&early, &[1, 2, 3, 6]));
-        assert!(is_enough(&early, &[1, 2, 4, 6]));
+        assert!(!is_quorum(&early, &[1, 4, 5, 6]) && !is_quorum(&early, &[1, 2, 3, 6]));
+        assert!(is_quorum(&early, &[1, 2, 4, 6]));
         let late = peers(7, own, &[(&[4], Some(&both)), (&[5, 6], Some(&new))]);
-        assert!(is_enough(&late, &[5, 6]) && !is_enough(&late, &[4, 5]));
+        assert!(is_quorum(&late, &[5, 6]) && !is_quorum(&late, &[4, 5]));
     }
-    assert!(is_enough(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
+    assert!(is_quorum(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
 }
 
-/// The nodes 1, 2 and 3 are the only voters of three terms. Each node has any options made of these.
+/// An exhaustive check for split brain. There are three configurations, whose only voter is node 1,
+/// 2 or 3. Each of five nodes has any of them as its current and as its previous options. Nodes 4
+/// and 5 are the candidates.
 #[test]
 fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
     let of = |(current, previous): (u64, u64)| match current == previous {
@@ -89,7 +92,7 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
         false => options(&[current]).previous(options(&[previous])),
     };
     let all: Vec<_> = (0..9).map(|it| of((1 + it / 3, 1 + it % 3))).collect();
-    // By symmetry, the first candidate has the terms 1, or these with the previous terms 2.
+    // `mix` has one base-9 digit per node. By symmetry, node 5 needs only the first two options.
     for mix in 0..2 * 9_usize.pow(4) {
         let nodes = [0, 1, 2, 3, 4].map(|place| &all[mix / 9_usize.pow(place) % 9]);
         let own = |node: u64| nodes[node as usize - 1];
@@ -108,13 +111,15 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
             !conflicts.update(at(0), &mut view) && conflicts.allows(&view, own(candidate))
         };
         let candidates = [4, 5].map(|node| (node, view(node)));
+        // Bit n of `split` says for which candidate voter n + 1 votes. Each gets at least one vote.
         for split in 1..7 {
-            let part =
+            let voters_of =
                 |candidate| (1..=3).filter(move |it| (split >> (it - 1)) & 1 == candidate - 4);
             let is_met =
-                |(node, view): &(u64, Peers)| is_enough(view, &Vec::from_iter(part(*node)));
+                |(node, view): &(u64, Peers)| is_quorum(view, &Vec::from_iter(voters_of(*node)));
             let is_allowed = |(node, _): &(u64, Peers)| {
-                part(*node).all(|voter| votes_for(voter, *node)) && !is_contradicted(view(*node))
+                voters_of(*node).all(|voter| votes_for(voter, *node))
+                    && !is_contradicted(view(*node))
             };
             assert!(
                 !(candidates.iter().all(is_met) && candidates.iter().all(is_allowed)),
@@ -142,11 +147,12 @@ fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
 }
 
 #[test]
-fn only_a_majority_of_other_voters_with_company_contradicts() {
+fn only_a_cluster_with_a_majority_of_its_own_voters_contradicts() {
     let ours = options(&[1, 2, 3]);
     let theirs = options(&[4, 5, 6]);
     let lone = options(&[4]);
     let both = theirs.clone().previous(ours.clone());
+    // Each row has some peers, their options, and whether they contradict this node.
     let cases: [(&[u64], _, _); 7] = [
         (&[4, 5], Some(&theirs), true),
         (&[4, 7, 8], Some(&theirs), false),
@@ -178,6 +184,7 @@ fn a_contradiction_outlasts_its_nodes_by_a_lease() {
     let mut conflicts = Conflicts::default();
     assert!(conflicts.update(at(0), &mut peers));
     peers.set(NodeId::from_u64(4), None);
+    // The contradiction ends at second 1, and blocks votes for one more lease of 8 s.
     let allows =
         |seconds| !conflicts.update(at(seconds), &mut peers) && conflicts.allows(&peers, &ours);
     assert_eq!(Vec::from_iter([1, 8, 9].map(allows)), [false, false, true]);

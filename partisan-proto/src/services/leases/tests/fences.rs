@@ -16,6 +16,8 @@ use crate::wire::LeaseMessage;
 
 const LENGTH: Duration = Duration::from_secs(8);
 
+/// The lease server of a node. Its incarnation, a lower bound for its tokens, is 100 times
+/// `number`.
 fn server(number: u64) -> ProcessId {
     ProcessId {
         node: NodeId::from_u64(number),
@@ -28,7 +30,7 @@ fn name() -> ProcessName {
     ProcessName::new("w").unwrap()
 }
 
-/// Lets server 1 recover its number from the servers 2, 3 and so on.
+/// Lets server 1 recover its highest token from the reports of the servers 2, 3 and so on.
 fn recover(options: LeaseOptions, reports: &[TokenReport]) -> HighestToken {
     let reports: Vec<_> = (2..).map(NodeId::from_u64).zip(reports.iter().copied()).collect();
     let mut highest = HighestToken::default();
@@ -36,7 +38,8 @@ fn recover(options: LeaseOptions, reports: &[TokenReport]) -> HighestToken {
     highest
 }
 
-fn recalled(voters: u64, reports: &[TokenReport]) -> Option<u64> {
+/// The token that server 1 recovers if the nodes 1 to `voters` are the voters.
+fn recovered_token(voters: u64, reports: &[TokenReport]) -> Option<u64> {
     recover(options(&Vec::from_iter(1..=voters)), reports).get()
 }
 
@@ -44,19 +47,26 @@ fn recalled(voters: u64, reports: &[TokenReport]) -> Option<u64> {
 fn a_voter_needs_enough_others_to_intersect_every_majority() {
     let kept = TokenReport::Kept;
     let lost = |number| TokenReport::Lost(server(number));
-    assert_eq!(recalled(3, &[kept(700)]), None);
-    assert_eq!(recalled(3, &[kept(700), kept(900)]), Some(900));
-    assert_eq!(recalled(5, &[kept(700), kept(900), lost(4)]), None);
-    assert_eq!(recalled(5, &[kept(700), kept(900), kept(800), lost(5)]), Some(900));
+    assert_eq!(recovered_token(3, &[kept(700)]), None);
+    assert_eq!(recovered_token(3, &[kept(700), kept(900)]), Some(900));
+    assert_eq!(recovered_token(5, &[kept(700), kept(900), lost(4)]), None);
+    assert_eq!(recovered_token(5, &[kept(700), kept(900), kept(800), lost(5)]), Some(900));
 }
 
 #[test]
 fn a_majority_without_tokens_starts_above_its_incarnations() {
-    assert_eq!(recalled(1, &[]), Some(100));
-    assert_eq!(recalled(3, &[TokenReport::Lost(server(2)), TokenReport::Kept(900)]), Some(900));
+    assert_eq!(recovered_token(1, &[]), Some(100));
+    assert_eq!(
+        recovered_token(3, &[TokenReport::Lost(server(2)), TokenReport::Kept(900)]),
+        Some(900)
+    );
     let first = recover(three_voters(), &[TokenReport::Lost(server(2))]);
-    assert_eq!(recalled(3, &[first.report(server(1), server(2))]), Some(200), "it took part");
-    assert_eq!(recalled(3, &[first.report(server(1), server(3))]), None);
+    assert_eq!(
+        recovered_token(3, &[first.report(server(1), server(2))]),
+        Some(200),
+        "it took part"
+    );
+    assert_eq!(recovered_token(3, &[first.report(server(1), server(3))]), None);
 }
 
 #[test]
@@ -70,7 +80,7 @@ fn new_voters_start_above_the_token_of_the_previous_ones() {
 
 #[test]
 fn a_token_that_is_older_than_the_wall_clock_is_not_used() {
-    assert_eq!(recalled(3, &[TokenReport::Kept(7), TokenReport::Kept(9)]), Some(100));
+    assert_eq!(recovered_token(3, &[TokenReport::Kept(7), TokenReport::Kept(9)]), Some(100));
     for (stored, expected) in [(7, 100), (700, 700)] {
         let store = Server::Function(NodeId::from_u64(1), name());
         let mut highest = HighestToken::with_store(store, Some(stored));
@@ -83,7 +93,7 @@ fn three_voters() -> LeaseOptions {
     options(&[1, 2, 3])
 }
 
-/// A voter that has run for a lease. The others take only calls, so it lacks its highest token.
+/// A voter that has run for a lease. Its peers accept only calls, so it cannot recover its token.
 fn one_of_three() -> Solo<ServerProcess<LeaseServer>> {
     let mut solo = Solo::start(ServerProcess::new(LeaseServer::new(three_voters())));
     solo.advance(LENGTH);
@@ -100,7 +110,11 @@ fn sent_answer(solo: &mut Solo<ServerProcess<LeaseServer>>) -> Option<Answer> {
 }
 
 /// The only voter, with a lease for [`Solo::other`].
-struct Voter(Solo<ServerProcess<LeaseServer>>, Vec<(u64, u64)>);
+struct Voter {
+    solo: Solo<ServerProcess<LeaseServer>>,
+    /// The pending calls to the token store: the number of each call, and the token to persist.
+    writes: Vec<(u64, u64)>,
+}
 
 impl Voter {
     fn start(stored: Option<u64>) -> Self {
@@ -111,22 +125,24 @@ impl Voter {
         solo.advance(LENGTH);
         let call = LeaseCall::Acquire(name(), solo.other());
         solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
-        Self(solo, Vec::new())
+        Self { solo, writes: Vec::new() }
     }
 
+    /// Requests a fencing token for `holder`.
     fn ask(&mut self, holder: ProcessId) {
-        self.0.message(FenceRequest { name: name(), holder, reply_to: self.0.other() }.write());
+        self.solo
+            .message(FenceRequest { name: name(), holder, reply_to: self.solo.other() }.write());
     }
 
-    /// Lets time pass. Returns the replies, and notes the calls to the store.
+    /// Advances time by `span`. Returns the replies, and records the calls to the store.
     fn replies(&mut self, span: Duration) -> Vec<Option<u64>> {
-        self.0.advance(span);
+        self.solo.advance(span);
         let mut replies = Vec::new();
-        for effect in self.0.take_effects() {
+        for effect in self.solo.take_effects() {
             match effect {
                 Effect::Send(send) => replies.extend(FenceRequest::read_reply(&send.payload)),
                 Effect::Act(ProcessAct::Call { number, payload, .. }) => {
-                    self.1.push((number, read_whole(&payload).unwrap()));
+                    self.writes.push((number, read_whole(&payload).unwrap()));
                 }
                 _ => {}
             }
@@ -134,10 +150,10 @@ impl Voter {
         replies
     }
 
-    /// Answers the call to the store. Returns the number that it stores.
+    /// Completes the pending call to the store. Returns the token that it was to persist.
     fn store(&mut self, result: Result<(), CallError>) -> u64 {
-        let (number, stored) = self.1.pop().unwrap();
-        self.0.signal(Signal::Answer { number, result: result.map(|()| "".into()) });
+        let (number, stored) = self.writes.pop().unwrap();
+        self.solo.signal(Signal::Answer { number, result: result.map(|()| "".into()) });
         stored
     }
 }
@@ -146,11 +162,12 @@ impl Voter {
 fn a_token_is_issued_only_to_the_holder_and_only_once_it_is_persisted() {
     let mut voter = Voter::start(Some(500));
     voter.ask(server(9));
-    voter.ask(voter.0.other());
+    voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH / 4), [None]);
+    // The voter reserves a block of 256 tokens above the stored one.
     assert_eq!(voter.store(Ok(())), 756);
     let [Some(first @ 501..756)] = voter.replies(LENGTH / 8)[..] else { panic!() };
-    voter.ask(voter.0.other());
+    voter.ask(voter.solo.other());
     assert_eq!(voter.replies(Duration::ZERO), [Some(first + 1)]);
 }
 
@@ -158,14 +175,14 @@ fn a_token_is_issued_only_to_the_holder_and_only_once_it_is_persisted() {
 fn a_voter_confirms_a_token_only_for_the_process_that_has_its_vote() {
     let mut voter = Voter::start(Some(500));
     voter.replies(Duration::ZERO);
-    let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.0.other())]);
+    let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.solo.other())]);
     let content = Bounded::from_first(write_question(&question));
     assert!(read_whole::<rounds::Question>(&content).is_err(), "no question about votes");
     let message = LeaseMessage { round: u64::MAX, is_answer: false, content };
     let mail = Mail { messages: vec![(server(2).node, message)], ..Mail::default() };
-    // The first act of a lease server asks for mail.
-    voter.0.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
-    assert_eq!(sent_answer(&mut voter.0), Some(Answer::Raised(500, vec![false, true])));
+    // Mail arrives as timer 1, because the first act of a lease server is to ask for it.
+    voter.solo.signal(Signal::Timer { number: 1, payload: write_whole(&mail).unwrap() });
+    assert_eq!(sent_answer(&mut voter.solo), Some(Answer::Raised(500, vec![false, true])));
 }
 
 #[test]
@@ -173,9 +190,9 @@ fn a_failed_write_issues_no_token_and_is_retried() {
     let mut voter = Voter::start(None);
     voter.replies(Duration::ZERO);
     voter.store(Err(CallError::Timeout));
-    voter.ask(voter.0.other());
+    voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
-    assert_eq!(voter.1.len(), 1);
+    assert_eq!(voter.writes.len(), 1);
 }
 
 #[test]
@@ -183,7 +200,7 @@ fn the_maximum_token_is_never_exceeded() {
     let mut voter = Voter::start(Some(MAX_FENCE));
     voter.replies(Duration::ZERO);
     voter.store(Ok(()));
-    voter.ask(voter.0.other());
+    voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
 }
 
@@ -227,5 +244,6 @@ fn a_holder_whose_token_is_not_confirmed_requests_votes_immediately() {
     solo.signal(Signal::Answer { number, result: Ok(write_whole(&LeaseReply::Done).unwrap()) });
     assert_eq!(calls(&mut solo), []);
     solo.message(FenceRequest { name, holder, reply_to: holder }.write());
+    // The request for a token causes a call to each of the two other voters.
     assert_eq!(calls(&mut solo).len(), 2);
 }

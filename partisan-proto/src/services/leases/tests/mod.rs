@@ -1,5 +1,5 @@
-//! Tests of the votes and of one server, whose voters take calls as those of older nodes do. Tests on
-//! whole nodes are in `partisan-tokio` and in the simulator.
+//! Tests of the votes and of one server. Its voters are reached by calls, as nodes of older
+//! releases are. Tests on whole nodes are in `partisan-tokio` and in the simulator.
 
 mod changes;
 mod fences;
@@ -50,14 +50,16 @@ fn holder(number: u64, attempt: u64) -> Owner {
 
 #[test]
 fn a_vote_belongs_to_one_process_until_it_expires() {
+    // The voter may vote from second 13 on, for one name at most. A vote lasts 8 s.
     let mut votes = Votes::new(at(13), LENGTH, 1);
     let name = name();
-    let young = votes.ask(at(12), &name, candidate(1, 1));
-    assert_eq!(young, Verdict::Unavailable, "it may have voted before");
+    let too_early = votes.ask(at(12), &name, candidate(1, 1));
+    assert_eq!(too_early, Verdict::Unavailable, "it may have voted before");
     assert_eq!(votes.ask(at(13), &name, candidate(1, 1)), Verdict::Yes);
     assert_eq!(votes.ask(at(15), &name, holder(1, 2)), Verdict::Yes);
     assert_eq!(votes.ask(at(22), &name, candidate(2, 1)), Verdict::Taken(holder(1, 2)));
     assert_eq!(votes.ask(at(23), &name, candidate(2, 1)), Verdict::Yes);
+    // A release of an earlier attempt, or by another process, has no effect.
     votes.release(&name, process(2), 0);
     votes.release(&name, process(1), 9);
     assert_eq!(votes.owner(at(24), &name), Some(candidate(2, 1)), "this was for others");
@@ -124,25 +126,27 @@ fn requests_and_verdicts_keep_their_encoding() {
 }
 
 /// The server of node 1.
-struct Server(Solo<ServerProcess<LeaseServer>>);
+struct Server {
+    solo: Solo<ServerProcess<LeaseServer>>,
+}
 
 impl Server {
     fn start(voters: &[u64]) -> Self {
-        Self(Solo::start(ServerProcess::new(LeaseServer::new(options(voters)))))
+        Self { solo: Solo::start(ServerProcess::new(LeaseServer::new(options(voters)))) }
     }
 
     fn ask(&mut self, call: &LeaseCall) -> ReplyTo {
-        let request = self.0.request(ServerRef::<LeaseServer>::write_call(call).unwrap());
-        self.0.run();
+        let request = self.solo.request(ServerRef::<LeaseServer>::write_call(call).unwrap());
+        self.solo.run();
         request
     }
 
     fn acquire(&mut self) -> ReplyTo {
-        self.ask(&LeaseCall::Acquire(name(), self.0.other()))
+        self.ask(&LeaseCall::Acquire(name(), self.solo.other()))
     }
 
     fn reply(&mut self, request: ReplyTo) -> Option<LeaseReply> {
-        let reply = self.0.take_reply(request)?.unwrap();
+        let reply = self.solo.take_reply(request)?.unwrap();
         Some(ServerRef::<LeaseServer>::read_reply(&reply).unwrap())
     }
 
@@ -152,7 +156,7 @@ impl Server {
         let mut calls = vec![];
         let mut monitors = vec![];
         let mut casts = 0;
-        for effect in self.0.take_effects() {
+        for effect in self.solo.take_effects() {
             match effect {
                 Effect::Act(ProcessAct::Call { number, .. }) => calls.push(number),
                 Effect::Act(ProcessAct::Monitor { number, .. }) => monitors.push(number),
@@ -163,12 +167,13 @@ impl Server {
         (calls, monitors, casts)
     }
 
+    /// Replies to the calls to three voters. `None` stands for a lost connection.
     fn answer(&mut self, calls: Vec<u64>, replies: [Option<LeaseReply>; 3]) {
         assert_eq!(calls.len(), 3);
         for (number, reply) in calls.into_iter().zip(replies) {
             let result = reply.map(|it| write_whole(&it).unwrap()).ok_or(CallError::NoConnection);
-            self.0.signal(Signal::Answer { number, result });
-            self.0.run();
+            self.solo.signal(Signal::Answer { number, result });
+            self.solo.run();
         }
     }
 }
@@ -193,7 +198,7 @@ fn two_of_three_votes_are_enough_and_one_is_not() {
         assert_eq!(server.reply(request), Some(expected));
     }
     let request = server.ask(&LeaseCall::Holder(name()));
-    assert_eq!(server.reply(request), Some(LeaseReply::Taken(server.0.other())));
+    assert_eq!(server.reply(request), Some(LeaseReply::Taken(server.solo.other())));
 }
 
 #[test]
@@ -213,7 +218,7 @@ fn released_votes_do_not_count_for_the_next_request() {
     let mut server = Server::start(&[2, 3, 4]);
     let first = server.acquire();
     let (calls, ..) = server.effects();
-    server.ask(&LeaseCall::Release(name(), server.0.other()));
+    server.ask(&LeaseCall::Release(name(), server.solo.other()));
     assert_eq!(server.reply(first), Some(LeaseReply::Unavailable));
     let second = server.acquire();
     server.answer(calls, [YES, YES, YES]);
@@ -222,21 +227,24 @@ fn released_votes_do_not_count_for_the_next_request() {
 
 #[test]
 fn the_votes_of_a_killed_holder_are_released_when_its_time_expires() {
-    for (ends, given_back) in [(1, 1), (6, 7)] {
+    // Each row has the second at which the holder is killed, and that at which its votes are
+    // released.
+    for (killed_at, released_at) in [(1, 1), (6, 7)] {
         let mut server = Server::start(&[2, 3, 4]);
         server.acquire();
         let (calls, monitors, _) = server.effects();
         server.answer(calls, [YES, YES, YES]);
-        server.0.advance(Duration::from_secs(ends));
-        let target = server.0.other().into();
+        server.solo.advance(Duration::from_secs(killed_at));
+        let target = server.solo.other().into();
         let reason = ExitReason::Killed;
-        server.0.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
-        server.0.run();
+        server.solo.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
+        server.solo.run();
+        // A release is one cast to each of the three voters.
         while server.effects().2 != 3 {
-            assert!(server.0.now() < at(given_back));
-            server.0.advance(Duration::from_millis(100));
+            assert!(server.solo.now() < at(released_at));
+            server.solo.advance(Duration::from_millis(100));
         }
-        assert_eq!(server.0.now(), at(given_back));
+        assert_eq!(server.solo.now(), at(released_at));
     }
 }
 
@@ -244,13 +252,13 @@ fn the_votes_of_a_killed_holder_are_released_when_its_time_expires() {
 #[ignore = "long tier"]
 fn the_leases_of_a_node_are_limited_as_documented() {
     let mut server = Server::start(&[1]);
-    server.0.advance(LENGTH);
+    server.solo.advance(LENGTH);
     for number in 0..=MAX_LEASES {
         let name = ProcessName::new(&format!("{number:05}")).unwrap();
-        let request = server.ask(&LeaseCall::Acquire(name, server.0.other()));
+        let request = server.ask(&LeaseCall::Acquire(name, server.solo.other()));
         let reply = server.reply(request).unwrap();
         let held = LeaseReply::Held(at(15));
         assert_eq!(reply, if number < MAX_LEASES { held } else { LeaseReply::Full });
-        server.0.take_effects();
+        server.solo.take_effects();
     }
 }

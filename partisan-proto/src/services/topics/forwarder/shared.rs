@@ -130,30 +130,39 @@ mod tests {
     }
 
     /// A forwarder that has delivered publication 0 to the subscribers 7, 8 and so on.
-    struct Topic(SharedForwarder, Bench);
+    struct Topic {
+        forwarder: SharedForwarder,
+        bench: Bench,
+    }
 
     impl Topic {
         fn new(subscribers: usize, when_full: WhenFull) -> Self {
             let forwarder = SharedForwarder::new(Bench::ME, TopicName::new("t").unwrap());
-            let mut topic = Self(forwarder, Bench::new());
+            let mut topic = Self { forwarder, bench: Bench::new() };
             for serial in (7..).take(subscribers) {
                 topic.put(ForwarderMessage::Add(Serial(serial), when_full).write());
             }
             topic.put(publication(0, 1));
-            topic.1.effects.clear();
+            topic.bench.effects.clear();
             topic
         }
 
+        /// Delivers a message through the forwarder's process.
         fn put(&mut self, payload: Bytes) {
-            self.1.handle(&mut self.0, Input::Message { from: FROM.0, channel: FROM.1, payload });
+            self.bench.handle(
+                &mut self.forwarder,
+                Input::Message { from: FROM.0, channel: FROM.1, payload },
+            );
         }
 
-        /// Returns the number of copies that were delivered directly.
+        /// Offers a publication on a connection's fast path. Returns how many copies that
+        /// delivered.
         fn deliver(&self, number: u64, length: usize) -> usize {
-            let full = self.1.full.first().copied();
+            let full = self.bench.full.first().copied();
             let mailboxes = Mailboxes { full, added: AtomicUsize::new(0) };
             let mut message = publication(number, length);
-            let is_taken = self.0.state.try_deliver(Instant::ZERO, &mailboxes, FROM, &mut message);
+            let is_taken =
+                self.forwarder.state.try_deliver(Instant::ZERO, &mailboxes, FROM, &mut message);
             assert!(is_taken || message == publication(number, length));
             mailboxes.added.into_inner()
         }
@@ -167,9 +176,10 @@ mod tests {
     #[test]
     fn a_connection_and_the_process_continue_the_same_feed() {
         let mut topic = Topic::new(2, WhenFull::Miss);
+        // The fast path takes only the next publication, and makes one copy per subscriber.
         assert_eq!([2, 1, 1, 2].map(|number| topic.deliver(number, 1)), [0, 2, 0, 2]);
         topic.put(publication(3, 1));
-        assert_eq!(topic.1.take(7).len(), 2, "publications 0 and 3, and no notice of a loss");
+        assert_eq!(topic.bench.take(7).len(), 2, "publications 0 and 3, and no notice of a loss");
         assert_eq!(topic.deliver(4, 1), 2);
         topic.put(publication(6, 1));
         assert_eq!(topic.deliver(5, 1), 0, "only the process can release publication 6");
@@ -179,11 +189,11 @@ mod tests {
     fn a_direct_delivery_overtakes_neither_a_blocked_copy_nor_the_notice_of_a_loss() {
         for when_full in [WhenFull::Wait, WhenFull::Miss] {
             let mut topic = Topic::new(2, when_full);
-            topic.1.full.insert(Serial(8));
+            topic.bench.full.insert(Serial(8));
             assert_eq!(topic.deliver(1, 1), 0);
             topic.put(publication(1, 1));
-            assert_eq!(topic.0.is_full(), when_full == WhenFull::Wait);
-            topic.1.full.clear();
+            assert_eq!(topic.forwarder.is_full(), when_full == WhenFull::Wait);
+            topic.bench.full.clear();
             assert_eq!(topic.deliver(2, 1), 0);
         }
     }
@@ -193,7 +203,7 @@ mod tests {
         let mut topic = Topic::new(1, WhenFull::Miss);
         assert_eq!([1, 2].map(|number| topic.deliver(number, PROGRESS_BYTES / 2)), [1, 0]);
         topic.put(publication(2, PROGRESS_BYTES / 2));
-        assert_eq!(topic.1.effects.len(), 1);
+        assert_eq!(topic.bench.effects.len(), 1);
         assert_eq!(topic.deliver(3, PROGRESS_BYTES), 1, "the next one is not due yet");
     }
 
@@ -202,7 +212,7 @@ mod tests {
         assert_eq!(Topic::new(MAX_DIRECT_SUBSCRIBERS + 1, WhenFull::Miss).deliver(1, 1), 0);
         let topic = Topic::new(MAX_DIRECT_SUBSCRIBERS, WhenFull::Miss);
         assert_eq!(topic.deliver(1, 1), MAX_DIRECT_SUBSCRIBERS);
-        let _step = topic.0.state.0.lock();
+        let _step = topic.forwarder.state.0.lock();
         assert_eq!(topic.deliver(2, 1), 0);
     }
 
@@ -225,9 +235,9 @@ mod tests {
     #[test]
     fn two_connections_and_the_process_keep_a_feed_in_order_under_every_interleaving() {
         check(|| {
-            let Topic(forwarder, _) = Topic::new(1, WhenFull::Miss);
+            let Topic { forwarder, .. } = Topic::new(1, WhenFull::Miss);
             let mailbox = Arc::new(Mailbox::default());
-            // Each takes the path of a connection, and else that of the process.
+            // Each thread tries a connection's fast path, and falls back to the process.
             let threads = [1, 2, 2].map(|number: usize| {
                 let mut forwarder =
                     SharedForwarder { state: Arc::clone(&forwarder.state), is_full: false };

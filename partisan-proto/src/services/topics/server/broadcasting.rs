@@ -205,7 +205,10 @@ impl TopicServer {
             self.on_unknown_server(cx, from);
         }
         // Ignore a round that a later one has overtaken.
-        let peer = self.peers.get_mut(&from).filter(|peer| peer.round_state.heard.0 < number);
+        let peer = self.peers.get_mut(&from).filter(|peer| {
+            let (latest_round, _) = peer.round_state.heard;
+            latest_round < number
+        });
         let Some(peer) = peer else { return };
         let is_addressed = only.is_empty() || only.contains(&me.node);
         let changes = changes.filter(|it| is_addressed && it.can_apply_to(peer.known.unwrap_or(0)));

@@ -56,8 +56,10 @@ pub(super) struct Departed {
     confirmed: u64,
     /// The offer that it had not confirmed yet: its round and its version.
     offered: Option<(u64, u64)>,
-    /// The topics that get a gap: those added above the first version, up to the second.
-    gaps: (u64, u64),
+    /// The topics that get a gap are those added after this interest version...
+    gaps_after: u64,
+    /// ...and up to this one.
+    gaps_up_to: u64,
     /// The watermarks of its goodbye, if it has said one.
     watermarks: Option<Vec<(Serial, Stamp)>>,
 }
@@ -75,7 +77,7 @@ impl Departed {
         self.confirmed = self.confirmed.max(version);
         // Without a goodbye, all topics get a gap.
         if self.watermarks.is_some() {
-            self.gaps.0 = self.gaps.0.max(version);
+            self.gaps_after = self.gaps_after.max(version);
         }
     }
 }
@@ -162,7 +164,8 @@ impl TopicServer {
                 due: now + self.rtt.dial(TICK),
                 confirmed: peer.confirmed.unwrap_or(0),
                 offered: peer.round_state.offered.filter(|_| peer.confirmed.is_none()),
-                gaps: (0, self.subscriptions.interests.version),
+                gaps_after: 0,
+                gaps_up_to: self.subscriptions.interests.version,
                 watermarks: None,
             };
             self.departed.insert((*server, peer.epoch), departed);
@@ -188,7 +191,8 @@ impl TopicServer {
 
     /// Reports the losses of the departed servers whose delay ends by `until`.
     pub(super) fn report_departed(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
-        self.departed.retain(|(server, _), Departed { due, gaps, watermarks, .. }| {
+        self.departed.retain(|(server, _), departed| {
+            let Departed { due, gaps_after, gaps_up_to, watermarks, .. } = departed;
             if until < *due {
                 return true;
             }
@@ -202,7 +206,7 @@ impl TopicServer {
                 let forwarder = ProcessId { serial: *serial, ..cx.me() };
                 cx.send(&forwarder.into(), ForwarderMessage::Watermark(*stamp).write());
             }
-            self.subscriptions.notify(cx, *gaps, &ForwarderMessage::Gap);
+            self.subscriptions.notify(cx, (*gaps_after, *gaps_up_to), &ForwarderMessage::Gap);
             self.subscriptions.notify_all(cx, &ForwarderMessage::Gone(Run::of(*server)));
             false
         });
@@ -418,11 +422,11 @@ impl TopicServer {
         if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_epoch))
             && departed.peer_epoch == link.epoch
         {
-            // Narrow `gaps`, the range of interest versions whose topics get a gap, to the topics that
+            // Narrow the range of interest versions whose topics get a gap to the topics that
             // the server had not confirmed and whose subscriptions have already returned. The range is
             // empty if the server has never published.
-            departed.gaps.0 = if link.has_published { departed.confirmed } else { u64::MAX };
-            departed.gaps.1 = self.subscriptions.confirmed;
+            departed.gaps_after = if link.has_published { departed.confirmed } else { u64::MAX };
+            departed.gaps_up_to = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
             // The server's last syncs may have arrived after the group reported its end, and opened
             // new links. It never knew of those links, so they must not cause a gap. No link

@@ -106,7 +106,9 @@ impl TopicServer {
         // A forwarder without a link is on this node.
         let Some(peer) = self.peers.get_mut(&receiver.server) else { return CopyWay::Direct };
         let when_full = policy(receiver, peer);
-        let (way, lane) = match routes.lane(node, lane.channel, lane.key, 0, |_| 0) {
+        let bytes = 0;
+        let no_load = |_| 0;
+        let (way, lane) = match routes.lane(node, lane.channel, lane.key, bytes, no_load) {
             Ok(lane) => {
                 // While the forwarder applies backpressure, other traffic on the lane is not
                 // progress.

@@ -7,7 +7,7 @@ use crate::processes::Effect;
 use crate::processes::testing::Bench;
 use crate::types::sync::testing::{check, spawn};
 
-/// Two kinds that share a pool with one place.
+/// Two kinds that share a concurrency limit of one job.
 fn kinds() -> [Arc<Admission>; 2] {
     let limits = SharedLimits::default();
     ["a", "b"].map(|kind| {
@@ -65,7 +65,7 @@ fn the_router_reassigns_the_permit_of_a_killed_job() {
         if !ticket.is_admitted() {
             assert!(
                 bench.effects.iter().any(|it| matches!(it, Effect::Send(_))),
-                "no router knows"
+                "the router was not notified"
             );
             bench.step(|cx| other.poll(cx));
             assert!(has_woken(&mut bench, &ticket));
@@ -86,6 +86,9 @@ fn stops_of_two_kinds_do_not_deadlock() {
         });
         Bench::new().step(|cx| finished.finish(cx, Outcome::InTime));
         killed.join().unwrap();
-        assert!(request(&mut Bench::new(), &one, Stage::Start).is_admitted(), "a place has leaked");
+        assert!(
+            request(&mut Bench::new(), &one, Stage::Start).is_admitted(),
+            "a permit has leaked"
+        );
     });
 }
