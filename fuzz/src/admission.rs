@@ -1,4 +1,4 @@
-//! The mailboxes of one node under any senders and receivers, compared with plain lists and sets.
+//! Fuzzes mailbox admission and flow control on one node, against a model of lists and sets.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,10 +14,10 @@ const MAILBOXES: usize = 3;
 /// The last peer has no flow control.
 const PEERS: usize = 3;
 
-/// What happens next. The first number selects a mailbox, unless a variant says otherwise.
+/// One fuzzer step. The first field selects a mailbox, unless the variant says otherwise.
 #[derive(Debug, Arbitrary)]
-enum Move {
-    /// A peer sends up to eight messages of this size, plain ones or others.
+enum Step {
+    /// A peer sends up to eight messages. The fields are mailbox, peer, count, size and `is_plain`.
     Arrive(u8, u8, u8, u8, bool),
     /// The application sends a message of this size.
     Send(u8, u8),
@@ -25,56 +25,58 @@ enum Move {
     Take(u8, u8),
     /// The receiver takes all messages at once.
     TakeAll(u8),
-    /// The receiver of a named mailbox ends, and another one takes the name.
+    /// The receiver of a named mailbox exits, and a new receiver registers the name.
     Replace(bool),
     /// This peer begins a new session.
     Reconnect(u8),
     /// The node acknowledges up to eight messages for the inbox in one step.
     Acknowledge(u8),
-    /// The grace of the inbox ends, or with 0 the application opens it.
+    /// The inbox's grace period expires or, for a multiple of 8, the application opens the inbox.
     Inbox(u8),
 }
 
 struct Mailbox {
     destination: Destination,
     admission: Admission,
-    /// The sizes of the messages that wait.
+    /// The sizes of the queued messages.
     queue: VecDeque<usize>,
 }
 
-struct Game {
+struct Harness {
     max: Load,
     budget: usize,
     now: Instant,
     flow: FlowControl,
     mailboxes: [Mailbox; MAILBOXES],
     peers: [(Sender, Patience); PEERS],
-    /// The requests to wait, as the peers know them.
-    held: BTreeSet<(NodeId, ReceiverId)>,
+    /// Which peer is paused for which receiver, according to the flow control events so far.
+    paused: BTreeSet<(NodeId, ReceiverId)>,
     is_opened: bool,
     is_grace_over: bool,
     dropped: u64,
 }
 
-/// Any senders and receivers. No sender waits for a mailbox with room, only an inbox that was never
-/// opened drops messages, and a mailbox exceeds its limit only within the budget and for peers that
-/// it has asked to wait.
+/// Fuzzes mailbox flow control with arbitrary senders and receivers. The invariants:
+///
+/// - No sender is paused for a mailbox that has capacity.
+/// - Only an inbox that was never opened drops messages.
+/// - A mailbox exceeds its limit only within the overflow budget, and only for paused peers.
 pub fn admission(data: &[u8]) {
     let mut data = Unstructured::new(data);
     let Ok((messages, bytes, budget)) = <(u8, u8, u8)>::arbitrary(&mut data) else {
         return;
     };
     let max = Load { messages: 1 + usize::from(messages % 8), bytes: 1 + 4 * usize::from(bytes) };
-    let mut game = Game::new(max, 8 * usize::from(budget));
+    let mut harness = Harness::new(max, 8 * usize::from(budget));
     while !data.is_empty()
-        && let Ok(step) = Move::arbitrary(&mut data)
+        && let Ok(step) = Step::arbitrary(&mut data)
     {
-        game.play(step);
-        game.check();
+        harness.apply(step);
+        harness.check();
     }
 }
 
-impl Game {
+impl Harness {
     fn new(max: Load, budget: usize) -> Self {
         let mailbox = |name| Mailbox {
             destination: Destination::name(name).unwrap_or_default(),
@@ -92,17 +94,17 @@ impl Game {
             flow: FlowControl::new(budget),
             mailboxes: ["", "a", "b"].map(mailbox),
             peers: std::array::from_fn(peer),
-            held: BTreeSet::new(),
+            paused: BTreeSet::new(),
             is_opened: false,
             is_grace_over: false,
             dropped: 0,
         }
     }
 
-    fn play(&mut self, step: Move) {
+    fn apply(&mut self, step: Step) {
         let index = |number: u8| usize::from(number) % MAILBOXES;
         match step {
-            Move::Arrive(to, from, count, bytes, is_plain) => {
+            Step::Arrive(to, from, count, bytes, is_plain) => {
                 self.now += Duration::from_millis(bytes.into());
                 for _ in 0..=count % 8 {
                     if self.is_admitted(index(to), usize::from(from) % PEERS, is_plain) {
@@ -110,32 +112,32 @@ impl Game {
                     }
                 }
             }
-            Move::Send(to, bytes) if self.mailboxes[index(to)].admission.admits_local() => {
+            Step::Send(to, bytes) if self.mailboxes[index(to)].admission.admits_local() => {
                 assert!(!self.is_full(index(to)) || self.may_drop(index(to)));
                 self.add(index(to), bytes.into());
             }
-            Move::Send(to, _) => assert!(self.is_full(index(to)), "a sender waits for nothing"),
-            Move::Take(from, count) => {
+            Step::Send(to, _) => assert!(self.is_full(index(to)), "a sender waits for nothing"),
+            Step::Take(from, count) => {
                 let Mailbox { admission, queue, .. } = &mut self.mailboxes[index(from)];
                 let taken = queue.drain(..queue.len().min(1 + usize::from(count % 8)));
                 taken.for_each(|bytes| admission.remove(bytes, &mut self.flow));
             }
-            Move::TakeAll(from) => {
+            Step::TakeAll(from) => {
                 self.mailboxes[index(from)].queue.clear();
                 self.mailboxes[index(from)].admission.set_load(Load::default(), &mut self.flow);
             }
-            Move::Replace(second) => {
+            Step::Replace(second) => {
                 let Mailbox { admission, queue, .. } = &mut self.mailboxes[1 + usize::from(second)];
                 admission.close(&mut self.flow);
                 assert!(admission.admits_local() && !admission.add(1, &mut self.flow));
                 (*admission, *queue) = (Admission::new(self.max), VecDeque::new());
             }
-            Move::Reconnect(peer) => {
+            Step::Reconnect(peer) => {
                 let (sender, _) = &mut self.peers[usize::from(peer) % PEERS];
                 sender.session = sender.session.map(|epoch| Epoch(epoch.0 + 1));
-                self.held.retain(|(node, _)| *node != sender.node);
+                self.paused.retain(|(node, _)| *node != sender.node);
             }
-            Move::Acknowledge(count) => {
+            Step::Acknowledge(count) => {
                 let Mailbox { admission, queue, .. } = &mut self.mailboxes[0];
                 for _ in 0..(0..=count % 8).filter(|_| admission.promise()).count() {
                     assert!(admission.add(1, &mut self.flow), "an acknowledged message is lost");
@@ -143,40 +145,41 @@ impl Game {
                 }
                 admission.on_promises_kept(&mut self.flow);
             }
-            Move::Inbox(number) if number % 8 == 0 => {
+            Step::Inbox(number) if number % 8 == 0 => {
                 self.mailboxes[0].admission.open();
                 self.is_opened = true;
             }
-            Move::Inbox(_) => {
+            Step::Inbox(_) => {
                 self.mailboxes[0].admission.abandon(&mut self.flow);
                 self.is_grace_over = true;
             }
         }
     }
 
-    /// Offers a frame as a connection does. If it is refused, the receiver makes no room.
+    /// Offers a frame as a connection does. If the mailbox refuses it, lets the wait time out
+    /// without the receiver taking a message, and offers it once more.
     fn is_admitted(&mut self, to: usize, from: usize, is_plain: bool) -> bool {
         let needs_budget = self.is_full(to) && !self.may_drop(to);
         let Mailbox { destination, admission, .. } = &mut self.mailboxes[to];
-        let (sender, patience) = &mut self.peers[from];
+        let (sender, timeout) = &mut self.peers[from];
         let arrival =
             if is_plain { Arrival::Plain(destination) } else { Arrival::Indirect(destination) };
         let mut is_admitted = admission.admits(arrival, *sender, &mut self.flow);
         if !is_admitted {
-            if let Some(deadline) = patience.begin(self.now, admission) {
+            if let Some(deadline) = timeout.begin(self.now, admission) {
                 assert!(self.now < deadline && deadline <= self.now + PATIENCE);
                 self.now = deadline;
-                patience.expire(deadline, admission);
+                timeout.expire(deadline, admission);
             }
             is_admitted = admission.admits(arrival, *sender, &mut self.flow);
         }
         let sender = *sender;
         let receiver = ReceiverId::of(destination);
-        self.tell_peers();
+        self.notify_peers();
         let may_overflow = sender.session.is_some() && self.flow.overflow() < self.budget;
         assert_eq!(is_admitted, !needs_budget || may_overflow);
-        let is_held = self.held.contains(&(sender.node, receiver));
-        assert_eq!(is_held, needs_budget && sender.session.is_some());
+        let is_paused = self.paused.contains(&(sender.node, receiver));
+        assert_eq!(is_paused, needs_budget && sender.session.is_some());
         is_admitted
     }
 
@@ -187,20 +190,22 @@ impl Game {
         self.dropped += u64::from(!is_kept);
     }
 
-    fn tell_peers(&mut self) {
+    fn notify_peers(&mut self) {
         while let Some(event) = self.flow.next_event() {
             match event {
                 Event::ReceiverFull { node, receiver } => {
-                    assert!(self.held.insert((node, receiver)), "a peer is asked twice");
+                    assert!(self.paused.insert((node, receiver)), "a peer is asked twice");
                 }
-                Event::ReceiverReady { node, receiver } => _ = self.held.remove(&(node, receiver)),
+                Event::ReceiverReady { node, receiver } => {
+                    _ = self.paused.remove(&(node, receiver))
+                }
                 other => panic!("{other:?}"),
             }
         }
     }
 
     fn check(&mut self) {
-        self.tell_peers();
+        self.notify_peers();
         let mut overflow = 0;
         for (index, mailbox) in self.mailboxes.iter().enumerate() {
             let load = self.load(index);
@@ -208,7 +213,7 @@ impl Game {
             overflow += load.bytes.saturating_sub(self.max.bytes);
             overflow += load.messages.saturating_sub(self.max.messages) * ENTRY_BYTES;
             let receiver = ReceiverId::of(&mailbox.destination);
-            if self.held.iter().any(|(_, held)| *held == receiver) {
+            if self.paused.iter().any(|(_, paused)| *paused == receiver) {
                 assert!(self.is_full(index) && !self.may_drop(index), "a peer waits for nothing");
             }
         }

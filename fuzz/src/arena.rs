@@ -27,8 +27,8 @@ pub(crate) struct Script {
 enum Step {
     /// Time passes, in milliseconds. The nodes are woken when they ask for it.
     Wait(u16),
-    /// The clock jumps, as after a machine slept: by this many days, or to the end of time for the
-    /// greatest number.
+    /// The clock jumps by this many days, as after a suspend. `u16::MAX` jumps to
+    /// `Instant::FAR_FUTURE`.
     Sleep(u16),
     /// This many pending frames and dials are handled, in order.
     Run(u8),
@@ -40,18 +40,18 @@ enum Step {
     FailDial(u8),
     /// A link breaks.
     Cut(u8),
-    /// A node gets an event that has no cause.
+    /// A node receives a forged event.
     Forge(bool, Event),
 }
 
-/// The final states of two nodes and all their actions. Two runs of one script are compared by it.
+/// The final states and all actions of both nodes. Two runs of a script must have equal outcomes.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Outcome {
     fingerprints: [u64; 2],
     actions: Vec<(usize, Action)>,
 }
 
-/// Runs the script. Panics when a node breaks a promise.
+/// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
     let nodes = [("a", 1), ("b", 2)].map(|(name, port)| Watched::start(name, port, script.secret));
     play(script, nodes)
@@ -92,7 +92,7 @@ enum Item {
     Closed,
 }
 
-/// One direction of a link, with the frames on their way to one node.
+/// One direction of a link, with the frames in flight to one node.
 #[derive(Debug)]
 struct Lane {
     to: usize,
@@ -101,13 +101,13 @@ struct Lane {
     queue: VecDeque<Item>,
 }
 
-/// The two nodes, and the frames on their way between them.
+/// The two nodes, and the frames in flight between them.
 pub(crate) struct Arena {
     now: Instant,
     pub(crate) nodes: [Watched; 2],
     dials: VecDeque<(usize, ConnectionId)>,
     lanes: Vec<Lane>,
-    /// Whether each node is told that the other has no default channel.
+    /// Whether to rewrite handshakes so that each node's peer seems to lack the default channel.
     hides_default: bool,
     /// All actions so far, each with the node that it came from.
     pub(crate) actions: Vec<(usize, Action)>,
@@ -227,7 +227,7 @@ impl Arena {
         panic!("the nodes answer each other without end");
     }
 
-    /// Handles the next pending item: a frame arrives, or a dial is answered.
+    /// Delivers the next pending frame or, if there is none, completes the next dial.
     pub(crate) fn proceed(&mut self) {
         let busy = self.lanes.iter().position(|lane| !lane.queue.is_empty());
         match busy {

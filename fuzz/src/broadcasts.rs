@@ -1,5 +1,5 @@
-//! Two connected nodes with one application each, and everything that a peer or an application can
-//! send about broadcasts.
+//! Fuzzes broadcasts between two connected nodes, with arbitrary peer messages and arbitrary
+//! commands and responses from the applications.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,36 +15,36 @@ use partisan_proto::{
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};
 
-const MAX_MOVES: usize = 400;
-/// One event may not lead to more actions than this within the limits of [`limited`].
+const MAX_STEPS: usize = 400;
+/// The maximum number of actions that one event may cause under [`small_config`].
 const MAX_ACTIONS: usize = 1_000;
-/// Two handlers that the nodes have, and one that they do not have.
+/// Two registered handlers and an unknown one.
 const HANDLERS: [&str; 3] = ["default", "store", "unknown"];
 
 /// A script, as the fuzzer generates it.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     heartbeats: bool,
-    moves: Vec<Move>,
+    steps: Vec<Step>,
 }
 
 #[derive(Debug, Arbitrary)]
-enum Move {
+enum Step {
     /// Time passes, in units of 10 ms.
     Wait(u16),
     /// This many pending frames and dials are handled, in order.
     Run(u8),
     /// A link breaks.
     Cut(u8),
-    /// A node gets a forged message about broadcast trees from its peer.
+    /// A node receives a forged Plumtree message from its peer.
     Say(bool, PlumtreeMessage),
-    /// A node gets a forged broadcast from its peer. Its sender and its number are chosen so that
-    /// the node probably knows them.
+    /// A node receives a forged broadcast from its peer. The origin and sequence number come from a
+    /// small set, so that they often match a message that the node has seen.
     Message(bool, u8, BroadcastMessage),
     /// A node broadcasts to a handler.
     Broadcast(bool, u8, u8),
-    /// An application answers one of its questions with this response, whether the response fits
-    /// the question or not.
+    /// An application responds to one of its pending queries, possibly with the wrong kind of
+    /// response.
     Answer(bool, u8, Response),
     /// An application cancels exchanges.
     Cancel(bool, ExchangeSelector),
@@ -57,7 +57,7 @@ enum Move {
 }
 
 /// Small limits, so that a script reaches them.
-fn limited(heartbeats: bool) -> Config {
+fn small_config(heartbeats: bool) -> Config {
     let mut config = Config::clone(&config(false));
     let broadcast = &mut config.broadcast;
     broadcast.heartbeats = heartbeats;
@@ -78,53 +78,53 @@ fn limited(heartbeats: bool) -> Config {
     config
 }
 
-/// Runs the script. Panics when a node breaks a promise.
+/// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
-    let config = Arc::new(limited(script.heartbeats));
+    let config = Arc::new(small_config(script.heartbeats));
     let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
-    let mut game = Game {
+    let mut harness = Harness {
         arena: Arena::new([start("a", 1), start("b", 2)]),
         questions: [const { VecDeque::new() }; 2],
     };
     // Only one node handles batches, so that scripts also cover unbatching for a driver.
-    game.arena.nodes[0].node.enable_broadcast_batches();
-    game.arena.join(false);
-    (0..80).for_each(|_| game.arena.proceed());
-    for step in script.moves.iter().take(MAX_MOVES) {
-        let before = game.arena.actions.len();
-        game.play(step);
-        let single = !matches!(step, Move::Wait(_) | Move::Run(_));
-        let actions = game.arena.actions.len() - before;
+    harness.arena.nodes[0].node.enable_broadcast_batches();
+    harness.arena.join(false);
+    (0..80).for_each(|_| harness.arena.proceed());
+    for step in script.steps.iter().take(MAX_STEPS) {
+        let before = harness.arena.actions.len();
+        harness.apply(step);
+        let single = !matches!(step, Step::Wait(_) | Step::Run(_));
+        let actions = harness.arena.actions.len() - before;
         assert!(!single || actions <= MAX_ACTIONS, "{actions} actions follow from {step:?}");
-        game.collect(before);
+        harness.collect(before);
     }
-    game.arena.end()
+    harness.arena.end()
 }
 
-struct Game {
+struct Harness {
     arena: Arena,
-    /// The questions that each application has not answered yet.
+    /// The pending queries to each application.
     questions: [VecDeque<QuestionId>; 2],
 }
 
-impl Game {
-    fn play(&mut self, step: &Move) {
+impl Harness {
+    fn apply(&mut self, step: &Step) {
         match step {
-            Move::Wait(milliseconds) => {
-                // Up to ten minutes, so that caches expire and trees are forgotten.
+            Step::Wait(milliseconds) => {
+                // Up to about eleven minutes, so that caches and trees expire.
                 self.arena.wait(Duration::from_millis(u64::from(*milliseconds) * 10));
             }
-            Move::Run(times) => (0..*times).for_each(|_| self.arena.proceed()),
-            Move::Cut(which) => self.arena.cut(*which),
-            Move::Say(which, message) => {
+            Step::Run(times) => (0..*times).for_each(|_| self.arena.proceed()),
+            Step::Cut(which) => self.arena.cut(*which),
+            Step::Say(which, message) => {
                 let frame = Frame::Control(ControlMessage::Plumtree(message.clone()));
                 self.receive(usize::from(*which), 0, frame);
             }
-            Move::Message(which, dice, message) => {
-                let message = self.make_likely(*dice, message);
-                self.receive(usize::from(*which), *dice, Frame::Broadcast(Arc::new(message)));
+            Step::Message(which, bits, message) => {
+                let message = self.make_likely(*bits, message);
+                self.receive(usize::from(*which), *bits, Frame::Broadcast(Arc::new(message)));
             }
-            Move::Broadcast(which, handler, size) => {
+            Step::Broadcast(which, handler, size) => {
                 let broadcast = Broadcast {
                     handler: handler_of(*handler),
                     key: vec![*size; usize::from(*size % 16)].into(),
@@ -132,13 +132,13 @@ impl Game {
                 };
                 self.command(*which, Command::Broadcast(broadcast));
             }
-            Move::Answer(which, place, response) => self.answer(*which, *place, response),
-            Move::Cancel(which, exchanges) => {
+            Step::Answer(which, index, response) => self.answer(*which, *index, response),
+            Step::Cancel(which, exchanges) => {
                 self.command(*which, Command::CancelExchanges(*exchanges));
             }
-            Move::Congest(which, place, full) => self.congest(usize::from(*which), *place, *full),
-            Move::Leave(which) => self.command(*which, Command::Leave),
-            Move::Join(which) => self.arena.join(*which),
+            Step::Congest(which, index, full) => self.congest(usize::from(*which), *index, *full),
+            Step::Leave(which) => self.command(*which, Command::Leave),
+            Step::Join(which) => self.arena.join(*which),
         }
     }
 
@@ -147,11 +147,11 @@ impl Game {
         self.arena.handle(usize::from(which), Event::Command { ticket, command });
     }
 
-    fn answer(&mut self, which: bool, place: u8, response: &Response) {
+    fn answer(&mut self, which: bool, index: u8, response: &Response) {
         let questions = &mut self.questions[usize::from(which)];
-        let place = usize::from(place) % questions.len().max(1);
-        // If there is no open question, answers one that was never asked or is already answered.
-        let id = questions.remove(place).unwrap_or(QuestionId(place as u64));
+        let index = usize::from(index) % questions.len().max(1);
+        // Without a pending query, use an ID that is unknown or already answered.
+        let id = questions.remove(index).unwrap_or(QuestionId(index as u64));
         let response = response.clone();
         self.arena.handle(usize::from(which), Event::Answered { id, response });
     }
@@ -162,16 +162,16 @@ impl Game {
         node.routes().peers().flat_map(|peer| peer.connections()).collect()
     }
 
-    fn receive(&mut self, node: usize, place: u8, frame: Frame) {
+    fn receive(&mut self, node: usize, index: u8, frame: Frame) {
         let connections = self.connections(node);
-        if let Some(connection) = connections.get(usize::from(place) % connections.len().max(1)) {
+        if let Some(connection) = connections.get(usize::from(index) % connections.len().max(1)) {
             self.arena.handle(node, Event::Received { connection: *connection, frame });
         }
     }
 
-    fn congest(&mut self, node: usize, place: u8, full: bool) {
+    fn congest(&mut self, node: usize, index: u8, full: bool) {
         let connections = self.connections(node);
-        if let Some(connection) = connections.get(usize::from(place) % connections.len().max(1)) {
+        if let Some(connection) = connections.get(usize::from(index) % connections.len().max(1)) {
             let connection = *connection;
             let event = match full {
                 true => Event::Congested { connection },
@@ -181,22 +181,22 @@ impl Game {
         }
     }
 
-    /// Changes a forged broadcast so that the node probably knows its sender and number: a low
-    /// number, from one of the two nodes or a third, in one of a few incarnations.
-    fn make_likely(&self, dice: u8, message: &BroadcastMessage) -> BroadcastMessage {
+    /// Makes a forged broadcast likely to collide with real ones. It gets a low sequence number,
+    /// and its origin is one of the two nodes or a third, in one of a few incarnations.
+    fn make_likely(&self, bits: u8, message: &BroadcastMessage) -> BroadcastMessage {
         let mut origin = message.id.origin;
-        if let Some(node) = self.arena.nodes.get(usize::from(dice & 3)) {
+        if let Some(node) = self.arena.nodes.get(usize::from(bits & 3)) {
             origin = node.node.instance();
         }
-        if dice & 0x80 != 0 {
-            origin.incarnation = Incarnation(1 + u64::from(dice >> 4 & 3));
+        if bits & 0x80 != 0 {
+            origin.incarnation = Incarnation(1 + u64::from(bits >> 4 & 3));
         }
-        let id = MessageId { origin, sequence: u64::from(dice >> 2 & 7) };
-        let message = BroadcastMessage { id, handler: handler_of(dice >> 3), ..message.clone() };
+        let id = MessageId { origin, sequence: u64::from(bits >> 2 & 7) };
+        let message = BroadcastMessage { id, handler: handler_of(bits >> 3), ..message.clone() };
         if message.hops % 4 == 3 { as_batch(message) } else { message }
     }
 
-    /// Stores the questions among the actions since `before`.
+    /// Records the queries in the actions from index `before` on.
     fn collect(&mut self, before: usize) {
         for (node, action) in &self.arena.actions[before..] {
             if let Action::Ask { id, .. } = action {

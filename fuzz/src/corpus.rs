@@ -1,4 +1,4 @@
-//! The committed inputs: `corpus/<target>.txt` has one in each line, as a name and base64.
+//! The committed corpus. `corpus/<target>.txt` has one input per line: a name, then base64 data.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub fn write(target: &str, inputs: &Inputs) -> io::Result<()> {
     fs::write(path(target), format(inputs))
 }
 
-/// Reads the text of a corpus. The error names the line that is wrong.
+/// Parses a corpus file. An error names the invalid line.
 pub fn parse(text: &str) -> io::Result<Inputs> {
     let mut inputs = Inputs::new();
     for (line, number) in text.lines().zip(1..) {

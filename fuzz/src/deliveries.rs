@@ -13,16 +13,16 @@ use partisan_proto::{
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};
 
-const MAX_MOVES: usize = 300;
+const MAX_STEPS: usize = 300;
 
 /// A script, as the fuzzer generates it.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
-    moves: Vec<Move>,
+    steps: Vec<Step>,
 }
 
 #[derive(Debug, Arbitrary)]
-enum Move {
+enum Step {
     /// Time passes, in milliseconds.
     Wait(u16),
     /// This many pending frames and dials are handled, in order.
@@ -36,67 +36,68 @@ enum Move {
     Send(bool, bool, Option<u8>, bool),
 }
 
-/// A message, and what has happened to it.
+/// A sent message and its delivery state.
 #[derive(Debug)]
 struct Sent {
     from: usize,
     causal: bool,
     delivered: bool,
     answered: bool,
-    given_up: bool,
+    failed: bool,
 }
 
-struct Game {
+struct Harness {
     arena: Arena,
     sent: Vec<Sent>,
     tickets: BTreeMap<(usize, Ticket), usize>,
-    given: [u64; 2],
+    last_ticket: [u64; 2],
 }
 
-/// Runs the script. Panics when a node breaks a promise.
+/// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
     let mut config = Config::clone(&config(false));
     config.delivery.labels = vec![label()];
     let config = Arc::new(config);
     let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
     let arena = Arena::new([start("a", 1), start("b", 2)]);
-    let mut game = Game { arena, sent: Vec::new(), tickets: BTreeMap::new(), given: [0; 2] };
+    let mut harness =
+        Harness { arena, sent: Vec::new(), tickets: BTreeMap::new(), last_ticket: [0; 2] };
     // The join is the first command of node 0, and so has ticket 1.
-    game.arena.join(false);
-    game.given[0] += 1;
-    (0..80).for_each(|_| game.arena.proceed());
-    for step in script.moves.iter().take(MAX_MOVES) {
-        game.play(step);
+    harness.arena.join(false);
+    harness.last_ticket[0] += 1;
+    (0..80).for_each(|_| harness.arena.proceed());
+    for step in script.steps.iter().take(MAX_STEPS) {
+        harness.apply(step);
     }
     // By now every message must be acknowledged or have failed.
     for _ in 0..400 {
-        game.watched(|arena| {
+        harness.run_checked(|arena| {
             arena.wait(Duration::from_secs(1));
             (0..50).for_each(|_| arena.proceed());
         });
     }
-    let open: BTreeSet<_> = game.tickets.keys().collect();
+    let open: BTreeSet<_> = harness.tickets.keys().collect();
     assert!(open.is_empty(), "commands without an answer: {open:?}");
-    game.arena.end()
+    harness.arena.end()
 }
 
 fn label() -> LabelName {
     LabelName::new("red").expect("a good name")
 }
 
-impl Game {
-    fn play(&mut self, step: &Move) {
+impl Harness {
+    fn apply(&mut self, step: &Step) {
         match step {
-            Move::Wait(milliseconds) => {
+            Step::Wait(milliseconds) => {
                 let span = Duration::from_millis((*milliseconds).into());
-                self.watched(|arena| arena.wait(span));
+                self.run_checked(|arena| arena.wait(span));
             }
-            Move::Run(times) => {
-                self.watched(|arena| (0..*times).for_each(|_| arena.proceed()));
+            Step::Run(times) => {
+                self.run_checked(|arena| (0..*times).for_each(|_| arena.proceed()));
             }
-            Move::Deliver(which) => self.watched(|arena| arena.deliver(*which)),
-            Move::Cut(which) => self.watched(|arena| arena.cut(*which)),
-            Move::Send(which, bulk, key, causal) => {
+            Step::Deliver(which) => self.run_checked(|arena| arena.deliver(*which)),
+            Step::Cut(which) => self.run_checked(|arena| arena.cut(*which)),
+            Step::Send(which, bulk, key, causal) => {
                 self.send(usize::from(*which), *bulk, *key, *causal);
             }
         }
@@ -109,27 +110,27 @@ impl Game {
         let send = SendReliable {
             channel: ChannelId(1 + u8::from(bulk)),
             key: key.map(u64::from),
-            // No third node can relay it. The message waits as if `relay` were not set.
+            // There is no third node to relay through, so the message queues as without `relay`.
             relay: !causal,
             label: causal.then(|| LabelId::of(&label())),
             ordered: !causal && key.is_some_and(|key| !key.is_multiple_of(2)),
             id: key.is_none().then_some(number as u128),
             ..SendReliable::new(to, payload)
         };
-        self.sent.push(Sent { from, causal, delivered: false, answered: false, given_up: false });
-        self.given[from] += 1;
-        self.tickets.insert((from, Ticket(self.given[from])), number);
+        self.sent.push(Sent { from, causal, delivered: false, answered: false, failed: false });
+        self.last_ticket[from] += 1;
+        self.tickets.insert((from, Ticket(self.last_ticket[from])), number);
         let ticket = Ticket(0);
         let command = Command::SendReliable(send.into());
-        self.watched(|arena| arena.handle(from, Event::Command { ticket, command }));
+        self.run_checked(|arena| arena.handle(from, Event::Command { ticket, command }));
     }
 
-    /// Makes something happen, and checks the actions that follow.
-    fn watched(&mut self, happen: impl FnOnce(&mut Arena)) {
+    /// Runs `happen` on the arena, and checks the resulting actions.
+    fn run_checked(&mut self, happen: impl FnOnce(&mut Arena)) {
         let before = self.arena.actions.len();
         happen(&mut self.arena);
-        for place in before..self.arena.actions.len() {
-            let (node, action) = &self.arena.actions[place];
+        for index in before..self.arena.actions.len() {
+            let (node, action) = &self.arena.actions[index];
             match action {
                 Action::Deliver(delivery) => {
                     let bytes = delivery.payload[..].try_into().expect("a number was sent");
@@ -143,7 +144,7 @@ impl Game {
                         let sent = &mut self.sent[number];
                         assert!(!sent.answered, "{number} is answered twice");
                         assert!(sent.delivered || !acknowledged, "{number} was not delivered");
-                        (sent.answered, sent.given_up) = (true, !acknowledged);
+                        (sent.answered, sent.failed) = (true, !acknowledged);
                     }
                 }
                 _ => {}
@@ -158,11 +159,11 @@ impl Game {
             "{number} is delivered twice, or to its sender"
         );
         if sent.causal {
-            // Only earlier messages of the same sender count. Those of the other node went the
-            // other way.
+            // Only earlier messages from the same sender must be delivered first, because the
+            // other node's messages have a different receiver.
             let before = self.sent[..number].iter().enumerate();
             let missing = before.filter(|(_, other)| {
-                let open = !other.delivered && !other.given_up;
+                let open = !other.delivered && !other.failed;
                 other.causal && other.from == sent.from && open
             });
             let missing: Vec<usize> = missing.map(|(number, _)| number).collect();

@@ -1,4 +1,4 @@
-//! The policy of discovery, with a provider and a node that the input controls.
+//! Fuzzes the discovery state machine. The input controls the provider and the node.
 
 use std::collections::BTreeSet;
 
@@ -10,22 +10,22 @@ use partisan_proto::{
     Member, NodeSpec, Notification,
 };
 
-/// How many nodes there are. The discovery runs on node 1. Node 0 cannot be dialed.
+/// The number of nodes. Discovery runs on node 1. Node 0 cannot be dialed.
 const NODES: u8 = 32;
 
 #[derive(Debug, Arbitrary)]
 enum Input {
-    /// Polls whenever the discovery asks for it, so many times.
+    /// Polls up to 32 times, each time at the requested wake-up time.
     Run(u8),
     /// Time passes, in seconds.
     Wait(u16),
-    /// The provider names the nodes of these bits, and a pause in seconds.
+    /// The provider returns the nodes in this bit set, and the seconds until the next lookup.
     Found(u32, Option<u16>),
     Failure(bool),
-    /// The nodes of these bits are the members.
+    /// The nodes in this bit set become the members.
     Members(u32),
     MemberLeft(u8),
-    /// A reply to one of the joins so far, open or not.
+    /// A reply to an earlier join, which may already have completed.
     Reply(u8, Reply),
     Removed,
 }
@@ -55,7 +55,7 @@ fn nodes(bits: u32) -> impl Iterator<Item = u8> {
 
 struct Driver {
     discovery: Discovery,
-    /// This node is the first.
+    /// The local node comes first.
     members: Vec<Member>,
     now: Instant,
     joins: BTreeSet<JoinId>,
@@ -69,8 +69,9 @@ fn state(members: &[Member]) -> NodeState<'_> {
     NodeState { spec, incarnation: *incarnation, members, is_connected: members.len() > 1 }
 }
 
-/// Any answers, replies and changes of members. The discovery has one lookup and a bounded number of
-/// joins in progress, keeps its pace, joins no member, never spins, and is silent after its end.
+/// Fuzzes discovery with arbitrary lookup results, join replies and membership changes. Discovery
+/// must have at most one lookup and `MAX_JOINS` joins in flight, rate-limit its joins, never join
+/// an existing member, never busy-loop, and emit no step after `Step::End`.
 pub fn discovery(data: &[u8]) {
     let mut data = Unstructured::new(data);
     let manager = match data.arbitrary() {

@@ -1,4 +1,4 @@
-//! The protocol of Erlang clusters: terms, and a node with hostile peers.
+//! Fuzzes Erlang interoperability: the term codec, and a node with hostile peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use partisan_proto::erlang::{
 };
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, NodeName, OpenError, Ticket};
 
-/// Any bytes are a term or an error. A term survives encoding, has a text and equals itself.
+/// Decoding never panics. A decoded term round-trips, can be displayed, and equals itself.
 pub fn erlang_term(data: &[u8]) {
     let Ok(term) = Term::decode(data, 1 << 20) else {
         return;
@@ -29,9 +29,9 @@ pub fn erlang_machine(data: &[u8]) {
     assert_eq!(run(data), run(data), "two runs of one script differ");
 }
 
-/// What a driver knows of a connection.
+/// The state of a connection, as the driver sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum ConnectionState {
     Opening,
     Open,
 }
@@ -40,9 +40,9 @@ struct Driver {
     node: Node,
     now: Instant,
     outbox: Outbox,
-    connections: BTreeMap<ConnectionId, Known>,
-    /// The commands without an answer.
-    asked: BTreeSet<Ticket>,
+    connections: BTreeMap<ConnectionId, ConnectionState>,
+    /// The commands that have no reply yet.
+    pending: BTreeSet<Ticket>,
     up: BTreeSet<NodeName>,
     accepted: u64,
     tickets: u64,
@@ -54,12 +54,12 @@ fn run(mut data: &[u8]) -> String {
     let mut outbox = Outbox::default();
     let address = "127.0.0.1:7102".parse().expect("a constant address");
     let spec = NodeSpec::new("bob@127.0.0.1", vec![address]).expect("a constant description");
-    // The first bit draws the manager.
+    // The top bit of the first byte selects the manager.
     let manager = match data.first() {
         Some(128..) => Manager::HyParView,
         _ => Manager::Pluggable,
     };
-    // The second one gives the node a key, which its peers may use.
+    // The next bit gives the node a secret. Authentication is optional for its peers.
     let key = Authentication::secret([7; 16]).ok().map(Authentication::or_anonymous);
     let authentication = key.filter(|_| data.first().is_some_and(|first| first & 64 != 0));
     let config = Config { manager, authentication, ..Config::default() };
@@ -69,7 +69,7 @@ fn run(mut data: &[u8]) -> String {
         now: Instant::ZERO,
         outbox,
         connections: BTreeMap::new(),
-        asked: BTreeSet::new(),
+        pending: BTreeSet::new(),
         up: BTreeSet::new(),
         accepted: 0,
         tickets: 0,
@@ -80,23 +80,23 @@ fn run(mut data: &[u8]) -> String {
         data = driver.step(*step, *argument, rest);
     }
     driver.command(Command::Stop);
-    assert!(driver.asked.is_empty(), "without an answer: {:?}", driver.asked);
+    assert!(driver.pending.is_empty(), "without an answer: {:?}", driver.pending);
     driver.log
 }
 
 impl Driver {
-    /// Takes one step. Returns the input of the next ones.
+    /// Performs one step, and returns the remaining input.
     fn step<'a>(&mut self, step: u8, argument: u8, rest: &'a [u8]) -> &'a [u8] {
-        let place = usize::from(argument) % self.connections.len().max(1);
-        let chosen = self.connections.iter().nth(place).map(|(id, known)| (*id, *known));
+        let index = usize::from(argument) % self.connections.len().max(1);
+        let chosen = self.connections.iter().nth(index).map(|(id, state)| (*id, *state));
         match (step % 8, chosen) {
             (0, _) => {
                 self.accepted += 1;
                 let connection = ConnectionId::accepted(self.accepted);
-                self.connections.insert(connection, Known::Open);
+                self.connections.insert(connection, ConnectionState::Open);
                 self.handle(Event::Accepted { connection });
             }
-            (1 | 2, Some((connection, Known::Open))) => {
+            (1 | 2, Some((connection, ConnectionState::Open))) => {
                 let [low, high, rest @ ..] = rest else {
                     return &[];
                 };
@@ -109,11 +109,11 @@ impl Driver {
                 });
                 return rest;
             }
-            (3, Some((connection, Known::Opening))) if argument < 192 => {
-                self.connections.insert(connection, Known::Open);
+            (3, Some((connection, ConnectionState::Opening))) if argument < 192 => {
+                self.connections.insert(connection, ConnectionState::Open);
                 self.handle(Event::Opened { connection });
             }
-            (3, Some((connection, Known::Opening))) => {
+            (3, Some((connection, ConnectionState::Opening))) => {
                 self.connections.remove(&connection);
                 self.handle(Event::OpenFailed { connection, error: OpenError::Refused });
             }
@@ -138,7 +138,7 @@ impl Driver {
     fn command(&mut self, command: Command) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        self.asked.insert(ticket);
+        self.pending.insert(ticket);
         self.handle(Event::Command { ticket, command });
     }
 
@@ -154,10 +154,10 @@ impl Driver {
     fn check(&mut self, action: Action) {
         match action {
             Action::Open { connection, .. } => {
-                assert_eq!(self.connections.insert(connection, Known::Opening), None);
+                assert_eq!(self.connections.insert(connection, ConnectionState::Opening), None);
             }
             Action::Send { connection, frame } => {
-                assert_eq!(self.connections.get(&connection), Some(&Known::Open));
+                assert_eq!(self.connections.get(&connection), Some(&ConnectionState::Open));
                 let term = Term::decode(&frame[4..], usize::MAX);
                 assert!(term.is_ok() || frame[4..].starts_with(b"PAUTH1"), "{term:?}");
             }
@@ -165,7 +165,7 @@ impl Driver {
                 assert!(self.connections.remove(&connection).is_some());
             }
             Action::Reply { ticket, result } => {
-                assert!(self.asked.remove(&ticket), "answered twice");
+                assert!(self.pending.remove(&ticket), "answered twice");
                 if let Ok(Answer::Monitoring(monitor)) = result {
                     self.command(Command::Demonitor(monitor));
                 }

@@ -9,7 +9,7 @@ use partisan_proto::{
 use crate::watch::{Watched, address};
 
 /// Bit 0 of the first byte makes the node dial, and bit 1 gives it a secret. The other bytes are
-/// what the other side sends. Afterwards the time limit of the handshake passes.
+/// what the peer sends. Then the clock advances past the handshake timeout.
 pub fn handshake(data: &[u8]) {
     let Some((flags, stream)) = data.split_first() else {
         return;

@@ -1,8 +1,12 @@
 //! The process host of one node, with tiny mailboxes and a driver that runs processes in any order.
 //!
-//! The promises: messages between two processes arrive once and in order, and all arrive if both
-//! processes live; a mailbox takes nothing from others beyond its limit; a call has one answer; host and
-//! node agree on processes and names; a stop ends every process.
+//! The invariants:
+//!
+//! - Messages between two processes arrive at most once and in order. All arrive if both are alive.
+//! - Messages from other processes never push a mailbox over its limit.
+//! - A call gets exactly one reply.
+//! - The host and the node agree on which processes and names exist.
+//! - A shutdown terminates every process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -23,7 +27,7 @@ use partisan_proto::{
 const MAX_STEPS: usize = 200;
 const MAX_POLLS: usize = 100_000;
 /// The limit of each mailbox, in messages.
-const LIMIT: usize = 3;
+const MAX_MESSAGES: usize = 3;
 const GRACE: Duration = Duration::from_secs(1);
 const FUNCTIONS: [&str; 8] = [
     built_in::WHEREIS,
@@ -45,7 +49,7 @@ enum Step {
     },
     /// An attached process does something to another process.
     Act(u8, u8, Act),
-    /// An attached process sends messages. This has a variant of its own so that mailboxes fill often.
+    /// An attached process sends messages. It is a separate variant so that mailboxes fill often.
     Send(u8, u8, u8),
     /// An attached process takes an input.
     Receive(u8),
@@ -79,11 +83,11 @@ enum Act {
 struct Ledger {
     /// For each sender and receiver, how many messages were sent and how many have arrived.
     messages: BTreeMap<(Serial, Serial), (u32, u32)>,
-    /// The calls without an answer.
+    /// The calls that have no reply yet.
     calls: BTreeSet<(Serial, u64)>,
 }
 
-/// Answers requests, and checks its other inputs.
+/// Replies to requests, and checks its other inputs against the ledger.
 #[derive(Clone, Debug, Default)]
 struct Receiver(Arc<Mutex<Ledger>>);
 
@@ -91,7 +95,7 @@ impl Actor for Receiver {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Request { reply_to, payload } => cx.reply(reply_to, Ok(payload)),
-            input => self.note(cx.me().serial, &input),
+            input => self.record(cx.me().serial, &input),
         }
     }
 }
@@ -101,7 +105,7 @@ impl Receiver {
         self.0.lock().expect("no check has failed")
     }
 
-    fn note(&self, me: Serial, input: &Input) {
+    fn record(&self, me: Serial, input: &Input) {
         match input {
             Input::Message { payload, .. } => {
                 let (from, number): (Serial, u32) = read_whole(payload).expect("it was written");
@@ -161,14 +165,15 @@ struct Driver {
     out: Outbox,
     host: ProcessHost,
     receiver: Receiver,
-    /// All processes that the script has spawned, and those of them without an actor.
+    /// All processes that the script has spawned.
     spawned: Vec<ProcessId>,
+    /// The spawned processes that have no actor.
     attached: Vec<ProcessId>,
     ready: Vec<Serial>,
     is_stopped: bool,
 }
 
-/// Runs a script against a process host. Panics when it breaks a promise.
+/// Runs a script against a process host. Panics if the host violates an invariant.
 pub fn host(data: &[u8]) {
     let mut data = Unstructured::new(data);
     let mut driver = Driver::new();
@@ -179,7 +184,7 @@ pub fn host(data: &[u8]) {
         driver.check();
     }
     driver.drain();
-    driver.check_rest();
+    driver.check_quiescent();
     driver.stop();
 }
 
@@ -195,12 +200,12 @@ impl Driver {
         let incarnation = Incarnation(1);
         let start = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
         let node = Node::start(now, start, Arc::new(config), &mut out).expect("valid");
-        // The checks of the actors must reach the fuzzer.
+        // Do not catch panics, because a failed assertion in an actor must reach the fuzzer.
         let catch = |code: &mut dyn FnMut()| {
             code();
             Ok(())
         };
-        let mailbox = Load { messages: LIMIT, ..Load::MAILBOX };
+        let mailbox = Load { messages: MAX_MESSAGES, ..Load::MAILBOX };
         let options = HostOptions { mailbox, catch, ..HostOptions::default() };
         let mut host = ProcessHost::new(now, &node, options);
         let receiver = Receiver::default();
@@ -252,7 +257,7 @@ impl Driver {
             Some(request @ Input::Request { .. }) => {
                 _ = self.host.act(self.now, process, |cx| self.receiver.handle(cx, request));
             }
-            Some(input) => self.receiver.note(process, &input),
+            Some(input) => self.receiver.record(process, &input),
             None => return false,
         }
         true
@@ -301,7 +306,7 @@ impl Driver {
             let own =
                 self.receiver.ledger().messages.get(&(process.serial, process.serial)).copied();
             let (sent, arrived) = own.unwrap_or_default();
-            let max = LIMIT + (sent - arrived) as usize;
+            let max = MAX_MESSAGES + (sent - arrived) as usize;
             assert!(waiting.is_none_or(|load| load.messages <= max), "a mailbox overflows");
         }
         for name in (0..4).map(name_of) {
@@ -310,13 +315,13 @@ impl Driver {
         }
     }
 
-    fn check_rest(&self) {
+    fn check_quiescent(&self) {
         let ledger = self.receiver.ledger();
-        let lives = |it| self.node.process(it).is_some();
+        let is_alive = |it| self.node.process(it).is_some();
         for ((from, to), (sent, arrived)) in &ledger.messages {
-            assert!(sent == arrived || !lives(*from) || !lives(*to), "messages wait forever");
+            assert!(sent == arrived || !is_alive(*from) || !is_alive(*to), "messages wait forever");
         }
-        assert!(ledger.calls.iter().all(|(caller, _)| !lives(*caller)), "a call has no answer");
+        assert!(ledger.calls.iter().all(|(caller, _)| !is_alive(*caller)), "a call has no answer");
     }
 
     fn stop(&mut self) {

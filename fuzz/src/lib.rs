@@ -1,5 +1,5 @@
-//! The fuzz targets: one function for each. It takes the bytes of the fuzzer, and panics when the
-//! protocol breaks a promise.
+//! The fuzz targets, one function each. A target takes the fuzzer's bytes, and panics if the
+//! protocol violates an invariant.
 //!
 //! Ordinary tests call these functions, too, with the committed inputs ([`corpus`]). `fuzz/run`
 //! looks for new inputs.
@@ -47,7 +47,7 @@ pub use services::{partial_view, services};
 pub use stored_state::stored_state;
 pub use wire::{wire_decode, wire_round_trip};
 
-/// The name of a target, which is also that of its corpus, and its function.
+/// A target's name, which also names its corpus, and its function.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All targets.
@@ -102,7 +102,7 @@ pub fn managers(data: &[u8]) {
     assert_eq!(first, arena::run_managed(*which, &script), "two runs of one script differ");
 }
 
-/// As [`managers`], and the input also sets the nodes' channels, lanes, addresses, time limits and
+/// As [`managers`], and the input also sets the nodes' channels, lanes, addresses, timeouts and
 /// incarnations.
 pub fn settings(data: &[u8]) {
     let mut data = Unstructured::new(data);
@@ -116,8 +116,8 @@ pub fn settings(data: &[u8]) {
     assert_eq!(first, arena::run_with(&settings, &script), "two runs of one script differ");
 }
 
-/// Two connected nodes that broadcast, and everything that a peer or an application can send about
-/// it. Runs the input twice, and both runs must have the same actions.
+/// Broadcasts between two connected nodes, with arbitrary input from peers and applications. Runs
+/// the input twice, and both runs must have the same actions.
 pub fn broadcasts(data: &[u8]) {
     let Ok(script) = broadcasts::Script::arbitrary(&mut Unstructured::new(data)) else {
         return;
@@ -126,7 +126,7 @@ pub fn broadcasts(data: &[u8]) {
     assert_eq!(first, broadcasts::run(&script), "two runs of one script differ");
 }
 
-/// Two connected nodes with processes, and everything that these and a hostile peer can do. Runs
+/// Processes on two connected nodes, with arbitrary process requests and forged peer messages. Runs
 /// the input twice, and both runs must have the same actions.
 pub fn processes(data: &[u8]) {
     let Ok(script) = processes::Script::arbitrary(&mut Unstructured::new(data)) else {
@@ -146,7 +146,7 @@ pub fn deliveries(data: &[u8]) {
     assert_eq!(first, deliveries::run(&script), "two runs of one script differ");
 }
 
-/// Two nodes with sessions on demand, and stray messages about them. Runs the input twice, and both
+/// Two nodes with sessions on demand, and forged on-demand messages. Runs the input twice, and both
 /// runs must have the same actions.
 pub fn on_demand(data: &[u8]) {
     let Ok(script) = on_demand::Script::arbitrary(&mut Unstructured::new(data)) else {
@@ -156,7 +156,8 @@ pub fn on_demand(data: &[u8]) {
     assert_eq!(first, on_demand::run(&script), "two runs of one script differ");
 }
 
-/// Three overlays on a hostile transport. Runs the input twice, and both runs must have the same outputs.
+/// Three overlays on a hostile transport. Runs the input twice, and both runs must have the same
+/// outputs.
 pub fn overlay(data: &[u8]) {
     let Ok(script) = overlay::Script::arbitrary(&mut Unstructured::new(data)) else {
         return;

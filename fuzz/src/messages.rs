@@ -1,4 +1,4 @@
-//! Self-describing messages: what was read is written in one form.
+//! Self-describing messages: a decoded message must re-encode to stable, canonical bytes.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ enum Any {
     Map(BTreeMap<String, Any>),
 }
 
-/// A value whose type and fields have names.
+/// A struct with named fields.
 #[derive(Serialize, Deserialize)]
 struct Order {
     item: String,
@@ -27,7 +27,7 @@ struct Order {
     more: Option<Box<Order>>,
 }
 
-/// Reads the input as the payload of a message of each type.
+/// Decodes the input as each of the two message types.
 pub fn messages(data: &[u8]) {
     check::<Any>(data);
     check::<Order>(data);

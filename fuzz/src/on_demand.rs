@@ -1,5 +1,5 @@
-//! Two nodes with sessions on demand, whose session moves into and out of the overlay while the script
-//! forges the messages about that. In the end they must agree on where it is.
+//! Two nodes with sessions on demand. Their session moves into and out of the overlay while the
+//! script forges on-demand messages. In the end they must agree on whether it is in the overlay.
 
 use std::sync::Arc;
 
@@ -13,22 +13,22 @@ use partisan_proto::{ChannelId, Command, Config, Duration, Event, NodeId, Send, 
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config, manager, tags};
 
-/// The nodes must agree for so many ticks in a row, so that a link which flaps does not pass.
+/// The nodes must agree for this many consecutive ticks, so that a flapping link fails the check.
 const MIN_STREAK: u32 = 8;
-const MAX_MOVES: usize = 100;
+const MAX_STEPS: usize = 100;
 const TICK: Duration = Duration::from_millis(250);
-/// Longer than a goodbye, the end of an idle session, and the failure detector take.
-const AGREEMENT: Duration = Duration::from_secs(20);
+/// Longer than a graceful disconnect, the idle timeout and failure detection take.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     manager: u8,
-    moves: Vec<Move>,
+    steps: Vec<Step>,
 }
 
-/// The boolean names a node.
+/// One fuzzer step. A leading boolean selects the node.
 #[derive(Debug, Arbitrary)]
-enum Move {
+enum Step {
     /// In units of 10 ms.
     Wait(u8),
     /// This many pending frames and dials are handled, in order.
@@ -39,7 +39,7 @@ enum Move {
     Remove(bool),
     Leave(bool),
     Send(bool),
-    /// A sender of the driver requires a session, or prefers one.
+    /// The driver reports that a sender requires (`true`) or prefers (`false`) a session.
     Want(bool, bool),
     /// A node gets a message that its peer did not send.
     Stray(bool, OnDemandMessage),
@@ -58,15 +58,18 @@ pub(crate) fn run(script: &Script) -> Outcome {
     let mut arena = Arena::new([start(0), start(1)]);
     arena.join(false);
     arena.settle();
-    script.moves.iter().take(MAX_MOVES).for_each(|next| play(&mut arena, next));
+    script.steps.iter().take(MAX_STEPS).for_each(|next| apply(&mut arena, next));
     let mut streak = 0;
     let agrees = |_| {
         arena.wait(TICK);
         arena.settle();
-        streak = if standing(&arena, 0) == standing(&arena, 1) { streak + 1 } else { 0 };
+        streak = if session_state(&arena, 0) == session_state(&arena, 1) { streak + 1 } else { 0 };
         streak == MIN_STREAK
     };
-    assert!((0..AGREEMENT.div_duration_f64(TICK) as u32).any(agrees), "the session is one-sided");
+    assert!(
+        (0..AGREEMENT_TIMEOUT.div_duration_f64(TICK) as u32).any(agrees),
+        "the session is one-sided"
+    );
     arena.end()
 }
 
@@ -75,41 +78,41 @@ fn peer_of(arena: &Arena, node: usize) -> NodeId {
 }
 
 /// Whether a node has a session with its peer, and whether that is in the overlay.
-fn standing(arena: &Arena, node: usize) -> (bool, bool) {
+fn session_state(arena: &Arena, node: usize) -> (bool, bool) {
     let routes = arena.nodes[node].node.routes();
     let peer = peer_of(arena, node);
     (routes.session(peer).is_some(), routes.peer(peer).is_some())
 }
 
-fn play(arena: &mut Arena, next: &Move) {
+fn apply(arena: &mut Arena, next: &Step) {
     let node = match *next {
-        Move::Wait(span) => return arena.wait(Duration::from_millis(10) * span.into()),
-        Move::Run(times) => return (0..times % 16).for_each(|_| arena.proceed()),
-        Move::Settle => return arena.settle(),
-        Move::Cut(link) => return arena.cut(link),
-        Move::Join(node) => return arena.join(node),
-        Move::Remove(node)
-        | Move::Leave(node)
-        | Move::Send(node)
-        | Move::Want(node, _)
-        | Move::Stray(node, _)
-        | Move::StrayMarker(node, ..)
-        | Move::Room(node, ..) => usize::from(node),
+        Step::Wait(span) => return arena.wait(Duration::from_millis(10) * span.into()),
+        Step::Run(times) => return (0..times % 16).for_each(|_| arena.proceed()),
+        Step::Settle => return arena.settle(),
+        Step::Cut(link) => return arena.cut(link),
+        Step::Join(node) => return arena.join(node),
+        Step::Remove(node)
+        | Step::Leave(node)
+        | Step::Send(node)
+        | Step::Want(node, _)
+        | Step::Stray(node, _)
+        | Step::StrayMarker(node, ..)
+        | Step::Room(node, ..) => usize::from(node),
     };
     if let Some(event) = event(arena, node, next) {
         arena.handle(node, event);
     }
 }
 
-fn event(arena: &Arena, node: usize, next: &Move) -> Option<Event> {
+fn event(arena: &Arena, node: usize, next: &Step) -> Option<Event> {
     let peer = peer_of(arena, node);
     let session = arena.nodes[node].node.routes().session(peer);
     let lane = |pick: u8| session?.connections().nth(1 + usize::from(pick % 3));
     let command = |command| Event::Command { ticket: Ticket(0), command };
     Some(match *next {
-        Move::Remove(_) => command(Command::Remove(peer)),
-        Move::Leave(_) => command(Command::Leave),
-        Move::Send(_) => command(Command::Send(Send {
+        Step::Remove(_) => command(Command::Remove(peer)),
+        Step::Leave(_) => command(Command::Leave),
+        Step::Send(_) => command(Command::Send(Send {
             to: peer,
             channel: ChannelId::DEFAULT,
             key: None,
@@ -117,17 +120,17 @@ fn event(arena: &Arena, node: usize, next: &Move) -> Option<Event> {
             relay: false,
             payload: Bytes::new(),
         })),
-        Move::Want(_, true) => Event::SessionWanted { node: peer },
-        Move::Want(_, false) => Event::SessionPreferred { node: peer },
-        Move::Stray(_, message) => {
+        Step::Want(_, true) => Event::SessionWanted { node: peer },
+        Step::Want(_, false) => Event::SessionPreferred { node: peer },
+        Step::Stray(_, message) => {
             let frame = Frame::Control(ControlMessage::OnDemand(Box::new(message)));
             Event::Received { connection: session?.anchor, frame }
         }
-        Move::StrayMarker(_, pick, round) => {
+        Step::StrayMarker(_, pick, round) => {
             let marker = ProcessMessage::Settle { number: u64::from(round % 3) };
             Event::Received { connection: lane(pick)?, frame: Frame::Signal(Box::new(marker)) }
         }
-        Move::Room(_, pick, room) => Event::Room { connection: lane(pick)?, room },
+        Step::Room(_, pick, room) => Event::Room { connection: lane(pick)?, room },
         _ => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! The frames of one connection on the fast path and through an event loop of any speed.
+//! Fuzzes the receive order of one connection between the fast path and an event loop that may lag.
 
 use std::collections::VecDeque;
 
@@ -9,8 +9,8 @@ use partisan_proto::messaging::fast_path::{FOLLOWERS_MAX, Progress, ReceiveOrder
 use partisan_proto::wire::{ControlMessage, Destination, Frame};
 
 #[derive(Debug, Arbitrary)]
-enum Move {
-    /// A frame arrives. With `true`, the fast path gives it back if it is no plain message.
+enum Step {
+    /// A frame arrives. With `true`, the fast path declines it unless it is a plain message.
     Frame(Box<Frame>, bool),
     /// This many plain messages arrive.
     Messages(u8),
@@ -19,40 +19,44 @@ enum Move {
 }
 
 #[derive(Default)]
-struct Game {
+struct Harness {
     order: ReceiveOrder,
-    /// The frames that wait for the loop: their numbers, and whether they must not be overtaken.
+    /// The frames queued for the loop: each one's sequence number, and whether it is ordered.
     waiting: VecDeque<(u64, bool)>,
     handled: u64,
-    /// The handshake ends with the frame of this number, and the connection gets this channel.
+    /// The sequence number of the last handshake frame, and the connection's channel after it.
     handshake: (u64, Option<ChannelId>),
-    /// How many plain messages in a row went through the loop.
+    /// How many consecutive plain messages went through the event loop.
     followers: usize,
 }
 
-/// Any frames on one connection. None overtakes a message, a call or a signal, none passes the loop
-/// outside of a lane, every wait ends, and plain messages get back to the fast path.
+/// Fuzzes the frame order on one connection. The invariants:
+///
+/// - No frame overtakes a message, a call or a signal.
+/// - Only a lane's connection bypasses the event loop.
+/// - Every wait for the event loop completes.
+/// - Plain messages eventually return to the fast path.
 pub fn order(data: &[u8]) {
     let mut data = Unstructured::new(data);
     let Ok((frames, channel)) = <(u8, u8)>::arbitrary(&mut data) else {
         return;
     };
     let handshake = (1 + u64::from(frames % 3), Some(ChannelId(channel % 4)));
-    let mut game = Game { handshake, ..Game::default() };
-    game.arrive(&Frame::Control(ControlMessage::Ping { id: 1 }), false);
+    let mut harness = Harness { handshake, ..Harness::default() };
+    harness.arrive(&Frame::Control(ControlMessage::Ping { id: 1 }), false);
     let message = Frame::App { destination: Destination::Inbox, payload: Bytes::new() };
     while !data.is_empty()
-        && let Ok(step) = Move::arbitrary(&mut data)
+        && let Ok(step) = Step::arbitrary(&mut data)
     {
         match step {
-            Move::Frame(frame, is_given_back) => game.arrive(&frame, is_given_back),
-            Move::Messages(count) => (0..count).for_each(|_| game.arrive(&message, false)),
-            Move::Handle(count) => (0..=count % 8).for_each(|_| _ = game.handle_next()),
+            Step::Frame(frame, is_given_back) => harness.arrive(&frame, is_given_back),
+            Step::Messages(count) => (0..count).for_each(|_| harness.arrive(&message, false)),
+            Step::Handle(count) => (0..=count % 8).for_each(|_| _ = harness.handle_next()),
         }
     }
 }
 
-impl Game {
+impl Harness {
     fn channel(&self) -> Option<ChannelId> {
         self.handshake.1.filter(|_| self.handled >= self.handshake.0)
     }

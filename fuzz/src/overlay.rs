@@ -1,4 +1,4 @@
-//! Three overlays on a transport that loses, repeats, reorders, damages and forges messages.
+//! Three overlays on a transport that drops, duplicates, reorders, corrupts and forges messages.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,19 +12,19 @@ use partisan_proto::{
 use crate::watch::{config, manager, tags};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const MAX_MOVES: usize = 150;
-/// The bytes of a message before its frame.
+const MAX_STEPS: usize = 150;
+/// The length of the header that precedes the frame in a message.
 const HEADER: usize = 9;
 
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     manager: u8,
-    moves: Vec<Move>,
+    steps: Vec<Step>,
 }
 
-/// The numbers name nodes. Faults strike the oldest message in flight.
+/// One fuzzer step. A `u8` usually selects a node. Faults apply to the oldest message in flight.
 #[derive(Debug, Arbitrary)]
-enum Move {
+enum Step {
     /// In units of 50 ms.
     Wait(u8),
     /// This many messages arrive.
@@ -33,14 +33,14 @@ enum Move {
     Broadcast(u8),
     Command(u8, Command),
     Congest(u8, u8, bool),
-    /// Only the first node learns of it.
+    /// A link fails, and only the first node is notified.
     LinkDown(u8, u8),
     Restart(u8),
     Lose,
     Repeat,
     Delay,
     Damage(u16, u8),
-    /// Another frame takes the place of that in the message.
+    /// Replaces the frame in the message.
     Forge(Frame),
 }
 
@@ -70,8 +70,8 @@ pub(crate) fn run(script: &Script) -> Vec<Output> {
         outputs: Vec::new(),
     };
     run.nodes = (0..NAMES.len()).map(|node| run.start(node)).collect();
-    let joins = [Move::Join(1, 0), Move::Join(2, 0), Move::Run(u8::MAX)];
-    joins.iter().chain(script.moves.iter().take(MAX_MOVES)).for_each(|next| run.play(next));
+    let joins = [Step::Join(1, 0), Step::Join(2, 0), Step::Run(u8::MAX)];
+    joins.iter().chain(script.steps.iter().take(MAX_STEPS)).for_each(|next| run.apply(next));
     for node in 0..NAMES.len() {
         run.call(node, |overlay, now| _ = overlay.command(now, Command::Stop));
         assert_eq!(run.nodes[node].overlay.wake_at(), None, "a timer outlives the overlay");
@@ -102,39 +102,39 @@ impl Run {
         Watched { overlay, neighbors: BTreeSet::new(), delivered: BTreeSet::new() }
     }
 
-    fn play(&mut self, next: &Move) {
+    fn apply(&mut self, next: &Step) {
         match *next {
-            Move::Wait(span) => {
+            Step::Wait(span) => {
                 self.now += Duration::from_millis(50) * span.into();
                 (0..NAMES.len()).for_each(|node| self.call(node, Overlay::on_wake));
             }
-            Move::Run(count) => (0..count).for_each(|_| self.deliver()),
-            Move::Join(node, peer) => {
+            Step::Run(count) => (0..count).for_each(|_| self.deliver()),
+            Step::Join(node, peer) => {
                 self.call(index(node), |it, now| _ = it.join(now, name(index(peer))));
             }
-            Move::Broadcast(node) => {
+            Step::Broadcast(node) => {
                 self.call(index(node), |it, now| _ = it.broadcast(now, "news"))
             }
-            Move::Command(node, ref command) => {
+            Step::Command(node, ref command) => {
                 self.call(index(node), |it, now| _ = it.command(now, command.clone()));
             }
-            Move::Congest(node, peer, is_on) => {
+            Step::Congest(node, peer, is_on) => {
                 self.nodes[index(node)].overlay.set_congested(&name(index(peer)), is_on);
             }
-            Move::LinkDown(node, peer) => {
+            Step::LinkDown(node, peer) => {
                 self.call(index(node), |it, now| it.on_link_down(now, &name(index(peer))));
             }
-            Move::Restart(node) => self.nodes[index(node)] = self.start(index(node)),
-            Move::Lose => _ = self.in_flight.pop_front(),
-            Move::Repeat => self.in_flight.extend(self.in_flight.front().cloned()),
-            Move::Delay => self.in_flight.rotate_left(self.in_flight.len().min(1)),
-            Move::Damage(place, byte) => {
+            Step::Restart(node) => self.nodes[index(node)] = self.start(index(node)),
+            Step::Lose => _ = self.in_flight.pop_front(),
+            Step::Repeat => self.in_flight.extend(self.in_flight.front().cloned()),
+            Step::Delay => self.in_flight.rotate_left(self.in_flight.len().min(1)),
+            Step::Damage(place, byte) => {
                 if let Some((.., message)) = self.in_flight.front_mut() {
                     let place = usize::from(place) % message.len();
                     message[place] = byte;
                 }
             }
-            Move::Forge(ref frame) => {
+            Step::Forge(ref frame) => {
                 if let Some((.., message)) = self.in_flight.front_mut() {
                     message.truncate(HEADER);
                     encode(frame, message);

@@ -1,6 +1,5 @@
-//! Two connected nodes with processes, and everything that the processes and a hostile peer can do.
-//! The nodes are compared with a simple model of the living processes and the answers that each
-//! waits for.
+//! Fuzzes processes on two connected nodes, with arbitrary process requests and forged peer
+//! messages. The nodes are compared with a model of the live processes and their pending requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,19 +16,19 @@ use partisan_proto::{
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};
 
-const MAX_MOVES: usize = 400;
-/// The number of different process numbers. It is small, so that forged messages often name a
-/// living process.
+const MAX_STEPS: usize = 400;
+/// The number of distinct process serials. It is small, so that forged messages often name a live
+/// process.
 const SERIALS: u64 = 6;
 
 /// A script, as the fuzzer generates it.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
-    moves: Vec<Move>,
+    steps: Vec<Step>,
 }
 
 #[derive(Debug, Arbitrary)]
-enum Move {
+enum Step {
     /// Time passes, in milliseconds.
     Wait(u16),
     /// This many pending frames and dials are handled, in order.
@@ -39,8 +38,8 @@ enum Move {
     /// A node starts a process. The fields are the node, whether the process traps exits, and the
     /// process that it is linked to.
     Spawn(bool, bool, Option<u8>),
-    /// A process of a node makes a request of the core. If the last field is set, the request
-    /// concerns that process of that node.
+    /// A process makes a request to the core. The fields are the node, the process, the request,
+    /// and optionally the node and process that the request targets.
     Act(bool, u8, ProcessAct, Option<(bool, u8)>),
     /// A node gets a forged message about processes from its peer.
     Say(bool, ProcessMessage),
@@ -52,23 +51,23 @@ enum Move {
     Join(bool),
 }
 
-/// The answers that a node's processes wait for, as far as they are visible from outside.
+/// A node's live processes and the signals that they expect, as observed from outside.
 #[derive(Default)]
 struct Model {
     last: u64,
     living: BTreeSet<Serial>,
-    /// The process that waits, and the number of its request.
+    /// The pending requests, as the requesting process and its request number.
     expected: BTreeSet<(Serial, u64)>,
     numbers: BTreeMap<Serial, u64>,
 }
 
-struct Game {
+struct Harness {
     arena: Arena,
     models: [Model; 2],
 }
 
 /// Small limits, so that a script reaches them.
-fn limited() -> Config {
+fn small_config() -> Config {
     let mut config = Config::clone(&config(false));
     config.processes.max_processes = 16;
     config.processes.max_monitors = 8;
@@ -81,40 +80,40 @@ fn limited() -> Config {
     config
 }
 
-/// Runs the script. Panics when a node breaks a promise.
+/// Runs the script. Panics if a node violates an invariant.
 pub(crate) fn run(script: &Script) -> Outcome {
-    let config = Arc::new(limited());
+    let config = Arc::new(small_config());
     let start = |name, port| Watched::start_as(name, port, config.clone(), Vec::new());
     let arena = Arena::new([start("a", 1), start("b", 2)]);
-    let mut game = Game { arena, models: [Model::default(), Model::default()] };
-    game.arena.join(false);
-    (0..80).for_each(|_| game.arena.proceed());
-    for step in script.moves.iter().take(MAX_MOVES) {
-        let before = game.arena.actions.len();
-        game.play(step);
-        game.check_actions(before);
+    let mut harness = Harness { arena, models: [Model::default(), Model::default()] };
+    harness.arena.join(false);
+    (0..80).for_each(|_| harness.arena.proceed());
+    for step in script.steps.iter().take(MAX_STEPS) {
+        let before = harness.arena.actions.len();
+        harness.apply(step);
+        harness.check_actions(before);
     }
-    game.end_all();
-    game.arena.end()
+    harness.end_all();
+    harness.arena.end()
 }
 
-impl Game {
-    fn play(&mut self, step: &Move) {
+impl Harness {
+    fn apply(&mut self, step: &Step) {
         match step {
-            Move::Wait(milliseconds) => {
+            Step::Wait(milliseconds) => {
                 self.arena.wait(Duration::from_millis((*milliseconds).into()));
             }
-            Move::Run(times) => (0..*times).for_each(|_| self.arena.proceed()),
-            Move::Cut(which) => self.arena.cut(*which),
-            Move::Spawn(which, trap, link) => self.spawn(usize::from(*which), *trap, *link),
-            Move::Act(which, serial, act, about) => {
+            Step::Run(times) => (0..*times).for_each(|_| self.arena.proceed()),
+            Step::Cut(which) => self.arena.cut(*which),
+            Step::Spawn(which, trap, link) => self.spawn(usize::from(*which), *trap, *link),
+            Step::Act(which, serial, act, about) => {
                 self.act(usize::from(*which), serial_of(*serial), act.clone(), *about);
             }
-            Move::Say(which, message) => {
+            Step::Say(which, message) => {
                 let message = ControlMessage::Process(make_likely(message.clone()).into());
                 self.receive(usize::from(*which), 0, Frame::Control(message));
             }
-            Move::Send(which, place, frame) => {
+            Step::Send(which, index, frame) => {
                 let frame = match frame.clone() {
                     Frame::Signal(message) => Frame::Signal(make_likely(*message).into()),
                     Frame::Reply { mut header, payload } => {
@@ -126,14 +125,14 @@ impl Game {
                     }
                     other => other,
                 };
-                self.receive(usize::from(*which), *place, frame);
+                self.receive(usize::from(*which), *index, frame);
             }
-            Move::Leave(which) => {
+            Step::Leave(which) => {
                 let ticket = Ticket(0);
                 let command = Command::Leave;
                 self.arena.handle(usize::from(*which), Event::Command { ticket, command });
             }
-            Move::Join(which) => self.arena.join(*which),
+            Step::Join(which) => self.arena.join(*which),
         }
     }
 
@@ -151,8 +150,8 @@ impl Game {
         self.arena.handle(node, Event::Command { ticket: Ticket(0), command });
     }
 
-    /// A process makes a request. The core demands that a process never uses a number twice, so
-    /// this replaces the number by a fresh one.
+    /// Makes a request for a process. Replaces the request number with a fresh one, because the
+    /// core requires that a process never reuses a number.
     fn act(
         &mut self,
         node: usize,
@@ -162,7 +161,7 @@ impl Game {
     ) {
         let other = about.map(|(which, serial)| self.process(usize::from(which), serial));
         let model = &mut self.models[node];
-        let lives = model.living.contains(&process);
+        let is_alive = model.living.contains(&process);
         let fresh = model.numbers.entry(process).or_default();
         match &mut act {
             ProcessAct::Monitor { number, target, .. }
@@ -193,13 +192,13 @@ impl Game {
             }
             _ => {}
         }
-        if lives {
-            self.note(node, process, &act);
+        if is_alive {
+            self.record(node, process, &act);
         }
         self.arena.handle(node, Event::Process { process, act: act.into() });
     }
 
-    fn note(&mut self, node: usize, process: Serial, act: &ProcessAct) {
+    fn record(&mut self, node: usize, process: Serial, act: &ProcessAct) {
         let model = &mut self.models[node];
         match act {
             ProcessAct::Monitor { number, .. }
@@ -221,18 +220,18 @@ impl Game {
         ProcessId { node: instance.node, birth, serial: serial_of(serial) }
     }
 
-    fn receive(&mut self, node: usize, place: u8, frame: Frame) {
+    fn receive(&mut self, node: usize, index: u8, frame: Frame) {
         let connections: Vec<_> = {
             let peers = self.arena.nodes[node].node.routes().peers();
             peers.flat_map(|peer| peer.connections()).collect()
         };
-        if let Some(connection) = connections.get(usize::from(place) % connections.len().max(1)) {
+        if let Some(connection) = connections.get(usize::from(index) % connections.len().max(1)) {
             self.arena.handle(node, Event::Received { connection: *connection, frame });
         }
     }
 
-    /// Checks that each signal since `before` answers a request of a living process, and answers it
-    /// for the first time.
+    /// Checks that each signal from action index `before` on is the first response to a request of
+    /// a live process.
     fn check_actions(&mut self, before: usize) {
         for (node, action) in &self.arena.actions[before..] {
             let model = &mut self.models[*node];
@@ -250,7 +249,7 @@ impl Game {
                         | Signal::Members { number, .. } => *number,
                         _ => continue,
                     };
-                    // A process that ended in the same step gets no more signals.
+                    // A process that exited in this step has no requests left in the model.
                     let due = model.expected.remove(&(*process, number));
                     assert!(due || !model.living.contains(process), "{process:?}: {signal:?}");
                 }
@@ -259,12 +258,12 @@ impl Game {
         }
     }
 
-    /// Ends all processes, and checks that nothing is left of them.
+    /// Terminates all processes, and checks that they leak no state.
     fn end_all(&mut self) {
         for node in 0..2 {
             for process in self.models[node].living.clone() {
                 let before = self.arena.actions.len();
-                self.note(node, process, &ProcessAct::Ended(ExitReason::Normal));
+                self.record(node, process, &ProcessAct::Ended(ExitReason::Normal));
                 let act = ProcessAct::Ended(ExitReason::Normal).into();
                 self.arena.handle(node, Event::Process { process, act });
                 self.check_actions(before);

@@ -1,5 +1,4 @@
-//! Remote references: every reference that was read from bytes or text can be written and read
-//! again.
+//! Remote references: a reference that parses from bytes or text must round-trip.
 
 use arbitrary::{Arbitrary, Unstructured};
 use partisan_proto::{NodeName, Reference};

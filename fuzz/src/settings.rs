@@ -12,25 +12,25 @@ use partisan_proto::{
 
 use crate::watch::{Watched, address, config, manager, tags};
 
-/// The most lanes of a channel. This exceeds the connections that a node may have.
-const LANES: u8 = 64;
-/// The most addresses in a spec.
-const ADDRESSES: u16 = 8;
-/// The names of channels that each node may have or not.
+/// The maximum number of lanes per channel. It exceeds a node's connection limit.
+const MAX_LANES: u8 = 64;
+/// The maximum number of addresses in a spec.
+const MAX_ADDRESSES: u16 = 8;
+/// The names of the optional channels.
 const CHANNELS: [&str; 3] = ["alpha", "bulk", "zeta"];
 
 /// The settings of both nodes.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Settings {
     manager: u8,
-    /// Whether each node is told that the other has no default channel.
+    /// Whether to rewrite handshakes so that each node's peer seems to lack the default channel.
     hides_default: bool,
-    nodes: [Own; 2],
+    nodes: [NodeSettings; 2],
 }
 
 /// The settings of one node.
 #[derive(Debug, Arbitrary)]
-struct Own {
+struct NodeSettings {
     /// The lanes of the default channel and of the others; 0 if the node does not have the channel.
     lanes: [u8; 4],
     monotonic: bool,
@@ -38,13 +38,13 @@ struct Own {
     on_demand: bool,
     addresses: u8,
     incarnation: u8,
-    /// In milliseconds: idle timeout, ping timeout, how long removals are remembered, and how long
-    /// dead members are.
+    /// In milliseconds: the idle timeout, the ping timeout, the retention of removals, and the
+    /// retention of dead members.
     spans: [u16; 4],
 }
 
 impl Settings {
-    /// Whether each node is told that the other has no default channel.
+    /// Whether each node's peer should seem to lack the default channel.
     pub(crate) const fn hides_default(&self) -> bool {
         self.hides_default
     }
@@ -56,12 +56,12 @@ impl Settings {
             number => manager(number),
         };
         [("a", 0), ("b", 1)].map(|(name, which)| {
-            let own = &self.nodes[which];
-            let incarnation = Incarnation(1 + u64::from(own.incarnation));
-            let config = own.config(manager.clone());
+            let settings = &self.nodes[which];
+            let incarnation = Incarnation(1 + u64::from(settings.incarnation));
+            let config = settings.config(manager.clone());
             Watched::start_at(
                 name,
-                own.addresses(which as u16),
+                settings.addresses(which as u16),
                 incarnation,
                 config,
                 tags(roles[which]),
@@ -70,9 +70,9 @@ impl Settings {
     }
 }
 
-impl Own {
+impl NodeSettings {
     fn addresses(&self, which: u16) -> Vec<Address> {
-        let count = u16::from(self.addresses) % (ADDRESSES + 1);
+        let count = u16::from(self.addresses) % (MAX_ADDRESSES + 1);
         (0..count).map(|number| address(1 + which + 2 * number)).collect()
     }
 
@@ -80,7 +80,7 @@ impl Own {
         let names = [Channels::DEFAULT].into_iter().chain(CHANNELS);
         let channels = names.zip(self.lanes).filter(|(_, lanes)| *lanes > 0);
         let channels = channels.map(|(name, lanes)| {
-            let plain = ChannelOptions::lanes(1 + lanes % LANES);
+            let plain = ChannelOptions::lanes(1 + lanes % MAX_LANES);
             let options = ChannelOptions { monotonic: self.monotonic, ..plain };
             (ChannelName::new(name).expect("a good name"), options)
         });

@@ -1,4 +1,4 @@
-//! A node starts from stored state that is damaged, or intact and absurd.
+//! Starts a node from stored state that is corrupt, or well-formed with arbitrary values.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use partisan_proto::{Config, Duration, Incarnation, NodeName};
 use crate::arena::{self, Script};
 use crate::watch::{Watched, config, manager, tags};
 
-/// The bytes of a stored state before its content.
+/// The length of the header of the stored state.
 const HEADER: usize = 42;
 
 #[derive(Debug, Arbitrary)]
@@ -22,12 +22,12 @@ struct Stored {
     incarnation: Incarnation,
     joined: Incarnation,
     entries: [Option<Entry>; 5],
-    /// A place, and the bits that flip there.
+    /// A byte offset, and the bits to flip there.
     damage: Option<(u16, u8)>,
 }
 
-/// Damaged state is refused. With the checksum renewed, it gives a typed error or a node that keeps its
-/// invariants.
+/// Corrupt state must be rejected. With a recomputed checksum, it must yield a typed error or a
+/// node that keeps its invariants.
 pub fn stored_state(data: &[u8]) {
     let mut data = Unstructured::new(data);
     let Ok(stored) = Stored::arbitrary(&mut data) else { return };
@@ -36,7 +36,7 @@ pub fn stored_state(data: &[u8]) {
     let (manager, roles) = if stored.manager < 64 { full_mesh() } else { manager(stored.manager) };
     let config = Arc::new(Config { manager, ..Config::clone(&config(false)) });
 
-    // An endpoint also keeps the highest fencing token there.
+    // Start an endpoint too, because it also keeps the highest fencing token in the stored state.
     let mut network = Network::default();
     let started = network.start(|options| {
         options.name = name();
@@ -60,7 +60,7 @@ fn name() -> NodeName {
 }
 
 impl Stored {
-    /// The state that a node reads, if it reads any.
+    /// The snapshot after encoding, corruption and decoding, or `None` if it does not decode.
     fn snapshot(&self) -> Option<Snapshot> {
         let Self { incarnation, joined, .. } = *self;
         let entries = self.entries.iter().flatten().cloned().collect();

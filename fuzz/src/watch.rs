@@ -1,4 +1,4 @@
-//! A node with checks: conditions that must hold after every event.
+//! A wrapper around a node that checks its invariants after every event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -121,7 +121,7 @@ enum Waits {
     Acknowledgement,
 }
 
-/// A node, and what is known of it from its events and actions.
+/// A node under test, and the state that is tracked from its events and actions.
 #[derive(Debug)]
 pub(crate) struct Watched {
     pub(crate) node: Node,
@@ -130,10 +130,10 @@ pub(crate) struct Watched {
     used: BTreeSet<ConnectionId>,
     up: BTreeSet<NodeId>,
     /// All nodes that were ever connected.
-    met: BTreeSet<NodeId>,
-    /// Whether the present event is a frame.
-    receives: bool,
-    /// How many causal messages were waiting for earlier ones before the present event.
+    ever_connected: BTreeSet<NodeId>,
+    /// Whether the current event is a received frame.
+    is_receiving: bool,
+    /// How many causal messages were waiting for their predecessors before the current event.
     waited: usize,
     channels_up: BTreeSet<(NodeId, ChannelId)>,
     /// The last session with each node that the watched node still remembers.
@@ -145,7 +145,7 @@ pub(crate) struct Watched {
     unanswered: BTreeMap<Ticket, Waits>,
 }
 
-/// Whether the manager forgets some peers when their sessions end, for example clients and former
+/// Whether the manager evicts some peers when their sessions close, for example clients and former
 /// neighbors.
 fn forgets_peers(manager: &ManagerConfig) -> bool {
     match manager {
@@ -216,8 +216,8 @@ impl Watched {
             connections: BTreeMap::new(),
             used: BTreeSet::new(),
             up: BTreeSet::new(),
-            met: BTreeSet::new(),
-            receives: false,
+            ever_connected: BTreeSet::new(),
+            is_receiving: false,
             waited: 0,
             channels_up: BTreeSet::new(),
             epochs: BTreeMap::new(),
@@ -235,17 +235,17 @@ impl Watched {
         self.outbox.wake_at.map(|(at, _)| at)
     }
 
-    /// Whether the driver has an open connection with this number.
+    /// Whether the driver has an open connection with this ID.
     pub(crate) fn is_open(&self, connection: ConnectionId) -> bool {
         self.connections.get(&connection) == Some(&State::Open)
     }
 
-    /// Whether a dial with this number is under way.
+    /// Whether a dial with this ID is in flight.
     pub(crate) fn is_opening(&self, connection: ConnectionId) -> bool {
         self.connections.get(&connection) == Some(&State::Opening)
     }
 
-    /// An unused number for the next connection that the node accepts.
+    /// An unused ID for the next connection that the node accepts.
     pub(crate) fn fresh_connection(&self) -> ConnectionId {
         (0..)
             .map(ConnectionId::accepted)
@@ -253,27 +253,27 @@ impl Watched {
             .unwrap_or(ConnectionId::accepted(u64::MAX >> 1))
     }
 
-    /// Passes an event to the node, and checks the actions. Skips an event that no driver would
-    /// send after the earlier ones: a number that is used twice, or an open connection that fails
-    /// to open.
+    /// Passes an event to the node, and checks the actions. Skips an event that no correct driver
+    /// would send in this state, such as a reused connection ID, or `OpenFailed` for an open
+    /// connection.
     pub(crate) fn handle(&mut self, now: Instant, mut event: Event) -> Vec<Action> {
-        if !self.admissible(&event) {
+        if !self.is_admissible(&event) {
             return Vec::new();
         }
         if let Event::Command { ticket, .. } = &mut event {
-            // A driver uses no ticket twice.
+            // A driver never reuses a ticket.
             self.tickets += 1;
             *ticket = Ticket(self.tickets);
         }
-        self.note(&event);
+        self.record(&event);
         let woken = event == Event::Wake;
-        self.receives = matches!(event, Event::Received { .. });
+        self.is_receiving = matches!(event, Event::Received { .. });
         self.waited = self.node.deliveries().1;
         self.node.handle(now, event, &mut self.outbox);
         self.check(now, woken)
     }
 
-    fn admissible(&self, event: &Event) -> bool {
+    fn is_admissible(&self, event: &Event) -> bool {
         match event {
             Event::Accepted { connection } | Event::AcceptedFrom { connection, .. } => {
                 !connection.is_dialled() && !self.used.contains(connection)
@@ -288,7 +288,7 @@ impl Watched {
         }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn record(&mut self, event: &Event) {
         match event {
             Event::Accepted { connection } | Event::AcceptedFrom { connection, .. } => {
                 self.used.insert(*connection);
@@ -349,12 +349,12 @@ impl Watched {
             Action::Deliver(delivery) => {
                 let own = delivery.from == self.node.instance().node;
                 // The origin of a relayed message need not be connected.
-                let relayed = delivery.relayed && self.receives;
-                // A causal message may have waited for earlier ones for longer than the session
-                // lasted.
-                let late = self.waited > 0 && self.met.contains(&delivery.from);
+                let relayed = delivery.relayed && self.is_receiving;
+                // A causal message may be delivered after its session has closed, because it was
+                // waiting for its predecessors.
+                let late = self.waited > 0 && self.ever_connected.contains(&delivery.from);
                 // Sessions on demand are not reported as up.
-                let on_demand = self.receives && self.node.config().on_demand.enabled;
+                let on_demand = self.is_receiving && self.node.config().on_demand.enabled;
                 let known = own || relayed || late || on_demand || self.up.contains(&delivery.from);
                 assert!(known, "a message from a node that is not connected: {delivery:?}");
             }
@@ -363,7 +363,7 @@ impl Watched {
                 assert!(waited.is_some(), "{ticket:?} is answered twice, or was never used");
             }
             Action::Notify(notification) => self.check_notification(notification),
-            // Not checked: a process may end in the step in which it gets a signal.
+            // Not checked, because a process may exit in the step in which it gets a signal.
             Action::Ask { .. } | Action::Signal { .. } | Action::Serve(_) => {}
             Action::End { process, .. } => {
                 assert!(self.node.process(*process).is_none(), "{process:?} still exists");
@@ -394,29 +394,29 @@ impl Watched {
         assert!(left.is_empty(), "timers outlive the node: {left:?}");
     }
 
-    fn knows(&self, node: NodeId) -> bool {
+    fn has_member(&self, node: NodeId) -> bool {
         self.node.members().iter().any(|member| member.spec.id() == node)
     }
 
     fn check_notification(&mut self, notification: &Notification) {
         if let Notification::NodeUp { instance, epoch, .. } = notification {
-            self.met.insert(instance.node);
+            self.ever_connected.insert(instance.node);
             let last = self.epochs.insert(instance.node, (*instance, *epoch));
             assert_ne!(last, Some((*instance, *epoch)), "two sessions of one epoch");
         }
         if let Notification::NodeDown { instance, reason, .. } = notification
-            && (forgets_peers(&self.node.config().manager) || !self.knows(instance.node))
+            && (forgets_peers(&self.node.config().manager) || !self.has_member(instance.node))
             && *reason != CloseReason::Replaced
         {
-            // The node may forget a peer when its session ends, and even dial it again in the same
-            // step. The epochs of a forgotten peer start again.
+            // The node may evict a peer when its session closes, and even redial it in the same
+            // step. The epochs of an evicted peer start over.
             self.epochs.remove(&instance.node);
         }
         if let Notification::NodeDown { instance, reason: CloseReason::NotWanted, .. } =
             notification
             && self.node.config().on_demand.enabled
         {
-            // The session may go on outside the overlay, and come back with its epoch.
+            // The session may continue outside the overlay, and rejoin it with the same epoch.
             self.epochs.remove(&instance.node);
         }
         let right = match notification {
@@ -440,8 +440,8 @@ impl Watched {
         }
         let routed: BTreeSet<_> =
             self.node.routes().peers().map(|peer| peer.instance.node).collect();
-        // After its goodbye a peer stays up until its last messages have arrived, but has no
-        // routes.
+        // Only a subset, because a peer that disconnects gracefully loses its routes at once, but
+        // stays up until its last messages have arrived.
         assert!(routed.is_subset(&self.up), "a node has routes and is not up");
         for peer in self.node.routes().peers() {
             for connection in peer.connections() {
@@ -455,8 +455,8 @@ impl Watched {
         self.check_bounds();
     }
 
-    /// Partial views are disjoint, limited, and do not contain the node itself. All neighbors have
-    /// sessions.
+    /// Checks that the active and passive views are disjoint and bounded, and exclude the local
+    /// node, and that every neighbor has a session.
     fn check_views(&self) {
         if !matches!(self.node.config().manager, ManagerConfig::HyParView(_)) {
             return;
@@ -477,7 +477,7 @@ impl Watched {
 
     fn check_bounds(&mut self) {
         self.check_views();
-        // Not counted: each lane has a timer, and the settings determine the number of lanes.
+        // Skip the lanes' dial timers, because their number depends on the settings.
         let of_lane = |timer: &Timer| matches!(timer, Timer::Dial(_, channel, _) if *channel != ChannelId::MEMBERSHIP);
         let timers = self.node.timers().filter(|(_, timer)| !of_lane(timer)).count();
         assert!(timers <= MAX_TIMERS, "{timers} timers");

@@ -1,4 +1,4 @@
-//! The wire format: any bytes, cut into any pieces, and any frame.
+//! Fuzzes the wire codec with arbitrary bytes in arbitrary chunks, and with arbitrary frames.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::BytesMut;
@@ -9,8 +9,8 @@ use partisan_proto::wire::{
 
 const LIMIT: u32 = 1 << 20;
 
-/// Decodes the input twice: in one piece, and in pieces whose size is the first byte. Both must
-/// give the same frames, and each frame must decode to itself after it is encoded again.
+/// Decodes the input whole, and in chunks whose size is the first byte. The frames must be the
+/// same, and each frame must round-trip.
 pub fn wire_decode(data: &[u8]) {
     let Some((cut, stream)) = data.split_first() else {
         return;
@@ -66,7 +66,7 @@ fn assert_compresses(frame: &Frame) {
     }
 }
 
-/// Reads as a driver does: takes all whole frames of a read together.
+/// Decodes as a driver does, taking all complete frames of a read as one batch.
 fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
     let mut buffer = BytesMut::new();
     let mut frames = Vec::new();
@@ -86,7 +86,7 @@ fn read_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
     (frames, None)
 }
 
-/// Decodes frames, and takes the reliable messages among them in runs.
+/// Decodes frames, taking consecutive reliable messages for one destination together as a run.
 fn in_runs(mut frames: Frames) -> Vec<Result<Decoded, DecodeError>> {
     let mut all = Vec::new();
     while !frames.is_empty() {

@@ -1,5 +1,5 @@
-//! Virtual actors on three nodes over TCP, as keyed servers. Each actor is active only once in the
-//! cluster, whichever node sends the request. One node is killed half-way, and another one at the end.
+//! Virtual actors (keyed servers) on three nodes over TCP. Each actor has at most one activation in
+//! the cluster, whichever node sends the request. One node is killed halfway, another at the end.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example actors
 //!
@@ -48,7 +48,7 @@ impl AsyncServer for Counter {
     }
 }
 
-/// The last answer of each virtual actor.
+/// The last reply of each virtual actor.
 #[derive(Default)]
 struct Log(BTreeMap<usize, Answer>);
 
@@ -59,7 +59,7 @@ impl Log {
             let key = format!("actor {actor}");
             for counters in nodes {
                 let answer = match counters.call_with(&key, &(), DEADLINE).await {
-                    // The request was on its way to a killed node. Counting twice does no harm here.
+                    // The request was in flight to a killed node. Counting twice is harmless here.
                     Err(error) if error.may_have_run() => {
                         counters.call_with(&key, &(), DEADLINE).await?
                     }

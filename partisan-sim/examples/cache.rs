@@ -1,10 +1,10 @@
-//! A cache on each of three nodes, in front of one database. A written value is new everywhere at
-//! once. One node is killed, with the limiter that protects the database, and another one takes over.
+//! A cache on each of three nodes, in front of one database. After a write, every cache returns the
+//! new value. The node that runs the database's limiter is killed, and another node takes over.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example cache
 //!
-//! The caches are those of `partisan_sim::showcase::applications::cache`, which sweeps also test. The
-//! example checks its results and exits with code 1 if one is wrong.
+//! The caches come from `partisan_sim::showcase::applications::cache`, which the simulator also
+//! tests. The example checks its results and exits with code 1 if one is wrong.
 
 mod common;
 
@@ -31,7 +31,7 @@ async fn put(cache: &ServerHandle<Cache>, price: &str) -> Result<(), Failure> {
     demand(stored == CacheReply::Stored, "the value is stored")
 }
 
-/// Waits until all caches return a price.
+/// Waits until every cache returns `price`.
 async fn all_know(caches: &[ServerHandle<Cache>], price: &str) -> Result<(), Failure> {
     let price = CacheReply::Value(Some(price.into()));
     for cache in caches {
@@ -49,7 +49,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let database = Database::default();
     let mut caches = Vec::new();
     for node in cluster.nodes() {
-        // The caches find each other by a group, and their limiter by a name for the cluster.
+        // The caches find each other through a group, and the limiter through a cluster-wide name.
         node.group("cache").await?;
         let options = StartOptions::default().name(server_name());
         let server = AsyncServerProcess::of_async(Cache::new(database.clone()));
@@ -75,7 +75,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     cluster.kill(place).await;
     caches.remove(place);
     eventually("another limiter has taken over", || async {
-        // The next cache that asks the database starts it, once the old one is given up.
+        // Once the old limiter is declared dead, the next database access starts a new one.
         put(&caches[0], "15").await?;
         all_know(&caches, "15").await?;
         let next = caches[0].node().whereis_in_cluster(name).await?;

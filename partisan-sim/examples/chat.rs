@@ -1,10 +1,10 @@
-//! A chat room without a central server, on three nodes over TCP. One node is killed half-way and
-//! comes back.
+//! A chat room without a central server, on three nodes over TCP. One node is killed halfway and
+//! restarts.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example chat
 //!
-//! The rooms are those of `partisan_sim::showcase::applications::chat`, which sweeps also test. The
-//! example checks its results and exits with code 1 if one is wrong.
+//! The rooms come from `partisan_sim::showcase::applications::chat`, which the simulator also
+//! tests. The example checks its results and exits with code 1 if one is wrong.
 
 mod common;
 
@@ -23,23 +23,23 @@ async fn main() -> ExitCode {
     conclude(run(&|text| println!("{text}")).await)
 }
 
-/// One node's copy of the room, and a guest in it.
+/// A guest, with the replica of the room on the guest's node.
 struct Guest {
     nick: &'static str,
     room: ServerHandle<Room>,
-    _kept: Registration,
-    ears: Process,
+    _registration: Registration,
+    listener: Process,
 }
 
 impl Guest {
-    /// Starts a copy of the room and enters it.
+    /// Starts a replica of the room and enters it.
     async fn enter(node: &Node, nick: &'static str) -> Result<Self, Failure> {
         let options = StartOptions::default().name(chat::server_name());
         let room = node.start_server_with(options, ServerProcess::new(Room::default())).await?;
-        let _kept = node.keep_broadcasts_by(chat::NAME, room.clone())?;
-        let ears = node.attach(SpawnOptions::default()).await?;
-        match room.call(&ChatCall::Enter(ears.id())).await? {
-            ChatReply::Lines(_) => Ok(Self { nick, room, _kept, ears }),
+        let _registration = node.keep_broadcasts_by(chat::NAME, room.clone())?;
+        let listener = node.attach(SpawnOptions::default()).await?;
+        match room.call(&ChatCall::Enter(listener.id())).await? {
+            ChatReply::Lines(_) => Ok(Self { nick, room, _registration, listener }),
             other => Err(format!("{nick} is not let in: {other:?}").into()),
         }
     }
@@ -54,7 +54,7 @@ impl Guest {
 
     /// Waits for the next line.
     async fn hear(&mut self) -> Result<String, Failure> {
-        match tokio::time::timeout(DEADLINE, self.ears.receive()).await? {
+        match tokio::time::timeout(DEADLINE, self.listener.receive()).await? {
             Some(Input::Message(message)) => Ok(text(&message.decode::<Line>()?)),
             other => Err(format!("{} hears {other:?}", self.nick).into()),
         }
@@ -77,7 +77,7 @@ fn text(line: &Line) -> String {
     format!("{}: {}", line.nick, line.text)
 }
 
-/// The lines and their speakers. Each line answers the one before.
+/// The conversation, as speaker and text. Each line responds to the previous one.
 const TALK: [(usize, &str); 6] = [
     (0, "is anybody here?"),
     (1, "I am"),

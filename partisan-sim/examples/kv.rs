@@ -1,10 +1,10 @@
-//! A replicated key-value store on three nodes over TCP. One node is killed half-way and comes back
+//! A replicated key-value store on three nodes over TCP. One node is killed halfway and restarts
 //! without its data.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example kv
 //!
-//! The servers are those of `partisan_sim::showcase::applications::kv`, which sweeps also test. The
-//! example checks its results and exits with code 1 if one is wrong.
+//! The servers come from `partisan_sim::showcase::applications::kv`, which the simulator also
+//! tests. The example checks its results and exits with code 1 if one is wrong.
 
 mod common;
 
@@ -28,7 +28,7 @@ async fn main() -> ExitCode {
 /// The store of one node.
 struct Store {
     server: ServerHandle<Kv>,
-    _kept: Registration,
+    _registration: Registration,
 }
 
 impl Store {
@@ -36,8 +36,8 @@ impl Store {
         let options = StartOptions::default().name(kv::server_name());
         let process = ServerProcess::new(Kv::new(Limits::default()));
         let server = node.start_server_with(options, process).await?;
-        let _kept = node.keep_broadcasts_by(kv::NAME, server.clone())?;
-        Ok(Self { server, _kept })
+        let _registration = node.keep_broadcasts_by(kv::NAME, server.clone())?;
+        Ok(Self { server, _registration })
     }
 
     async fn read(&self, key: &str) -> Result<Object, Failure> {
@@ -88,7 +88,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     say("n1, n2 and n3 are one cluster, and each has a copy of the store");
     siblings(&stores, say).await?;
     let written = lose_a_node(&cluster, &stores, say).await?;
-    return_with_nothing(&mut cluster, &mut stores, written, say).await?;
+    restart_empty(&mut cluster, &mut stores, written, say).await?;
     cluster.shutdown().await;
     Ok(())
 }
@@ -116,7 +116,7 @@ async fn siblings(stores: &[Store], say: Say<'_>) -> Result<(), Failure> {
 
 const WRITES: usize = 200;
 
-/// Writes through a node that is killed in the meantime. Returns how many writes were answered.
+/// Writes through a node that is killed halfway. Returns the number of acknowledged writes.
 async fn lose_a_node(
     cluster: &LocalCluster,
     stores: &[Store],
@@ -126,31 +126,31 @@ async fn lose_a_node(
         "\nn3 is told to write key after key, each to two nodes at least, and is killed meanwhile:",
     );
     let writing = async {
-        let mut answered = 0;
-        while answered < WRITES {
-            let key = format!("key {answered}");
+        let mut acknowledged = 0;
+        while acknowledged < WRITES {
+            let key = format!("key {acknowledged}");
             match stores[2].write(&key, &Context::default(), "precious", 2).await {
-                Ok(_) => answered += 1,
+                Ok(_) => acknowledged += 1,
                 Err(_) => break,
             }
-            if answered == WRITES / 2 {
+            if acknowledged == WRITES / 2 {
                 cluster.kill(2).await;
             }
         }
-        answered
+        acknowledged
     };
-    let answered = tokio::time::timeout(DEADLINE, writing).await?;
-    say(&format!("  {answered} writes were answered, then n3 was gone"));
-    demand(answered >= WRITES / 2, "it was killed too soon")?;
+    let acknowledged = tokio::time::timeout(DEADLINE, writing).await?;
+    say(&format!("  {acknowledged} writes were answered, then n3 was gone"));
+    demand(acknowledged >= WRITES / 2, "it was killed too soon")?;
     eventually("n1 and n2 have all of them", || async {
-        Ok(count(&stores[0]).await? >= answered && count(&stores[1]).await? >= answered)
+        Ok(count(&stores[0]).await? >= acknowledged && count(&stores[1]).await? >= acknowledged)
     })
     .await?;
-    say(&format!("  n1 and n2 have all {answered}"));
-    Ok(answered)
+    say(&format!("  n1 and n2 have all {acknowledged}"));
+    Ok(acknowledged)
 }
 
-/// How many of the written keys a store has, counted from the first one.
+/// How many consecutive keys a store has, starting from the first one written.
 async fn count(store: &Store) -> Result<usize, Failure> {
     for number in 0..WRITES {
         if store.read(&format!("key {number}")).await?.values().is_empty() {
@@ -160,8 +160,8 @@ async fn count(store: &Store) -> Result<usize, Failure> {
     Ok(WRITES)
 }
 
-/// Starts the killed node again.
-async fn return_with_nothing(
+/// Restarts the killed node without data, and waits until it has caught up.
+async fn restart_empty(
     cluster: &mut LocalCluster,
     stores: &mut [Store],
     written: usize,

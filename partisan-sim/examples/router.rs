@@ -1,9 +1,9 @@
-//! A publish-and-subscribe router on three nodes over TCP. One node is killed half-way.
+//! A pub/sub router on three nodes over TCP. One node is killed halfway.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example router
 //!
-//! The routers are those of `partisan_sim::showcase::applications::router`, which sweeps also test.
-//! The example checks its results and exits with code 1 if one is wrong.
+//! The routers come from `partisan_sim::showcase::applications::router`, which the simulator also
+//! tests. The example checks its results and exits with code 1 if one is wrong.
 
 mod common;
 
@@ -29,13 +29,13 @@ async fn main() -> ExitCode {
 }
 
 /// The router of one node, a listener and the publishers.
-struct Place {
+struct Site {
     router: ServerHandle<Router>,
     listener: ServerHandle<Listener>,
     sessions: Vec<Session>,
 }
 
-impl Place {
+impl Site {
     async fn start(node: &Node, topic: &str) -> Result<Self, Failure> {
         let options = StartOptions::default().name(router::server_name());
         let channel = router::channel(node.config());
@@ -72,15 +72,15 @@ impl Place {
     }
 }
 
-/// The events that a listener received, for each session in their order.
+/// The events that a listener received, by session and in arrival order.
 #[derive(Default)]
 struct Log(BTreeMap<Session, Vec<Event>>);
 
 impl Log {
     /// Adds the events that arrived since the last call. Fails if an event is missing or out of
     /// order.
-    async fn listen(&mut self, place: &Place, topic: &str) -> Result<usize, Failure> {
-        for event in place.listener.call(&()).await?.events {
+    async fn listen(&mut self, site: &Site, topic: &str) -> Result<usize, Failure> {
+        for event in site.listener.call(&()).await?.events {
             demand(event.topic == topic, "nothing subscribed to this topic")?;
             let of_session = self.0.entry(event.session).or_default();
             let next = of_session.last().map_or(1, |last| last.number + 1);
@@ -97,46 +97,46 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let mut config = common::quick();
     router::configure(&mut config);
     let cluster = common::three(config).await?;
-    let mut places = Vec::new();
+    let mut sites = Vec::new();
     for node in cluster.nodes() {
-        places.push(Place::start(node, "traffic").await?);
+        sites.push(Site::start(node, "traffic").await?);
     }
     say("n1, n2 and n3 are one cluster, each with a router, a listener and four publishers");
-    known(&places[0], 2).await?;
-    known(&places[1], 2).await?;
+    await_subscriptions(&sites[0], 2).await?;
+    await_subscriptions(&sites[1], 2).await?;
     let mut log = Log::default();
 
     say("\nn1 and n2 publish, each by four sessions at once, spread over four connections:");
-    let before = log.listen(&places[0], "traffic").await?;
+    let before = log.listen(&sites[0], "traffic").await?;
     let (one, other) =
-        tokio::join!(places[0].publish_all("traffic"), places[1].publish_all("traffic"));
+        tokio::join!(sites[0].publish_all("traffic"), sites[1].publish_all("traffic"));
     one?;
     other?;
     let published = SESSIONS * EVENTS as usize;
-    heard(&mut log, &places[0], before, 2 * published).await?;
+    await_events(&mut log, &sites[0], before, 2 * published).await?;
     say(&format!("  n1 heard {} events, each session's in its order, none twice", 2 * published));
 
     say("\nn1 and n2 go on publishing, and n3 is killed meanwhile:");
-    let before = log.listen(&places[0], "traffic").await?;
+    let before = log.listen(&sites[0], "traffic").await?;
     let (one, other, ()) = tokio::join!(
-        places[0].publish_all("traffic"),
-        places[1].publish_all("traffic"),
+        sites[0].publish_all("traffic"),
+        sites[1].publish_all("traffic"),
         cluster.kill(2)
     );
     one?;
     other?;
-    heard(&mut log, &places[0], before, 2 * published).await?;
+    await_events(&mut log, &sites[0], before, 2 * published).await?;
     say(&format!("  n1 heard all {} of n1 and n2, in order, none twice", 2 * published));
-    known(&places[0], 1).await?;
+    await_subscriptions(&sites[0], 1).await?;
     say("  n1 sends events to n2 alone from now on");
     cluster.shutdown().await;
     Ok(())
 }
 
 /// Waits until a router sends events to this many other nodes.
-async fn known(place: &Place, nodes: usize) -> Result<(), Failure> {
+async fn await_subscriptions(site: &Site, nodes: usize) -> Result<(), Failure> {
     eventually("the routers know the subscriptions", || async {
-        let reach = place.router.call(&RouterCall::Reach("traffic".to_owned())).await?;
+        let reach = site.router.call(&RouterCall::Reach("traffic".to_owned())).await?;
         Ok(reach == RouterReply::Reach(nodes))
     })
     .await?;
@@ -144,11 +144,16 @@ async fn known(place: &Place, nodes: usize) -> Result<(), Failure> {
 }
 
 /// Waits until `more` events have arrived in addition to `before`.
-async fn heard(log: &mut Log, place: &Place, before: usize, more: usize) -> Result<(), Failure> {
+async fn await_events(
+    log: &mut Log,
+    site: &Site,
+    before: usize,
+    more: usize,
+) -> Result<(), Failure> {
     let listening = async {
-        let mut beat = tokio::time::interval(std::time::Duration::from_millis(10));
-        while log.listen(place, "traffic").await? < before + more {
-            beat.tick().await;
+        let mut interval = tokio::time::interval(std::time::Duration::from_millis(10));
+        while log.listen(site, "traffic").await? < before + more {
+            interval.tick().await;
         }
         Ok(())
     };

@@ -1,4 +1,4 @@
-//! The table of calls against a naive model: both get the same steps, and must do the same.
+//! Differential fuzzing of the call table: it must behave like a naive model on the same steps.
 
 mod model;
 
@@ -21,17 +21,17 @@ use self::model::Model;
 const ME: NodeId = NodeId::from_u64(0);
 const INCARNATION: Incarnation = Incarnation(1);
 const LIMITS: CallConfig = CallConfig { max_asked: 4, max_served: 3, max_waiting_bytes: 1 << 30 };
-/// Processes 0 to 2 take requests. This one has a full mailbox, and later ones do not exist.
+/// The process whose mailbox is full. Processes 0 to 2 accept requests, and 4 does not exist.
 const BUSY: Serial = Serial(3);
 /// The longest frame that a peer accepts.
 const MAX_FRAME: usize = 64;
 
-/// Drives a table of calls and its model with steps that the input chooses.
+/// Runs the steps that the input encodes on a call table and on its model, and compares them.
 pub fn calls(data: &[u8]) {
     let mut input = Unstructured::new(data);
     let mut real = Real { table: CallTable::new(LIMITS), outside: Outside::default() };
     let mut model = Model::default();
-    while let (false, Ok(step)) = (input.is_empty(), Step::draw(&mut input)) {
+    while let (false, Ok(step)) = (input.is_empty(), Step::generate(&mut input)) {
         real.outside.prepare(&step);
         model.outside.prepare(&step);
         real.perform(step.clone());
@@ -43,7 +43,7 @@ pub fn calls(data: &[u8]) {
     }
 }
 
-/// What happens next. Identifiers come from small sets, so they often meet.
+/// One fuzzer step. Identifiers come from small sets, so that they often collide.
 #[derive(Clone, Debug)]
 enum Step {
     /// Without a route, the server is a process of this node.
@@ -55,14 +55,14 @@ enum Step {
     PeerAbandon(NodeId, RequestId),
     Pass(Duration),
     End(Serial),
-    /// The state of a connection changes. The table is not told.
+    /// The state of a connection changes without the table being notified.
     Change(CallRoute, Link),
     Closed(CallRoute),
     Flush,
 }
 
 impl Step {
-    fn draw(input: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
+    fn generate(input: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
         let [kind, a, b, c] = <[u8; 4]>::arbitrary(input)?.map(u64::from);
         let id = RequestId { owner: Serial(a % 2), number: a / 2 % 3 };
         let route = route(b % 4);
@@ -111,7 +111,7 @@ impl Link {
     const ALL: [Self; 5] = [Self::Open, Self::Open, Self::Full, Self::Full, Self::Broken];
 }
 
-/// What a table has done.
+/// An observable effect of a call table.
 #[derive(Debug, PartialEq, Eq)]
 enum Effect {
     Sent(CallRoute, Frame),
@@ -119,12 +119,12 @@ enum Effect {
     Outcome(RequestId, Result<Bytes, CallError>),
 }
 
-/// The connections, the processes and the clock around a table.
+/// The environment of a call table: connections, processes and the clock.
 #[derive(Default)]
 struct Outside {
     now: Instant,
     links: [Link; 4],
-    /// Those of the current step.
+    /// The effects of the current step.
     effects: Vec<Effect>,
 }
 
@@ -152,7 +152,7 @@ impl Outside {
     }
 }
 
-/// The table under test, with its driver. The handle of a caller is the identifier of its call.
+/// The table under test, with its driver. A call's request ID also serves as its caller handle.
 struct Real {
     table: CallTable<RequestId>,
     outside: Outside,

@@ -1,4 +1,4 @@
-//! The rules of calls in their simplest form: two lists, searched from the front.
+//! A reference model of the call table: two lists with linear search.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +30,8 @@ struct Open {
 
 impl Model {
     pub(super) fn counts(&self) -> (usize, usize) {
-        let served = self.those(|call| call.server.is_some());
-        (self.those(|call| call.address.node == ME).len(), served.len())
+        let served = self.calls_where(|call| call.server.is_some());
+        (self.calls_where(|call| call.address.node == ME).len(), served.len())
     }
 
     pub(super) fn blocked_routes(&self) -> BTreeSet<CallRoute> {
@@ -55,17 +55,17 @@ impl Model {
             Step::PeerAbandon(peer, id) => _ = self.take(address(peer, id)),
             Step::Pass(_) => self.expire(),
             Step::End(process) => {
-                let is_its = |to: ReplyTo| (to.node, to.request.owner) == (ME, process);
-                for call in self.those(|call| is_its(call.address)) {
+                let is_from_process = |to: ReplyTo| (to.node, to.request.owner) == (ME, process);
+                for call in self.calls_where(|call| is_from_process(call.address)) {
                     self.perform(Step::Abandon(call.address.request));
                 }
-                for call in self.those(|call| call.server == Some(process)) {
+                for call in self.calls_where(|call| call.server == Some(process)) {
                     self.reply(call.address, Err(Failure::Exited(ExitReason::Killed)));
                 }
             }
             Step::Change(..) => {}
             Step::Closed(route) => {
-                for call in self.those(|call| call.route == Some(route)) {
+                for call in self.calls_where(|call| call.route == Some(route)) {
                     self.lose(call.address);
                 }
             }
@@ -81,7 +81,7 @@ impl Model {
         timeout: Option<Duration>,
     ) {
         let address = address(ME, id);
-        if !self.those(|call| call.address == address).is_empty() {
+        if !self.calls_where(|call| call.address == address).is_empty() {
             return;
         }
         self.counters.asked += 1;
@@ -108,7 +108,7 @@ impl Model {
 
     fn request(&mut self, route: CallRoute, id: RequestId, server: Serial) {
         let address = address(route.peer, id);
-        if !self.those(|call| call.address == address).is_empty() {
+        if !self.calls_where(|call| call.address == address).is_empty() {
             return;
         }
         if server > BUSY {
@@ -120,9 +120,9 @@ impl Model {
         }
     }
 
-    /// Whether one more request of a node is refused. Counts the refusal.
+    /// Whether another request from `node` would exceed `max_served`. If so, counts the rejection.
     fn is_overloaded(&mut self, node: NodeId) -> bool {
-        let served = self.those(|call| call.address.node == node && call.server.is_some());
+        let served = self.calls_where(|call| call.address.node == node && call.server.is_some());
         self.counters.overloaded += u64::from(served.len() == LIMITS.max_served);
         served.len() == LIMITS.max_served
     }
@@ -152,7 +152,7 @@ impl Model {
     fn expire(&mut self) {
         let now = self.outside.now;
         let mut due =
-            self.those(|call| matches!(call.deadline, Some(Deadline::At(at)) if at <= now));
+            self.calls_where(|call| matches!(call.deadline, Some(Deadline::At(at)) if at <= now));
         due.sort_by_key(|call| call.deadline);
         for call in due {
             self.counters.timeouts += 1;
@@ -167,7 +167,7 @@ impl Model {
         }
     }
 
-    /// Ends a call of this node. The server's node is told, unless it has sent the outcome.
+    /// Completes an outgoing call. Sends `Abandon` unless the reply arrived on the call's route.
     fn finish(
         &mut self,
         call: Open,
@@ -227,7 +227,7 @@ impl Model {
         self.open.sort_by_key(|call| call.address);
     }
 
-    /// Removes a call. It loses its route if its request has not left.
+    /// Removes a call. If its request is still queued, drops the request and clears the route.
     fn take(&mut self, address: ReplyTo) -> Option<Open> {
         let mut call = self.open.remove(self.open.iter().position(|call| call.address == address)?);
         let is_request = |(_, frame): &(CallRoute, Frame)| matches!(frame, Frame::Request { header, .. } if header.request == address.request);
@@ -240,7 +240,7 @@ impl Model {
         Some(call)
     }
 
-    fn those(&self, wanted: impl Fn(&Open) -> bool) -> Vec<Open> {
+    fn calls_where(&self, wanted: impl Fn(&Open) -> bool) -> Vec<Open> {
         self.open.iter().copied().filter(|call| wanted(call)).collect()
     }
 }

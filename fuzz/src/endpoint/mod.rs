@@ -1,5 +1,5 @@
-//! Two whole nodes in the public harness, with actors that answer, spawn, monitor and end, with streams,
-//! and with supervised servers.
+//! Fuzzes two complete nodes in the public harness. They run streams, supervised servers, and
+//! actors that reply, spawn, monitor and exit.
 
 mod servers;
 mod streams;
@@ -14,7 +14,7 @@ use partisan_proto::{Duration, ExitReason, ProcessName, Target};
 use self::servers::CountingProtocol;
 use self::streams::Streamer;
 
-/// Does what the first byte of a message says, towards the node that sent it.
+/// Performs the operation that a message's first byte selects, aimed at the sender's node.
 #[derive(Debug)]
 struct Worker;
 
@@ -47,7 +47,7 @@ impl Actor for Worker {
     }
 }
 
-/// Two endpoints with small mailboxes survive a hostile network, and two runs end alike.
+/// Two endpoints with small mailboxes must survive a hostile network, deterministically.
 pub fn endpoint(data: &[u8]) {
     let Some((&variant, data)) = data.split_first() else { return };
     let harness = Harness::new()
@@ -70,8 +70,8 @@ pub fn endpoint(data: &[u8]) {
     assert_eq!(first, second, "two runs of one input differ");
 }
 
-/// As [`endpoint`], with encrypted connections. Runs may differ, because rustls draws its own keys. Each
-/// start derives a key from the secret, so this target is slow.
+/// As [`endpoint`], with encrypted connections. Runs are not compared, because rustls generates its
+/// own random keys. This target is slow, because each node derives a key from the secret at start.
 pub fn tls(data: &[u8]) {
     let secret = || Some(Secret("sixteen bytes or more".into()));
     let harness = Harness::new().options(move |_, options| options.config.secret = secret());

@@ -1,4 +1,4 @@
-//! A server with a typed interface whose handlers wait, and a supervisor of such servers.
+//! A server with a typed interface and async handlers, and a supervisor of such servers.
 
 use arbitrary::Arbitrary;
 use partisan_macros::interface;
@@ -18,7 +18,7 @@ pub(super) trait Counting {
     async fn add(&mut self, amount: Amount, label: Option<String>) -> u64;
     async fn sleep(&mut self, millis: u8, cx: &AsyncContext);
     async fn set_timer(&mut self, millis: u8, cx: &AsyncContext);
-    /// Calls the counter of a node, which may be this one or may be calling back.
+    /// Calls a node's counter, which may be this server or may be calling this server.
     async fn forward(&mut self, node: bool, cx: &AsyncContext) -> bool;
     async fn ask_supervisor(&mut self, node: bool, kind: u8, child: u8, cx: &AsyncContext);
     async fn end(&mut self, is_crash: bool, cx: &AsyncContext);

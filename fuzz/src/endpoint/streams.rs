@@ -11,10 +11,10 @@ use super::servers::named;
 
 pub(super) const NAME: &str = "streamer";
 
-/// A message opens a stream: its first byte names the node, and its length is the number of pieces.
+/// Opens a stream on a message. The first byte selects the node, and the length the piece count.
 #[derive(Debug, Default)]
 pub(super) struct Streamer {
-    /// With the number of pieces that are left.
+    /// The stream, and the number of pieces left to send.
     outgoing: Option<(OutgoingStream, usize)>,
     incoming: Option<IncomingStream>,
 }

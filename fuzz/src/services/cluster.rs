@@ -1,4 +1,4 @@
-//! Three nodes with all services, what their applications do, and the checks.
+//! A three-node cluster that runs all services, with its workload and its invariant checks.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -32,21 +32,21 @@ use partisan_proto::{
 use super::nonsense::{MAX_PAYLOADS, Tap};
 
 pub(super) const NODES: usize = 3;
-/// The node that talks nonsense.
+/// The faulty node, which sends invalid payloads.
 pub(super) const MEMBER: usize = NODES - 1;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(4);
-/// Group servers compare with one neighbor every ten seconds.
+/// The time to recover. Group servers run anti-entropy with one neighbor every ten seconds.
 const RECOVERY: Duration = Duration::from_secs(35);
-/// The most turns of all nodes in which no time passes.
+/// The maximum number of network steps without the clock advancing.
 const MAX_TURNS: usize = 200;
-/// The most topic servers that one of them keeps of each other node.
-const SERVERS_OF_NODE: usize = 4;
+/// The maximum number of topic servers that a topic server tracks for each other node.
+const MAX_SERVERS_PER_NODE: usize = 4;
 /// The number of names for topics, groups, leases and keys.
 const NAMES: u8 = 2;
 
-/// What an application does. Each has the number of a name.
+/// An operation of an application. The field selects a name.
 #[derive(Clone, Copy, Debug, Arbitrary)]
 pub(super) enum Use {
     Subscribe(u8),
@@ -55,7 +55,7 @@ pub(super) enum Use {
     Send(u8),
     Acquire(u8),
     Call(u8),
-    /// The process ends, and another takes its place.
+    /// The application's process exits, and a new one replaces it.
     End,
 }
 
@@ -70,14 +70,14 @@ pub(super) enum Overlay {
 pub(super) struct Cluster {
     network: Network,
     overlay: Overlay,
-    /// The process that plays the application of each node.
+    /// The process that acts as the application on each node.
     users: Vec<ProcessId>,
     servers: Vec<ProcessId>,
     keyed: Option<KeyedOptions>,
     tap: Arc<Mutex<Tap>>,
 }
 
-/// A keyed server that answers each call.
+/// A keyed server that replies to every call.
 #[derive(Debug)]
 struct Echo;
 
@@ -94,7 +94,7 @@ impl Cluster {
         let judge = move |passing: &Passing<'_>| tap.lock().unwrap().judge(passing);
         cluster.network[MEMBER].interposers().add("tap", judge);
         cluster.run_for(LEASE + 2 * SECOND);
-        // So the member has said something of each kind, and each node has forwarders.
+        // Warm up, so that the tap records each kind of payload and each node has forwarders.
         for what in [Use::Subscribe(0), Use::Join(0), Use::Publish(0), Use::Send(0), Use::Call(0)] {
             (0..NODES).for_each(|node| cluster.perform(node, what));
             cluster.run_for(SECOND / 10);
@@ -169,7 +169,7 @@ impl Cluster {
         result
     }
 
-    /// Gives a node a frame on its membership connection to the member.
+    /// Injects a frame into a node's membership connection from the faulty node.
     pub(super) fn forge(&mut self, node: usize, frame: &Frame) {
         let now = self.network.now();
         let member = self.id(MEMBER);
@@ -205,29 +205,29 @@ impl Cluster {
             }
             Use::Send(pick) => self.send(node, name(pick)),
             Use::Acquire(pick) => {
-                let acquire = LeaseCall::Acquire(name(pick), self.spare(node));
+                let acquire = LeaseCall::Acquire(name(pick), self.new_process(node));
                 self.ask(node, &LeaseServer::on(id), &acquire, Duration::ZERO);
             }
             Use::Call(pick) => _ = self.call(node, name(pick).as_str(), Duration::ZERO),
             Use::End => {
                 self.network[node].end(now, user, ExitReason::Normal);
-                self.users[node] = self.spare(node);
+                self.users[node] = self.new_process(node);
             }
         }
     }
 
-    /// Registers a cluster name for a new process, which ends if it loses a conflict. With the highest bit,
-    /// it gives the name up again.
+    /// Registers a cluster name for a new process, which exits if it loses a conflict. If the top
+    /// bit of `pick` is set, unregisters the name again.
     pub(super) fn register_name(&mut self, node: usize, pick: u8) {
         let server = GroupServer::on(self.id(node));
-        let holder = self.spare(node);
+        let holder = self.new_process(node);
         self.ask(node, &server, &GroupCall::Register(name(pick), holder), Duration::ZERO);
         if pick >= 128 {
             self.ask(node, &server, &GroupCall::Unregister(name(pick), holder), Duration::ZERO);
         }
     }
 
-    fn spare(&mut self, node: usize) -> ProcessId {
+    fn new_process(&mut self, node: usize) -> ProcessId {
         let now = self.network.now();
         self.network[node].attach(now, SpawnOptions::default()).unwrap()
     }
@@ -254,23 +254,23 @@ impl Cluster {
         }
     }
 
-    /// Whether the server of a key answers, if there are keyed servers.
-    fn call(&mut self, node: usize, key: &str, patience: Duration) -> bool {
+    /// Calls a key, and returns whether its server replies. Returns `true` without keyed servers.
+    fn call(&mut self, node: usize, key: &str, timeout: Duration) -> bool {
         let Some(keyed) = &self.keyed else { return true };
         let call = KeyedCall { key: key.to_owned(), timeout: 5 * SECOND, call: () };
-        self.ask(node, &keyed.router::<Echo>(self.id(node)), &call, patience) == Some(Ok(()))
+        self.ask(node, &keyed.router::<Echo>(self.id(node)), &call, timeout) == Some(Ok(()))
     }
 
-    /// Makes a call, and drops the other inputs of the application until its answer comes.
+    /// Makes a call, and discards the application's other inputs until the reply arrives.
     fn ask<P: Protocol>(
         &mut self,
         node: usize,
         server: &ServerRef<P>,
         call: &P::Call,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<P::Reply> {
         let call = self.act(node, |cx| server.call(cx, call, None).unwrap());
-        self.await_input(node, patience, |input| match input {
+        self.await_input(node, timeout, |input| match input {
             Input::Signal(signal) => call.answer(&signal)?.ok(),
             _ => None,
         })
@@ -279,10 +279,10 @@ impl Cluster {
     fn await_input<T>(
         &mut self,
         node: usize,
-        patience: Duration,
+        timeout: Duration,
         mut read: impl FnMut(Input) -> Option<T>,
     ) -> Option<T> {
-        let until = self.network.now() + patience;
+        let until = self.network.now() + timeout;
         loop {
             let user = self.users[node];
             let found = std::iter::from_fn(|| self.network[node].receive(user)).find_map(&mut read);
@@ -330,25 +330,25 @@ impl Cluster {
                 Overlay::FullMesh => self.tap().for_groups,
                 Overlay::Star => self.tap().changed,
             };
-            let most = (NODES - 1) * SERVERS_OF_NODE + invented;
-            assert!(topics.counts.nodes <= most, "{:?}", topics.counts);
+            let max = (NODES - 1) * MAX_SERVERS_PER_NODE + invented;
+            assert!(topics.counts.nodes <= max, "{:?}", topics.counts);
         }
     }
 
     pub(super) fn check_recovery(&mut self) {
         if let Some(name) = self.keyed.as_ref().map(|keyed| keyed.router_name().clone()) {
-            // Members may drain a host.
+            // The faulty node may have drained a host, which any member is allowed to do.
             for node in 0..NODES {
                 let router = Server::Process((self.id(node), name.clone()).into());
                 self.act(node, |cx| cx.call(router, HostRequest::Undrain.write(), None));
             }
         }
         self.run_for(RECOVERY);
-        // By now, the topic servers have forgotten the senders that no group lists.
+        // By now, the topic servers have evicted the senders that are in no group.
         let mut tap = self.tap();
         tap.changed = tap.for_groups;
         drop(tap);
-        self.users = (0..NODES).map(|node| self.spare(node)).collect();
+        self.users = (0..NODES).map(|node| self.new_process(node)).collect();
         self.check_topic(&topic(0));
         self.check_topic(&TopicName::new("new").unwrap());
         self.check_group();
@@ -366,7 +366,7 @@ impl Cluster {
             assert_eq!(self.subscribe(node, topic.clone()), Some(TopicReply::Done), "{node}");
         }
         for from in 0..NODES {
-            // The first publication may only show that a forwarder has counted a damaged number.
+            // Publish twice, because a forwarder with a corrupted counter may lose the first.
             let call = TopicCall::publish(topic, ChannelId::DEFAULT, &from).unwrap();
             for _ in 0..2 {
                 self.act(from, |cx| _ = TopicServer::on(cx.me().node).call(cx, &call, None));
@@ -403,7 +403,7 @@ impl Cluster {
     fn check_name(&mut self) {
         let name = ProcessName::new("contested").unwrap();
         for node in 0..NODES {
-            let register = GroupCall::Register(name.clone(), self.spare(node));
+            let register = GroupCall::Register(name.clone(), self.new_process(node));
             self.ask(node, &GroupServer::on(self.id(node)), &register, SECOND);
         }
         self.run_for(SECOND);
@@ -414,7 +414,7 @@ impl Cluster {
         assert!(holders.iter().all(|holder| *holder == holders[0]), "{holders:?}");
     }
 
-    /// A used name is free or has a holder that runs, and a new one gets a fencing token.
+    /// Checks that a used lease is free or has a live holder, and a new one gets a fencing token.
     fn check_lease(&mut self, node: usize) {
         let server = LeaseServer::on(self.id(node));
         let holder = self.users[node];

@@ -1,12 +1,12 @@
-//! A member talks nonsense to the servers of groups, topics, leases and keys.
+//! A faulty member sends invalid payloads to the group, topic, lease and keyed server services.
 //!
-//! Three whole nodes run all four. The last one sends arbitrary payloads, repeats its earlier ones with
-//! changes, and damages those on their way. The promises:
+//! Three complete nodes run all four services. The last node sends arbitrary payloads, replays its
+//! earlier ones with mutations, and corrupts outgoing ones. The invariants:
 //!
-//! - No server ends or panics.
+//! - No server exits or panics.
 //! - Each step causes a bounded amount of work, and leaves no mailbox with a backlog.
-//! - A topic server keeps few servers of one node.
-//! - Some time after a new session all four work again, on each node.
+//! - A topic server tracks a bounded number of topic servers per node.
+//! - Some time after the faulty node reconnects, all four services work again on every node.
 
 mod cluster;
 mod nonsense;
@@ -25,28 +25,28 @@ enum Step {
     Wait(u8),
     /// The application of a node uses a service.
     Use(u8, Use),
-    /// The member says this to a node.
+    /// The faulty node sends these payloads to a node.
     Say(u8, [Nonsense; 4]),
-    /// The member damages a payload, after it has passed on some others, and a node uses a service.
+    /// A node uses a service, and the faulty node corrupts a payload after letting a few pass.
     Damage(u8, Change, u8, Use),
     NewSession,
 }
 
-/// A member talks nonsense to the servers of groups, topics, leases and keys. They keep their bounds,
-/// and work again afterwards.
+/// A faulty member sends invalid payloads to the group, topic, lease and keyed server services.
+/// They must stay within their bounds, and recover afterwards.
 pub fn services(data: &[u8]) {
     run(data, Overlay::FullMesh);
 }
 
-/// As [`services`], where the member reaches one node only by sessions on demand. The applications also
-/// register cluster names.
+/// As [`services`], but the faulty member reaches one node only through sessions on demand. The
+/// applications also register cluster names.
 pub fn partial_view(data: &[u8]) {
     run(data, Overlay::Star);
 }
 
 fn run(data: &[u8], overlay: Overlay) {
     let mut data = Unstructured::new(data);
-    // Keyed servers renew 256 leases, which takes most of the time.
+    // Only some inputs get keyed servers, because renewing their 256 leases dominates the run time.
     let mut cluster = Cluster::start(overlay, data.ratio(1, 4_u8).unwrap_or(false));
     for _ in 0..MAX_STEPS {
         let Some(Ok(step)) = (!data.is_empty()).then(|| Step::arbitrary(&mut data)) else { break };

@@ -1,4 +1,4 @@
-//! What the confused member says.
+//! The invalid payloads that the faulty node sends.
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
@@ -14,25 +14,25 @@ use partisan_proto::{Broadcast, Duration, HandlerId, ProcessId, ProcessName, Ser
 
 use super::cluster::{Cluster, MEMBER, lease_options, name, topic};
 
-/// The most payloads that the member remembers.
-const MAX_SAID: usize = 1 << 9;
-/// The most payloads of the member for one step or one second. Beyond it they are dropped, so that a
-/// loop ends.
+/// The maximum number of payloads that are recorded for replay.
+const MAX_RECORDED: usize = 1 << 9;
+/// The maximum number of payloads that the faulty node sends per step or second. Further ones are
+/// dropped, so that a message loop terminates.
 pub(super) const MAX_PAYLOADS: usize = 4_000;
-/// The first byte of a request to suspend or end a server. Members may do that.
+/// The first byte of a request to suspend or stop a server. Any member may do so, so it is dropped.
 const SYSTEM_REQUEST: u8 = 1;
 
 #[derive(Debug, Arbitrary)]
 pub(super) enum Nonsense {
     /// Any bytes to a server or another process.
     Bytes { to: Receiver, is_call: bool, bytes: Vec<u8> },
-    /// An earlier payload again.
+    /// Replays an earlier payload with a mutation.
     Repeat { which: u16, change: Change },
-    /// An earlier payload many times, with other values of one byte.
+    /// Replays an earlier payload many times, with different values in one byte.
     Vary { which: u16, place: u16, count: u8 },
     /// A valid request about any process, which may be a forwarder or a server.
     Request { kind: u8, name: u8, process: u8, change: Option<Change> },
-    /// A question or an answer between lease servers.
+    /// A request or a reply between lease servers.
     Lease { kind: u8, name: u8, round: u8, number: u64, change: Option<Change> },
 }
 
@@ -42,36 +42,36 @@ pub(super) enum Receiver {
     Process(u8),
 }
 
-/// A change of a payload at one place, counted from its end.
+/// A mutation of a payload at one offset, counted from the end.
 #[derive(Clone, Copy, Debug, Arbitrary)]
 pub(super) enum Change {
     None,
     Add(u8, i8),
     Set(u16, u8),
-    /// A long number replaces a short one.
+    /// Replaces one byte with an encoded `u64`.
     Number(u8, u64),
     Greatest(u8),
     Cut(u8),
 }
 
-/// Sees the payloads that the member sends.
+/// An interposer that records and corrupts the payloads that the faulty node sends.
 #[derive(Debug, Default)]
 pub(super) struct Tap {
-    said: Vec<(Way, Bytes)>,
-    /// Whether the member is repeating itself, so that nothing is worth remembering.
-    is_repeating: bool,
-    /// The number of payloads that pass before one gets this change.
+    recorded: Vec<(Route, Bytes)>,
+    /// Whether the fuzzer is injecting a payload. Injected payloads are not recorded.
+    is_injecting: bool,
+    /// How many payloads to let pass, and the mutation for the one after them.
     pub(super) damage: Option<(u8, Change)>,
     pub(super) payloads: usize,
-    /// The changed payloads for group servers. Each may list the topic server of an invented node.
+    /// The number of mutated payloads for group servers. Each may add a fake node's topic server.
     pub(super) for_groups: usize,
-    /// All changed payloads. Under a partial view, a topic server believes the sender that a relayed message
-    /// names, until the group has had time to list it.
+    /// The number of all mutated payloads. Under a partial view, a topic server trusts the sender
+    /// named in a relayed message until the group has had time to list that sender.
     pub(super) changed: usize,
 }
 
 #[derive(Clone, Debug)]
-enum Way {
+enum Route {
     Message(Target),
     Call(Target),
     Broadcast,
@@ -85,7 +85,11 @@ impl Nonsense {
                     Receiver::Server(pick) => cluster.server(node, pick),
                     Receiver::Process(pick) => cluster.process(node, pick).into(),
                 };
-                send(cluster, if is_call { Way::Call(to) } else { Way::Message(to) }, bytes.into());
+                send(
+                    cluster,
+                    if is_call { Route::Call(to) } else { Route::Message(to) },
+                    bytes.into(),
+                );
             }
             Self::Repeat { which, change } => repeat(cluster, which, change),
             Self::Vary { which, place, count } => {
@@ -93,7 +97,7 @@ impl Nonsense {
             }
             Self::Request { kind, name, process, change } => {
                 let (to, call) = request(kind, name, cluster.process(node, process));
-                send(cluster, Way::Call(to), change.unwrap_or(Change::None).apply(&call));
+                send(cluster, Route::Call(to), change.unwrap_or(Change::None).apply(&call));
             }
             Self::Lease { kind, name: pick, round, number, change } => {
                 let holder = cluster.process(MEMBER, pick);
@@ -148,9 +152,9 @@ impl Tap {
         if self.payloads > MAX_PAYLOADS {
             return Verdict::Drop;
         }
-        if let Some(way) = Way::of(passing).filter(|_| !self.is_repeating) {
-            self.said.truncate(MAX_SAID - 1);
-            self.said.insert(0, (way, Bytes::copy_from_slice(passing.payload)));
+        if let Some(route) = Route::of(passing).filter(|_| !self.is_injecting) {
+            self.recorded.truncate(MAX_RECORDED - 1);
+            self.recorded.insert(0, (route, Bytes::copy_from_slice(passing.payload)));
         }
         match &mut self.damage {
             Some((0, change)) => {
@@ -172,7 +176,7 @@ impl Tap {
     }
 }
 
-impl Way {
+impl Route {
     fn of(passing: &Passing<'_>) -> Option<Self> {
         let node = passing.peer;
         let process = |birth, serial: Serial| ProcessId { node, birth, serial }.into();
@@ -191,31 +195,31 @@ impl Way {
 
 fn repeat(cluster: &mut Cluster, which: u16, change: Change) {
     let tap = cluster.tap();
-    let Some(place) = usize::from(which).checked_rem(tap.said.len()) else { return };
-    let (way, payload) = tap.said[place].clone();
+    let Some(place) = usize::from(which).checked_rem(tap.recorded.len()) else { return };
+    let (route, payload) = tap.recorded[place].clone();
     drop(tap);
-    send(cluster, way, change.apply(&payload));
+    send(cluster, route, change.apply(&payload));
 }
 
-fn send(cluster: &mut Cluster, way: Way, payload: Bytes) {
+fn send(cluster: &mut Cluster, route: Route, payload: Bytes) {
     let groups = GroupServer::on(cluster.id(0)).target().clone();
-    let is_for_groups = match (&way, &groups) {
-        (Way::Message(Target::Name(_, name)), Target::Name(_, groups)) => name == groups,
-        (way, _) => matches!(way, Way::Broadcast),
+    let is_for_groups = match (&route, &groups) {
+        (Route::Message(Target::Name(_, name)), Target::Name(_, groups)) => name == groups,
+        (route, _) => matches!(route, Route::Broadcast),
     };
     cluster.tap().for_groups += usize::from(is_for_groups);
     cluster.tap().changed += 1;
-    cluster.tap().is_repeating = true;
-    cluster.act(MEMBER, |cx| match way {
-        Way::Message(to) => cx.send(&to, payload),
-        Way::Call(_) if payload.first() == Some(&SYSTEM_REQUEST) => {}
-        Way::Call(to) => _ = cx.call(Server::Process(to), payload, Some(Duration::from_secs(1))),
-        Way::Broadcast => {
+    cluster.tap().is_injecting = true;
+    cluster.act(MEMBER, |cx| match route {
+        Route::Message(to) => cx.send(&to, payload),
+        Route::Call(_) if payload.first() == Some(&SYSTEM_REQUEST) => {}
+        Route::Call(to) => _ = cx.call(Server::Process(to), payload, Some(Duration::from_secs(1))),
+        Route::Broadcast => {
             let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());
             cx.broadcast(Broadcast { handler, key: Bytes::new(), payload });
         }
     });
-    cluster.tap().is_repeating = false;
+    cluster.tap().is_injecting = false;
 }
 
 fn request(kind: u8, pick: u8, process: ProcessId) -> (Target, Bytes) {

@@ -1,4 +1,4 @@
-//! A state machine whose events tell it what to do. It logs everything that happens.
+//! A scripted state machine: each event carries the reaction to it. The machine logs every event.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use partisan_proto::processes::behaviour::{
 use partisan_proto::{Duration, ExitReason, Instant};
 use serde::{Deserialize, Serialize};
 
-/// How many events the machine reacts to. It ignores later ones, so that every script ends.
+/// The maximum number of events that the machine reacts to, so that every script terminates.
+#[doc(alias = "MAX_EVENTS")]
 pub const OBEYS: usize = 300;
 
 /// The states of the machine.
@@ -58,9 +59,10 @@ pub enum Move {
 }
 
 /// An action of the machine.
+#[doc(alias = "Action")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deed {
-    /// Postpones the event, or takes that back.
+    /// Postpones the event (`true`), or overrides an earlier postpone action (`false`).
     Postpone(bool),
     /// Inserts an event.
     Insert(Note),
@@ -70,7 +72,7 @@ pub enum Deed {
     Update(Kind, Note),
     /// Cancels a timeout.
     Cancel(Kind),
-    /// Answers the call that the event is, with this reply.
+    /// Sends this reply, if the event is a call.
     Reply(u8),
 }
 
@@ -93,12 +95,13 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Arbitrary, Serialize, Deserialize)]
 pub enum Delay {
     /// After this many milliseconds.
-    After(#[arbitrary(with = few)] u64),
+    After(#[arbitrary(with = small_number)] u64),
     /// At this time, in milliseconds since the start of the machine.
-    At(#[arbitrary(with = few)] u64),
+    At(#[arbitrary(with = small_number)] u64),
 }
 
-/// What the machine does at its start, and when it enters a state.
+/// The machine's init actions and state enter actions.
+#[doc(alias = "Behavior")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manners {
     /// The actions at the start. Postponing has no effect there.
@@ -112,26 +115,26 @@ pub struct Manners {
 pub struct Entry {
     /// How many times it enters the state again, counted over the whole run.
     pub repeats: u64,
-    /// Whether it stops then.
+    /// Whether the machine stops when it enters the state.
     pub stops: bool,
-    /// Further actions. Only those about timeouts have an effect.
+    /// Further actions. Only timeout actions have an effect.
     pub deeds: Vec<Deed>,
 }
 
 /// One line of the log: the state, the kind of event, and its label.
 pub type Line = (State, &'static str, String);
 
-/// The state machine. `ENTER` determines whether it gets calls when it enters a state.
+/// The state machine. `ENTER` enables state enter calls.
 #[derive(Debug, Default)]
 pub struct Machine<const ENTER: bool> {
     manners: Manners,
     log: Vec<Line>,
-    obeyed: usize,
+    handled: usize,
     repeated: BTreeMap<State, u64>,
 }
 
 impl<const ENTER: bool> Machine<ENTER> {
-    /// Creates a machine that behaves like this at its start and when it enters a state.
+    /// Creates a machine with these init actions and state enter actions.
     #[must_use]
     pub fn new(manners: Manners) -> Self {
         Self { manners, ..Self::default() }
@@ -179,9 +182,9 @@ impl<const ENTER: bool> GenStatem for Machine<ENTER> {
     ) -> Transition<Self> {
         let (what, note, caller) = parts(event);
         self.log.push((*state, what, note.label.clone()));
-        self.obeyed += 1;
+        self.handled += 1;
         match note.reactions.get(state) {
-            Some(reaction) if self.obeyed <= OBEYS => transition(reaction, caller),
+            Some(reaction) if self.handled <= OBEYS => transition(reaction, caller),
             _ => Transition::keep(),
         }
     }
@@ -304,24 +307,24 @@ impl From<Delay> for When {
     }
 }
 
-// Written by hand: derived implementations would make most lists empty, and use up most bytes for
-// the first list.
+// These are not derived, because derived implementations would spend most input bytes on the first
+// list and leave the other lists empty.
 
 impl<'a> Arbitrary<'a> for Note {
     fn arbitrary(u: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
-        draw_note(u, 0)
+        arbitrary_note(u, 0)
     }
 }
 
 impl<'a> Arbitrary<'a> for Manners {
     fn arbitrary(u: &mut Unstructured<'a>) -> arbitrary::Result<Self> {
-        let init = draw_deeds(u, 1)?;
+        let init = arbitrary_actions(u, 1)?;
         let mut enter = BTreeMap::new();
         for state in [State::S, State::T, State::U] {
             if u.arbitrary()? {
-                let repeats = few(u)? / 3;
+                let repeats = small_number(u)? / 3;
                 let stops = u.ratio(1, 16)?;
-                enter.insert(state, Entry { repeats, stops, deeds: draw_deeds(u, 1)? });
+                enter.insert(state, Entry { repeats, stops, deeds: arbitrary_actions(u, 1)? });
             }
         }
         Ok(Self { init, enter })
@@ -329,7 +332,7 @@ impl<'a> Arbitrary<'a> for Manners {
 }
 
 /// A random note. The deeper it is nested, the fewer reactions it has.
-fn draw_note(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Note> {
+fn arbitrary_note(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Note> {
     let mut note = Note::new(u.choose(&["a", "b", "c", "d"])?);
     for state in [State::S, State::T, State::U] {
         if depth < 2 && u.ratio(3 - depth, 4)? {
@@ -339,27 +342,27 @@ fn draw_note(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Note> {
                 3..=8 => Move::Keep,
                 _ => Move::Next(u.arbitrary()?),
             };
-            note.reactions.insert(state, Reaction { to, deeds: draw_deeds(u, depth)? });
+            note.reactions.insert(state, Reaction { to, deeds: arbitrary_actions(u, depth)? });
         }
     }
     Ok(note)
 }
 
-fn draw_deeds(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Vec<Deed>> {
-    (0..u.int_in_range(0..=3 - depth)?).map(|_| draw_deed(u, depth + 1)).collect()
+fn arbitrary_actions(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Vec<Deed>> {
+    (0..u.int_in_range(0..=3 - depth)?).map(|_| arbitrary_action(u, depth + 1)).collect()
 }
 
-fn draw_deed(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Deed> {
+fn arbitrary_action(u: &mut Unstructured<'_>, depth: u8) -> arbitrary::Result<Deed> {
     Ok(match u.int_in_range(0..=15)? {
         0..=4 => Deed::Postpone(u.ratio(4, 5)?),
-        5 | 6 => Deed::Insert(draw_note(u, depth)?),
-        7..=10 => Deed::Start(u.arbitrary()?, u.arbitrary()?, draw_note(u, depth)?),
-        11 | 12 => Deed::Update(u.arbitrary()?, draw_note(u, depth)?),
+        5 | 6 => Deed::Insert(arbitrary_note(u, depth)?),
+        7..=10 => Deed::Start(u.arbitrary()?, u.arbitrary()?, arbitrary_note(u, depth)?),
+        11 | 12 => Deed::Update(u.arbitrary()?, arbitrary_note(u, depth)?),
         13 => Deed::Cancel(u.arbitrary()?),
         _ => Deed::Reply(u.arbitrary()?),
     })
 }
 
-fn few(u: &mut Unstructured<'_>) -> arbitrary::Result<u64> {
+fn small_number(u: &mut Unstructured<'_>) -> arbitrary::Result<u64> {
     u.int_in_range(0..=5)
 }

@@ -1,5 +1,5 @@
-//! State machines: compares the engine with a simple model of its rules. The events tell the
-//! machine what to do.
+//! Differential fuzzing of the `gen_statem` engine against a reference model. Each event carries
+//! the machine's reaction to it.
 
 pub mod machine;
 mod model;
@@ -32,7 +32,7 @@ struct Script {
     steps: Vec<Step>,
 }
 
-/// Draws up to 16 steps, more than the derived implementation would.
+/// Generates up to 16 steps, more than the derived implementation would.
 fn steps(u: &mut Unstructured<'_>) -> arbitrary::Result<Vec<Step>> {
     (0..u.int_in_range(1..=16)?).map(|_| u.arbitrary()).collect()
 }

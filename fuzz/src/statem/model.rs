@@ -7,7 +7,7 @@ use super::machine::{Deed, Delay, Entry, Kind, Line, Manners, Move, Note, OBEYS,
 
 /// An event of the model: its kind, its content, and the number of the call if it is one.
 #[derive(Clone, Debug)]
-struct Happening {
+struct Event {
     what: &'static str,
     note: Note,
     call: Option<usize>,
@@ -16,7 +16,7 @@ struct Happening {
 /// An item in the mailbox.
 #[derive(Clone, Debug)]
 enum Arrival {
-    Happening(Happening),
+    Event(Event),
     /// The timer with this number has fired.
     Timer(usize),
 }
@@ -36,10 +36,10 @@ pub(super) struct Model {
     enters: bool,
     manners: Manners,
     repeated: BTreeMap<State, u64>,
-    obeyed: usize,
+    handled: usize,
     state: State,
-    queue: Vec<Happening>,
-    postponed: Vec<Happening>,
+    queue: Vec<Event>,
+    postponed: Vec<Event>,
     /// The running timeouts, in the order in which they were started.
     running: Vec<Running>,
     /// The time at which each timer is due, and its number.
@@ -69,7 +69,7 @@ impl Model {
             enters,
             manners,
             repeated: BTreeMap::new(),
-            obeyed: 0,
+            handled: 0,
             state: State::S,
             queue: Vec::new(),
             postponed: Vec::new(),
@@ -89,7 +89,7 @@ impl Model {
     }
 
     pub(super) fn put(&mut self, what: &'static str, note: Note, call: Option<usize>) {
-        self.mailbox.push(Arrival::Happening(Happening { what, note, call }));
+        self.mailbox.push(Arrival::Event(Event { what, note, call }));
     }
 
     /// Advances the time, and handles everything in the mailbox.
@@ -98,7 +98,7 @@ impl Model {
         loop {
             while !self.ended && !self.mailbox.is_empty() {
                 match self.mailbox.remove(0) {
-                    Arrival::Happening(happening) => self.handle(happening),
+                    Arrival::Event(event) => self.handle(event),
                     Arrival::Timer(timer) => self.timer(timer),
                 }
                 self.before_mailbox();
@@ -117,45 +117,45 @@ impl Model {
     }
 
     fn timer(&mut self, timer: usize) {
-        let Some(place) = self.running.iter().position(|running| running.timer == Some(timer))
+        let Some(index) = self.running.iter().position(|running| running.timer == Some(timer))
         else {
             return;
         };
-        let Running { kind, content, .. } = self.running.remove(place);
-        self.handle(Happening { what: name(kind), note: content, call: None });
+        let Running { kind, content, .. } = self.running.remove(index);
+        self.handle(Event { what: name(kind), note: content, call: None });
     }
 
-    /// Handles everything that comes before the mailbox: queued events, then timeouts of zero.
+    /// Handles what has priority over the mailbox: queued events, then zero timeouts.
     fn before_mailbox(&mut self) {
         while !self.ended {
             if !self.queue.is_empty() {
                 let next = self.queue.remove(0);
                 self.handle(next);
-            } else if let Some(place) =
+            } else if let Some(index) =
                 self.running.iter().position(|running| running.timer.is_none())
             {
-                let Running { kind, content, .. } = self.running.remove(place);
-                self.handle(Happening { what: name(kind), note: content, call: None });
+                let Running { kind, content, .. } = self.running.remove(index);
+                self.handle(Event { what: name(kind), note: content, call: None });
             } else {
                 return;
             }
         }
     }
 
-    fn handle(&mut self, happening: Happening) {
+    fn handle(&mut self, event: Event) {
         self.running.retain(|running| running.kind != Kind::Event);
-        self.log.push((self.state, happening.what, happening.note.label.clone()));
-        self.obeyed += 1;
-        let reaction = happening.note.reactions.get(&self.state).cloned();
-        match reaction.filter(|_| self.obeyed <= OBEYS) {
-            Some(reaction) => self.transit(Some(happening), reaction.to, reaction.deeds, false),
-            None => self.transit(Some(happening), Move::Keep, Vec::new(), false),
+        self.log.push((self.state, event.what, event.note.label.clone()));
+        self.handled += 1;
+        let reaction = event.note.reactions.get(&self.state).cloned();
+        match reaction.filter(|_| self.handled <= OBEYS) {
+            Some(reaction) => self.transit(Some(event), reaction.to, reaction.deeds, false),
+            None => self.transit(Some(event), Move::Keep, Vec::new(), false),
         }
     }
 
     /// Changes the state, and performs the actions.
-    fn transit(&mut self, of: Option<Happening>, to: Move, mut deeds: Vec<Deed>, first: bool) {
-        let call = of.as_ref().and_then(|happening| happening.call);
+    fn transit(&mut self, of: Option<Event>, to: Move, mut deeds: Vec<Deed>, first: bool) {
+        let call = of.as_ref().and_then(|event| event.call);
         for deed in &deeds {
             if let (Deed::Reply(reply), Some(call)) = (deed, call) {
                 self.replies.entry(call).or_insert(*reply);
@@ -190,9 +190,7 @@ impl Model {
             self.queue.extend(queue);
         }
         let inserted = deeds.iter().filter_map(|deed| match deed {
-            Deed::Insert(note) => {
-                Some(Happening { what: "internal", note: note.clone(), call: None })
-            }
+            Deed::Insert(note) => Some(Event { what: "internal", note: note.clone(), call: None }),
             _ => None,
         });
         self.queue = inserted.chain(std::mem::take(&mut self.queue)).collect();
@@ -216,13 +214,13 @@ impl Model {
         }
     }
 
-    /// Performs the actions about timeouts. Only the last action for each kind counts.
+    /// Performs the timeout actions. Only the last action for each kind of timeout counts.
     fn do_timeouts(&mut self, deeds: &[Deed]) {
-        for (place, deed) in deeds.iter().enumerate() {
+        for (index, deed) in deeds.iter().enumerate() {
             let Some(kind) = kind_of(deed) else {
                 continue;
             };
-            if deeds[place + 1..].iter().any(|later| kind_of(later) == Some(kind)) {
+            if deeds[index + 1..].iter().any(|later| kind_of(later) == Some(kind)) {
                 continue;
             }
             match deed {

@@ -63,7 +63,8 @@ impl Interface {
         }
     }
 
-    /// The client whose methods take `&self`. It has no name in the user's module, where one could collide.
+    /// Generates the client whose methods take `&self`. It is defined in an anonymous `const`, so
+    /// that its name cannot collide with one in the user's module.
     pub(crate) fn owned_client(&self, names: &Names<'_>) -> TokenStream {
         let Names { library, call, client, .. } = names;
         let ItemTrait { vis, ident, .. } = &self.item;

@@ -23,7 +23,7 @@ pub(crate) struct Interface {
 pub(crate) struct Method {
     pub(crate) item: TraitItemFn,
     pub(crate) wire_name: String,
-    /// All but `self`.
+    /// The parameters, except `self`.
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) output: Type,
 }
@@ -111,12 +111,13 @@ impl Parameter {
 }
 
 impl Argument {
-    /// Whether it is spelled as bytes, and the user has not chosen an encoding.
+    /// Whether the type is written as `Vec<u8>` (see [`is_binary`]) and has no custom encoding.
     pub(crate) fn is_binary(&self) -> bool {
         is_binary(&self.ty) && !self.has_own_encoding()
     }
 
-    /// Whether it must be told to be `None` if it is missing. serde does so only for the usual encoding.
+    /// Whether the argument needs `#[serde(default)]`. serde decodes a missing `Option` as `None`
+    /// only if the field has no custom encoding.
     pub(crate) fn needs_default(&self) -> bool {
         is_named(&self.ty, "Option")
             && (self.is_binary() || self.has_own_encoding())
@@ -217,7 +218,7 @@ fn take_serde_options(attributes: &mut Vec<Attribute>) -> Result<Vec<Meta>> {
     }
 }
 
-/// Whether a type is spelled `Vec<u8>`, alone or in options, results and lists.
+/// Whether a type is written as `Vec<u8>`, possibly nested in `Option`, `Result` or `Vec`.
 fn is_binary(ty: &Type) -> bool {
     let Some(first) = type_arguments(ty).next() else { return false };
     (is_named(ty, "Vec") && is_named(first, "u8"))
@@ -246,7 +247,7 @@ fn last_segment(ty: &Type) -> Option<&PathSegment> {
     }
 }
 
-/// A `macro_rules!` macro wraps each type that it passes on in an invisible group.
+/// Strips the invisible group in which a `macro_rules!` macro wraps each type that it forwards.
 fn ungrouped(ty: &Type) -> &Type {
     match ty {
         Type::Group(group) => ungrouped(&group.elem),

@@ -1,4 +1,4 @@
-//! Generates the items of an interface: here its trait, and elsewhere its messages and its clients.
+//! Expands an interface. This module generates the trait; `messages` and `client` do the rest.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
@@ -37,13 +37,15 @@ impl Interface {
         parts.into_iter().collect()
     }
 
-    /// The span is the macro's, so that a program gets no warning for generated items that it does not use.
+    /// The trait's name with a suffix. It has the macro's span, so that unused generated items
+    /// cause no warnings in the user's crate.
     pub(crate) fn suffixed(&self, suffix: &str) -> Ident {
         format_ident!("{}{suffix}", self.item.ident, span = Span::call_site())
     }
 
-    /// Each method requires `Self: Sized`, which makes `dyn Trait` a type. Through that type an `impl` finds
-    /// the messages, under whichever name the trait was imported.
+    /// Generates the server trait. Each method requires `Self: Sized`, which keeps the trait dyn
+    /// compatible. An `impl` finds the message types through `dyn Trait`, which works even if the
+    /// trait was imported under another name.
     fn server_trait(&self, names: &Names<'_>) -> TokenStream {
         let Names { library, private, call, reply, .. } = names;
         let ItemTrait { attrs, vis, ident, .. } = &self.item;
@@ -118,7 +120,7 @@ impl Method {
             variant.extend(letters.next().into_iter().flat_map(char::to_uppercase));
             variant.extend(letters);
         }
-        // `_2fa` and `self_` yield no identifier.
+        // Methods such as `_2fa` and `self_` yield no valid identifier, so they get a prefix.
         syn::parse_str(&variant).unwrap_or_else(|_| format_ident!("Method{variant}"))
     }
 
@@ -129,8 +131,8 @@ impl Method {
     }
 }
 
-/// Returns a path to the library with the position of a type, so that the compiler reports a type that cannot
-/// be sent where the user has written it.
+/// Returns `path` with the source location of `ty`, so that the compiler reports a type that cannot
+/// be sent at the place where the user wrote it.
 pub(crate) fn located_at(path: &TokenStream, ty: &Type) -> TokenStream {
     let relocate = |mut token: TokenTree| {
         token.set_span(token.span().located_at(ty.span()));

@@ -17,7 +17,7 @@ use syn::{Error, Item, LitStr, Path, Result};
 
 use declaration::{Interface, reject};
 
-/// The methods of `AsyncServer` that a server may write beside those of its interface.
+/// The `AsyncServer` methods that a server may implement alongside its interface's methods.
 const HOOKS: [&str; 5] =
     ["before_start", "started", "handle_named_timer", "handle_info", "terminate"];
 
@@ -26,12 +26,12 @@ const HOOKS: [&str; 5] =
 /// The expansion needs `partisan-proto` with the features `cbor` and `std`. Its module
 /// `processes::behaviour::methods` describes what is generated.
 ///
-/// A `Vec<u8>` argument or result travels as a byte string, which decodes as bytes or as a sequence
-/// of plain numbers. So another version of the interface refuses the call if it has a
-/// `serde_json::Value` or a `Vec` of a newtype in that place. A call that is itself part of another
-/// self-describing message also carries the array of numbers.
+/// A `Vec<u8>` argument or result is encoded as a byte string, which decodes as bytes or as a
+/// sequence of plain numbers. Another version of the interface therefore rejects the call if it
+/// declares that value as a `serde_json::Value` or as a `Vec` of a newtype. A call that is nested
+/// in another self-describing message also carries the array of numbers.
 ///
-/// If you have renamed that dependency, write `#[interface(crate = "new_name")]`.
+/// If you have renamed the dependency `partisan-proto`, write `#[interface(crate = "new_name")]`.
 #[proc_macro_attribute]
 pub fn interface(options: TokenStream, item: TokenStream) -> TokenStream {
     let library = Library { name: quote!(::partisan_proto), module: quote!(processes::behaviour) };

@@ -9,8 +9,8 @@ use syn::{Ident, ItemTrait, Type};
 use crate::declaration::{Argument, Interface, Method};
 use crate::expansion::{Names, located_at};
 
-/// The encoding of an argument or a result, which the compiler chooses by its type. serde takes it as two
-/// functions of the enum.
+/// The encoding of an argument or a result, selected by its type at compile time. It consists of
+/// two associated functions of the enum, for serde's `serialize_with` and `deserialize_with`.
 struct Encoding<'a> {
     ty: &'a Type,
     write: Ident,
@@ -23,7 +23,7 @@ impl Interface {
         let ItemTrait { vis, ident, .. } = &self.item;
         let protocol = self.suffixed("Protocol");
         let serde = quote!(#private::serde).to_string();
-        // By this prefix a host knows that the caller understands a detailed refusal.
+        // The prefix tells the server's host that the caller understands detailed rejections.
         let wire_name = format!("dyn {}", self.wire_name);
         let derives = quote! {
             #[derive(::core::fmt::Debug, #private::serde::Serialize, #private::serde::Deserialize)]
@@ -87,8 +87,8 @@ impl Method {
         quote!(#conditions #[serde(rename = #wire_name)] #variant)
     }
 
-    /// Arguments get an encoding only by their spelling, because with one serde no longer knows whether they
-    /// are optional.
+    /// Generates the encoding functions. An argument gets them only if its type is written as
+    /// bytes, because serde no longer treats a field with a custom encoding as optional.
     fn encodings(&self, Names { private, call, reply, .. }: &Names<'_>) -> TokenStream {
         let conditions = self.attributes(&["cfg"]);
         let binary = self.arguments().enumerate().filter(|(_, argument)| argument.is_binary());
@@ -141,8 +141,8 @@ impl Encoding<'_> {
     }
 }
 
-/// Makes both messages self-describing. With `remote = "Self"`, serde has derived inherent functions and
-/// has left the traits to this code.
+/// Implements `Serialize` and `Deserialize` for both enums in the self-describing format. With
+/// `remote = "Self"`, serde derives only inherent functions, which these implementations wrap.
 pub(crate) fn codec(Names { private, call, reply, .. }: &Names<'_>) -> TokenStream {
     let messages = [call, reply];
     quote! {
@@ -179,7 +179,7 @@ pub(crate) fn codec(Names { private, call, reply, .. }: &Names<'_>) -> TokenStre
                 }
             }
 
-            // postcard discards the text of an error, so the reason travels up as a value.
+            // postcard discards error messages, so the reason is returned as a value.
             impl<'de> Deserialize<'de> for #reply {
                 fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                     let reply = read_or_explain(from)?;

@@ -1,4 +1,4 @@
-//! Shared by the examples of applications: three nodes over TCP, output, and checks.
+//! Helpers for the application examples: a three-node TCP cluster, output, and checks.
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
 use std::process::ExitCode;
@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use partisan_tokio::settings::Config;
 use partisan_tokio::testing::LocalCluster;
 
-/// The time limit for each step. Usually a step takes a few milliseconds.
+/// The timeout for each step. A step usually takes a few milliseconds.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Prints one text.
+/// A function that prints a message.
 pub type Say<'a> = &'a (dyn Fn(&str) + Sync);
 
 /// Prints the outcome and returns the matching exit code.
@@ -45,7 +45,7 @@ pub fn quick() -> Config {
     config
 }
 
-/// Fails with this text unless the condition is true.
+/// Returns `text` as an error unless the condition is true.
 pub fn demand(condition: bool, text: &str) -> Result<(), Failure> {
     if condition { Ok(()) } else { Err(text.into()) }
 }
@@ -53,13 +53,13 @@ pub fn demand(condition: bool, text: &str) -> Result<(), Failure> {
 /// Repeats a check until it succeeds. Returns how long that took.
 pub async fn eventually<F: Future<Output = Result<bool, Failure>>>(
     what: &str,
-    mut asked: impl FnMut() -> F,
+    mut check: impl FnMut() -> F,
 ) -> Result<Duration, Failure> {
     let began = Instant::now();
-    let mut beat = tokio::time::interval(Duration::from_millis(10));
+    let mut interval = tokio::time::interval(Duration::from_millis(10));
     while began.elapsed() < DEADLINE {
-        beat.tick().await;
-        if asked().await? {
+        interval.tick().await;
+        if check().await? {
             return Ok(began.elapsed());
         }
     }

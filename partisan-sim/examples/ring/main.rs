@@ -1,10 +1,10 @@
-//! An overlay of your own: a ring with fingers that repairs itself.
+//! A custom overlay: a self-repairing ring with finger tables, as in Chord.
 //!
 //!     cargo run --release -p partisan-sim --features examples --example ring
 //!
-//! `ring.rs` is the manager, and needs only `partisan-proto` and `serde`. This program sweeps it
-//! with all faults, explores every run of three nodes with one fault, writes the report `ring.html`,
-//! and runs it over TCP. It exits with code 1 if a check fails.
+//! `ring.rs` is the manager, and needs only `partisan-proto` and `serde`. This program simulates it
+//! on 200 seeds with all fault classes, explores every run of three nodes with one fault, writes
+//! the report `ring.html`, and runs the ring over TCP. It exits with code 1 if a check fails.
 
 mod ring;
 
@@ -79,10 +79,10 @@ pub(crate) async fn over_tcp() -> Result<(), Box<dyn Error>> {
         }
         nodes.push(node);
     }
-    let mut beat = tokio::time::interval(Duration::from_millis(10));
+    let mut interval = tokio::time::interval(Duration::from_millis(10));
     let closed = async {
         while nodes.iter().any(|node| node.neighbors().len() < 2) {
-            beat.tick().await;
+            interval.tick().await;
         }
     };
     tokio::time::timeout(DEADLINE, closed).await?;

@@ -1,15 +1,16 @@
 //! A custom membership manager: a ring with fingers, as in Chord (Stoica et al. 2001).
 //!
-//! The nodes lie on a circle, by their identifiers. The *table* of a node holds its predecessor,
-//! and the nearest node at each order of magnitude of the distance clockwise: its successor, and
-//! about log n fingers. Three rules build the ring and repair it:
+//! The node identifiers place the nodes on a ring. A node's *table* holds its predecessor and, for
+//! each power of two, the nearest node whose clockwise distance has that magnitude. These are its
+//! successor and about log n fingers. Three rules build the ring and repair it:
 //!
-//! 1. A node chooses its table from its connected peers, and tells them the table. Only nodes with
-//!    a session are named, so no dead node spreads.
-//! 2. A node dials each known node that would improve its table. It remembers and stores former
-//!    peers, so a partition heals and a restarted node returns without help.
-//! 3. A session ends when neither table needs it, and the peer is introduced to the node before it.
-//!    In each round a node also has itself introduced. This merges rings that interleave.
+//! 1. A node chooses its table from its connected peers, and sends the table to them. A table lists
+//!    only connected nodes, so entries for dead nodes do not propagate.
+//! 2. A node dials each known node that would improve its table. It persists its former peers, so
+//!    that a partition heals and a restarted node rejoins on its own.
+//! 3. A node closes a session that neither end's table needs, and introduces the peer to the node
+//!    that precedes the peer on the ring. In each round it also asks one peer to introduce the node
+//!    itself, which merges interleaved rings.
 //!
 //! The members and neighbors of a node are its connected peers.
 
@@ -29,12 +30,12 @@ use serde::{Deserialize, Serialize};
 
 const ROUND: Timer = Timer::Custom(0);
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// One node for each bit of a distance, and the predecessor.
+/// One node for each of the 64 bits of a distance, plus the predecessor.
 const MAX_TABLE: usize = 65;
 const MAX_PEERS: usize = 256;
 const MAX_KNOWN: usize = 2 * MAX_PEERS;
 const MAX_JOINS: usize = 8;
-/// A node is forgotten after this many dials in vain. They take about an hour.
+/// A known node is evicted after this many failed dials, which take about an hour.
 const MAX_DIALS: u32 = 120;
 
 type Table = Bounded<Member, MAX_TABLE>;
@@ -43,7 +44,7 @@ type Table = Bounded<Member, MAX_TABLE>;
 pub(crate) enum Message {
     /// The table of the sender.
     Table(Table),
-    /// Travels clockwise to the last node before this member.
+    /// Routed clockwise to the node that precedes this member, which then considers dialing it.
     Introduce(Member),
 }
 
@@ -69,31 +70,31 @@ pub(crate) struct Ring {
     left: Incarnation,
     peers: BTreeMap<NodeId, Peer>,
     table: BTreeSet<NodeId>,
-    /// Present and former peers, and nodes that would have improved the table.
+    /// Current and former peers, and nodes that would have improved the table.
     known: BTreeMap<NodeId, Known>,
     is_stored: bool,
     rounds: usize,
-    /// The course of a join is the same for every manager, so the library provides it.
+    /// Pending joins. The library provides this state machine, because every manager needs it.
     joining: Joining,
 }
 
 #[derive(Debug, Hash)]
 struct Peer {
     member: Member,
-    /// Its table, once that has arrived.
+    /// The peer's table, once it has arrived.
     table: Option<Table>,
 }
 
 #[derive(Debug, Hash)]
 struct Known {
     member: Member,
-    /// The dials since the node last sent a table.
+    /// The number of dials since the node last sent a table.
     dials: u32,
     next_dial: Instant,
 }
 
 impl Ring {
-    /// Creates the manager from the stored state. Every driver takes this function.
+    /// Creates the manager from the stored state. Every driver accepts this function as a factory.
     pub(crate) fn create(options: &NodeOptions) -> Result<Box<dyn Manager>, ConfigError> {
         let stored: Stored = match &options.snapshot {
             Some(snapshot) => snapshot.custom()?.unwrap_or_default(),
@@ -118,7 +119,7 @@ impl Ring {
         self.me.spec.id()
     }
 
-    /// The peers that lie on the ring. A node without an address does not: it can only dial.
+    /// The peers on the ring. A node without an address is not on it, because it cannot be dialed.
     fn on_ring(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, peer)| has_address(&peer.member)).map(|(node, _)| *node)
     }
@@ -129,13 +130,13 @@ impl Ring {
         is_new && choose(self.id(), self.table.iter().copied().chain([node])).contains(&node)
     }
 
-    /// Rule 1.
+    /// Rule 1: recomputes the table, and sends it to all peers if it has changed.
     fn update_table(&mut self, cx: &mut Context<'_>) {
         let table = choose(self.id(), self.on_ring());
         if table != self.table {
             self.table = table;
             let message = self.table_message();
-            // A send fails when the session is ending. The next session begins with a table.
+            // A send fails only on a closing session, and the next session starts with a table.
             self.peers.keys().for_each(|peer| _ = cx.send_custom(*peer, &message));
         }
     }
@@ -152,7 +153,7 @@ impl Ring {
         self.complete_joins(cx, from);
     }
 
-    /// Rule 2.
+    /// Rule 2: dials the member, with exponential backoff, if it would improve the table.
     fn consider(&mut self, cx: &mut Context<'_>, member: Member) {
         if !self.improves_table(&member) {
             return;
@@ -170,7 +171,7 @@ impl Ring {
     fn consider_all(&mut self, cx: &mut Context<'_>) {
         let known = self.known.values().map(|known| &known.member);
         let named = self.peers.values().filter_map(|peer| peer.table.as_deref()).flatten();
-        // The tables of peers come last, since their news is the latest.
+        // The peers' tables come last, so that their fresher entries win.
         let all = known.chain(named).map(|member| (member.spec.id(), member.clone()));
         let all: BTreeMap<NodeId, Member> = all.collect();
         all.into_values().for_each(|member| self.consider(cx, member));
@@ -197,7 +198,8 @@ impl Ring {
         self.is_stored &= self.known.remove(&node).is_none();
     }
 
-    /// Rule 3. Each hop is nearer to the member, so the way ends.
+    /// Rule 3: forwards an introduction toward the member's predecessor. Routing terminates,
+    /// because each hop is closer to the member.
     fn introduce(&mut self, cx: &mut Context<'_>, member: Member) {
         match self.next_hop(member.spec.id()) {
             Some(peer) => _ = cx.send_custom(peer, &Message::Introduce(member)),
@@ -229,7 +231,7 @@ impl Ring {
 
     fn admit(&self, peer: NodeId, known_as: Option<Incarnation>) -> Result<(), Refusal> {
         if known_as.is_some_and(|incarnation| incarnation <= self.left) {
-            // The peer has missed that this node left, and must not bring it back.
+            // The peer does not know that this node has left, and must not pull it back in.
             Err(Refusal::NotMember(self.left))
         } else if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&peer) {
             Err(Refusal::TooMany)
@@ -261,7 +263,7 @@ impl Ring {
             cx.change(Change::MembersChanged);
             cx.neighbor_down(node);
         }
-        // Rule 2 decides whether to dial again. A new session may have replaced this one already.
+        // Rule 2 decides whether to redial. Keep a new session that has already replaced this one.
         if !cx.is_connected(node) {
             cx.change(Change::Release { node, reason: CloseReason::NotWanted });
         }
@@ -273,7 +275,7 @@ impl Ring {
         self.consider_all(cx);
     }
 
-    /// The contact is stored first, so that a node that has joined finds its ring after a crash.
+    /// Completes the joins through `contact`. Persists it first, so that a join survives a crash.
     fn complete_joins(&mut self, cx: &mut Context<'_>, contact: NodeId) {
         if self.joining.is_through(contact) {
             self.store(cx);
@@ -315,7 +317,7 @@ impl Manager for Ring {
         let is_member = |node| self.peers.contains_key(&node);
         let result = match command {
             Command::Join(contact) => self.joining.join(cx, contact, is_member),
-            // These two answer the ticket themselves, now or later.
+            // These two reply to the ticket themselves, now or later.
             Command::SyncJoin { contact, deadline } => {
                 return self.joining.sync_join(cx, ticket, (contact, deadline), is_member);
             }
@@ -352,7 +354,7 @@ impl Manager for Ring {
                 self.on_peer_down(cx, instance.node, reason);
             }
             Change::NotMember { node, .. } => self.forget(node),
-            // The node has lost its state, and its clock has gone back.
+            // A peer knows a later incarnation: this node lost its state and its clock went back.
             Change::Outdated { refusal: Refusal::StaleIncarnation(known) }
                 if known >= self.me.incarnation =>
             {
@@ -416,9 +418,9 @@ impl Manager for Ring {
         Views { active: self.table.iter().copied().collect(), passive: passive.copied().collect() }
     }
 
-    /// The last peer before the node. Relayed messages take this way, in about log n hops.
+    /// The peer that most closely precedes `to`. Relayed messages arrive in about log n hops.
     fn next_hop(&self, to: NodeId) -> Option<NodeId> {
-        // The node itself is a whole turn away.
+        // Subtract 1, so that `to` itself counts as a full circle away.
         let left = |from: NodeId| distance(from, to).wrapping_sub(1);
         self.on_ring().min_by_key(|peer| left(*peer)).filter(|peer| left(*peer) < left(self.id()))
     }
@@ -443,7 +445,7 @@ fn has_address(member: &Member) -> bool {
     !member.spec.addresses().is_empty()
 }
 
-/// The best table that these nodes give.
+/// Chooses the best table for `me` from these nodes.
 fn choose(me: NodeId, nodes: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
     let mut nodes: Vec<NodeId> = nodes.collect();
     nodes.sort_by_key(|node| distance(me, *node));
@@ -452,8 +454,8 @@ fn choose(me: NodeId, nodes: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
     nodes.into_iter().chain(predecessor).collect()
 }
 
-/// Checks a settled ring against Chord's definition: finger k is the first node at or after the
-/// point 2^k ahead. Each node must have exactly the neighbors that it needs or that need it.
+/// Checks a converged ring against Chord's definition: finger k is the first node at least 2^k
+/// ahead. A node's neighbors must be exactly those in its table and those whose table lists it.
 pub(crate) fn check(nodes: &[&Node]) -> Result<(), String> {
     let ring = nodes.iter().filter(|node| !node.spec().addresses().is_empty());
     let ring: Vec<NodeId> = ring.map(|node| node.instance().node).collect();

@@ -1,5 +1,5 @@
-//! The baseline for calls: requests and replies over one bare TCP stream, written in whole batches.
-//! Each has a number by which its caller is found. There is no node, no process and no time limit.
+//! The baseline for calls: batched requests and replies over one bare TCP stream. A request ID
+//! matches each reply to its caller. There is no node, no process and no timeout.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +11,11 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 
-/// How many bytes are gathered before a write, and how many one read asks for.
+/// The size in bytes of a write batch, and of one read.
 const CHUNK: usize = 64 << 10;
-/// How many frames may wait to be written.
+/// The capacity of the write queue, in frames.
 const QUEUE: usize = 64;
-/// The length and the number of a frame, in bytes.
+/// The size in bytes of a frame's header, which holds its length and request ID.
 const HEADER: usize = 12;
 
 type Frame = (u64, Bytes);
@@ -49,30 +49,30 @@ impl Bare {
 
     pub(crate) async fn call(&self, payload: Bytes) -> Bytes {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let (tell, told) = oneshot::channel();
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(number, tell);
+        let (reply_sender, reply_receiver) = oneshot::channel();
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(number, reply_sender);
         self.queue.send((number, payload)).await.expect("the stream is open");
-        told.await.expect("the stream is open")
+        reply_receiver.await.expect("the stream is open")
     }
 }
 
-/// Answers every request with its own payload, from a separate task.
+/// Echoes the payload of every request, from a separate task.
 pub(crate) async fn serve(listener: TcpListener) {
     while let Ok((stream, _)) = listener.accept().await {
         stream.set_nodelay(true).expect("a TCP stream");
         let (from, to) = stream.into_split();
         let (queue, queued) = mpsc::channel(QUEUE);
-        let (hand, mut handed) = mpsc::channel::<Frame>(QUEUE);
+        let (request_sender, mut request_receiver) = mpsc::channel::<Frame>(QUEUE);
         tokio::spawn(write(to, queued));
         tokio::spawn(async move {
-            while let Some(request) = handed.recv().await {
+            while let Some(request) = request_receiver.recv().await {
                 if queue.send(request).await.is_err() {
                     return;
                 }
             }
         });
         tokio::spawn(read(from, async move |frame| {
-            let _ = hand.send(frame).await;
+            let _ = request_sender.send(frame).await;
         }));
     }
 }

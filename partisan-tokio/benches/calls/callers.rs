@@ -1,4 +1,4 @@
-//! Callers in a closed loop: each makes its next call when the last one is answered.
+//! Closed-loop callers: each makes its next call when the previous one returns.
 
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,13 @@ pub(crate) const BATCH: u64 = 32;
 /// One measurement of throughput and latency.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// Calls a second.
+    /// Calls per second.
     pub(crate) rate: f64,
     pub(crate) latency: Latency,
 }
 
-/// Runs this many callers, each in a task of its own. `caller` creates the loop of one, which is
-/// [`time_calls`] up to the given deadline.
+/// Runs `callers` tasks concurrently. `caller` creates the future of one task, which should run
+/// [`time_calls`] until the given deadline.
 pub(crate) fn run<F>(
     runtime: &Runtime,
     callers: usize,

@@ -1,7 +1,7 @@
 //! Compares reliable and compressed messages with plain ones.
 //!
-//! Each sender sends its next message when the last one is queued (plain) or acknowledged. Plain
-//! messages count when they have arrived, so that filling a queue does not count as speed.
+//! Each sender sends its next message when the previous one is queued (plain) or acknowledged.
+//! Plain messages count only on arrival, so that filling a queue does not count as throughput.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,21 +23,21 @@ const COMPRESSED: &str = "compressed";
 
 /// How a message is sent.
 #[derive(Clone, Copy, Debug)]
-enum How {
+enum Mode {
     Plain,
     Compressed,
     Acknowledged,
     Causal,
-    /// Acknowledged, with up to a thousand messages of each sender on their way.
+    /// Acknowledged and pipelined, with up to 1,000 messages in flight per sender.
     Handles,
-    /// The same in causal order.
+    /// As `Handles`, in causal order.
     CausalHandles,
 }
 
-impl How {
-    /// How many messages are sent between two looks at the clock. A look takes a fifth of the time of
-    /// a plain message, but nothing beside a round trip.
-    const fn between_looks(self) -> u64 {
+impl Mode {
+    /// How many messages to send per clock read. A read costs a fifth of a plain send, but is
+    /// negligible compared with a round trip.
+    const fn sends_per_clock_read(self) -> u64 {
         if matches!(self, Self::Acknowledged | Self::Causal) { 1 } else { 16 }
     }
 
@@ -47,22 +47,22 @@ impl How {
 }
 
 /// The columns of the table. The first one is the baseline.
-const ALL: [(&str, How); 6] = [
-    ("plain", How::Plain),
-    ("compressed", How::Compressed),
-    ("acknowledged", How::Acknowledged),
-    ("causal", How::Causal),
-    ("handles", How::Handles),
-    ("causal handles", How::CausalHandles),
+const ALL: [(&str, Mode); 6] = [
+    ("plain", Mode::Plain),
+    ("compressed", Mode::Compressed),
+    ("acknowledged", Mode::Acknowledged),
+    ("causal", Mode::Causal),
+    ("handles", Mode::Handles),
+    ("causal handles", Mode::CausalHandles),
 ];
 
-/// How many messages of this size each sender has on their way.
-fn on_their_way(senders: usize, size: usize) -> usize {
-    // All together stay below `delivery.max_outstanding` and `max_outstanding_bytes`.
+/// How many messages of this size each sender keeps in flight.
+fn max_in_flight(senders: usize, size: usize) -> usize {
+    // The total must stay below `delivery.max_outstanding` and `max_outstanding_bytes`.
     ((32 << 20) / size).min(1 << 15).div_ceil(senders).min(1_000)
 }
 
-/// The configuration that both nodes need for this.
+/// The configuration of both nodes.
 pub(crate) fn config(lanes: u8) -> Config {
     let channel = |name, compression| {
         let name = ChannelName::new(name).expect("a legal name");
@@ -91,7 +91,8 @@ pub(crate) fn deliveries(plan: &Plan, bench: &Bench) {
     let mut table = Table::start("Messages a second; ratios are to plain ones");
     for size in plan.arguments.series("--size", &SIZES) {
         for senders in plan.arguments.series("--callers", &[1, 16, 256]) {
-            let rounds = plan.measure(|| ALL.map(|(_, how)| rate(plan, bench, how, senders, size)));
+            let rounds =
+                plan.measure(|| ALL.map(|(_, mode)| rate(plan, bench, mode, senders, size)));
             let mut cells = vec![figure("bytes", 0, size), figure("senders", 0, senders)];
             for (column, (name, _)) in ALL.iter().enumerate() {
                 let rate = rounds.median(|round| round[column]);
@@ -103,8 +104,8 @@ pub(crate) fn deliveries(plan: &Plan, bench: &Bench) {
     }
 }
 
-/// The number of messages that arrived in a second.
-fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f64 {
+/// Measures the throughput, in messages received per second.
+fn rate(plan: &Plan, bench: &Bench, mode: Mode, senders: usize, size: usize) -> f64 {
     let began = Instant::now();
     let before = bench.arrived.load(Ordering::Relaxed);
     let until = began + plan.time;
@@ -116,23 +117,24 @@ fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f6
             // About as compressible as text.
             let payload: Bytes = (0..size).map(|at| b"plain words "[at % 12]).collect();
             running.spawn(async move {
-                let message = SendReliable { label: how.label(), ..SendReliable::new(to, payload) };
+                let message =
+                    SendReliable { label: mode.label(), ..SendReliable::new(to, payload) };
                 let mut sent = 0_u64;
-                let mut begun = VecDeque::new();
-                let window = on_their_way(senders, size);
-                while !sent.is_multiple_of(how.between_looks()) || Instant::now() < until {
-                    if let How::Handles | How::CausalHandles = how {
+                let mut in_flight = VecDeque::new();
+                let window = max_in_flight(senders, size);
+                while !sent.is_multiple_of(mode.sends_per_clock_read()) || Instant::now() < until {
+                    if let Mode::Handles | Mode::CausalHandles = mode {
                         let message = message.clone();
-                        begun.push_back(client.begin_reliable(message).await.expect("runs"));
-                        if begun.len() == window {
-                            begun.pop_front().expect("it is full").await.expect("arrives");
+                        in_flight.push_back(client.begin_reliable(message).await.expect("runs"));
+                        if in_flight.len() == window {
+                            in_flight.pop_front().expect("it is full").await.expect("arrives");
                         }
                     } else {
-                        send(&client, how, &message).await;
+                        send(&client, mode, &message).await;
                     }
                     sent += 1;
                 }
-                for delivery in begun {
+                for delivery in in_flight {
                     delivery.await.expect("arrives");
                 }
                 sent
@@ -146,11 +148,11 @@ fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f6
     sent as f64 / began.elapsed().as_secs_f64()
 }
 
-async fn send(client: &Node, how: How, message: &SendReliable) {
+async fn send(client: &Node, mode: Mode, message: &SendReliable) {
     let plain = SendOptions::default();
-    let options = match how {
-        How::Plain => plain,
-        How::Compressed => plain.channel(client.channel(COMPRESSED).expect("configured")),
+    let options = match mode {
+        Mode::Plain => plain,
+        Mode::Compressed => plain.channel(client.channel(COMPRESSED).expect("configured")),
         _ => return client.send_reliable(message.clone()).await.expect("acknowledged"),
     };
     client.send_bytes(message.to, message.payload.clone(), &options).await.expect("connected");

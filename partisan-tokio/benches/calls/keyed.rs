@@ -1,6 +1,6 @@
-//! Measures keyed servers. A call by key is compared with a call to the same server by its
-//! identifier, through a handle that the caller keeps. The table of growth starts, calls and moves
-//! 10,000 and 100,000 servers.
+//! Measures keyed servers. The first table compares a call by key with a call to the same server
+//! through a handle to its process ID. The scaling table starts, calls and rebalances 10,000 and
+//! 100,000 servers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,10 +19,10 @@ use crate::harness::{
 };
 
 const LEASE: Duration = Duration::from_secs(2);
-/// The callers in the table of growth.
+/// The number of concurrent callers for the scaling table.
 const CALLERS: usize = 64;
 
-/// Answers with its identifier.
+/// Replies with its process ID.
 #[derive(Debug)]
 struct Room;
 
@@ -49,7 +49,7 @@ impl GenServer for Room {
     }
 }
 
-/// Two nodes that both run servers. The first one votes, and makes all calls.
+/// Two nodes that both host keyed servers. The first is the only voter, and makes all calls.
 struct Pair {
     here: Runtime,
     there: Runtime,
@@ -57,7 +57,7 @@ struct Pair {
     rooms: [Keyed<Room>; 2],
 }
 
-/// How a caller names its server.
+/// How a caller addresses its server.
 #[derive(Clone)]
 enum Address {
     Key(Keyed<Room>, String),
@@ -67,7 +67,7 @@ enum Address {
 /// One measurement of calls.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
-    /// Calls a second.
+    /// Calls per second.
     rate: f64,
     /// The CPU time of one call in nanoseconds.
     cpu: f64,
@@ -92,7 +92,7 @@ impl Pair {
         Self { here, there, nodes, rooms }
     }
 
-    /// Waits until the voter votes. Returns a key whose server runs on this node, and that server.
+    /// Finds a key whose server runs on `node`, and that server. Waits for the voter's startup.
     fn key_on(&self, node: &Node) -> (String, ProcessId) {
         let call = |key: String| {
             let server = self.here.block_on(self.rooms[0].call_with(&key, &(), TIMEOUT));
@@ -140,7 +140,7 @@ impl Pair {
         });
     }
 
-    /// Stops the second node. Returns when it has no shards.
+    /// Shuts the second node down, and waits until it has handed off all its shards.
     fn hand_over(&self) {
         let leaving = self.nodes[1].clone();
         self.there.spawn(async move { leaving.shutdown().await });
@@ -180,13 +180,13 @@ pub(super) fn growth() {
     let keys = |count| (0..count).map(|number| format!("room {number}")).collect::<Arc<[_]>>();
     let sizes = [10_000, 100_000].map(|count| (Pair::start(), keys(count)));
     for (pair, _) in &sizes {
-        // A thousand keys open nearly all shards, whose cost does not grow.
+        // Warm-up: a thousand keys start nearly all shards, which are a fixed cost.
         pair.key_on(&pair.nodes[1]);
         pair.call_each(&(0..1_000).map(|number| format!("first {number}")).collect());
     }
     let mut table =
         Table::start("Keys on two nodes: CPU time in ms (time on the clock), and memory in MB");
-    // Both sizes take each step in turn, so that neither gets memory that the other has freed.
+    // The two sizes alternate, so that neither reuses memory that the other has freed.
     let mut step = |name: &str, step: fn(&Pair, &Arc<[String]>)| {
         let [small, large] = sizes.each_ref().map(|(pair, keys)| {
             let began = Instant::now();

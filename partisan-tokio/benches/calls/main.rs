@@ -6,9 +6,8 @@
 //!
 //! Two nodes run in one process, each on its own runtime with one thread, connected by loopback
 //! TCP. The bare stream (`bare.rs`) connects the same two runtimes. *Process* is `Node::call_bytes`
-//! to a process that answers with the request's payload. *Function* is `Node::rpc_bytes` to a
-//! function that does the same. The three take turns in every round, and the numbers are medians of the
-//! rounds.
+//! to a process that echoes the request's payload. *Function* is `Node::rpc_bytes` to a function
+//! that does the same. Each round measures all three, and the results are medians over the rounds.
 //!
 //! `docs/performance.md` has the figures.
 
@@ -38,7 +37,7 @@ const ECHO: &str = "echo";
 /// The sizes of payloads in bytes.
 const SIZES: [usize; 3] = [64, 1 << 10, 64 << 10];
 
-/// Both nodes, and the other servers.
+/// Both nodes, the echo process, and the bare baseline.
 struct Bench {
     here: Runtime,
     // Kept because its tasks run only as long as it exists.
@@ -93,7 +92,7 @@ fn main() {
     }
 }
 
-/// Answers each request with its own payload.
+/// Echoes the payload of each request.
 async fn echo(mut process: Process) {
     while let Some(input) = process.receive().await {
         if let Input::Request(request) = input {
@@ -103,8 +102,8 @@ async fn echo(mut process: Process) {
     }
 }
 
-/// Ends with the first message.
-async fn ends(mut process: Process) {
+/// A process that exits on its first message.
+async fn exit_on_message(mut process: Process) {
     process.receive().await;
 }
 
@@ -202,13 +201,13 @@ fn monitors(plan: &Plan, bench: &Bench) {
         for _ in 0..plan.rounds {
             let mut spawned = Vec::new();
             for _ in 0..COUNT {
-                spawned.push(bench.server.spawn(ends).await.expect("room for all"));
+                spawned.push(bench.server.spawn(exit_on_message).await.expect("room for all"));
             }
             let began = Instant::now();
             for process in &spawned {
                 watcher.monitor(*process).await;
             }
-            watched(&bench.server, spawned[COUNT - 1]).await;
+            await_monitor(&bench.server, spawned[COUNT - 1]).await;
             set_up.push(began.elapsed() / COUNT as u32);
             for process in spawned {
                 let began = Instant::now();
@@ -233,7 +232,7 @@ fn monitors(plan: &Plan, bench: &Bench) {
     println!("  a bare round trip: p50 {:.0}, p99 {:.0}; ratio {ratio:.2}", bare.p50, bare.p99);
 }
 
-async fn watched(server: &Node, process: ProcessId) {
+async fn await_monitor(server: &Node, process: ProcessId) {
     loop {
         let info = server.process_info(process).await.expect("the node runs");
         if info.is_some_and(|info| info.watched_by > 0) {

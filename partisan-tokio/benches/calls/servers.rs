@@ -1,6 +1,6 @@
-//! Measures calls to a `GenServer` on the same node and on the other one. The baseline is a bare
-//! tokio task that answers over an mpsc channel, with a oneshot channel for each call. Also
-//! measures the engine of state machines.
+//! Measures calls to a local and to a remote `GenServer`. The baseline is a bare tokio task that
+//! receives over an mpsc channel and replies over a oneshot channel. Also measures the
+//! `gen_statem` engine.
 
 use std::time::{Duration, Instant};
 
@@ -46,14 +46,14 @@ impl GenServer for Sum {
 
 type Bare = mpsc::Sender<(u64, oneshot::Sender<u64>)>;
 
-/// What answers the calls.
+/// The target of the calls.
 #[derive(Clone)]
-enum Answers {
+enum Callee {
     Server(ServerHandle<Sum>),
     Bare(Bare),
 }
 
-impl Answers {
+impl Callee {
     async fn call(&self) {
         match self {
             Self::Server(server) => _ = server.call(&1).await.expect("an answer"),
@@ -66,18 +66,18 @@ impl Answers {
     }
 }
 
-fn run(bench: &Bench, answers: &Answers, callers: usize, time: Duration) -> Sample {
+fn run(bench: &Bench, callee: &Callee, callers: usize, time: Duration) -> Sample {
     callers::run(&bench.here, callers, time, |deadline| {
-        let answers = answers.clone();
-        async move { time_calls(deadline, || answers.call()).await }
+        let callee = callee.clone();
+        async move { time_calls(deadline, || callee.call()).await }
     })
 }
 
 fn bare(bench: &Bench) -> Bare {
-    let (bare, mut asked) = mpsc::channel::<(u64, oneshot::Sender<u64>)>(1_024);
+    let (bare, mut requests) = mpsc::channel::<(u64, oneshot::Sender<u64>)>(1_024);
     bench.here.spawn(async move {
         let mut sum = 0;
-        while let Some((more, reply)) = asked.recv().await {
+        while let Some((more, reply)) = requests.recv().await {
             sum += more;
             let _ = reply.send(sum);
         }
@@ -93,7 +93,7 @@ pub(super) fn servers(plan: &Plan, bench: &Bench) {
     let here = start(&bench.client).expect("room for one");
     let there = start(&bench.server).expect("room for one");
     let there = bench.client.server(there.reference().clone());
-    let all = [Answers::Server(here), Answers::Server(there), Answers::Bare(bare(bench))];
+    let all = [Callee::Server(here), Callee::Server(there), Callee::Bare(bare(bench))];
     let mut table =
         Table::start("Servers: calls a second, and what one takes in us; bare is mpsc and oneshot");
     for callers in [1, 16, 64] {
@@ -113,7 +113,7 @@ pub(super) fn servers(plan: &Plan, bench: &Bench) {
     }
 }
 
-/// Changes its state with an event, sets a timeout in each state, and postpones some events.
+/// A state machine that toggles its state, sets a state timeout, and postpones some events.
 #[derive(Debug)]
 struct Pendulum;
 

@@ -1,4 +1,4 @@
-//! Compares the method of a typed interface with the same call as a hand-written self-describing enum.
+//! Compares a typed interface's method with the same call as a hand-written self-describing enum.
 
 use std::time::{Duration, Instant};
 
@@ -31,13 +31,13 @@ pub(super) fn calls(plan: &Plan, bench: &Bench) {
     }
 }
 
-/// Starts a server on `host`, and returns the client's handle of it.
+/// Starts a server on `host`, and returns a handle to it on the client node.
 fn start<S: AsyncServer>(bench: &Bench, host: &Node, server: S) -> ServerHandle<S> {
     let started = bench.here.block_on(host.start_async_server(server)).expect("the node runs");
     bench.client.server(started.reference().clone())
 }
 
-/// Both take turns, so that other load on the machine affects them equally.
+/// Measures both forms back to back, so that other load on the machine affects them equally.
 async fn compare(
     typed: ServerHandle<Typed>,
     by_hand: ServerHandle<ByHand>,

@@ -10,20 +10,20 @@ use crate::operations::REPETITIONS;
 /// Makes the program run the operation whose name follows.
 pub(crate) const RUN_FLAG: &str = "--run";
 
-/// Atomic read-modify-write instructions and clock reads have columns of their own, because each takes
+/// Atomic read-modify-write instructions and clock reads have separate columns, because each takes
 /// as long as dozens of other instructions.
 pub(crate) const COLUMNS: [&str; 5] =
     ["instructions", "atomics", "allocations", "wake-ups", "clock reads"];
 
-/// The mean of one operation for each of the [`COLUMNS`].
+/// The mean count per operation for each of the [`COLUMNS`].
 pub(crate) type Counts = [f64; COLUMNS.len()];
 
 const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 /// Tokio calls this through a vtable for each poll of a task, so it is never inlined.
 const TASK_POLL: &str = "tokio::runtime::task::raw::poll";
 
-/// Makes callgrind move its counts so far to another file. `--toggle-collect` would not do, because
-/// callgrind counts calls even while it collects nothing else.
+/// Makes callgrind dump the warm-up counts to a separate file. `--toggle-collect` would not work,
+/// because callgrind counts calls even while collection is off.
 #[inline(never)]
 pub(crate) fn start_counting() {
     std::hint::black_box(());
@@ -57,7 +57,7 @@ fn parse(profile: &str) -> Option<[u64; COLUMNS.len()]> {
         instructions.parse().ok()?,
         atomics.parse().ok()?,
         calls_of(profile, &ALLOCATORS),
-        // Without any, the function was renamed or the symbols were stripped.
+        // Zero polls mean that tokio renamed the function, or that the symbols were stripped.
         Some(calls_of(profile, &[TASK_POLL])).filter(|polls| *polls > 0)?,
         calls_of(profile, &["clock_gettime"]),
     ])

@@ -1,8 +1,8 @@
-//! Virtual time for the whole program, by replacing two functions of the C library.
+//! Gives the whole program virtual time, by overriding two functions of the C library.
 //!
-//! Code runs about fifty times slower under callgrind. On a real clock, keyed servers would seem to block
-//! their thread and be throttled, and the share of timers would depend on the machine's load. Pausing
-//! tokio's clock is not enough, because leases read the system's clocks.
+//! Code runs about fifty times slower under callgrind. With a real clock, keyed servers would seem
+//! to block their thread and be throttled, and the share of timer work would depend on the
+//! machine's load. Pausing tokio's clock is not enough, because leases read the system clocks.
 
 use std::ffi::{c_int, c_void};
 use std::ptr;
@@ -10,10 +10,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
-/// Time passes while the nodes are busy, too.
+/// Each clock read advances the time, so that it also passes while the nodes are busy.
 const NANOS_PER_READ: u64 = 100;
 
-/// All clocks show this time, which must also be a plausible time of day.
+/// The time of all clocks. It must also be a plausible wall-clock time.
 static NOW_NANOS: AtomicU64 = AtomicU64::new(1_800_000_000 * NANOS_PER_SECOND);
 
 #[repr(C)]
@@ -44,7 +44,7 @@ unsafe extern "C" fn clock_gettime(_clock: c_int, time: *mut Timespec) -> c_int 
     0
 }
 
-/// A wait takes virtual time only if it times out.
+/// Advances the virtual time by the timeout if the wait times out.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(
     epoll: c_int,
@@ -61,7 +61,8 @@ unsafe extern "C" fn epoll_wait(
 }
 
 fn advance(nanos: u64) -> u64 {
-    // `fetch_add` would count as an atomic instruction of the operation, and only one thread runs nodes.
+    // Not `fetch_add`, because it would count as one of the operation's atomic instructions. Only
+    // one thread runs nodes, so a load and a store suffice.
     let now = NOW_NANOS.load(Relaxed) + nanos;
     NOW_NANOS.store(now, Relaxed);
     now

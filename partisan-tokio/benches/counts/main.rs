@@ -1,16 +1,18 @@
-//! Counts the work of common operations, and fails if one takes a tenth more than `recorded.txt` says.
+//! Counts the instructions, allocations and other costs of common operations. Fails if a count
+//! exceeds its value in `recorded.txt` by more than 10%.
 //!
 //! ```sh
 //! cargo bench -p partisan-tokio --no-default-features --bench counts
 //! ```
 //!
-//! It needs 64-bit Linux and valgrind. `-- --only TEXT` selects the operations whose names contain the
-//! text, and `-- --record` stores their counts. Each run leaves a profile for `callgrind_annotate` in
-//! `target/tmp`.
+//! It needs 64-bit Linux and valgrind. `-- --only TEXT` selects the operations whose names contain
+//! the text, and `-- --record` stores their counts. Each run leaves a profile for
+//! `callgrind_annotate` in `target/tmp`.
 //!
-//! For each operation the program runs itself under callgrind. All nodes share one thread and a virtual
-//! clock, and talk over loopback TCP, so the counts include both ends and do not depend on the machine's
-//! load. They leave out the kernel, cache misses and contention, which the other benchmarks measure.
+//! For each operation the program runs itself under callgrind. All nodes share one thread and a
+//! virtual clock, and communicate over loopback TCP, so the counts include both ends and do not
+//! depend on the machine's load. They exclude the kernel, cache misses and contention, which the
+//! other benchmarks measure.
 
 mod callgrind;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
@@ -33,9 +35,9 @@ use harness::Arguments;
 use operations::OPERATIONS;
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/counts/recorded.txt");
-/// The factor by which a count may exceed its record.
+/// The factor by which a count may exceed its recorded value.
 const MAX_GROWTH: f64 = 1.1;
-/// A smaller difference is no regression. Counts near zero come from batches and timers.
+/// A smaller increase is not a regression, because batches and timers cause counts near zero.
 const MIN_DIFFERENCE: f64 = 0.05;
 
 fn main() -> ExitCode {
@@ -70,23 +72,23 @@ fn compare(program: &Path, only: &str, is_recording: bool) -> Result<(), Box<dyn
     }
     let text = fs::read_to_string(RECORDED)?;
     let mut recorded: BTreeMap<_, _> = text.lines().filter_map(parse_row).collect();
-    let mut complaints = Vec::new();
+    let mut failures = Vec::new();
     let heading = format_row("operation", COLUMNS.map(String::from));
     print!("{heading}");
     for name in names.into_iter().filter(|name| name.contains(only)) {
         let counts = callgrind::count(program, name)?;
         print!("{}", format_counts(name, counts));
         match recorded.insert(name, counts) {
-            Some(before) => complaints.extend(regressions(name, before, counts)),
-            None => complaints.push(format!("{name}: no recorded counts")),
+            Some(before) => failures.extend(regressions(name, before, counts)),
+            None => failures.push(format!("{name}: no recorded counts")),
         }
     }
     if is_recording {
         let rows = names.iter().filter_map(|name| Some(format_counts(name, *recorded.get(name)?)));
         fs::write(RECORDED, heading + &rows.collect::<String>())?;
-    } else if !complaints.is_empty() {
+    } else if !failures.is_empty() {
         let advice = "counts have grown; remove the cause, or accept them with `-- --record`";
-        return Err(format!("{advice}\n  {}", complaints.join("\n  ")).into());
+        return Err(format!("{advice}\n  {}", failures.join("\n  ")).into());
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ pub(crate) const OPERATIONS: [(&str, Prepare); 13] = [
 ];
 
 thread_local! {
-    /// How many arrivals the present round still expects.
+    /// How many arrivals the current round still expects.
     static OUTSTANDING: Cell<usize> = const { Cell::new(0) };
 }
 static ROUND_ENDED: Notify = Notify::const_new();
@@ -68,7 +68,7 @@ impl Round {
         Self { start: Box::new(move || drop(tokio::spawn(send_all()))), arrivals }
     }
 
-    /// Each caller is a task, which passes its number to `call`.
+    /// Spawns a task per caller, which passes its index to `call`.
     fn of_calls<F>(callers: usize, call: impl Fn(usize) -> F + Copy + Send + 'static) -> Self
     where
         F: Future<Output = ()> + Send,
@@ -95,7 +95,7 @@ impl Round {
 pub(crate) fn run(name: &str) {
     let (_, prepare) = OPERATIONS.iter().find(|(it, _)| *it == name).expect("a known operation");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = keep(runtime.expect("a runtime starts"));
+    let runtime = leak(runtime.expect("a runtime starts"));
     let round = runtime.block_on(prepare());
     // The first round starts servers, and grows tables and buffers.
     runtime.block_on(round.run());
@@ -120,7 +120,7 @@ async fn message() -> Round {
 }
 
 async fn gen_server_call() -> Round {
-    let server = keep(cluster(1).await[0].start_server(Echo).await.expect("the node runs"));
+    let server = leak(cluster(1).await[0].start_server(Echo).await.expect("the node runs"));
     Round::of_calls(CALLERS, move |_| async move {
         server.call(&NUMBER).await.expect("a reply");
     })
@@ -151,21 +151,21 @@ async fn typed_call() -> Round {
 async fn keyed_call(nodes: usize, create: fn() -> AsyncEcho) -> Round {
     let nodes = cluster(nodes).await;
     let voters = LeaseOptions::new(&[nodes[0].name()]).length(Duration::from_secs(2));
-    let leases = keep(nodes[0].leases(voters).await.expect("the node runs"));
+    let leases = leak(nodes[0].leases(voters).await.expect("the node runs"));
     let options = KeyedOptions::new("rooms").expect("a legal name");
     let host = Keyed::start(leases, options.clone(), move |_| create()).await;
-    let mut rooms = keep(host.expect("a new kind"));
+    let mut rooms = leak(host.expect("a new kind"));
     if let [_, client] = nodes {
-        rooms = keep(Keyed::client(client, options).await.expect("a new kind"));
+        rooms = leak(Keyed::client(client, options).await.expect("a new kind"));
     }
-    let keys = keep(Vec::from_iter((0..CALLERS).map(|number| format!("room {number}"))));
+    let keys = leak(Vec::from_iter((0..CALLERS).map(|number| format!("room {number}"))));
     rooms.call_with(&keys[0], &NUMBER, TIMEOUT).await.expect("the voter begins to vote");
     Round::of_calls(CALLERS, move |caller| async move {
         rooms.call(&keys[caller], &NUMBER).await.expect("a reply");
     })
 }
 
-/// The topics take turns. Each has one subscriber, which is a task on the other node.
+/// Publishes to the topics round-robin. Each has one subscriber, a task on the other node.
 async fn publication() -> Round {
     let nodes = cluster(2).await;
     let mut topics = Vec::new();
@@ -181,7 +181,7 @@ async fn publication() -> Round {
         });
         topics.push(nodes[0].topic::<String>(&name).await.expect("the server starts"));
     }
-    let topics = keep(topics);
+    let topics = leak(topics);
     Round::new(1, move || async move {
         let message = String::from(MESSAGE);
         for topic in topics.iter().cycle().take(REPETITIONS) {
@@ -219,7 +219,7 @@ async fn stream() -> Round {
         }
     });
     let writer = nodes[0].open_stream((nodes[1].id(), name), &(), CallOptions::default()).await;
-    let writer = keep(Mutex::new(writer.expect("accepted")));
+    let writer = leak(Mutex::new(writer.expect("accepted")));
     Round::new(STREAM_WRITE, move || async move {
         let mut writer = writer.lock().await;
         for _ in 0..REPETITIONS {
@@ -229,15 +229,15 @@ async fn stream() -> Round {
     })
 }
 
-/// Starts a server on the first node, and returns the last node's handle of it.
+/// Starts a server on the first node, and returns a handle to it on the last node.
 async fn async_server<S: AsyncServer>(nodes: usize, server: S) -> &'static ServerHandle<S> {
     let cluster = cluster(nodes).await;
     let started = cluster[0].start_async_server(server).await.expect("the node runs");
-    keep(cluster[nodes - 1].server(started.reference().clone()))
+    leak(cluster[nodes - 1].server(started.reference().clone()))
 }
 
 async fn cluster(size: usize) -> &'static [Node] {
-    let cluster = keep(LocalCluster::start(size).await.expect("free ports"));
+    let cluster = leak(LocalCluster::start(size).await.expect("free ports"));
     cluster.join_all(TIMEOUT).await.expect("the nodes meet");
     for node in cluster.nodes() {
         await_peers(node, size - 1).await;
@@ -257,7 +257,7 @@ fn on_arrivals(count: usize) {
     }
 }
 
-/// Tasks borrow what they share, so that the benchmark adds no reference counting of its own.
-fn keep<T>(value: T) -> &'static T {
+/// Leaks a value so that tasks can borrow it, because reference counting would add to the counts.
+fn leak<T>(value: T) -> &'static T {
     Box::leak(Box::new(value))
 }

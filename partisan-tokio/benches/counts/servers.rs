@@ -1,4 +1,4 @@
-//! Servers that answer a number with the same number.
+//! Servers that echo a number.
 
 use partisan_tokio::behaviour::{ActorContext, CallResult, Caller, GenServer, Next};
 use partisan_tokio::prelude::*;

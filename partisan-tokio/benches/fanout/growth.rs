@@ -1,7 +1,7 @@
-//! The time and the memory at ten times as many topics, and at ten times as many members.
+//! Measures how CPU time and memory scale with ten times as many topics, or group members.
 //!
-//! Each size runs in a process of its own, since an allocator keeps memory that was freed. There are
-//! two nodes, and the figures are those of both together.
+//! Each size runs in a separate process, because the allocator retains freed memory. There are two
+//! nodes, and the results are their total.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -16,13 +16,13 @@ use crate::harness::{Plan, Table, figure, run_on, text};
 
 /// The option with which this program runs itself. The kind and the count follow it.
 pub(crate) const ONE_SIZE: &str = "--one-size";
-/// The kinds, each with its larger count.
+/// The scenarios, each with the larger of its two sizes.
 const KINDS: [(&str, usize); 2] = [("topics", 100_000), ("members", 65_000)];
-/// How many requests are under way at a time.
-const AT_ONCE: usize = 64;
+/// The maximum number of requests in flight.
+const MAX_IN_FLIGHT: usize = 64;
 /// How many messages the whole group gets.
 const MESSAGES: usize = 10;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn growth(plan: &Plan) {
     for (kind, count) in KINDS {
@@ -30,7 +30,7 @@ pub(crate) fn growth(plan: &Plan) {
         let small_count = large_count / 10;
         let mut table =
             Table::start("Growth: the CPU time of each step in ms, and the memory in MB");
-        let [small, large] = [small_count, large_count].map(|count| run_alone(kind, count));
+        let [small, large] = [small_count, large_count].map(|count| run_in_child(kind, count));
         for ((step, small), (_, large)) in small.iter().zip(large) {
             table.row(&[
                 text(kind, 30, step),
@@ -42,8 +42,8 @@ pub(crate) fn growth(plan: &Plan) {
     }
 }
 
-/// Returns the figure of each step.
-fn run_alone(kind: &str, count: usize) -> Vec<(String, f64)> {
+/// Runs one size in a child process, and returns each step's name and result.
+fn run_in_child(kind: &str, count: usize) -> Vec<(String, f64)> {
     let mut program = Command::new(std::env::current_exe().expect("this program has a path"));
     let output = program.args(["--bench", ONE_SIZE, kind, &count.to_string()]).output();
     let output = output.expect("this program starts");
@@ -55,7 +55,7 @@ fn run_alone(kind: &str, count: usize) -> Vec<(String, f64)> {
     String::from_utf8_lossy(&output.stdout).lines().filter_map(parse).collect()
 }
 
-/// Prints a line for each step.
+/// Runs one size in this process, and prints a line for each step.
 pub(crate) fn one_size(kind: &str, count: usize) {
     let bench = Bench::start(1);
     let here = bench.receivers[0].clone();
@@ -64,7 +64,7 @@ pub(crate) fn one_size(kind: &str, count: usize) {
         "topics" => run_on(&bench.there, topics(here, there, count)),
         _ => run_on(&bench.there, members(here, there, count)),
     }
-    // To stop the nodes is no part of the measurement.
+    // Exit at once, because the shutdown of the nodes is not measured.
     std::process::exit(0);
 }
 
@@ -80,7 +80,7 @@ async fn topics(here: Node, there: Node, count: usize) {
         let topic = topic(&here, number);
         async { topic.await.subscribe().await.expect("room for all") }
     };
-    let subscribing = stream::iter(0..count).map(subscribe).buffered(AT_ONCE);
+    let subscribing = stream::iter(0..count).map(subscribe).buffered(MAX_IN_FLIGHT);
     let mut subscribers: Vec<_> = step("subscribe", subscribing.collect()).await;
     step("publish to each, and confirm", async {
         for number in 0..count {
@@ -89,7 +89,7 @@ async fn topics(here: Node, there: Node, count: usize) {
         for (number, subscriber) in subscribers.iter_mut().enumerate() {
             assert_eq!(subscriber.recv().await, Some(TopicEvent::Message(number)));
         }
-        // The servers confirm the last publication of each topic after a pause.
+        // Wait for the delayed acknowledgment of each topic's last publication.
         tokio::time::sleep(Duration::from_secs(3) + Duration::from_micros(40) * count as u32).await;
     })
     .await;
@@ -103,38 +103,39 @@ async fn topics(here: Node, there: Node, count: usize) {
 
 /// All members of one group run `here`, and have a value.
 async fn members(here: Node, there: Node, count: usize) {
-    let near = &group(&here).await;
-    let far = &group(&there).await;
-    let followed = far.follow().await.expect("room for one");
+    let local = &group(&here).await;
+    let remote = &group(&there).await;
+    let followed = remote.follow().await.expect("room for one");
     let before = memory();
     let join = |number: usize| {
         let here = &here;
         async move {
             let member = here.attach(SpawnOptions::default()).await.expect("room for all");
-            near.join_with(member.id(), &number).await.expect("room for all");
+            local.join_with(member.id(), &number).await.expect("room for all");
             member
         }
     };
     let mut members = step("join, followed by another node", async {
-        let members: Vec<_> = stream::iter(0..count).map(join).buffered(AT_ONCE).collect().await;
+        let members: Vec<_> =
+            stream::iter(0..count).map(join).buffered(MAX_IN_FLIGHT).collect().await;
         until(|| followed.borrow().len() == count).await;
         members
     })
     .await;
     step("pick each", async {
         for _ in 0..count {
-            far.pick().await.expect("the server runs").expect("a member");
+            remote.pick().await.expect("the server runs").expect("a member");
         }
     })
     .await;
     step("follow the changes", async {
-        let changes = far.changes().await.expect("room for one");
+        let changes = remote.changes().await.expect("room for one");
         assert_eq!(changes.take(count).count().await, count);
     })
     .await;
     step("send to all, and receive", async {
         for number in 0..MESSAGES {
-            assert_eq!(far.send(&number).await.expect("sent"), count);
+            assert_eq!(remote.send(&number).await.expect("sent"), count);
             for member in &mut members {
                 member.receive().await.expect("the node runs");
             }
@@ -145,9 +146,9 @@ async fn members(here: Node, there: Node, count: usize) {
     step("leave, all at once", async {
         let mut leaving = JoinSet::new();
         for member in &members {
-            let near = near.clone();
+            let local = local.clone();
             let member = member.id();
-            leaving.spawn(async move { near.leave(member).await.expect("it leaves") });
+            leaving.spawn(async move { local.leave(member).await.expect("it leaves") });
         }
         leaving.join_all().await;
         until(|| followed.borrow().is_empty()).await;
@@ -171,7 +172,7 @@ fn print_memory(before: u64) {
 }
 
 async fn until(is_done: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_done() {
         assert!(Instant::now() < deadline, "the nodes agree in time");
         tokio::time::sleep(Duration::from_millis(5)).await;

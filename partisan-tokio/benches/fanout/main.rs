@@ -1,12 +1,12 @@
-//! Compares the ways in which one sender reaches four nodes with a plain send to each of them. Run
-//! it with `cargo bench -p partisan-tokio --bench fanout`, or with `-- --quick` for a short run.
-//! Other options: `--only NAME` (`topic`, `group`, `broadcast`), `--size BYTES`, `--rounds N`,
+//! Compares topics, groups and broadcasts from one sender to four nodes with a plain send to each.
+//! Run it with `cargo bench -p partisan-tokio --bench fanout`, or with `-- --quick` for a short
+//! run. Other options: `--only NAME` (`topic`, `group`, `broadcast`), `--size BYTES`, `--rounds N`,
 //! `--millis N`. `--only growth` prints the table of `growth.rs` instead.
 //!
 //! Five nodes run in one process and form a full mesh over loopback TCP. The sender has a runtime
-//! with one thread, and the receivers share another. The rows take turns in every round, and the
-//! numbers are medians of the rounds. A message counts when a receiver has decoded it. CPU time
-//! includes the kernel.
+//! with one thread, and the receivers share another. Each round measures every row, and the results
+//! are medians over the rounds. A message counts when a receiver has decoded it. CPU time includes
+//! the kernel.
 //!
 //! `docs/performance.md` has the figures.
 
@@ -39,18 +39,18 @@ struct Bench {
     receivers: Vec<Node>,
 }
 
-/// What became of the messages of one row, on all receivers together.
+/// The delivery counts of one row, summed over all receivers.
 #[derive(Debug, Default)]
 struct Arrivals {
     arrived: AtomicU64,
-    /// The messages of whose loss a receiver was told.
+    /// The messages that were reported to a receiver as missed.
     missed: AtomicU64,
 }
 
 /// One measurement of one row.
 #[derive(Clone, Copy, Debug)]
 struct Cell {
-    /// Deliveries a second.
+    /// Deliveries per second.
     rate: f64,
     /// The CPU time for each delivery in nanoseconds: of the sender, and of the receiver.
     cpu: [f64; 2],
@@ -85,15 +85,15 @@ fn table(plan: &Plan, bench: &Bench) {
          Ratios are to plain sends; higher is better in both"
     );
     let mut table = Table::start(&title);
-    for (place, (row, _)) in rows.iter().enumerate() {
+    for (index, (row, _)) in rows.iter().enumerate() {
         table.row(&[
             text("", 9, row.name()),
-            figure("deliveries/s", 0, rounds.median(|round| round[place].rate)),
-            figure("ratio", 2, rounds.median(|round| round[place].rate / round[0].rate)),
-            figure("sender", 0, rounds.median(|round| round[place].cpu[0])),
-            figure("receiver", 0, rounds.median(|round| round[place].cpu[1])),
-            figure("ratio", 2, rounds.median(|round| cpu(round[0]) / cpu(round[place]))),
-            figure("missed", 0, rounds.0.iter().map(|round| round[place].missed).sum::<u64>()),
+            figure("deliveries/s", 0, rounds.median(|round| round[index].rate)),
+            figure("ratio", 2, rounds.median(|round| round[index].rate / round[0].rate)),
+            figure("sender", 0, rounds.median(|round| round[index].cpu[0])),
+            figure("receiver", 0, rounds.median(|round| round[index].cpu[1])),
+            figure("ratio", 2, rounds.median(|round| cpu(round[0]) / cpu(round[index]))),
+            figure("missed", 0, rounds.0.iter().map(|round| round[index].missed).sum::<u64>()),
         ]);
     }
 }
@@ -126,7 +126,7 @@ impl Bench {
         (self.here.block_on(row.sender(&self.sender, &self.receivers)), arrivals)
     }
 
-    /// Sends for this time, and waits until each message has arrived or is told as missed.
+    /// Sends for `time`, and waits until each message has arrived or was reported as missed.
     fn run(&self, sender: &Sender, arrivals: &Arrivals, size: usize, time: Duration) -> Cell {
         let sender = sender.clone();
         let message = "x".repeat(size);
@@ -158,8 +158,8 @@ impl Arrivals {
         self.missed.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Waits until this many messages have arrived or were missed. Returns both numbers, and begins
-    /// to count anew.
+    /// Waits until `expected` messages have arrived or were missed. Returns both counts, and resets
+    /// them.
     fn take(&self, expected: u64) -> (u64, u64) {
         let known = || self.arrived.load(Ordering::Relaxed) + self.missed.load(Ordering::Relaxed);
         let until = Instant::now() + TIMEOUT;

@@ -14,7 +14,7 @@ use crate::Arrivals;
 const NAME: &str = "room";
 const HANDLER: &str = "default";
 
-/// A way to reach all receivers. In each, a slow receiver slows the sender.
+/// A way to reach all receivers. Each applies backpressure from slow receivers to the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Row {
     /// The baseline: one send to the inbox of each node.

@@ -1,7 +1,7 @@
 //! What all benchmarks share: the command line, nodes, rounds and their statistics, and tables.
 //!
-//! Each benchmark includes this module by `#[path]`. The folder has no `main.rs`, because cargo would
-//! take that for another benchmark.
+//! Each benchmark includes this module by `#[path]`. The folder has no `main.rs`, because cargo
+//! would treat that as another benchmark.
 #![allow(dead_code, unused_imports, reason = "each benchmark uses only a part of the harness")]
 
 mod arguments;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Arguments;
 
-/// What to measure, how long and how often: `--only NAME`, `--millis N`, `--rounds N` and `--quick`.
+/// The measurement options: `--only NAME`, `--millis N`, `--rounds N` and `--quick`.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) arguments: Arguments,
@@ -29,8 +29,8 @@ impl Plan {
         self.arguments.value("--only").is_none_or(|only| name.contains(only))
     }
 
-    /// Runs all rounds. A round measures each of the variants that are compared, so that they take
-    /// turns and other load on the machine affects them equally.
+    /// Runs all rounds. A round should measure every variant of a comparison, so that they are
+    /// interleaved and other load on the machine affects them equally.
     pub(crate) fn measure<T>(&self, round: impl FnMut() -> T) -> Rounds<T> {
         Rounds(std::iter::repeat_with(round).take(self.rounds).collect())
     }
@@ -69,7 +69,7 @@ impl Latency {
 }
 
 /// Repeats an operation until the deadline, and returns how often it ran. Reads the clock only once
-/// for each `batch` of operations, so that reading it does not affect the result.
+/// per `batch` operations, so that clock reads do not affect the result.
 pub(crate) async fn repeat_until<F: Future>(
     deadline: Instant,
     batch: u64,

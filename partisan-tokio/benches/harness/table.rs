@@ -17,7 +17,7 @@ impl Table {
         Self { has_headings: false }
     }
 
-    /// Prints a row, and above the first one the headings of its cells.
+    /// Prints a row. Before the first row, also prints the column headings.
     pub(crate) fn row(&mut self, cells: &[Cell]) {
         if !self.has_headings {
             print_line(cells, |cell| cell.heading.clone());

@@ -19,7 +19,7 @@ pub(crate) fn memory() -> u64 {
     read_status("self", "VmRSS:")
 }
 
-/// The most resident memory that a process has had, in bytes; 0 on systems without `/proc`.
+/// The peak resident memory of a process in bytes; 0 on systems without `/proc`.
 pub(crate) fn peak_memory(process_id: u32) -> u64 {
     read_status(&process_id.to_string(), "VmHWM:")
 }

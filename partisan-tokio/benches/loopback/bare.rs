@@ -16,13 +16,13 @@ use crate::link::{Link, PINGERS, Ping, is_ping, pinger};
 use crate::peer::count;
 use crate::tls;
 
-/// How many bytes are gathered before a write, and how many one read asks for.
+/// The size in bytes of a write batch, and of one read.
 const CHUNK: usize = 64 << 10;
 /// Payloads of this many bytes or more are written without copying them, as nodes do.
-const SHARE_FROM: usize = 16 << 10;
-/// How many bytes wait for one stream, as for one lane of a node by default.
+const MIN_ZERO_COPY_BYTES: usize = 16 << 10;
+/// The capacity in bytes of a stream's send queue. It equals the default of a node's lane.
 const QUEUE_BYTES: usize = 1 << 20;
-const MOST_FRAME: usize = 16 << 20;
+const MAX_FRAME: usize = 16 << 20;
 
 /// How the stream is divided into frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Bare {
             let (queue, queued) = mpsc::channel((QUEUE_BYTES / size).max(1));
             let pongs = pongs.clone();
             let handle = async move |payload: Bytes| {
-                // Each ping has one echo, so there is room for it.
+                // Cannot be full, because a pinger has only one ping in flight.
                 let _ = pongs[pinger(&payload)].try_send(());
             };
             if let Some(connector) = connector {
@@ -169,7 +169,7 @@ async fn write_by_hand(
     while queued.recv_many(&mut batch, 1024).await > 0 {
         for payload in batch.drain(..) {
             buffer.put_u32(u32::try_from(payload.len()).expect("below 16 MiB"));
-            if payload.len() >= SHARE_FROM {
+            if payload.len() >= MIN_ZERO_COPY_BYTES {
                 let mut both = Buf::chain(&buffer[..], payload);
                 to.write_all_buf(&mut both).await?;
                 buffer.clear();
@@ -213,7 +213,7 @@ async fn read_by_hand(
 }
 
 fn codec() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().max_frame_length(MOST_FRAME).new_codec()
+    LengthDelimitedCodec::builder().max_frame_length(MAX_FRAME).new_codec()
 }
 
 async fn write_with_codec(

@@ -1,22 +1,22 @@
-//! The interface between the measurements and what transports the messages.
+//! The interface between the measurements and the transport under test.
 
 use std::future::Future;
 
 use bytes::Bytes;
 
-/// The most pingers at a time.
+/// The maximum number of concurrent pingers.
 pub(crate) const PINGERS: usize = 16;
 const PING: u8 = 1;
 
 /// A connection to the peer for sending messages. Each sender has its own clone.
 pub(crate) trait Link: Clone + Send + 'static {
-    /// Tells a clone the number of its sender.
+    /// Assigns this clone the index of its sender.
     fn number(&mut self, number: usize);
-    /// Queues a message. Waits for room.
+    /// Queues a message, waiting while the queue is full.
     fn send(&mut self, payload: Bytes) -> impl Future<Output = ()> + Send;
 }
 
-/// A connection to the peer and back.
+/// A request-response connection to the peer.
 pub(crate) trait Ping: Send + 'static {
     /// Sends a message and waits for its echo.
     fn ping(&mut self, payload: Bytes) -> impl Future<Output = ()> + Send;

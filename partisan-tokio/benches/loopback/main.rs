@@ -6,16 +6,16 @@
 //!
 //! There are two processes of this program, each with a runtime of two threads, connected by
 //! loopback TCP. *Nodes* send with `send_bytes` to the inbox, and its reader counts the messages.
-//! The *bare* stream gathers messages from a bounded channel of 1 MiB, like a lane, into writes of
+//! The *bare* stream batches messages from a bounded channel of 1 MiB, like a lane, into writes of
 //! 64 KiB. Its reader counts frames directly, without a mailbox. *Codec* is the same with
-//! `LengthDelimitedCodec`, `feed` and `flush`. The three take turns in every round. Rates and
-//! ratios are medians of the rounds. CPU time is that of the whole process, including the kernel.
+//! `LengthDelimitedCodec`, `feed` and `flush`. Each round measures all three. Rates and ratios are
+//! medians over the rounds. CPU time is that of the whole process, including the kernel.
 //!
-//! `stream` compares `Node::open_stream` with a TCP stream that has no frames and no queue. Both are
-//! written in blocks of 64 KiB.
+//! `stream` compares `Node::open_stream` with a TCP stream that has no frames and no queue. Both
+//! are written in blocks of 64 KiB.
 //!
-//! On a machine with two cores only the ratios are meaningful, and single ones vary by a third.
-//! `docs/performance.md` has the present ones.
+//! On a machine with two cores only the ratios are meaningful, and a single ratio can vary by a
+//! third. `docs/performance.md` has the current results.
 
 mod bare;
 #[path = "../harness/mod.rs"]

@@ -30,7 +30,7 @@ pub(crate) struct Cell {
 /// The result of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rate {
-    /// Messages, round trips of a ping, or bytes of a stream in a second.
+    /// Messages, ping round trips, or stream bytes per second.
     pub(crate) per_second: f64,
     /// The CPU time for each of them in seconds, of this process and of the peer.
     pub(crate) cpu: [f64; 2],
@@ -154,33 +154,33 @@ impl Bench {
             Carrier::Nodes => {
                 let lanes = self.wide(cell.lanes);
                 let pings = (0..cell.senders).map(|number| lanes.pinger(number));
-                self.rally(pings.collect(), cell)
+                self.run_pingers(pings.collect(), cell)
             }
             Carrier::Bare(framing) => {
                 let (_link, mut pings) = self.bare(framing, cell);
                 pings.truncate(cell.senders);
-                self.rally(pings, cell)
+                self.run_pingers(pings, cell)
             }
         }
     }
 
-    fn rally(&mut self, pings: Vec<impl Ping>, cell: Cell) -> Rate {
+    fn run_pingers(&mut self, pings: Vec<impl Ping>, cell: Cell) -> Rate {
         let theirs = self.peer.begin().cpu;
         let ours = cpu();
         let start = Instant::now();
         let until = start + cell.time;
-        let mut players = JoinSet::new();
+        let mut pingers = JoinSet::new();
         let rounds = self.runtime.block_on(async {
             for (number, ping) in pings.into_iter().enumerate() {
-                players.spawn(ping_until(ping, cell.size, number, until));
+                pingers.spawn(ping_until(ping, cell.size, number, until));
             }
-            players.join_all().await.iter().map(|rounds| rounds.len() as u64).sum()
+            pingers.join_all().await.iter().map(|rounds| rounds.len() as u64).sum()
         });
         let elapsed = start.elapsed();
         Rate::new(rounds, elapsed, [cpu() - ours, self.peer.used().cpu - theirs])
     }
 
-    /// The times of small pings between nodes, next to a stream that saturates the default channel.
+    /// Measures ping latencies between nodes while bulk traffic saturates the default channel.
     pub(crate) fn pings_beside(&mut self, beside: Beside, time: Duration) -> Vec<Duration> {
         let channel = (beside == Beside::OtherChannel).then_some(node::OTHER);
         let ping = self.lanes(channel).pinger(0);
@@ -214,16 +214,16 @@ impl Bench {
         })
     }
 
-    /// What happens at a sender when the receiver does not read its mailbox.
-    pub(crate) fn stall(&mut self, mailbox: &str, size: usize, patience: Duration) -> Stall {
+    /// Measures the backpressure on a sender whose receiver does not read its mailbox.
+    pub(crate) fn stall(&mut self, mailbox: &str, size: usize, timeout: Duration) -> Stall {
         let payload = plain(size);
         let lanes = self.lanes(Some(mailbox)).to(mailbox);
         let here = memory();
         let there = self.peer.used().memory;
         let (mut accepted, mut refused) = (0, 0_u64);
         let mut last = Instant::now();
-        let mut most = here;
-        while last.elapsed() < patience {
+        let mut peak = here;
+        while last.elapsed() < timeout {
             if lanes.try_send(&payload) {
                 accepted += 1;
                 last = Instant::now();
@@ -232,21 +232,21 @@ impl Bench {
                 std::thread::sleep(Duration::from_micros(100));
             }
             if accepted % 1024 == 0 {
-                most = most.max(memory());
+                peak = peak.max(memory());
             }
         }
-        let most = most.max(memory());
+        let peak = peak.max(memory());
         let mut waiting = lanes;
-        let send = async { tokio::time::timeout(patience, waiting.send(payload)).await.is_err() };
+        let send = async { tokio::time::timeout(timeout, waiting.send(payload)).await.is_err() };
         let waits = self.runtime.block_on(send);
         let mut other = self.lanes(Some(node::OTHER)).pinger(0);
-        let ping = async { tokio::time::timeout(patience, other.ping(ping(64, 0))).await.is_ok() };
+        let ping = async { tokio::time::timeout(timeout, other.ping(ping(64, 0))).await.is_ok() };
         Stall {
             accepted: accepted * size as u64,
             refused,
             waits,
             other_works: self.runtime.block_on(ping),
-            here: most.saturating_sub(here),
+            here: peak.saturating_sub(here),
             there: self.peer.used().memory.saturating_sub(there),
         }
     }
@@ -275,9 +275,9 @@ pub(crate) enum Beside {
 /// The result for a sender whose receiver stalled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
-    /// The bytes of payload that were accepted before every further message was refused.
+    /// The payload bytes that `try_send` accepted before it kept failing.
     pub(crate) accepted: u64,
-    /// How often `try_send` reported that there was no room.
+    /// How often `try_send` reported a full queue.
     pub(crate) refused: u64,
     /// Whether `send` waited.
     pub(crate) waits: bool,
@@ -303,7 +303,7 @@ async fn send_until(mut link: impl Link, size: usize, until: Instant) -> u64 {
 }
 
 async fn ping_until(
-    mut player: impl Ping,
+    mut pinger: impl Ping,
     size: usize,
     number: usize,
     until: Instant,
@@ -313,7 +313,7 @@ async fn ping_until(
     let mut times = Vec::with_capacity(1 << 16);
     let mut start = Instant::now();
     while start < until {
-        player.ping(payload.clone()).await;
+        pinger.ping(payload.clone()).await;
         let end = Instant::now();
         times.push(end - start);
         start = end;

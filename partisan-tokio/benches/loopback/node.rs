@@ -68,7 +68,7 @@ impl Lanes {
         self
     }
 
-    /// Sends a message if there is room. Returns whether there was.
+    /// Tries to send without waiting. Returns `false` if the queue is full.
     pub(crate) fn try_send(&self, payload: &Bytes) -> bool {
         match self.node.try_send_bytes(self.peer, payload, &self.options) {
             Ok(()) => true,
@@ -125,7 +125,7 @@ pub(crate) async fn echo(node: Arc<Node>) {
     let back: Vec<_> = (0..PINGERS).map(back).collect();
     while let Some(ping) = pings.recv().await {
         let options = back[pinger(&ping.payload)].clone().channel(ping.channel);
-        // The sender of the ping may have ended.
+        // The pinger may have exited.
         let _ = node.send_bytes(ping.from, ping.payload, &options).await;
     }
 }

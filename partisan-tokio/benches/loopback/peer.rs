@@ -18,8 +18,8 @@ use crate::{bare, node, stream, tls};
 /// The argument that starts this program as the second process.
 pub(crate) const ROLE: &str = "--peer";
 
-/// The number of received messages, or of the bytes of a stream. A counter for each thread would be
-/// faster, but both sides use this one.
+/// The number of received messages or stream bytes. Per-thread counters would be faster, but nodes
+/// and the baseline both pay for this one.
 static RECEIVED: AtomicU64 = AtomicU64::new(0);
 
 /// Adds to the number of received messages.
@@ -91,7 +91,7 @@ pub(crate) struct Used {
 pub(crate) struct Peer {
     pub(crate) node: Address,
     pub(crate) bare: SocketAddr,
-    /// Takes bare streams without frames.
+    /// The address that accepts unframed TCP streams.
     pub(crate) raw: SocketAddr,
     /// The certificate of the bare streams, if they are encrypted.
     pub(crate) certificate: Option<CertificateDer<'static>>,
@@ -152,7 +152,7 @@ impl Peer {
         self.ask(&format!("await {messages}"))
     }
 
-    /// Only reads the used resources.
+    /// Queries the resource usage without changing the count.
     pub(crate) fn used(&mut self) -> Used {
         self.ask("used")
     }

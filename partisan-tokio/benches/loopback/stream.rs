@@ -16,7 +16,7 @@ use crate::tls;
 /// The bytes of one write, and of the buffer for one read.
 const BLOCK: usize = 64 << 10;
 
-/// What carries the bytes, and how the peer takes them.
+/// The transport of the bytes, and how the peer reads them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pipe {
     Bare,
@@ -54,8 +54,8 @@ pub(crate) async fn send_bare(
     let Some(connector) = connector else { return write_until(stream, until).await };
     let mut stream = connector.connect(tls::name(), stream).await?;
     let written = write_until(&mut stream, until).await?;
-    // A socket that closes with unread session tickets resets the connection. The peer may close
-    // without TLS's notice, which is an error here.
+    // Read before closing, because a socket that closes with unread session tickets resets the
+    // connection. Ignore the error that results if the peer closes without `close_notify`.
     _ = stream.read(&mut [0]).await;
     Ok(written)
 }
@@ -71,7 +71,7 @@ async fn write_until(mut to: impl AsyncWrite + Unpin, until: Instant) -> io::Res
     Ok(written)
 }
 
-/// Counts the bytes of one stream after the other.
+/// Accepts streams one at a time, and counts their bytes.
 pub(crate) async fn serve(mut listener: StreamListener) {
     while let Some(mut stream) = listener.accept().await {
         if stream.header().expect("whether to copy") {

@@ -1,9 +1,10 @@
-//! What a server in another process does under too much load, and how soon it recovers.
+//! Measures the goodput and latency of an overloaded server in another process, and its recovery.
 //!
 //!     cargo bench -p partisan-tokio --bench overload
 //!
-//! Callers arrive evenly, at several times what the server or its link can do. `--seconds N` sets
-//! the length of each rush. `--server PROGRAM` runs the server by another build of this benchmark.
+//! Calls arrive at a constant rate, up to many times the capacity of the server or its link.
+//! `--seconds N` sets the length of each load spike. `--server PROGRAM` runs the server from
+//! another build of this benchmark.
 
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -24,17 +25,17 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 /// The offered loads, as multiples of the capacity.
 const LOADS: [f64; 4] = [0.5, 1.0, 3.0, 50.0];
 /// A server has recovered when it has answered all requests for this long.
-const CALM: Duration = Duration::from_secs(2);
+const STABLE_PERIOD: Duration = Duration::from_secs(2);
 /// How long a server may take to recover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What is too slow.
+/// The resource that limits the throughput.
 #[derive(Clone, Copy)]
 struct Bottleneck {
     name: &'static str,
     job: Job,
     timeout: Duration,
-    /// Of the link, in bytes a second.
+    /// The bandwidth of the link in bytes per second, if it is throttled.
     speed: Option<u64>,
 }
 
@@ -87,20 +88,22 @@ async fn row(
     let end = Instant::now();
     let mut probes = JoinSet::new();
     let mut recovered = end;
-    while recovered.elapsed() < bottleneck.timeout + CALM && end.elapsed() < PATIENCE {
-        caller.offer(&mut probes, capacity / 2.0, CALM / 10).await;
+    while recovered.elapsed() < bottleneck.timeout + STABLE_PERIOD
+        && end.elapsed() < RECOVERY_TIMEOUT
+    {
+        caller.offer(&mut probes, capacity / 2.0, STABLE_PERIOD / 10).await;
         while let Some(probe) = probes.try_join_next() {
-            if let (asked, None) = probe? {
-                recovered = recovered.max(asked);
+            if let (started, None) = probe? {
+                recovered = recovered.max(started);
             }
         }
     }
     let answered =
-        |(asked, took): (Instant, Option<Duration>)| took.filter(|it| asked + *it <= end);
-    let waits: Vec<_> = calls.join_all().await.into_iter().filter_map(answered).collect();
-    let share = waits.len() as f64 / ((end - began).as_secs_f64() * capacity);
-    let p99_millis = (Latency::of(waits).p99 / 1e3).floor();
-    let recovery = match recovered.elapsed() < bottleneck.timeout + CALM {
+        |(started, took): (Instant, Option<Duration>)| took.filter(|it| started + *it <= end);
+    let latencies: Vec<_> = calls.join_all().await.into_iter().filter_map(answered).collect();
+    let share = latencies.len() as f64 / ((end - began).as_secs_f64() * capacity);
+    let p99_millis = (Latency::of(latencies).p99 / 1e3).floor();
+    let recovery = match recovered.elapsed() < bottleneck.timeout + STABLE_PERIOD {
         true => format!("over {} s", (recovered - end).as_secs()),
         false => format!("{:.1} s", (recovered - end).as_secs_f64()),
     };
@@ -115,7 +118,7 @@ async fn row(
     Ok(())
 }
 
-/// When a call began, and how long its answer took if one came.
+/// A call's start time, and its latency if it succeeded.
 type Call = (Instant, Option<Duration>);
 
 #[derive(Clone)]
@@ -125,10 +128,10 @@ struct Caller {
 }
 
 impl Caller {
-    /// The node has no address, so all its connections pass the link.
+    /// The node does not listen, so it dials all its connections through the throttled link.
     async fn connect(server: &Server, bottleneck: Bottleneck) -> Outcome<Self> {
         let node = Node::start(Settings::new(node_name("caller")).listen([])).await?;
-        node.sync_join(Contact::at(server.address.clone()), PATIENCE).await?;
+        node.sync_join(Contact::at(server.address.clone()), RECOVERY_TIMEOUT).await?;
         let worker = (node_name(server::NAME).id(), ProcessName::new("worker")?);
         Ok(Self { worker: node.server(worker), bottleneck })
     }
@@ -139,7 +142,7 @@ impl Caller {
         (began, answer.is_ok().then(|| began.elapsed()))
     }
 
-    /// How many calls are answered in a second, if a few always wait.
+    /// Measures the throughput in calls per second, with eight calls in flight.
     async fn capacity(&self) -> Outcome<f64> {
         const CALLS: u32 = 200;
         let began = Instant::now();
@@ -152,11 +155,11 @@ impl Caller {
         }
         calls.join_all().await;
         let capacity = f64::from(CALLS) / began.elapsed().as_secs_f64();
-        sleep(CALM / 10).await;
+        sleep(STABLE_PERIOD / 10).await;
         Ok(capacity)
     }
 
-    /// Begins so many calls in a second, for this time.
+    /// Offers open-loop load: starts `rate` calls per second for `span`.
     async fn offer(&self, calls: &mut JoinSet<Call>, rate: f64, span: Duration) {
         let began = Instant::now();
         for number in 0..(rate * span.as_secs_f64()) as u32 {

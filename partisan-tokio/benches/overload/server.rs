@@ -19,7 +19,7 @@ use crate::harness::{node_name, usage};
 /// The argument that starts this program as the second process. The speed of the link follows.
 pub(crate) const ROLE: &str = "--serve";
 pub(crate) const NAME: &str = "server";
-/// How many bytes the link holds.
+/// The size in bytes of the link's receive buffer.
 const LINK_BUFFER: usize = 32 << 10;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -60,12 +60,12 @@ pub(crate) async fn run(speed: Option<u64>) -> Outcome {
     node.start_server_with(options, AsyncServerProcess::of_async(Worker)).await?;
     println!("{address}");
     loop {
-        tokio::spawn(carry(link.accept().await?.0, port, speed.unwrap_or(u64::MAX)));
+        tokio::spawn(proxy(link.accept().await?.0, port, speed.unwrap_or(u64::MAX)));
     }
 }
 
-/// Carries one connection. What the node sends passes at so many bytes a second.
-async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::Result<()> {
+/// Proxies one connection, and throttles the node's output to `speed` bytes per second.
+async fn proxy(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::Result<()> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(LINK_BUFFER as u32)?;
     let mut node = socket.connect(node).await?;
@@ -73,11 +73,11 @@ async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::
     node.set_nodelay(true)?;
     let (mut requests, mut to_caller) = caller.split();
     let (mut answers, mut to_node) = node.split();
-    let slowly = async {
+    let throttled = async {
         let mut buffer = vec![0; LINK_BUFFER / 2];
         let mut due = Instant::now();
         while let count @ 1.. = answers.read(&mut buffer).await? {
-            // A timer is up to 2 ms late, and the link makes up for that.
+            // A timer can fire up to 2 ms late, so allow catching up by that much.
             due = due.max(Instant::now() - Duration::from_millis(2));
             due += Duration::from_secs_f64(count as f64 / speed as f64);
             sleep_until(due).await;
@@ -85,7 +85,7 @@ async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::
         }
         to_caller.shutdown().await
     };
-    tokio::try_join!(slowly, tokio::io::copy(&mut requests, &mut to_node)).map(drop)
+    tokio::try_join!(throttled, tokio::io::copy(&mut requests, &mut to_node)).map(drop)
 }
 
 /// The second process, as the first one sees it.
@@ -104,7 +104,7 @@ impl Server {
         Ok(Self { child, address: line.trim().parse()? })
     }
 
-    /// The most resident memory that it has had, in bytes; 0 on systems without `/proc`.
+    /// The peak resident memory in bytes; 0 on systems without `/proc`.
     pub(crate) fn peak_memory(&self) -> u64 {
         usage::peak_memory(self.child.id())
     }
@@ -112,7 +112,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Both fail only if it has ended already.
+        // Both fail only if the process has already exited.
         _ = self.child.kill();
         _ = self.child.wait();
     }

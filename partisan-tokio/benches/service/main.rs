@@ -32,7 +32,7 @@ const KEYS: usize = 10_000;
 const CALLERS: usize = 64;
 const HOSTS: usize = 3;
 const LEASE: Duration = Duration::from_secs(4);
-/// The argument that starts this program as another host. Its number and its contact follow.
+/// The flag that starts this program as another host. The host's index and contact follow it.
 const HOST: &str = "--host";
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -58,7 +58,7 @@ impl AsyncServer for Counter {
     }
 }
 
-/// Calls all keys in turn.
+/// A load generator that calls all keys round-robin.
 struct Load {
     counters: Keyed<Counter>,
     keys: Vec<String>,
@@ -85,8 +85,8 @@ impl Load {
         JoinSet::from_iter((0..CALLERS).map(|_| caller(Arc::clone(self)))).join_all().await;
     }
 
-    /// Begins `rate` calls a second, in one batch per millisecond. Their latencies count from when
-    /// each batch was due.
+    /// Starts `rate` calls per second, in one batch per millisecond. Latency is measured from when
+    /// the batch was due, which avoids coordinated omission.
     async fn offer(self: &Arc<Self>, rate: f64, time: Duration) -> Latency {
         let mut ticks = tokio::time::interval(Duration::from_millis(1));
         let mut calls = JoinSet::new();
@@ -106,11 +106,11 @@ impl Load {
 
 /// The result of one round.
 struct Sample {
-    /// Calls a second, while all callers are busy.
+    /// Calls per second at saturation.
     rate: f64,
     /// The CPU time of one of those calls, in microseconds.
     cpu: f64,
-    /// At half that rate.
+    /// The latency at half the saturation rate.
     latency: Latency,
 }
 

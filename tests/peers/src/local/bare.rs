@@ -1,4 +1,4 @@
-//! A tokio task with a bounded channel, and a oneshot channel for each answer.
+//! The baseline: a tokio task with a bounded channel, and a oneshot channel for each reply.
 
 use tokio::sync::{mpsc, oneshot};
 

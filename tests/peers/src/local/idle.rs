@@ -1,4 +1,4 @@
-//! What a process costs that has nothing to do.
+//! Measures the spawn rate and the memory of idle processes.
 
 use std::time::Instant;
 
@@ -36,6 +36,6 @@ pub(crate) async fn measure(processes: usize) {
     if let (Some(before), Some(after)) = (before, memory()) {
         println!("Memory for each: {} bytes", after.saturating_sub(before) / started);
     }
-    // The end of so many processes would disturb the next measurement.
+    // Abort now, because so many processes exiting would disturb the next measurement.
     node.abort().await;
 }

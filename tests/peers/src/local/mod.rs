@@ -1,5 +1,5 @@
 //! Compares processes of one node with the actors of ractor and kameo, and with a bare tokio task:
-//! calls and casts a second to one server, from 1, 16 and 64 senders. All use their defaults.
+//! calls and casts per second to one server, from 1, 16 and 64 senders. All use their defaults.
 
 mod bare;
 mod idle;
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::{Plan, median};
 
-/// One actor, in the form in which every sender has it.
+/// A handle to the actor under test. Each sender has a clone.
 #[derive(Clone)]
 enum Subject {
     Partisan(partisan::Server),
@@ -45,7 +45,7 @@ impl Subject {
         }
     }
 
-    /// Adds 1 without an answer.
+    /// Adds 1 without a reply.
     async fn cast(&self) {
         match self {
             Self::Partisan(server) => partisan::cast(server).await,
@@ -63,10 +63,10 @@ enum Use {
     Casts,
 }
 
-/// The number of casts between two looks at the clock, and before each wait for the server.
+/// The number of casts per batch. After each batch a sender makes a call and reads the clock.
 const CASTS: usize = 256;
 
-/// Lets this many senders work, and returns how many messages the server handled in a second.
+/// Runs `senders` tasks for `time`, and returns the messages that the server handled per second.
 async fn measure(subject: &Subject, how: Use, senders: usize, time: Duration) -> f64 {
     let before = subject.call().await;
     let began = Instant::now();
@@ -80,7 +80,7 @@ async fn measure(subject: &Subject, how: Use, senders: usize, time: Duration) ->
                         subject.cast().await;
                     }
                 }
-                // Unbounded mailboxes would otherwise only grow.
+                // The call provides backpressure, without which unbounded mailboxes would grow.
                 subject.call().await;
             }
         });

@@ -1,4 +1,4 @@
-//! The first pages of the documentation stay small, and the manual uses the documented paths.
+//! The top-level pages of the API documentation stay small, and the manual uses documented paths.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use super::{Complaints, check, holds};
 /// The folders that contain the pages of the manual.
 const MANUAL: [&str; 3] = ["", "docs", "partisan-tokio/src/guide"];
 
-/// For each file that makes a first page: the most types that it may show, and the most other names.
+/// For each top-level page: its file, its maximum number of types, and that of other names.
 const PAGES: [(&str, usize, usize); 5] = [
     ("partisan-proto/src/lib.rs", 35, 12),
     ("partisan-sim/src/lib.rs", 18, 13),
@@ -17,8 +17,8 @@ const PAGES: [(&str, usize, usize); 5] = [
     ("partisan-tokio/src/prelude.rs", 16, 2),
 ];
 
-/// The names that the `pub use` and `pub mod` items of a file show in the documentation. A module's links to
-/// the types of its signatures do not count.
+/// The names that a file's `pub use` and `pub mod` items show in the documentation. The
+/// `#[doc(no_inline)]` re-exports in `subjects.rs` do not count, because they are only links.
 fn shown(source: &Source) -> Vec<String> {
     let code = source.code.join("\n");
     let mut names = Vec::new();
@@ -51,15 +51,15 @@ fn shown(source: &Source) -> Vec<String> {
 }
 
 #[test]
-fn first_pages_show_few_names() {
-    for (path, types_max, modules_max) in PAGES {
+fn top_level_doc_pages_stay_within_their_item_limits() {
+    for (path, max_types, max_modules) in PAGES {
         let names = shown(Source::at(path));
         let count = |is: fn(char) -> bool| names.iter().filter(|name| name.starts_with(is)).count();
         let types = count(char::is_uppercase);
         let modules = count(char::is_lowercase);
-        assert!(types <= types_max, "{path} shows {types} types: move some to their subject");
+        assert!(types <= max_types, "{path} shows {types} types: move some to their subject");
         assert!(
-            modules <= modules_max,
+            modules <= max_modules,
             "{path} shows {modules} modules and functions: join two subjects"
         );
     }
@@ -86,7 +86,7 @@ fn missing_headings(source: &Source) -> Complaints {
 }
 
 #[test]
-fn the_methods_of_node_stand_under_headings() {
+fn every_public_impl_block_of_node_has_a_doc_heading() {
     check(missing_headings);
     let file = |above| {
         let text = format!("//! x\n\n{above}\nimpl Node {{\n    pub fn x() {{}}\n}}");

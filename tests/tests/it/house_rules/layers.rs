@@ -1,12 +1,12 @@
-//! The crates and the modules of `partisan-sim` use only what is below them.
+//! Each crate, and each layer of `partisan-sim`, depends only on those below it.
 
 use std::fs;
 
 use super::source::{Source, root};
 use super::{Complaints, ban, check};
 
-/// The layers of `partisan-sim`, from the top: their modules, and what the root of the crate
-/// exports of them.
+/// The layers of `partisan-sim`, from the top. Each lists its modules, and its items that the crate
+/// root re-exports.
 const LAYERS: [&[&str]; 7] = [
     &["applications", "explore", "paper", "services", "showcase"],
     &["picture"],
@@ -33,23 +33,23 @@ fn layer_order(source: &Source) -> Complaints {
 }
 
 #[test]
-fn the_layers_of_the_simulators_stand_on_those_below() {
+fn simulator_layers_import_only_lower_layers() {
     check(layer_order);
     for entry in fs::read_dir(root().join("partisan-sim/src")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let module = name.trim_end_matches(".rs");
         let is_known = |names: &&[&str]| names.contains(&module);
-        let beside: &[&str] = &["bin", "lib", "old_paths"];
-        assert!(is_known(&beside) || LAYERS.iter().any(is_known), "give `{module}` a layer");
+        let exempt: &[&str] = &["bin", "lib", "old_paths"];
+        assert!(is_known(&exempt) || LAYERS.iter().any(is_known), "give `{module}` a layer");
     }
 }
 
 #[test]
 fn no_crate_depends_on_a_higher_one_even_in_its_tests() {
     let crates = ["partisan-proto", "partisan-tokio", "partisan-sim"];
-    for (place, name) in crates.iter().enumerate() {
+    for (index, name) in crates.iter().enumerate() {
         let manifest = fs::read_to_string(root().join(name).join("Cargo.toml")).unwrap();
-        for higher in &crates[place + 1..] {
+        for higher in &crates[index + 1..] {
             let depends = manifest.lines().any(|line| line.starts_with(higher));
             assert!(!depends, "{name} depends on {higher}: move the test or the example there");
         }

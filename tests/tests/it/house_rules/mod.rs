@@ -1,5 +1,5 @@
-//! The rules of this repository that a test can check. Each complaint names the place and the
-//! remedy.
+//! Lints for this repository's conventions, written as tests. Each violation is reported with its
+//! location and a fix.
 
 mod floors;
 mod front;
@@ -13,9 +13,9 @@ use std::fs;
 
 use source::{Source, root};
 
-const LONGEST_FILE: usize = 600;
-const LONGEST_FILE_WITH_TESTS: usize = 900;
-const LONGEST_FUNCTION: usize = 70;
+const MAX_FILE_LINES: usize = 600;
+const MAX_FILE_LINES_WITH_TESTS: usize = 900;
+const MAX_FUNCTION_LINES: usize = 70;
 const TOP_LEVEL: [&str; 7] =
     ["docs", "fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "target", "tests"];
 /// The layers of the core, from the top.
@@ -52,7 +52,7 @@ fn check(rule: impl Fn(&Source) -> Complaints) {
     assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
 }
 
-/// Complains about every line of code within `lines` that contains one of `words`.
+/// Reports every line of code within `lines` that contains one of `words`.
 fn ban(source: &Source, lines: std::ops::Range<usize>, words: &[&str], advice: &str) -> Complaints {
     let mut complaints = Vec::new();
     for number in lines {
@@ -75,7 +75,7 @@ fn holds(line: &str, word: &str) -> bool {
     })
 }
 
-/// Counts the lines that contain code. Comments are free, so that no limit is a reason to cut one.
+/// Counts the lines that contain code. Comments do not count, so that no limit discourages them.
 fn code_lines(lines: &[String]) -> usize {
     lines.iter().filter(|line| !line.trim().is_empty()).count()
 }
@@ -84,15 +84,15 @@ fn file_length(source: &Source) -> Complaints {
     let code = code_lines(&source.code[..source.tests_at]);
     let all = code_lines(&source.code);
     let mut complaints = Vec::new();
-    if code > LONGEST_FILE {
+    if code > MAX_FILE_LINES {
         complaints.push(format!(
-            "{}:{LONGEST_FILE}: {code} lines before the tests; split the file by subject",
+            "{}:{MAX_FILE_LINES}: {code} lines before the tests; split the file by subject",
             source.path
         ));
     }
-    if all > LONGEST_FILE_WITH_TESTS {
+    if all > MAX_FILE_LINES_WITH_TESTS {
         complaints.push(format!(
-            "{}:{LONGEST_FILE_WITH_TESTS}: {all} lines; move the tests to a file of their own",
+            "{}:{MAX_FILE_LINES_WITH_TESTS}: {all} lines; move the tests to a file of their own",
             source.path
         ));
     }
@@ -100,7 +100,7 @@ fn file_length(source: &Source) -> Complaints {
 }
 
 #[test]
-fn files_have_one_subject() {
+fn files_stay_within_the_line_limit() {
     check(file_length);
 }
 
@@ -112,7 +112,7 @@ fn function_length(source: &Source) -> Complaints {
         }
         let rest = &source.code[start..];
         let lines = code_lines(&rest[..body_lines(rest)]);
-        if lines > LONGEST_FUNCTION {
+        if lines > MAX_FUNCTION_LINES {
             let path = &source.path;
             let line = start + 1;
             complaints.push(format!("{path}:{line}: a function of {lines} lines; divide it"));
@@ -142,7 +142,7 @@ fn body_lines(code: &[String]) -> usize {
 }
 
 #[test]
-fn functions_fit_a_screen() {
+fn functions_stay_within_the_line_limit() {
     check(function_length);
 }
 
@@ -170,7 +170,7 @@ fn b_trees(source: &Source) -> Complaints {
 }
 
 #[test]
-fn private_maps_are_no_b_trees() {
+fn only_listed_files_use_b_trees() {
     check(b_trees);
 }
 
@@ -187,7 +187,7 @@ fn every_file_has_a_description() {
 }
 
 #[test]
-fn nothing_is_left_unfinished() {
+fn no_todo_or_debug_macros_remain() {
     let words = ["todo!", "unimplemented!", "dbg!"];
     check(|source| ban(source, 0..source.code.len(), &words, "finish or remove it"));
 }
@@ -199,17 +199,17 @@ fn tests_never_sleep() {
     check(|source| ban(source, source.tests_at..source.code.len(), &words, advice));
 }
 
-/// Runs handlers of applications that wait, with a lock of the standard library. It belongs to a
-/// feature, and the node does not use it.
-const HANDLERS_THAT_WAIT: &str = "partisan-proto/src/processes/behaviour/async_server/";
-/// The switch for planted bugs is local to a thread. It belongs to a feature that only tests enable.
+/// Async servers, which use a lock from `std`. They are behind a cargo feature, and the node does
+/// not use them.
+const ASYNC_SERVERS: &str = "partisan-proto/src/processes/behaviour/async_server/";
+/// The switch for injected bugs is a thread-local. It is behind a feature that only tests enable.
 const PLANTED_BUGS: &str = "partisan-proto/src/types/planted.rs";
-/// Only the standard library catches panics. Without its feature, this file catches none.
+/// Catching panics needs `std`. Without that feature, this file catches none.
 const PANICS: &str = "partisan-proto/src/processes/host/panics.rs";
-/// The interface of rustls is that of `std::io`. This file belongs to the feature `tls`.
+/// rustls has a `std::io` interface. This file is behind the feature `tls`.
 const TLS: &str = "partisan-proto/src/endpoint/tls.rs";
 
-/// The rules for the code of the core outside tests.
+/// Checks that the core's non-test code is sans-IO, deterministic, safe and `no_std`.
 fn purity(source: &Source) -> Complaints {
     if !source.path.starts_with("partisan-proto/src/") {
         return Vec::new();
@@ -225,7 +225,7 @@ fn purity(source: &Source) -> Complaints {
         (&["std::"], "the core is no_std: use core or alloc"),
         (&["async fn", "async move", ".await"], "the core is a state machine: take an event"),
     ];
-    let has_std = source.path.starts_with(HANDLERS_THAT_WAIT)
+    let has_std = source.path.starts_with(ASYNC_SERVERS)
         || [PLANTED_BUGS, PANICS, TLS].contains(&&*source.path);
     let rules = &rules[..if has_std { 4 } else { rules.len() }];
     let code = 0..source.tests_at;
@@ -235,7 +235,7 @@ fn purity(source: &Source) -> Complaints {
     complaints
 }
 
-/// Complains about iterations over fields that the file declares as hash tables.
+/// Reports iteration over the `HashMap` fields of a file, because its order is nondeterministic.
 fn hash_iteration(source: &Source) -> Complaints {
     let code = &source.code[..source.tests_at];
     let declared = |line: &String| {
@@ -265,7 +265,7 @@ fn the_core_is_pure() {
     }
 }
 
-/// A layer of the core uses only those below it. The node for Erlang clusters stands beside them.
+/// A layer of the core uses only those below it. `erlang` is separate, and may use only `types`.
 fn layer_order(source: &Source) -> Complaints {
     let Some(path) = source.path.strip_prefix("partisan-proto/src/") else {
         return Vec::new();
@@ -282,7 +282,7 @@ fn layer_order(source: &Source) -> Complaints {
     if folder == "node" {
         forbidden.extend(SERVICES_IN_PROCESSES);
     }
-    // `driver` shows items of all layers.
+    // `driver` re-exports items of all layers, so no layer may use it.
     let forbidden = forbidden.iter().chain(&["driver"]);
     let forbidden: Vec<String> = forbidden.map(|layer| format!("crate::{layer}")).collect();
     let forbidden: Vec<&str> = forbidden.iter().map(String::as_str).collect();
@@ -291,7 +291,7 @@ fn layer_order(source: &Source) -> Complaints {
 }
 
 #[test]
-fn the_layers_of_the_core_stand_on_those_below() {
+fn core_layers_import_only_lower_layers() {
     check(layer_order);
     for layer in LAYERS {
         assert!(
@@ -302,7 +302,7 @@ fn the_layers_of_the_core_stand_on_those_below() {
 }
 
 #[test]
-fn the_top_level_is_as_designed() {
+fn the_repository_root_has_only_the_listed_folders() {
     for entry in fs::read_dir(root()).unwrap() {
         let entry = entry.unwrap();
         let name = entry.file_name().into_string().unwrap();
@@ -350,17 +350,17 @@ mod violations_are_found {
 
     #[test]
     fn in_long_files_and_functions() {
-        let comments = format!("fn a() {{\n{}}}", "// x\n\n".repeat(LONGEST_FILE_WITH_TESTS));
+        let comments = format!("fn a() {{\n{}}}", "// x\n\n".repeat(MAX_FILE_LINES_WITH_TESTS));
         assert_eq!(file_length(&core(&comments)), Complaints::new());
         assert_eq!(function_length(&core(&comments)), Complaints::new());
-        let long = "x;\n".repeat(LONGEST_FILE + 1);
+        let long = "x;\n".repeat(MAX_FILE_LINES + 1);
         assert_eq!(file_length(&core(&long)).len(), 1);
         let tests = format!("//! x\n#[cfg(test)]\nmod tests {{\n{}}}\n", "x\n".repeat(700));
         assert_eq!(file_length(&core(&tests)), Complaints::new());
         let function =
             |lines| format!("fn a(x: [u8; 4]) {{\n{}}}\nfn b();\n", "x;\n".repeat(lines));
-        assert_eq!(function_length(&core(&function(LONGEST_FUNCTION))).len(), 1);
-        assert_eq!(function_length(&core(&function(LONGEST_FUNCTION - 2))).len(), 0);
+        assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES))).len(), 1);
+        assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES - 2))).len(), 0);
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! The parts of `services/` and `processes/` import only the parts below them.
+//! Each component of `services/` and `processes/` imports only the components below it.
 
 use std::collections::BTreeSet;
 
 use super::source::Source;
 use super::{Complaints, check};
 
-/// The parts of the service layer, from the top. `services` stands for the items of its `mod.rs`.
+/// The components of the service layer, from the top. `services` means the items of its `mod.rs`.
 const SERVICES: &[&str] = &[
     "services",
     "client",
@@ -18,7 +18,7 @@ const SERVICES: &[&str] = &[
     "receiver_poll",
 ];
 
-/// The parts of the process runtime, from the top.
+/// The components of the process runtime, from the top.
 const RUNTIME: &[&str] = &[
     "streams",
     "solo",
@@ -46,11 +46,11 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     // Any actor can emit the released enum `Report`, whose variants are built from these.
     ("processes/report.rs", &["ChildError", "HandlerId", "Info", "KeyedError"]),
     // The released `Description::of_protocol` decodes the requests of a behavior, and every
-    // description the messages of the services.
+    // `Description` decodes the messages of the services.
     ("processes/description.rs", &["Protocol", "SystemRequest", "describe"]),
     // The released method `Actor::inspect` takes it.
     ("processes/process/actor.rs", &["Overview"]),
-    // These extend the context with operations on state and messages that are private to calls.
+    // These add `ActorContext` methods that need private state and messages of `call`.
     ("processes/call/ended.rs", &["ActorContext"]),
     ("processes/call/trace.rs", &["ActorContext"]),
 ];
@@ -58,7 +58,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 /// A path from the root of the core.
 type Path<'a> = Vec<&'a str>;
 
-/// The module of a file, if it belongs to a part. The two `mod.rs` only assemble their layers.
+/// The module path of a file in a component. `None` for tests and the two layers' `mod.rs`.
 fn module_of(source: &Source) -> Option<Path<'_>> {
     let file = source.path.strip_prefix("partisan-proto/src/")?.strip_suffix(".rs")?;
     let module: Path<'_> = file.trim_end_matches("/mod").split('/').collect();
@@ -66,7 +66,7 @@ fn module_of(source: &Source) -> Option<Path<'_>> {
     (is_in_part && source.tests_at > 0).then_some(module)
 }
 
-/// The position of the part that defines an item, counted from the top.
+/// The position of the component that defines an item, counted from the top.
 fn depth(path: &[&str]) -> Option<usize> {
     let part = match path {
         // `processes/mod.rs` re-exports these.
@@ -107,7 +107,7 @@ fn read_tree<'a>(code: &'a str, mut path: Path<'a>, paths: &mut Vec<Path<'a>>) -
     rest
 }
 
-/// The items of higher parts that a file names outside its tests.
+/// The items of higher components that a file uses outside its tests.
 fn upward_items(source: &Source) -> BTreeSet<String> {
     let Some(module) = module_of(source) else { return BTreeSet::new() };
     let own = depth(&module).unwrap_or_else(|| panic!("add {module:?} to SERVICES or RUNTIME"));
@@ -131,7 +131,7 @@ fn part_order(source: &Source) -> Complaints {
 }
 
 #[test]
-fn the_parts_of_the_services_and_the_runtime_stand_on_those_below() {
+fn service_and_runtime_components_import_only_lower_components() {
     check(part_order);
 }
 

@@ -1,11 +1,11 @@
-//! The driver gives the same run for the same seed.
+//! Lints that keep the driver deterministic, so that a seed always replays the same run.
 
 use super::source::Source;
 use super::{Complaints, check, holds};
 
 /// The code that runs in the service simulator.
 const SIMULATED: [&str; 2] = ["partisan-tokio/src/", "partisan-sim/src/"];
-/// `Group::follow` is released with tokio's receiver. Each call makes a channel of its own.
+/// Exempt: the released `Group::follow` returns a `watch` receiver, with one channel per call.
 const RETURNS_WATCH: &str = "partisan-tokio/src/api/groups.rs";
 /// The test that calls the whole API, and compares two runs of each seed.
 const SWEEP: &str = "tests/tests/services/whole_api.rs";
@@ -27,7 +27,7 @@ fn random_orders(source: &Source) -> Complaints {
             complain("`select!` begins with a random branch: write `biased;` first");
         }
         if line.contains("tokio::sync::") && source.path != RETURNS_WATCH {
-            // An import may go on in the next lines.
+            // An import may continue on the following lines.
             let more = if line.trim_end().ends_with('{') { usize::MAX } else { 0 };
             let more = rest().skip(1).take(more).take_while(|next| !next.contains('}'));
             if holds(line, "watch")
@@ -41,12 +41,12 @@ fn random_orders(source: &Source) -> Complaints {
 }
 
 #[test]
-fn the_driver_takes_no_random_order() {
+fn the_driver_uses_no_randomly_ordered_tokio_primitives() {
     check(random_orders);
 }
 
-/// Complains about public methods of `Node` that the sweep does not call.
-fn not_swept(source: &Source, sweep: &Source) -> Complaints {
+/// Reports public methods of `Node` that the [`SWEEP`] test does not call.
+fn uncalled_methods(source: &Source, sweep: &Source) -> Complaints {
     // The node for Erlang clusters is another type, with tests of its own.
     if !source.path.starts_with(SIMULATED[0]) || source.path.contains("/erlang/") {
         return Vec::new();
@@ -68,9 +68,9 @@ fn not_swept(source: &Source, sweep: &Source) -> Complaints {
 }
 
 #[test]
-fn a_sweep_calls_every_method_of_a_node() {
+fn the_determinism_test_calls_every_public_node_method() {
     let sweep = Source::all().iter().find(|source| source.path == SWEEP).expect(SWEEP);
-    check(|source| not_swept(source, sweep));
+    check(|source| uncalled_methods(source, sweep));
 }
 
 #[test]
@@ -90,5 +90,5 @@ fn violations_are_found() {
     let node = driver(
         "impl Node {\n    pub fn a() {}\n    pub async fn b<T>() {}\n}\nimpl C {\n    pub fn c() {}\n}",
     );
-    assert_eq!(not_swept(&node, &driver("node.a(); node.ab();")).len(), 1);
+    assert_eq!(uncalled_methods(&node, &driver("node.a(); node.ab();")).len(), 1);
 }

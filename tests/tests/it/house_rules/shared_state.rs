@@ -3,7 +3,7 @@
 use super::source::Source;
 use super::{Complaints, ban, check};
 
-/// The files and folders that may name a lock or an atomic. ARCHITECTURE.md lists their types.
+/// The files and folders that may use a lock or an atomic. ARCHITECTURE.md lists their types.
 const WITH_SHARED_STATE: [&str; 14] = [
     "endpoint/handles.rs",
     "endpoint/turn.rs",

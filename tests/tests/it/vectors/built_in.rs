@@ -1,5 +1,5 @@
-//! The arguments and answers of the built-in functions. Each line of `built_in.txt` has a name and the
-//! bytes.
+//! Vectors of the arguments and replies of the built-in functions. Each line of `built_in.txt` has
+//! a name and the bytes.
 
 use std::fs;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ fn name(text: &str) -> ProcessName {
     ProcessName::new(text).unwrap()
 }
 
-/// A node with its own process and two others. The second is linked to the first and monitors it.
+/// A node with its own process, and processes 1 and 300. Process 300 links to and monitors 1.
 fn node() -> Node {
     let config = Arc::new(Config::default());
     let mut out = Outbox::default();
@@ -43,7 +43,7 @@ fn node() -> Node {
 }
 
 #[test]
-fn the_built_in_functions_keep_their_arguments_and_answers() {
+fn built_in_function_arguments_and_replies_keep_their_encoding() {
     let node = node();
     let mut text = String::new();
     let mut line = |name: &str, bytes: &[u8]| {

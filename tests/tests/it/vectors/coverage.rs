@@ -140,7 +140,7 @@ fn kinds_in_control(message: &ControlMessage) -> Vec<Kind> {
 }
 
 #[test]
-fn every_variant_that_travels_has_a_vector() {
+fn every_wire_variant_has_a_vector() {
     let seen: BTreeSet<Kind> = vectors().iter().flat_map(|(.., frame)| kinds_in(frame)).collect();
     let missing: Vec<&Kind> = ALL.iter().filter(|kind| !seen.contains(*kind)).collect();
     assert!(missing.is_empty(), "add a vector for {missing:?}");
@@ -169,11 +169,11 @@ fn has_vector<T>(value: &T, find: impl Fn(Frame) -> Option<T>) -> bool {
     vectors().into_iter().any(|(.., frame)| find(frame).is_some_and(same))
 }
 
-// The enums below may gain variants without breaking a `match` in another crate, so no `match` can
-// list all of their variants here. The tests try all codes instead.
+// A `match` in this crate cannot be exhaustive over the enums below, because they may gain variants
+// without a compile error. The tests try to decode every code instead.
 
 #[test]
-fn every_refusal_that_is_read_has_a_vector() {
+fn every_decodable_refusal_has_a_vector() {
     let refusal = |frame| match frame {
         Frame::Refuse(refuse) => Some(refuse.refusal),
         _ => None,
@@ -188,7 +188,7 @@ fn every_refusal_that_is_read_has_a_vector() {
 }
 
 #[test]
-fn every_failure_of_a_relay_that_is_read_has_a_vector() {
+fn every_decodable_relay_failure_has_a_vector() {
     let reason = |frame| match frame {
         Frame::Control(ControlMessage::Relay(RelayMessage::Failed { reason, .. })) => Some(reason),
         _ => None,
@@ -203,7 +203,7 @@ fn every_failure_of_a_relay_that_is_read_has_a_vector() {
 }
 
 #[test]
-fn every_failure_of_a_call_that_is_read_has_a_vector() {
+fn every_decodable_call_failure_has_a_vector() {
     let failure = |frame| match frame {
         Frame::Reply { header, .. } => header.failure,
         _ => None,

@@ -28,7 +28,7 @@ fn round() -> Round {
     Round { initiator: Instance { node: spec().id(), incarnation: Incarnation(3) }, number: 300 }
 }
 
-/// The messages that start and end a neighbor relation.
+/// The messages that add and remove neighbors in the active view.
 pub(super) fn links() -> Vec<Vector> {
     let request = |wish, offer, exchange| {
         let request = NeighborRequest { wish, seen: 300, offer, exchange };
@@ -97,7 +97,7 @@ pub(super) fn links() -> Vec<Vector> {
     ]
 }
 
-/// The messages that spread knowledge of other nodes.
+/// The messages that disseminate membership: random walks, shuffles and removals.
 pub(super) fn views() -> Vec<Vector> {
     let path = || Bounded::from_first([spec().id(), NodeId::from_u64(1)]);
     let walk = Walk { node: node(), hops: 6, joins: true };

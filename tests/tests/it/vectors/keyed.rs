@@ -40,9 +40,9 @@ impl Protocol for Echo {
 }
 
 #[test]
-fn keyed_servers_and_fencing_numbers_keep_their_payloads() {
+fn keyed_server_and_fencing_token_payloads_keep_their_encoding() {
     let mut lines = Lines::default();
-    let mut router = meeting(&mut lines);
+    let mut router = presence_exchange(&mut lines);
     routing(&mut lines, &mut router);
     outcomes(&mut lines);
     hosting(&mut lines);
@@ -55,8 +55,8 @@ fn keyed_servers_and_fencing_numbers_keep_their_payloads() {
     assert_eq!(lines.0, fs::read_to_string(file).unwrap());
 }
 
-/// Returns a router on node 1 that knows hosts on the nodes 2 to 6.
-fn meeting(lines: &mut Lines) -> Solo<KeyRouter> {
+/// Records the presence exchange. Returns a router on node 1 that knows hosts on nodes 2 to 6.
+fn presence_exchange(lines: &mut Lines) -> Solo<KeyRouter> {
     let mut router = Solo::start(KeyRouter::client(options()));
     for node in 2..=6 {
         let instance = Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) };
@@ -65,7 +65,7 @@ fn meeting(lines: &mut Lines) -> Solo<KeyRouter> {
         let [probe, tell] = [(); 2].map(|()| answer_call(&mut router, &presence).1);
         if node == 2 {
             lines.add("the probe of a router", &probe);
-            // The version is any number that grows. It begins at 0 in 0.1.2, and at 2³² since 0.1.3.
+            // The version only has to increase. It starts at 0 in 0.1.2, and at 2³² from 0.1.3 on.
             for (name, bytes) in
                 [("its presence", ask(&mut router, probe)), ("it tells its presence", tell)]
             {
@@ -142,7 +142,7 @@ fn hosting(lines: &mut Lines) {
     let mut cx =
         ActorContext::new(router.now(), process(1, 2), &mut numbers, serials, &mut effects);
     shard.unwrap().start(&mut cx);
-    // The call stays within the node. Its second byte says that the name is one of the library.
+    // This call is node-local. Its second byte marks the lease name as internal to the library.
     let mut call = only_call(effects).2.to_vec();
     assert_eq!(call.remove(1), 0x41);
     lines.add("a shard asks for its lease", &call);
@@ -153,7 +153,7 @@ fn hosting(lines: &mut Lines) {
     lines.add("the end of a server that has begun no open request", unserved);
 }
 
-/// The lease server of node 1, which votes with node 2.
+/// Records the fencing token messages of the lease server on node 1. Node 2 is the other voter.
 fn fencing(lines: &mut Lines) {
     let options = read_whole(&write(&(vec![1_u64, 2], 8 * SECOND))).unwrap();
     let mut voter = Voter(Solo::start(ServerProcess::new(LeaseServer::new(options))), 0);
@@ -180,12 +180,12 @@ fn fencing(lines: &mut Lines) {
     exchange("asked to raise", question, &raise, "it is raised, and the holder lacks the vote");
 }
 
-/// A lease server, and the number of the timer with which it awaits mail from its node.
+/// A lease server, and the number of the timer through which its node delivers messages to it.
 struct Voter(Solo<ServerProcess<LeaseServer>>, u64);
 
 impl Voter {
-    /// Brings a message of node 2, as a node does. The first mail says that node 2 is connected, and
-    /// is of 0.1.2.
+    /// Delivers a message from node 2, as the node would. `None` instead reports that node 2 is
+    /// connected and runs 0.1.2.
     fn deliver(&mut self, message: Option<LeaseMessage>) {
         let routes = message.is_none().then_some((2_u64, 3_u8));
         let messages = Vec::from_iter(message.map(|message| (2_u64, message)));
@@ -194,7 +194,7 @@ impl Voter {
         self.0.run();
     }
 
-    /// Lets time pass, and returns what the server has ordered its node to send.
+    /// Advances the time, and returns the last message that the server asked its node to send.
     fn sent(&mut self, span: Duration) -> Option<LeaseMessage> {
         self.0.advance(span);
         let mut sent = None;
@@ -230,7 +230,7 @@ fn ask(solo: &mut Solo<impl Actor>, request: Bytes) -> Bytes {
     solo.take_reply(request).unwrap().unwrap()
 }
 
-/// Answers the only new call of a router. Returns the node that it has called, and the request.
+/// Replies to a router's only new call. Returns the node that was called, and the request.
 fn answer_call(router: &mut Solo<KeyRouter>, answer: &[u8]) -> (u64, Bytes) {
     router.run();
     let (number, node, request) = only_call(router.take_effects());

@@ -1,4 +1,4 @@
-//! Vectors of messages that 0.1.0 does not know.
+//! Vectors of messages that were added after 0.1.0.
 //!
 //! All other vectors contain messages as 0.1.0 writes them.
 

@@ -25,7 +25,7 @@ pub(super) fn relay() -> Vec<Vector> {
     let on_terms = RelayedFrame::Reliable { sequence: 300, floor: 299, terms };
     let acknowledges = RelayedFrame::Acknowledgement { life: Incarnation(3) };
     let also = Bounded::from_first([(9, 300)]);
-    let told = Acknowledgement { upto: 7, also, newest: Bounded::new() };
+    let acknowledgement = Acknowledgement { upto: 7, also, newest: Bounded::new() };
     let relayed =
         |header, payload: &'static [u8]| Frame::Relayed { header, payload: payload.into() };
     let store = Destination::name("größe").unwrap();
@@ -33,7 +33,7 @@ pub(super) fn relay() -> Vec<Vector> {
     let reason = RelayFailure::Congested;
     let failed = RelayMessage::Failed { notice: notice(), reason };
     let too_large = RelayMessage::TooLarge { notice: notice(), sequence: 300 };
-    let told_back = |message| control(ControlMessage::Relay(message));
+    let relay_control = |message| control(ControlMessage::Relay(message));
     vec![
         (
             "relayed_one_way",
@@ -60,17 +60,17 @@ pub(super) fn relay() -> Vec<Vector> {
             "all up to 7, and 9 to 300",
             Frame::Relayed {
                 header: carrying(acknowledges, true, None, Destination::Inbox),
-                payload: told.encode(),
+                payload: acknowledgement.encode(),
             },
         ),
-        ("relay_failed", "a queue was full", told_back(failed)),
-        ("relay_found", "a copy arrived", told_back(RelayMessage::Found(notice()))),
+        ("relay_failed", "a queue was full", relay_control(failed)),
+        ("relay_found", "a copy arrived", relay_control(RelayMessage::Found(notice()))),
         (
             "relay_astray",
             "copies had to be made on the way",
-            told_back(RelayMessage::Astray(notice())),
+            relay_control(RelayMessage::Astray(notice())),
         ),
-        ("relay_too_large", "message 300 that must arrive is too long", told_back(too_large)),
+        ("relay_too_large", "message 300 that must arrive is too long", relay_control(too_large)),
     ]
 }
 

@@ -69,7 +69,7 @@ pub(super) fn session() -> Vec<Vector> {
     ]
 }
 
-/// The refusals of a handshake without a vector of their own above.
+/// The handshake refusals that [`handshake`] does not cover.
 pub(super) fn refusals() -> Vec<Vector> {
     let refusals = [
         ("refuse_version", "refused: no version in common", Refusal::Version),
