@@ -351,7 +351,7 @@ impl Node {
         let channel = self.broadcast.channel(handler);
         let parts = self.services.get().into_iter();
         parts.flat_map(move |parts| parts.processes.listeners(handler)).flat_map(move |process| {
-            message.unbatch().map(move |BroadcastMessage { payload, .. }| {
+            message.unbatch_detached().map(move |BroadcastMessage { payload, .. }| {
                 let destination = Destination::Process(process);
                 Delivery { from, channel, relayed: true, destination, payload }
             })

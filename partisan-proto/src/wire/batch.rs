@@ -7,7 +7,7 @@
 //! ```text
 //! handler   00 00 00 "batch"
 //! key       handler:u64 count:u16                          big-endian; 1 to 512 messages
-//! payload   count times: key length:u8, payload length:u16, key, payload
+//! payload   count times: key length:u8, payload length:u16, key, payload; at most 64 KiB
 //! ```
 //!
 //! A node sends batches only to peers that announce [`FEATURE_BROADCAST_BATCHES`], and announces that
@@ -27,6 +27,9 @@ pub const FEATURE_BROADCAST_BATCHES: u64 = 1 << 13;
 
 /// The maximum number of messages in a batch.
 pub(crate) const MAX_BATCH_MESSAGES: usize = 512;
+
+/// The maximum length of a batch's payload. It bounds the memory that one message keeps alive.
+pub(crate) const MAX_BATCH_BYTES: usize = 64 << 10;
 
 const BATCH_HANDLER: HandlerId = HandlerId::from_u64(u64::from_be_bytes(*b"\0\0\0batch"));
 const BATCH_KEY_LEN: usize = 8 + 2;
@@ -120,6 +123,19 @@ impl BroadcastMessage {
         iter::from_fn(move || if is_batch { self.read_next(&mut cursor) } else { itself.take() })
     }
 
+    /// Like [`BroadcastMessage::unbatch`], but copies the messages out of a batch. This is for callers
+    /// that may keep only a few of them, which would otherwise keep the whole batch alive.
+    pub(crate) fn unbatch_detached(&self) -> impl Iterator<Item = Self> {
+        self.unbatch().map(|message| match self.is_batch() {
+            true => Self {
+                key: Bytes::copy_from_slice(&message.key),
+                payload: Bytes::copy_from_slice(&message.payload),
+                ..message
+            },
+            false => message,
+        })
+    }
+
     /// Whether this is a batch whose payload has exactly the announced messages.
     pub(crate) fn is_valid_batch(&self) -> bool {
         let (handler, count) = contents_of(self.handler, &self.key);
@@ -127,6 +143,7 @@ impl BroadcastMessage {
         self.is_batch()
             && handler != BATCH_HANDLER
             && !self.stored
+            && self.payload.len() <= MAX_BATCH_BYTES
             && self.id.sequence.checked_add(count as u64).is_some()
             && (0..count).all(|_| take_record(&mut records).is_some())
             && records.is_empty()
@@ -191,6 +208,8 @@ fn take_record<'a>(records: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -242,6 +261,7 @@ mod tests {
             with_key(HANDLER, 3),
             with_key(BATCH_HANDLER, 2),
             batch(&[("", ""); MAX_BATCH_MESSAGES + 1]),
+            batch(&vec![(vec![], vec![0; MAX_BATCH_BYTES / 2]); 2]),
             BroadcastMessage { key: valid.key.slice(1..), ..valid.clone() },
             BroadcastMessage { payload: valid.payload.slice(..9), ..valid.clone() },
             BroadcastMessage { stored: true, ..valid.clone() },

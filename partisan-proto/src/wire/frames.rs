@@ -43,6 +43,8 @@ impl Frames {
     /// The maximum number of frames that a driver passes to the node in one run (consecutive frames
     /// for one receiver). The receiver admits a whole run before counting it, so it may exceed its
     /// capacity by this many messages.
+    ///
+    /// A [batch](super::BroadcastMessage::is_batch) with more messages is a run of its own.
     pub const RUN_FRAMES_MAX: usize = 64;
     /// The maximum size of a run, in bytes. A larger message forms a run of its own.
     pub const RUN_BYTES_MAX: usize = 16 << 10;
@@ -114,19 +116,21 @@ impl Frames {
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
-        let (mut bytes, (handler, mut count)) =
+        let (mut bytes, (handler, mut messages)) =
             peek_broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
+        let mut count = 1;
         while let Some((more_bytes, (next_handler, more_messages))) =
             peek_broadcast(&self.bytes[bytes..])
-            && count + more_messages <= max_frames
+            && messages + more_messages <= max_frames
             && bytes + more_bytes <= max_bytes
             && next_handler == handler
         {
-            count += more_messages;
+            count += 1;
+            messages += more_messages;
             bytes += more_bytes;
         }
         let frames = self.split_to(bytes);
-        Some(BroadcastRun { handler, count, bytes, frames })
+        Some(BroadcastRun { handler, count, messages, bytes, frames })
     }
 
     fn split_to(&mut self, bytes: usize) -> Self {
@@ -202,8 +206,10 @@ pub struct ReliableRun {
 pub struct BroadcastRun {
     /// The handler of all of them.
     pub handler: HandlerId,
-    /// How many messages there are, including those in batches.
+    /// How many frames there are.
     pub count: usize,
+    /// How many messages there are, including those in batches.
+    pub messages: usize,
     /// The length of all frames together.
     pub bytes: usize,
     /// The frames. Their headers are not checked yet.

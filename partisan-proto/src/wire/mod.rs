@@ -59,7 +59,7 @@ mod varint;
 pub use crate::types::{Bounded, DecodeError, read_whole};
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
 pub use batch::FEATURE_BROADCAST_BATCHES;
-pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_MESSAGES};
+pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use broadcast::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_BROADCAST_HEADER, MAX_KEY};
 pub use call::{
     FEATURE_TIMEOUTS, FEATURE_TRACES, MAX_REQUEST_HEADER, ReplyHeader, RequestHeader, ServerAt,

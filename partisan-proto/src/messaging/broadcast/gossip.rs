@@ -134,7 +134,8 @@ impl Engine {
         {
             self.receive_run(cx, from, core::slice::from_ref(batch), is_link);
         } else {
-            self.receive(cx, from, &unbatched(batch));
+            // Most of the messages may be duplicates, so the rest must not keep the batch alive.
+            self.receive(cx, from, &Vec::from_iter(batch.unbatch_detached().map(Arc::new)));
         }
     }
 

@@ -47,6 +47,7 @@ pub struct BroadcastCounters {
     /// Heartbeats sent, one for each link.
     pub heartbeats: u64,
     /// Messages with a forged origin, among them those that claim to come from this node.
+    /// A malformed batch also counts as one.
     pub forged: u64,
     /// Messages that a handler reported as invalid.
     pub invalid: u64,

@@ -27,19 +27,21 @@ use crate::types::{
     Bounded, CommandError, Duration, HandlerId, Instance, Instant, MessageId, NodeId,
 };
 use crate::wire::{
-    Announcement, BatchBuilder, BroadcastMessage, ControlMessage, MAX_BATCH_MESSAGES,
-    MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
+    Announcement, BatchBuilder, BroadcastMessage, ControlMessage, MAX_BATCH_BYTES,
+    MAX_BATCH_MESSAGES, MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
 };
 
 /// Flow control starts after this many broadcasts, each within [`MAX_GAP`] of the previous one.
 /// Bursts start too if all of them were for the same handler.
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
-/// A burst is full at this many messages, or at this many bytes of their keys and payloads.
+/// A burst is full at this many messages, or at this many bytes of its batch.
 const MAX_BURST_MESSAGES: usize = MAX_BATCH_MESSAGES;
 const MAX_BURST_BYTES: usize = 48 << 10;
 /// The longest payload in a burst, in bytes.
 const MAX_BURST_PAYLOAD: usize = 8 << 10;
+const _: () =
+    assert!(MAX_BURST_BYTES + MAX_BROADCAST_HEADER + MAX_BURST_PAYLOAD <= MAX_BATCH_BYTES);
 /// A neighbor acknowledges the messages whose sequence numbers are multiples of this.
 const ACK_EVERY: u64 = 512;
 /// The interval between messages of a throttled sender, which is 100,000 messages per second.

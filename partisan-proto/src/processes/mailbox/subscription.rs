@@ -119,7 +119,8 @@ impl Subscription {
         if self.is_closed() || !batch.is_valid_batch() {
             return;
         }
-        let more = Load { messages: batch.message_count(), bytes: batch.payload.len() };
+        let mut more = Load::default();
+        batch.records(BatchCursor::default()).for_each(|(_, payload)| more.add(payload.len()));
         if !self.admission.has_room_for(more) {
             return batch.unbatch().for_each(|message| self.push(Arc::new(message), flow));
         }
@@ -141,9 +142,8 @@ impl Subscription {
     #[inline]
     fn pop_from_batch(&mut self, flow: &mut impl SharedFlow) -> Option<BroadcastMessage> {
         let batch = self.messages.front()?;
-        let start = self.cursor.offset;
         let message = batch.read_next(&mut self.cursor)?;
-        self.admission.remove(self.cursor.offset - start, flow);
+        self.admission.remove(message.payload.len(), flow);
         if self.cursor.offset == batch.payload.len() {
             self.messages.pop_front();
             self.cursor = BatchCursor::default();

@@ -199,7 +199,8 @@ fn batch(sequences: core::ops::RangeInclusive<u64>) -> Arc<BroadcastMessage> {
 #[test]
 fn a_batch_counts_as_its_messages_against_the_limit_of_a_subscriber() {
     let flow = &mut FlowControl::default();
-    let mut slow = Subscription::lossy(Load { messages: 5, bytes: 1000 });
+    // Each payload has one byte, and nothing else in a batch counts against the limit.
+    let mut slow = Subscription::lossy(Load { messages: 5, bytes: 6 });
     slow.push(batch(1..=4), flow);
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
     // The second batch does not fit, and displaces a message from the middle of the first.

@@ -271,7 +271,7 @@ impl Reader {
                 }
                 // Batches get here only if they were compressed, or if there are interposers.
                 Ok(Decoded::Frame(Frame::Broadcast(batch))) if batch.is_batch() => {
-                    frames += batch.message_count();
+                    frames += 1;
                     self.on_batch(connection, batch, driver).await?;
                 }
                 Ok(Decoded::Frame(frame)) => {

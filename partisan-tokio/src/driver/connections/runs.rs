@@ -54,7 +54,7 @@ pub(super) async fn forward_broadcasts(
     driver: &Driver,
 ) -> Result<(), CloseReason> {
     admit_broadcasts(connection, run.handler, driver).await;
-    let room = reserve_capacity(run.bytes, run.count, driver).await?;
+    let room = reserve_capacity(run.bytes, run.messages, driver).await?;
     let connection = connection.id;
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
@@ -83,12 +83,12 @@ async fn admit_broadcasts(connection: &Connection, handler: HandlerId, driver: &
 
 async fn reserve_capacity(
     bytes: usize,
-    frames: usize,
+    messages: usize,
     driver: &Driver,
 ) -> Result<[OwnedSemaphorePermit; 2], CloseReason> {
     let for_bytes = driver.reserve_loop_capacity(bytes).await?;
-    let for_frames = Arc::clone(&driver.run_capacity).acquire_many_owned(frames as u32).await;
-    Ok([for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?])
+    let for_messages = Arc::clone(&driver.run_capacity).acquire_many_owned(messages as u32).await;
+    Ok([for_bytes, for_messages.map_err(|_| CloseReason::Stopped)?])
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use crate::{Plan, median};
 const RECEIVERS: usize = 4;
 /// The name of the server that replies to each call with its payload.
 const ECHO: &str = "echo";
+const WARM_UP: Duration = Duration::from_millis(5);
 const CALLERS: usize = 64;
 const PAYLOAD: &[u8; 64] = &[7; 64];
 
@@ -130,6 +131,8 @@ pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) -> Vec<Bar
 }
 
 async fn measure(load: &Load, time: Duration, processes: &[u32]) -> Cell {
+    // An idle receiver reports late, which would stall a fast sender at the start of the round.
+    load.run(Instant::now() + WARM_UP).await;
     let cpu = || processes.iter().map(|id| cpu_seconds(*id).unwrap_or(f64::NAN)).sum::<f64>();
     let before = cpu();
     let began = Instant::now();
