@@ -227,7 +227,7 @@ impl Driver {
             stopped: watch::Sender::new(false),
             has_stopped: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
-            calls: CallTables::new(config.calls.clone()),
+            calls: CallTables::new(config.calls.clone(), core.instance()),
             spans: Spans::new(core.spec().name().to_string()),
             handled: CallMetrics::new(),
             intake: Intake::new(),

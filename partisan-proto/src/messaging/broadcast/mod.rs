@@ -14,7 +14,7 @@
 //! (`broadcast.max_links`). The trees prefer paths with fewer hops, unless that costs more than 10
 //! ms per hop.
 //!
-//! The [`Engine`] holds the trees, the sequence numbers that were received, a cache of payloads for
+//! The `Engine` holds the trees, the sequence numbers that were received, a cache of payloads for
 //! answering GRAFTs, and the messages that were announced but are still missing. It is allocated on
 //! first use, because one process may simulate a hundred thousand nodes.
 //!
@@ -33,9 +33,8 @@
 //! - Each sender gives its messages sequence numbers, so a node detects duplicates even of messages
 //!   that have left its cache.
 //! - Consecutive messages of one sender form a *run*, which is processed, cached and announced as a
-//!   unit, and may travel as one frame (`run.rs`).
-//!   Above 100,000 messages per second, a sender goes only as fast as its neighbors
-//!   acknowledge ([`Pace`]).
+//!   unit, and may travel as one frame (`run.rs`). Above 100,000 messages per second, a sender goes
+//!   only as fast as its neighbors acknowledge ([`Pace`]).
 //! - Delivery to an application's store has backpressure and retries (`merging.rs`).
 //! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).
 //!

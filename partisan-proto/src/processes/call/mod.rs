@@ -66,6 +66,7 @@
 //! | `CallTable` | the state: one entry and one deadline for each open call, and the limits |
 //! | `Calls` | the logic: one method for each event in the life of a call |
 //! | `CallDriver` | what `Calls` needs from a driver: the table, connections, servers, callers |
+//! | `CallSlot` | optional: holds one local call outside the table, so that threads share no lock |
 //!
 //! A [`Node`](crate::Node) uses these types itself, so most drivers never see them. A
 //! multi-threaded driver can instead keep a table behind a lock, and use `Calls` on the thread of a
@@ -90,6 +91,7 @@ mod pacer;
 mod parked;
 mod queue;
 mod rules;
+mod slot;
 mod standing;
 mod table;
 #[cfg(test)]
@@ -108,6 +110,7 @@ pub use self::followers::follower_bytes;
 pub(crate) use self::queue::Take;
 pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
+pub use self::slot::CallSlot;
 pub use self::table::CallTable;
 pub use self::trace::HandlerObserver;
 pub use crate::interface::call_counters::{CallCounters, ServerKind};

@@ -564,7 +564,7 @@ fn is_of_library(server: &ServerAt) -> bool {
 }
 
 #[inline]
-const fn may_be_system(payload: &[u8]) -> bool {
+pub(super) const fn may_be_system(payload: &[u8]) -> bool {
     matches!(request_kind(payload), RequestKind::System(_))
 }
 

@@ -285,15 +285,21 @@ impl<C> CallTable<C> {
         {
             return Err(self.refuse(address, call));
         }
-        self.open.insert(address, call);
-        if has_local_caller {
+        self.insert(address, call);
+        self.counters.served += u64::from(!has_local_caller || !is_remote);
+        Ok(())
+    }
+
+    /// Adds a call that has been admitted.
+    #[inline]
+    pub(super) fn insert(&mut self, address: ReplyTo, call: OpenCall<C>) {
+        if call.caller.is_some() {
             self.made += 1;
-            self.local += usize::from(!is_remote);
+            self.local += usize::from(call.route.is_none());
         } else {
             *self.incoming.entry(address.node).or_default() += 1;
         }
-        self.counters.served += u64::from(!has_local_caller || !is_remote);
-        Ok(())
+        self.open.insert(address, call);
     }
 
     /// Sheds a call. A local caller gets the error only after a delay, because a caller that

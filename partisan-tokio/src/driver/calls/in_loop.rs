@@ -62,7 +62,7 @@ impl EventLoop {
                 Ended::Process(process, reason) => {
                     self.driver.spans.forget(process);
                     Calls(adapter()).on_process_ended(process, &reason);
-                    let shard = self.driver.calls.of_server(process);
+                    let shard = self.driver.calls.of_exited_server(process);
                     Calls(adapter().on(shard)).on_process_ended(process, &reason);
                 }
                 Ended::Connection(id) => Calls(adapter()).on_closed(|route| route.connection == id),
@@ -77,7 +77,7 @@ impl EventLoop {
             tables.clear_wake_at();
             for shard in tables.all() {
                 Calls(CallAdapter::new(&self.driver).on(shard)).on_timer();
-                let mut table = shard.table.lock();
+                let mut table = shard.table();
                 // Read the clock under the lock, or a call added in between would time out early.
                 if let Some((at, _)) = table.next_deadline(self.driver.clock()) {
                     tables.schedule_wake(Deadline::At(at), || self.now);
@@ -94,7 +94,7 @@ impl EventLoop {
     fn release_lanes(&self) {
         let mut blocked = self.driver.calls.blocked.lock();
         let still_blocked: Vec<CallRoute> =
-            self.driver.calls.main.table.lock().blocked_routes().collect();
+            self.driver.calls.main.table().blocked_routes().collect();
         for route in blocked.extract_if(.., |route| !still_blocked.contains(route)) {
             if let Some(connection) = self.connections.get(&route.connection) {
                 connection.queue.set_calls_waiting(false);
@@ -120,7 +120,7 @@ impl EventLoop {
                 let trace = self.driver.spans.take_saved_trace(request);
                 let Some(actor) = self.processes.state(owner).map(Caller::Actor) else { return };
                 if self.core.is_library_process(owner) {
-                    self.driver.calls.main.table.lock().add_library_process(owner);
+                    self.driver.calls.main.table().add_library_process(owner);
                 }
                 let call = Call { request, server, payload, timeout, lane };
                 Calls(self.adapter().traced(trace)).call(call, actor);

@@ -13,6 +13,7 @@ mod in_loop;
 pub(crate) mod keyed;
 mod pending;
 mod port;
+mod shard;
 mod spans;
 mod tables;
 
@@ -21,9 +22,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::processes::call::{
-    CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
+    CallDriver, CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
 };
-use partisan_proto::types::{Failure, ReplyTo, TraceParent};
+use partisan_proto::types::{CallError, Failure, ReplyTo, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
 use partisan_proto::{NodeId, ProcessAct, Serial};
 
@@ -31,9 +32,9 @@ pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
 use self::port::CallAdapter;
 pub(crate) use self::port::Caller;
+use self::shard::Shard;
 pub(crate) use self::spans::{ActorObserver, ClientSpan, ErrorOf, Spans, record_error};
 pub(crate) use self::tables::CallTables;
-use self::tables::Shard;
 use super::Driver;
 use super::connections::{Admit, Connection, EnqueueError, Outgoing, PeerLane};
 use super::processes::{Sender, Stopped};
@@ -96,7 +97,7 @@ impl Driver {
     /// Sends the calls parked for new sessions, then publishes the routes, to preserve FIFO order.
     pub(super) fn publish_behind_calls(self: &Arc<Self>, published: Published) {
         let _resuming = self.calls.resuming.lock();
-        let nodes: Vec<NodeId> = self.calls.main.table.lock().awaited_nodes().collect();
+        let nodes: Vec<NodeId> = self.calls.main.table().awaited_nodes().collect();
         nodes.into_iter().for_each(|node| self.resume_calls(&published, node));
         self.publish(published);
     }
@@ -138,7 +139,16 @@ impl Driver {
     /// Replies immediately. The reply may overtake operations still queued for the event loop.
     #[inline]
     pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
-        Calls(CallAdapter::new(self).at(&reply_to)).reply(reply_to, result);
+        let request = reply_to.request;
+        let shard = self.calls.with_slot_of(&reply_to);
+        match shard.and_then(|shard| shard.slot_of(request)?.on_reply(request, &result)) {
+            Some(task) => CallAdapter::new(self).complete(
+                task.into(),
+                reply_to,
+                result.map_err(CallError::Failed),
+            ),
+            None => Calls(CallAdapter::new(self).at(&reply_to)).reply(reply_to, result),
+        }
     }
 
     /// Decides whether to handle a request that a task has dequeued for `server`, and also returns
@@ -172,16 +182,31 @@ impl SharedCallers for Driver {
         server: Serial,
         serving: Serving,
     ) -> (Turn, Option<TraceParent>) {
-        let mut table = self.table_of(request).table.lock();
+        let id = request.request;
+        let shard = self.calls.with_slot_of(request).filter(|shard| shard.allows_slots());
+        if let Some(turn) = shard.and_then(|shard| shard.slot_of(id)?.take_request(id, serving)) {
+            return (turn, None);
+        }
+        let mut table = self.table_of(request).table();
         (table.take_request(request, (server, serving), || self.clock()), table.trace_of(request))
     }
 
     fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
-        self.table_of(request).table.lock().trace_of(request)
+        let id = request.request;
+        // A traced call never uses a slot.
+        let is_in_slot = self
+            .calls
+            .with_slot_of(request)
+            .and_then(|shard| shard.slot_of(id))
+            .is_some_and(|slot| slot.contains(id));
+        if is_in_slot { None } else { self.table_of(request).table().trace_of(request) }
     }
 
     fn time_left(&self, request: &ReplyTo) -> Option<Duration> {
-        self.table_of(request).table.lock().time_left(request, self.clock())
+        let id = request.request;
+        let in_slot =
+            self.calls.with_slot_of(request).and_then(|shard| shard.slot_of(id)?.time_left(id));
+        in_slot.unwrap_or_else(|| self.table_of(request).table().time_left(request, self.clock()))
     }
 }
 

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::interface::{Call, Lane, Servant, Server};
-use partisan_proto::processes::call::{Calls, Deadline};
+use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
+use partisan_proto::processes::call::{CallDriver, Calls, Deadline};
 use partisan_proto::types::{CallError, ReplyTo, RequestId};
 use partisan_proto::{Serial, Target};
 use tokio::sync::oneshot;
@@ -53,11 +53,26 @@ impl<'a> PendingCall<'a> {
             false => Deadline::At(driver.clock() + timeout),
         });
         let (caller, outcome) = oneshot::channel();
-        let mut adapter = CallAdapter::new(&driver).on(shard).traced(driver.spans.current());
+        let trace = driver.spans.current();
+        let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace);
         adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
-        let caller = Caller::Task(caller);
-        Calls(adapter).call_local(request, servant, payload, deadline, caller);
+        let opened = match trace.is_none() && shard.allows_slots() {
+            true => shard.slot_for(request).open(request, server, &payload, deadline, caller),
+            false => Err(caller),
+        };
+        match opened {
+            Ok(()) => {
+                deadline.into_iter().for_each(|deadline| adapter.on_deadline(deadline));
+                let reply_to = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
+                if let Err(failure) = adapter.serve(Request { reply_to, servant, payload }) {
+                    driver.reply_now(reply_to, Err(failure));
+                }
+            }
+            Err(caller) => {
+                Calls(adapter).call_local(request, servant, payload, deadline, caller.into())
+            }
+        }
         Self::new(driver, request, outcome, timeout)
     }
 
@@ -97,7 +112,7 @@ impl<'a> PendingCall<'a> {
             _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
-        let is_detached = is_cast && !driver.table_of(&address).table.lock().is_refused(&address);
+        let is_detached = is_cast && !driver.table_of(&address).table().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
         pending.outcome.take_if(|_| is_detached);
         pending

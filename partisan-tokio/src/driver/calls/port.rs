@@ -13,9 +13,8 @@ use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{
     Action, CommandError, ConnectionId, Instance, Instant, NodeId, Serial, Signal,
 };
-use tokio::sync::oneshot;
 
-use super::tables::Shard;
+use super::shard::{OutcomeSender, Shard};
 use crate::driver::Driver;
 use crate::driver::connections::{Admit, EnqueueError, Outgoing};
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -27,9 +26,15 @@ use crate::io::NodeActivity;
 #[derive(Debug)]
 pub(crate) enum Caller {
     /// To a [`PendingCall`](super::PendingCall).
-    Task(oneshot::Sender<Result<Bytes, CallError>>),
+    Task(OutcomeSender),
     /// Into the mailbox of an actor, as a signal.
     Actor(Arc<ProcessState>),
+}
+
+impl From<OutcomeSender> for Caller {
+    fn from(task: OutcomeSender) -> Self {
+        Self::Task(task)
+    }
 }
 
 /// A short-lived adapter that lets `Calls` use the driver and one call table.
@@ -114,7 +119,7 @@ impl CallDriver for CallAdapter<'_> {
 
     #[inline]
     fn table(&mut self) -> impl DerefMut<Target = CallTable<Caller>> {
-        self.shard.table.lock()
+        self.shard.table()
     }
 
     fn is_open(&mut self, request: &ReplyTo) -> bool {

@@ -1,16 +1,16 @@
 //! The tables of a node's calls, each behind a lock.
 
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use std::{array, iter};
 
 use partisan_proto::config::CallConfig;
-use partisan_proto::processes::call::{CallCounters, CallRoute, CallTable, Deadline};
-use partisan_proto::types::RequestId;
-use partisan_proto::{Instant, NodeId, Serial};
+use partisan_proto::processes::call::{CallCounters, CallRoute, Deadline};
+use partisan_proto::types::{ReplyTo, RequestId};
+use partisan_proto::{Instance, Instant, NodeId, Serial};
 
-use super::Caller;
+use super::shard::Shard;
 use crate::types::sync::Mutex;
 
 /// The number of sharded tables, which hold the calls from tasks to local processes.
@@ -30,8 +30,10 @@ const TICK: Duration = Duration::from_millis(100);
 /// The main table holds all calls that count toward the limits of [`CallConfig`]. Calls from tasks
 /// to local processes are sharded by server into further tables, to reduce lock contention. Those
 /// need no limit, because mailboxes bound them and the application must hold a handle for each.
+/// Most of them complete in a slot of their [`Shard`], and never enter its table.
 #[derive(Debug)]
 pub(crate) struct CallTables {
+    me: Instance,
     pub(super) main: Shard,
     shards: Box<[Shard; SHARDS as usize]>,
     /// When the event loop must next check the deadlines, in nanoseconds. `u64::MAX` for never.
@@ -44,22 +46,14 @@ pub(crate) struct CallTables {
     pub(super) resuming: Mutex<()>,
 }
 
-/// One call table, aligned to avoid false sharing.
-#[derive(Debug)]
-#[repr(align(128))]
-pub(super) struct Shard {
-    pub(super) table: Mutex<CallTable<Caller>>,
-    next_number: AtomicU64,
-}
-
 impl CallTables {
-    pub(crate) fn new(limits: CallConfig) -> Self {
-        let shard = |limits, index| Shard {
-            table: Mutex::new(CallTable::with_expiry(limits)),
-            next_number: AtomicU64::new(FIRST_SHARDED + index as u64 * NUMBERS_PER_SHARD),
-        };
+    /// `me` is the node in the incarnation in which it started.
+    pub(crate) fn new(limits: CallConfig, me: Instance) -> Self {
+        let shard =
+            |limits, index| Shard::new(limits, FIRST_SHARDED + index as u64 * NUMBERS_PER_SHARD);
         let unlimited = || CallConfig { max_asked: usize::MAX, max_served: usize::MAX, ..limits };
         Self {
+            me,
             main: shard(limits.clone(), 0),
             shards: Box::new(array::from_fn(|index| shard(unlimited(), index))),
             wake_at: AtomicU64::new(u64::MAX),
@@ -71,33 +65,33 @@ impl CallTables {
 
     /// The number of outgoing calls that await a reply, and of requests not yet replied to.
     pub(crate) fn counts(&self) -> (usize, usize) {
-        let counts = self.all().map(|shard| shard.table.lock().counts());
+        let counts = self.all().map(|shard| shard.table().counts());
         counts.fold((0, 0), |sum, (made, served)| (sum.0 + made, sum.1 + served))
     }
 
     pub(crate) fn counters(&self) -> CallCounters {
         let mut sum = CallCounters::default();
-        self.all().for_each(|shard| sum += shard.table.lock().all_counters());
+        self.all().for_each(|shard| sum += shard.table().all_counters());
         sum
     }
 
     /// Whether any call frames are waiting for queue capacity or for a session.
     pub(crate) fn has_unsent(&self) -> bool {
-        self.main.table.lock().has_unsent()
+        self.main.table().has_unsent()
     }
 
     pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {
-        self.main.table.lock().has_calls_with(peer)
+        self.main.table().has_calls_with(peer)
     }
 
     /// Whether any call frames are parked until a session with this peer opens.
     pub(crate) fn has_parked(&self, peer: NodeId) -> bool {
-        self.main.table.lock().awaited_nodes().any(|node| node == peer)
+        self.main.table().awaited_nodes().any(|node| node == peer)
     }
 
     /// Drops all calls, because the node has stopped.
     pub(crate) fn clear(&self) {
-        self.all().for_each(|shard| shard.table.lock().clear());
+        self.all().for_each(|shard| shard.table().clear());
     }
 
     /// When the event loop must next check the deadlines.
@@ -105,25 +99,42 @@ impl CallTables {
         Some(self.wake_at.load(SeqCst)).filter(|at| *at != u64::MAX).map(Instant::from_nanos)
     }
 
+    /// All shards, with their calls moved from the slots into the tables.
     pub(super) fn all(&self) -> impl Iterator<Item = &Shard> {
-        iter::once(&self.main).chain(&*self.shards)
+        iter::once(&self.main).chain(self.shards.iter().inspect(|shard| shard.adopt_all(self.me)))
     }
 
-    /// The table for calls from tasks to this local process.
+    /// The shard for new calls from tasks to this local process.
     #[inline]
     pub(super) fn of_server(&self, server: Serial) -> &Shard {
         &self.shards[(server.0 % SHARDS) as usize]
     }
 
-    /// The table of a call that this node has made.
+    /// Like [`CallTables::of_server`], with all calls to this process moved into the table.
+    pub(super) fn of_exited_server(&self, server: Serial) -> &Shard {
+        let shard = self.of_server(server);
+        shard.adopt_all(self.me);
+        shard
+    }
+
+    /// The shard whose table holds a call that this node has made. Moves the call there from its slot.
     #[inline]
     pub(super) fn of_request(&self, request: RequestId) -> &Shard {
-        match request.number {
-            number @ FIRST_SHARDED.. => {
-                &self.shards[(number / NUMBERS_PER_SHARD % SHARDS) as usize]
-            }
-            _ => &self.main,
-        }
+        self.sharded(request).inspect(|shard| shard.adopt(self.me, request)).unwrap_or(&self.main)
+    }
+
+    /// The shard of a call that may be in a slot. Leaves the call where it is.
+    #[inline]
+    pub(super) fn with_slot_of(&self, call: &ReplyTo) -> Option<&Shard> {
+        // An earlier incarnation of this node has used the same request numbers.
+        let is_own = Instance { node: call.node, incarnation: call.birth } == self.me;
+        self.sharded(call.request).filter(|_| is_own)
+    }
+
+    #[inline]
+    fn sharded(&self, RequestId { number, .. }: RequestId) -> Option<&Shard> {
+        (number >= FIRST_SHARDED)
+            .then(|| &self.shards[(number / NUMBERS_PER_SHARD % SHARDS) as usize])
     }
 
     /// Schedules a wake-up for the deadline of a call that is already in its table. Returns `true`
@@ -146,13 +157,5 @@ impl CallTables {
     pub(super) fn clear_wake_at(&self) {
         self.wake_at.store(u64::MAX, SeqCst);
         self.is_ticking.store(false, SeqCst);
-    }
-}
-
-impl Shard {
-    /// Allocates a request number in this table's range.
-    #[inline]
-    pub(super) fn number(&self) -> u64 {
-        self.next_number.fetch_add(1, Relaxed)
     }
 }
