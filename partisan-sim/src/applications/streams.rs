@@ -317,8 +317,8 @@ impl Receiver {
         }
     }
 
-    fn end(&self, cx: &mut ActorContext<'_>, whole: bool) {
-        self.ledger.update(self.params.stream, |record| record.received = Some(whole));
+    fn end(&self, cx: &mut ActorContext<'_>, is_complete: bool) {
+        self.ledger.update(self.params.stream, |record| record.received = Some(is_complete));
         cx.end(ExitReason::Normal);
     }
 }
@@ -337,7 +337,10 @@ impl Actor for Receiver {
                 (receipt, false)
             }
             Some(Arrival::End(receipt)) => (receipt, true),
-            Some(Arrival::Lost(_)) => return self.end(cx, false),
+            Some(Arrival::Lost(_)) => {
+                let is_complete = false;
+                return self.end(cx, is_complete);
+            }
             Some(Arrival::Refused) => return,
             None => return self.on_timer(cx, &input),
         };

@@ -162,11 +162,11 @@ impl LedgerState {
     ) -> Option<String> {
         let id = message.id;
         let payload = &message.payload;
-        let kept = message.handler == store::handler();
-        if stored != message.stored || (kept && !stored) {
+        let is_for_store = message.handler == store::handler();
+        if stored != message.stored || (is_for_store && !stored) {
             return Some(format!("{id} was delivered to the wrong handler, {}", message.handler));
         }
-        if stored && !kept {
+        if stored && !is_for_store {
             return None;
         }
         let (from, number) = if stored {
@@ -287,10 +287,10 @@ fn is_held(world: &World, number: usize, held: Option<&Received>) -> bool {
         return false;
     };
     let age = world.now().since(held.at);
-    let kept = node.config().broadcast.cache.age;
+    let max_age = node.config().broadcast.cache.age;
     held.start == host.starts()
         && held.instance == node.instance()
-        && age + MAX_DISSEMINATION_TIME < kept
+        && age + MAX_DISSEMINATION_TIME < max_age
 }
 
 /// How long the last copy of a message may take to reach all nodes.

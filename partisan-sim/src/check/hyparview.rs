@@ -119,14 +119,14 @@ pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
 
 /// Checks that the overlay has converged, and returns the first violation.
 ///
-/// Each node in `alone` must be isolated, and the others must form one connected component. Active
-/// views must be symmetric, hold only live nodes, and be as full as possible. Connections must
-/// match the views, and no passive view may still hold a removed node.
+/// Each node in `departed` must be isolated, and the others must form one connected component.
+/// Active views must be symmetric, hold only live nodes, and be as full as possible. Connections
+/// must match the views, and no passive view may still hold a removed node.
 #[must_use]
-pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
+pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
-    let cluster: BTreeSet<usize> = world.live().filter(|node| !alone.contains(node)).collect();
-    let mut expected: Vec<BTreeSet<usize>> = alone.iter().map(|node| [*node].into()).collect();
+    let cluster: BTreeSet<usize> = world.live().filter(|node| !departed.contains(node)).collect();
+    let mut expected: Vec<BTreeSet<usize>> = departed.iter().map(|node| [*node].into()).collect();
     expected.push(cluster.clone());
     expected.retain(|component| !component.is_empty());
     expected.sort();
@@ -139,7 +139,7 @@ pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
         };
         return violation(ViolationKind::Membership, None, text);
     }
-    if let Some(problem) = world.live().find_map(|node| problem_of(world, node, alone)) {
+    if let Some(problem) = world.live().find_map(|node| problem_of(world, node, departed)) {
         return Some(problem);
     }
     let underfull: Vec<_> =
@@ -158,7 +158,7 @@ pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
 
 /// Checks the views and connections of one node after all faults are healed.
 #[must_use]
-pub fn problem_of(world: &World, node: usize, alone: &[usize]) -> Option<Violation> {
+pub fn problem_of(world: &World, node: usize, departed: &[usize]) -> Option<Violation> {
     let violation = |kind, text| Violation::new(kind, world.now(), Some(node), text);
     let host = &world.hosts()[node];
     let (live, config) = host.node().zip(config_of(host))?;
@@ -168,7 +168,7 @@ pub fn problem_of(world: &World, node: usize, alone: &[usize]) -> Option<Violati
     if let Some(text) = invalid_neighbor(world, live, &active) {
         return Some(violation(ViolationKind::Membership, text));
     }
-    if let Some(gone) = passive.iter().find(|peer| alone.contains(peer)) {
+    if let Some(gone) = passive.iter().find(|peer| departed.contains(peer)) {
         let text = format!("remembers node {gone} in its passive view after its removal");
         return Some(violation(ViolationKind::Membership, text));
     }

@@ -55,13 +55,13 @@ pub fn mean_view(world: &World) -> f64 {
 
 /// Checks that the overlay has converged, and returns the first violation.
 ///
-/// Each node in `alone` must be isolated, and the others must form one connected component. No view
-/// may hold a dead node. Views and in-views must agree, and the connections must match them.
+/// Each node in `departed` must be isolated, and the others must form one connected component. No
+/// view may hold a dead node. Views and in-views must agree, and the connections must match them.
 #[must_use]
-pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
+pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
-    let together = world.live().filter(|node| !alone.contains(node)).collect();
-    let mut expected: Vec<BTreeSet<usize>> = alone.iter().map(|node| [*node].into()).collect();
+    let together = world.live().filter(|node| !departed.contains(node)).collect();
+    let mut expected: Vec<BTreeSet<usize>> = departed.iter().map(|node| [*node].into()).collect();
     expected.push(together);
     expected.sort();
     let mut found = parts(world);

@@ -29,7 +29,8 @@ pub(super) struct ActiveFaults {
 }
 
 impl ActiveFaults {
-    fn changed(&mut self) {
+    /// Recomputes `any`. Every change of a fault must call this.
+    fn update_any(&mut self) {
         self.any = !(self.blocked.is_empty()
             && self.groups.is_none()
             && self.clogged.is_empty()
@@ -74,19 +75,19 @@ impl ActiveFaults {
     }
 
     /// Returns when `size` bytes have been transmitted over a bandwidth-limited link, on the
-    /// connection in `slot`, which is busy until `free`. Returns `None` if the link has no limit.
+    /// connection in `slot`, which is busy until `busy_until`. Returns `None` without a limit.
     pub(super) fn transmit_limited(
         &mut self,
         (from, to): (u32, u32),
         slot: u32,
         size: u32,
-        (now, free): (Instant, Instant),
+        (now, busy_until): (Instant, Instant),
     ) -> Option<Instant> {
         let (bandwidth, sending) = self.narrow.get_mut(&(from, to))?;
         sending.retain(|_, until| *until > now);
         let others = sending.keys().filter(|other| **other != slot).count() as u64;
         let span: Duration = bandwidth.span(size, others + 1);
-        let end = free.max(now) + span;
+        let end = busy_until.max(now) + span;
         sending.insert(slot, end);
         Some(end)
     }
@@ -100,20 +101,20 @@ impl ActiveFaults {
     }
 
     pub(super) fn set_partition(&mut self, groups: &[Vec<usize>], symmetric: bool) {
-        let mut of = Vec::new();
+        let mut group_of = Vec::new();
         for (number, group) in groups.iter().enumerate() {
             for node in group {
-                of.resize(of.len().max(node + 1), u8::MAX);
-                of[*node] = number as u8;
+                group_of.resize(group_of.len().max(node + 1), u8::MAX);
+                group_of[*node] = number as u8;
             }
         }
-        self.groups = Some((of, symmetric));
-        self.changed();
+        self.groups = Some((group_of, symmetric));
+        self.update_any();
     }
 
     pub(super) fn block(&mut self, from: u32, to: u32) {
         self.blocked.insert((from, to));
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn clog(&mut self, from: u32, to: u32, on: bool) {
@@ -122,7 +123,7 @@ impl ActiveFaults {
         } else {
             self.clogged.remove(&(from, to));
         }
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn slow(&mut self, from: u32, to: u32, bytes_per_second: Option<u64>) {
@@ -130,7 +131,7 @@ impl ActiveFaults {
             Some(speed) => self.slow.insert((from, to), speed.max(1)),
             None => self.slow.remove(&(from, to)),
         };
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn narrow(&mut self, from: u32, to: u32, bandwidth: Option<Bandwidth>) {
@@ -138,36 +139,36 @@ impl ActiveFaults {
             Some(bandwidth) => _ = self.narrow.insert((from, to), (bandwidth, OrderedMap::new())),
             None => _ = self.narrow.remove(&(from, to)),
         }
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn black_hole(&mut self, node: u32, on: bool) {
         toggle(&mut self.black_holes, node, on);
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn refuse(&mut self, node: u32, on: bool) {
         toggle(&mut self.refusing, node, on);
-        self.changed();
+        self.update_any();
     }
 
     pub(super) fn pause(&mut self, node: u32, on: bool) {
         toggle(&mut self.paused, node, on);
-        self.changed();
+        self.update_any();
     }
 
     /// Heals partitions and blocked pairs.
     pub(super) fn heal(&mut self) {
         self.blocked.clear();
         self.groups = None;
-        self.changed();
+        self.update_any();
     }
 
     /// Heals every fault except pauses.
     pub(super) fn clear(&mut self) {
         let paused = std::mem::take(&mut self.paused);
         *self = Self { paused, ..Self::default() };
-        self.changed();
+        self.update_any();
     }
 }
 

@@ -37,9 +37,10 @@ impl HostMap {
     }
 
     fn swap(&mut self, a: u32, b: u32) {
-        let hosts = (self.host(a), self.host(b));
-        self.former.extend([(a, hosts.0), (b, hosts.1)]);
-        for (node, host) in [(a, hosts.1), (b, hosts.0)] {
+        let host_a = self.host(a);
+        let host_b = self.host(b);
+        self.former.extend([(a, host_a), (b, host_b)]);
+        for (node, host) in [(a, host_b), (b, host_a)] {
             self.host_of.insert(node, host);
             self.node_at.insert(host, node);
         }
@@ -51,8 +52,7 @@ impl Network {
     /// while it runs.
     pub fn swap_addresses(&mut self, a: usize, b: usize) {
         self.hosts.swap(a as u32, b as u32);
-        let ports = (self.nodes[a].port, self.nodes[b].port);
-        (self.nodes[a].port, self.nodes[b].port) = (ports.1, ports.0);
+        (self.nodes[a].port, self.nodes[b].port) = (self.nodes[b].port, self.nodes[a].port);
     }
 
     /// The address at which the node listens.

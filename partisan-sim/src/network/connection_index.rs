@@ -22,7 +22,8 @@ impl ConnectionIndex {
 
     /// The slot of a connection in the table.
     pub(super) fn slot(&self, id: ConnectionId) -> Option<u32> {
-        self.at(id).ok().map(|at| self.0[at].1)
+        let (_, slot) = self.0[self.at(id).ok()?];
+        Some(slot)
     }
 
     /// The slots of all connections in ID order, each with the side that this node is on.

@@ -8,6 +8,11 @@ use crate::draw::{Label, between, draw};
 use crate::world::Happening;
 use crate::world::queue::Queue;
 
+/// Indexes of the random choices about how a connection fails. Indexes 0 and 1 choose the
+/// notification delay of each [`Side`].
+const CRASH_NOTICE_CHOICE: u64 = 2;
+const NOTIFIED_SIDE_CHOICE: u64 = 3;
+
 /// The crash mode of a node, which determines how its peers detect the crash.
 #[doc(alias = "crash mode")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -41,8 +46,8 @@ impl Network {
         for (slot, side) in links {
             let Link { generation, key, .. } = self.links[slot as usize];
             let link = LinkRef { slot, generation };
-            let number = draw(self.seed, Label::Notice, key, 2);
-            let notice = match death {
+            let number = draw(self.seed, Label::Notice, key, CRASH_NOTICE_CHOICE);
+            let notice_delay = match death {
                 Death::Process => Some(Duration::ZERO),
                 Death::Machine => None,
                 Death::Drawn => match number % 3 {
@@ -52,7 +57,7 @@ impl Network {
                 },
             };
             self.drop_in_flight(link, side);
-            match notice {
+            match notice_delay {
                 Some(after) => self.send_close(now + after, link, side, CloseReason::Broken, queue),
                 None => self.links[link.slot as usize].direction_mut(side).close_lost = true,
             }
@@ -93,16 +98,16 @@ impl Network {
     fn open_links(&self, a: usize, b: usize) -> Vec<LinkRef> {
         let links = self.nodes[a].links.iter().filter_map(|(slot, _)| {
             let link = &self.links[slot as usize];
-            let both = link.ends.iter().any(|end| end.node == b as u32);
-            let open = link.end(Side::Listener).state == EndState::Open;
-            (both && open).then_some(LinkRef { slot, generation: link.generation })
+            let reaches_b = link.ends.iter().any(|end| end.node == b as u32);
+            let is_open = link.end(Side::Listener).state == EndState::Open;
+            (reaches_b && is_open).then_some(LinkRef { slot, generation: link.generation })
         });
         links.collect()
     }
 
     fn cut_link(&mut self, now: Instant, link: LinkRef, how: Cut, queue: &mut Queue<Happening>) {
         let key = self.links[link.slot as usize].key;
-        let notified_side = draw(self.seed, Label::Notice, key, 3) % 2;
+        let notified_side = draw(self.seed, Label::Notice, key, NOTIFIED_SIDE_CHOICE) % 2;
         for side in [Side::Dialler, Side::Listener] {
             self.drop_in_flight(link, side);
             // Frames that are sent from now on do not arrive either.
@@ -191,14 +196,14 @@ impl Network {
     /// Releases the frames that healed faults were holding back.
     fn release_all(&mut self, now: Instant, queue: &mut Queue<Happening>) {
         for slot in 0..self.links.len() {
-            let found = &mut self.links[slot];
-            let link = LinkRef { slot: slot as u32, generation: found.generation };
+            let entry = &mut self.links[slot];
+            let link = LinkRef { slot: slot as u32, generation: entry.generation };
             for side in [Side::Dialler, Side::Listener] {
-                let found = &mut self.links[slot];
-                if found.is_held(side) && !found.direction_mut(side).releasing {
-                    found.direction_mut(side).releasing = true;
-                    let from = found.end(side).node;
-                    let to = found.end(side.other()).node;
+                let entry = &mut self.links[slot];
+                if entry.is_held(side) && !entry.direction_mut(side).releasing {
+                    entry.direction_mut(side).releasing = true;
+                    let from = entry.end(side).node;
+                    let to = entry.end(side.other()).node;
                     let span = self.sample_latency(link, from, to);
                     queue.push(now + span, Happening::Net(Signal::Release(link, side)));
                 }

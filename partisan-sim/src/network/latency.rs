@@ -81,8 +81,8 @@ impl Latency {
     /// Parses a range. The lower bound may omit its unit if the upper bound has one.
     fn links(min: &str, max: &str) -> Option<Self> {
         let unit = max.trim_start_matches(|c: char| c.is_ascii_digit());
-        let bare = min.ends_with(|c: char| c.is_ascii_digit());
-        let min = if bare { format!("{min}{unit}") } else { min.to_owned() };
+        let lacks_unit = min.ends_with(|c: char| c.is_ascii_digit());
+        let min = if lacks_unit { format!("{min}{unit}") } else { min.to_owned() };
         let min = duration_text::parse(&min)?;
         let max = duration_text::parse(max)?;
         let min = min.as_nanos() as u64;
@@ -104,6 +104,7 @@ impl Latency {
     pub fn position(&self, seed: u64, node: usize) -> Option<(f64, f64)> {
         let coordinate = |axis| {
             let number = draw(seed, Label::Place, node as u64, axis);
+            // The top 53 bits fill the mantissa of an `f64`.
             (number >> 11) as f64 / (1_u64 << 53) as f64
         };
         matches!(self, Self::Plane(_)).then(|| (coordinate(0), coordinate(1)))
@@ -124,9 +125,9 @@ impl Latency {
             }
             Self::Plane(side) => {
                 let place = |node| self.position(seed, node).unwrap_or_default();
-                let (a, b) = place(from);
-                let (x, y) = place(to);
-                let distance = ((a - x).powi(2) + (b - y).powi(2)).sqrt();
+                let (from_x, from_y) = place(from);
+                let (to_x, to_y) = place(to);
+                let distance = ((from_x - to_x).powi(2) + (from_y - to_y).powi(2)).sqrt();
                 PLANE_BASE_LATENCY + (distance * *side as f64) as u64
             }
         };
@@ -179,6 +180,7 @@ mod tests {
         for number in [0, 1, u64::MAX / 2, u64::MAX] {
             let lan = Latency::LAN.sample(1, 0, 1, number);
             assert!((100_000..=500_000).contains(&(lan.as_nanos() as u64)));
+            // Regions 0 and 4 are 110 ms apart, and jitter adds up to 10 %.
             let far = Latency::regions().sample(1, 0, 4, number);
             assert!((110..=121).contains(&(far.as_millis() as u64)));
         }
@@ -191,6 +193,7 @@ mod tests {
     fn a_link_has_the_same_latency_in_both_directions() {
         let links = Latency::parse("10..50ms").unwrap();
         assert_eq!(links, Latency::Links(10_000_000, 50_000_000));
+        // The arguments are the seed, the two nodes and the packet's random number.
         assert_eq!(links.sample(3, 4, 9, 0), links.sample(3, 9, 4, u64::MAX));
         assert_ne!(links.sample(3, 4, 9, 0), links.sample(4, 4, 9, 0));
         let spans: Vec<_> = (0..1_000).map(|to| links.sample(3, 1_000, to, 0)).collect();

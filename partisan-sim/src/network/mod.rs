@@ -39,6 +39,8 @@ use crate::world::queue::Queue;
 
 /// The port of a node that never moved to another address.
 pub const FIRST_PORT: u16 = 9000;
+/// The node number at the listening end of a connection that no node has accepted.
+const NO_NODE: u32 = u32::MAX;
 
 /// The properties of the network without faults.
 #[derive(Clone, Debug)]
@@ -95,7 +97,7 @@ impl LinkView {
     /// Whether this node is dialing and no node has accepted yet.
     #[must_use]
     pub const fn is_unanswered(&self) -> bool {
-        self.peer == u32::MAX as usize && self.peer_id.is_none()
+        self.peer == NO_NODE as usize && self.peer_id.is_none()
     }
 }
 
@@ -216,7 +218,7 @@ impl Network {
         let key = draw(starts << 32 | node as u64, Label::Latency, id.as_u64(), 0);
         let dialer = End { node: node as u32, id, state: EndState::Dialing };
         let no_listener =
-            End { node: u32::MAX, id: ConnectionId::accepted(0), state: EndState::Closed };
+            End { node: NO_NODE, id: ConnectionId::accepted(0), state: EndState::Closed };
         let dial = Dial { addresses, timeout, attempt: 0, began: now };
         let link = self.insert(key, [dialer, no_listener], dial);
         self.nodes[node].links.insert(id, link.slot);
@@ -245,8 +247,8 @@ impl Network {
     }
 
     fn link(&mut self, link: LinkRef) -> Option<&mut Link> {
-        let found = &mut self.links[link.slot as usize];
-        (found.generation == link.generation && !found.is_closed()).then_some(found)
+        let entry = &mut self.links[link.slot as usize];
+        (entry.generation == link.generation && !entry.is_closed()).then_some(entry)
     }
 
     fn find(&self, node: usize, id: ConnectionId) -> Option<(LinkRef, Side)> {
@@ -271,35 +273,35 @@ impl Network {
 
     /// Closes one end of a connection, and frees its slot if the other end is closed too.
     fn end(&mut self, link: LinkRef, side: Side) {
-        let found = &mut self.links[link.slot as usize];
-        let end = found.end_mut(side);
+        let entry = &mut self.links[link.slot as usize];
+        let end = entry.end_mut(side);
         if end.state == EndState::Closed {
             return;
         }
         end.state = EndState::Closed;
         let node = end.node as usize;
         let id = end.id;
-        if found.is_closed() {
-            found.cold = None;
+        if entry.is_closed() {
+            entry.cold = None;
             self.free.push(link.slot);
         }
         self.nodes[node].links.remove(id);
     }
 
     fn sample_latency(&mut self, link: LinkRef, from: u32, to: u32) -> Duration {
-        let found = &mut self.links[link.slot as usize];
-        found.packets += 1;
-        let number = draw(self.seed, Label::Latency, found.key, u64::from(found.packets));
+        let entry = &mut self.links[link.slot as usize];
+        entry.packets += 1;
+        let number = draw(self.seed, Label::Latency, entry.key, u64::from(entry.packets));
         self.options.latency.sample(self.seed, from as usize, to as usize, number)
     }
 
     fn try_address(&mut self, now: Instant, link: LinkRef, queue: &mut Queue<Happening>) {
-        let Some(found) = self.link(link) else {
+        let Some(entry) = self.link(link) else {
             return;
         };
-        let from = found.end(Side::Dialler).node;
-        let key = found.key;
-        let Some(dial) = found.dial_mut() else {
+        let from = entry.end(Side::Dialler).node;
+        let key = entry.key;
+        let Some(dial) = entry.dial_mut() else {
             return;
         };
         dial.began = now;
@@ -327,27 +329,27 @@ impl Network {
         link: LinkRef,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let from = found.end(Side::Dialler).node;
-        let key = found.key;
-        let dial = found.dial()?;
+        let entry = self.link(link)?;
+        let from = entry.end(Side::Dialler).node;
+        let key = entry.key;
+        let dial = entry.dial()?;
         let began = dial.began;
         let timeout = dial.timeout;
         let address = dial.addresses.get(dial.attempt)?.clone();
         let (to, listens) = self.resolve(&address, key)?;
-        let back = self.sample_latency(link, to, from);
-        let lost = self.faults.blocks(from, to)
+        let return_latency = self.sample_latency(link, to, from);
+        let is_lost = self.faults.blocks(from, to)
             || self.faults.blocks(to, from)
             || self.faults.is_black_hole(to)
-            || (now + back).since(began) > timeout;
-        if lost {
+            || (now + return_latency).since(began) > timeout;
+        if is_lost {
             let next = Signal::NextAddress(link, OpenError::TimedOut);
             queue.push(began + timeout, Happening::Net(next));
             return None;
         }
         if !listens || self.faults.refuses(to) {
             let next = Signal::NextAddress(link, OpenError::Refused);
-            queue.push(now + back, Happening::Net(next));
+            queue.push(now + return_latency, Happening::Net(next));
             return None;
         }
         let node_state = &mut self.nodes[to as usize];
@@ -356,9 +358,10 @@ impl Network {
         node_state.links.insert(id, link.slot);
         let listener = End { node: to, id, state: EndState::Open };
         *self.link(link)?.end_mut(Side::Listener) = listener;
+        // The listener's frames must not overtake its acceptance.
         self.links[link.slot as usize].directions[Side::Listener as usize].last_arrival =
-            now + back;
-        queue.push(now + back, Happening::Net(Signal::Answer(link)));
+            now + return_latency;
+        queue.push(now + return_latency, Happening::Net(Signal::Answer(link)));
         Some((to as usize, Event::Accepted { connection: id }))
     }
 
@@ -381,14 +384,14 @@ impl Network {
         error: OpenError,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let dial = found.dial_mut()?;
+        let entry = self.link(link)?;
+        let dial = entry.dial_mut()?;
         dial.attempt += 1;
         if dial.attempt < dial.addresses.len() {
             self.try_address(now, link, queue);
             return None;
         }
-        let end = found.end(Side::Dialler);
+        let end = entry.end(Side::Dialler);
         let node = end.node as usize;
         let connection = end.id;
         self.end(link, Side::Dialler);
@@ -442,12 +445,12 @@ impl Network {
             Signal::Release(link, from) => self.release(now, link, from, queue),
             Signal::GiveUp(link, side) => self.on_retransmission_timeout(now, link, side, queue),
             Signal::Congested(link, side) => {
-                let end = self.open_end(link, side)?;
-                Some((end.0, Event::Congested { connection: end.1 }))
+                let (node, connection) = self.open_end(link, side)?;
+                Some((node, Event::Congested { connection }))
             }
             Signal::Drained(link, side) => {
-                let end = self.open_end(link, side)?;
-                Some((end.0, Event::Drained { connection: end.1 }))
+                let (node, connection) = self.open_end(link, side)?;
+                Some((node, Event::Drained { connection }))
             }
         }
     }

@@ -173,6 +173,7 @@ fn a_large_frame_on_a_limited_link_causes_head_of_line_blocking() {
     let mut harness = Harness::open(1);
     let bandwidth = Bandwidth { bytes_per_second: 10_000, shared: false };
     harness.network.narrow(0, 1, Some(bandwidth));
+    // The large frame takes 30 s to transmit, and the small one waits behind it.
     harness.send_bytes(0, vec![0; 300_000]);
     harness.send(0, 7);
     harness.run(Duration::from_secs(29));
@@ -210,6 +211,7 @@ fn connections_share_a_shared_bandwidth_limit() {
             !harness.take().iter().all(is_progress_event)
         })
     };
+    // The second frame takes 5 s with the full bandwidth and 10 s with half, plus the latency.
     assert_eq!([false, true].map(arrives_after), [Some(6), Some(11)]);
 }
 
@@ -246,6 +248,7 @@ fn a_long_partition_breaks_only_the_end_that_sends() {
     let mut harness = Harness::open(1);
     harness.network.block(0, 1);
     harness.send(0, 0);
+    // Run past the retransmission timeout of 60 s.
     harness.run(Duration::from_secs(70));
     let broken = Event::Closed { connection: DIALED, reason: CloseReason::Broken };
     assert_eq!(harness.take(), [(0, broken)]);
@@ -279,6 +282,7 @@ fn a_machine_crash_is_detected_only_by_sending() {
 fn a_full_connection_reports_congestion_and_then_drained() {
     let mut harness = Harness::open(1);
     harness.network.clog(harness.now, 0, 1, true, &mut harness.queue);
+    // 2 MB exceed the connection's capacity of 1 MiB.
     for _ in 0..20 {
         harness.send_bytes(0, vec![0; 100_000]);
     }

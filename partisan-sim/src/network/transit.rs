@@ -3,8 +3,8 @@
 use partisan_proto::wire::Frame;
 use partisan_proto::{CloseReason, ConnectionId, Duration, Event, Instant};
 
-use super::Network;
 use super::link::{EndState, Held, LinkRef, Side, Signal};
+use super::{NO_NODE, Network};
 use crate::draw::{Label, draw, scale};
 use crate::network::rules::{InFlight, Verdict};
 use crate::world::Happening;
@@ -31,30 +31,29 @@ impl Network {
         let Some((link, side)) = self.find(node, id) else {
             return false;
         };
-        let found = &self.links[link.slot as usize];
-        if found.end(side).state != EndState::Open {
+        let entry = &self.links[link.slot as usize];
+        if entry.end(side).state != EndState::Open {
             return false;
         }
-        let to = found.end(side.other()).node;
+        let to = entry.end(side.other()).node;
         let view = InFlight { at: now, from: node, to: to as usize, connection: id, frame: &frame };
-        match self.rules.judge(&view) {
-            Verdict::Pass => self.forward(now, link, side, frame, size, None, queue),
+        let verdict = self.rules.judge(&view);
+        let extra_delay = if let Verdict::Delay(delay) = verdict { Some(delay) } else { None };
+        let mut forward = |frame| self.forward(now, link, side, frame, size, extra_delay, queue);
+        match verdict {
+            Verdict::Pass | Verdict::Delay(_) => forward(frame),
             Verdict::Drop => {}
-            Verdict::Delay(span) => {
-                self.forward(now, link, side, frame, size, Some(span), queue);
-            }
             Verdict::Duplicate => {
-                self.forward(now, link, side, frame.clone(), size, None, queue);
-                self.forward(now, link, side, frame, size, None, queue);
+                forward(frame.clone());
+                forward(frame);
             }
-            Verdict::Rewrite(other) => {
-                self.forward(now, link, side, *other, size, None, queue);
-            }
+            Verdict::Rewrite(rewritten) => forward(*rewritten),
         }
         true
     }
 
-    /// Schedules the arrival of a frame.
+    /// Schedules the arrival of a frame. Frames arrive in FIFO order, except that later frames may
+    /// overtake one with an `extra_delay`.
     fn forward(
         &mut self,
         now: Instant,
@@ -62,40 +61,41 @@ impl Network {
         side: Side,
         frame: Frame,
         size: u32,
-        delay: Option<Duration>,
+        extra_delay: Option<Duration>,
         queue: &mut Queue<Happening>,
     ) {
-        let found = &self.links[link.slot as usize];
-        let from = found.end(side).node;
-        let to = found.end(side.other()).node;
-        let span = self.sample_latency(link, from, to);
+        let entry = &self.links[link.slot as usize];
+        let from = entry.end(side).node;
+        let to = entry.end(side.other()).node;
+        let latency = self.sample_latency(link, from, to);
         let speed = self.faults.speed(from, to);
         let capacity = self.options.capacity;
-        let found = &mut self.links[link.slot as usize];
-        let mut ready = now;
+        let entry = &mut self.links[link.slot as usize];
+        let mut transmitted_at = now;
         if let Some(speed) = speed {
-            let line = Duration::from_nanos(u64::from(size) * 1_000_000_000 / speed);
-            let busy_until = found.busy_until_mut(side);
-            *busy_until = ((*busy_until).max(now) + line).min(now + MAX_QUEUEING_DELAY);
-            ready = *busy_until;
+            let transmit_time = Duration::from_nanos(u64::from(size) * 1_000_000_000 / speed);
+            let busy_until = entry.busy_until_mut(side);
+            *busy_until = ((*busy_until).max(now) + transmit_time).min(now + MAX_QUEUEING_DELAY);
+            transmitted_at = *busy_until;
         }
         if self.faults.is_narrow(from, to) {
-            let busy_until = found.busy_until_mut(side);
-            let times = (now, *busy_until);
-            let left = self.faults.transmit_limited((from, to), link.slot, size, times);
-            *busy_until = left.unwrap_or(times.1);
-            ready = ready.max(*busy_until);
-            let first = times.1.max(now) + PROGRESS_INTERVAL;
-            let until = ready + span;
-            if first < until {
-                queue.push(first, Happening::Net(Signal::Part { link, from: side, until }));
+            let busy_until = entry.busy_until_mut(side);
+            let idle_at = *busy_until;
+            let end = self.faults.transmit_limited((from, to), link.slot, size, (now, idle_at));
+            *busy_until = end.unwrap_or(idle_at);
+            transmitted_at = transmitted_at.max(*busy_until);
+            let first_progress = idle_at.max(now) + PROGRESS_INTERVAL;
+            let until = transmitted_at + latency;
+            if first_progress < until {
+                queue
+                    .push(first_progress, Happening::Net(Signal::Part { link, from: side, until }));
             }
         }
-        let direction = found.direction_mut(side);
-        let at = match delay {
-            Some(delay) => ready + span + delay,
+        let direction = entry.direction_mut(side);
+        let at = match extra_delay {
+            Some(delay) => transmitted_at + latency + delay,
             None => {
-                direction.last_arrival = direction.last_arrival.max(ready + span);
+                direction.last_arrival = direction.last_arrival.max(transmitted_at + latency);
                 direction.last_arrival
             }
         };
@@ -108,10 +108,10 @@ impl Network {
             direction.congested = true;
             queue.push(now, Happening::Net(Signal::Congested(link, side)));
         }
-        let control = !frame.has_payload();
+        let is_control = !frame.has_payload();
         let frame = self.frames.put(frame);
         queue.push(at, Happening::Net(Signal::Arrive { link, from: side, number, size, frame }));
-        if control && in_flight > capacity.saturating_mul(4) {
+        if is_control && in_flight > capacity.saturating_mul(4) {
             // Like a real driver, close the connection as stalled when even control frames no
             // longer fit in the send queue.
             self.abort(now, link, side, queue);
@@ -131,19 +131,19 @@ impl Network {
         frame: Frame,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let sender = found.end(from).node;
-        let receiver = found.end(from.other()).node;
-        let cut = found.direction_mut(from).cut;
-        let is_held = found.is_held(from);
+        let entry = self.link(link)?;
+        let sender = entry.end(from).node;
+        let receiver = entry.end(from.other()).node;
+        let cut = entry.direction_mut(from).cut;
+        let is_held = entry.is_held(from);
         if number >= cut {
             self.start_retransmission_timer(now, link, from, queue);
             return None;
         }
         let blocked = self.faults.blocks(sender, receiver);
         if blocked || is_held || self.faults.stalls(sender, receiver) {
-            let found = &mut self.links[link.slot as usize];
-            found.hold(from, Held::Frame { number, size, frame });
+            let entry = &mut self.links[link.slot as usize];
+            entry.hold(from, Held::Frame { number, size, frame });
             if blocked {
                 self.start_retransmission_timer(now, link, from, queue);
             }
@@ -164,10 +164,10 @@ impl Network {
         if now >= until {
             return None;
         }
-        let found = self.link(link)?;
-        let sender = found.end(from).node;
-        let receiver = found.end(from.other()).node;
-        let is_stuck = found.is_held(from) || found.direction_mut(from).cut != u32::MAX;
+        let entry = self.link(link)?;
+        let sender = entry.end(from).node;
+        let receiver = entry.end(from.other()).node;
+        let is_stuck = entry.is_held(from) || entry.direction_mut(from).cut != u32::MAX;
         queue.push(now + PROGRESS_INTERVAL, Happening::Net(Signal::Part { link, from, until }));
         if is_stuck || self.faults.is_obstructed(sender, receiver) {
             return None;
@@ -186,16 +186,16 @@ impl Network {
         frame: Frame,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let half = self.options.capacity / 2;
-        let found = self.link(link)?;
-        let direction = found.direction_mut(from);
+        let low_watermark = self.options.capacity / 2;
+        let entry = self.link(link)?;
+        let direction = entry.direction_mut(from);
         direction.arrived += 1;
         direction.in_flight = direction.in_flight.saturating_sub(size);
-        if direction.congested && direction.in_flight <= half {
+        if direction.congested && direction.in_flight <= low_watermark {
             direction.congested = false;
             queue.push(now, Happening::Net(Signal::Drained(link, from)));
         }
-        let end = found.end(from.other());
+        let end = entry.end(from.other());
         let node = end.node as usize;
         let connection = end.id;
         match end.state {
@@ -218,10 +218,10 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let end = self.links[link.slot as usize].end(from.other());
-        let dead = end.node;
+        let receiver = end.node;
         let sender = self.links[link.slot as usize].end(from).node;
-        if dead != u32::MAX && self.nodes[dead as usize].alive {
-            let span = self.sample_latency(link, dead, sender);
+        if receiver != NO_NODE && self.nodes[receiver as usize].alive {
+            let span = self.sample_latency(link, receiver, sender);
             // The original close notification may have been lost, but this reset is a new packet.
             // It still arrives after everything that was sent before the close.
             let direction = self.links[link.slot as usize].direction_mut(from.other());
@@ -235,7 +235,11 @@ impl Network {
         }
     }
 
-    /// Starts the sender's retransmission timeout, unless it is already running.
+    /// Starts the retransmission timer of the sender at `side`, unless it is already running.
+    ///
+    /// Called when a frame cannot be delivered. TCP would retransmit it, and close the connection
+    /// after a timeout. The simulator models only that timeout: see
+    /// [`Self::on_retransmission_timeout`].
     fn start_retransmission_timer(
         &mut self,
         now: Instant,
@@ -243,11 +247,11 @@ impl Network {
         side: Side,
         queue: &mut Queue<Happening>,
     ) {
-        let after = self.options.give_up_after;
+        let timeout = self.options.give_up_after;
         let direction = self.links[link.slot as usize].direction_mut(side);
         if !direction.timeout_armed {
             direction.timeout_armed = true;
-            queue.push(now + after, Happening::Net(Signal::GiveUp(link, side)));
+            queue.push(now + timeout, Happening::Net(Signal::GiveUp(link, side)));
         }
     }
 
@@ -259,21 +263,21 @@ impl Network {
         side: Side,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let other = found.end(side.other()).state;
-        let end = found.end(side);
+        let entry = self.link(link)?;
+        let is_receiver_closed = entry.end(side.other()).state == EndState::Closed;
+        let end = entry.end(side);
         let sender = end.node;
-        let receiver = found.end(side.other()).node;
+        let receiver = entry.end(side.other()).node;
         let node = end.node as usize;
         let connection = end.id;
         let state = end.state;
-        let held = found.is_held(side);
-        let direction = found.direction_mut(side);
+        let is_held = entry.is_held(side);
+        let direction = entry.direction_mut(side);
         direction.timeout_armed = false;
-        let lost = direction.cut <= direction.sent && direction.cut != u32::MAX;
-        let stuck =
-            lost || other == EndState::Closed || (held && self.faults.blocks(sender, receiver));
-        if !stuck || state != EndState::Open {
+        let is_cut = direction.cut <= direction.sent && direction.cut != u32::MAX;
+        let is_stuck =
+            is_cut || is_receiver_closed || (is_held && self.faults.blocks(sender, receiver));
+        if !is_stuck || state != EndState::Open {
             return None;
         }
         self.abort(now, link, side, queue);
@@ -289,17 +293,17 @@ impl Network {
         from: Side,
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let sender = found.end(from).node;
-        let receiver = found.end(from.other()).node;
-        found.direction_mut(from).releasing = false;
+        let entry = self.link(link)?;
+        let sender = entry.end(from).node;
+        let receiver = entry.end(from.other()).node;
+        entry.direction_mut(from).releasing = false;
         if self.faults.is_obstructed(sender, receiver) {
             return None;
         }
-        let found = &mut self.links[link.slot as usize];
-        let next = found.next_held(from)?;
-        let more = found.is_held(from);
-        let direction = found.direction_mut(from);
+        let entry = &mut self.links[link.slot as usize];
+        let next = entry.next_held(from)?;
+        let more = entry.is_held(from);
+        let direction = entry.direction_mut(from);
         direction.releasing = more;
         let cut = direction.cut;
         if more {
@@ -351,17 +355,17 @@ impl Network {
     /// Drops a random suffix of the frames in flight from `side`: all, some or none of them.
     pub(super) fn drop_in_flight(&mut self, link: LinkRef, side: Side) {
         let seed = self.seed;
-        let found = &mut self.links[link.slot as usize];
-        let key = found.key;
-        let direction = found.direction_mut(side);
+        let entry = &mut self.links[link.slot as usize];
+        let key = entry.key;
+        let direction = entry.direction_mut(side);
         let number = draw(seed, Label::PrefixLoss, key, side as u64);
         let in_flight = u64::from(direction.sent.saturating_sub(direction.arrived));
-        let kept = match number % 3 {
+        let delivered = match number % 3 {
             0 => in_flight,
             1 => 0,
             _ => scale(number, in_flight + 1),
         };
-        direction.cut = direction.cut.min(direction.arrived + kept as u32);
+        direction.cut = direction.cut.min(direction.arrived + delivered as u32);
     }
 
     /// Sends a close notification to the other end. It arrives after all frames.
@@ -373,10 +377,10 @@ impl Network {
         reason: CloseReason,
         queue: &mut Queue<Happening>,
     ) {
-        let found = &self.links[link.slot as usize];
-        let from = found.end(side).node;
-        let to = found.end(side.other()).node;
-        if found.end(side.other()).state == EndState::Closed || to == u32::MAX {
+        let entry = &self.links[link.slot as usize];
+        let from = entry.end(side).node;
+        let to = entry.end(side.other()).node;
+        if entry.end(side.other()).state == EndState::Closed || to == NO_NODE {
             return;
         }
         let span = self.sample_latency(link, from, to);
@@ -395,17 +399,16 @@ impl Network {
         reason: CloseReason,
         _queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
-        let found = self.link(link)?;
-        let sender = found.end(from).node;
-        let receiver = found.end(from.other()).node;
+        let entry = self.link(link)?;
+        let sender = entry.end(from).node;
+        let receiver = entry.end(from.other()).node;
         // `Stalled` comes from the node's own driver, so network faults do not affect it.
-        let local = reason == CloseReason::Stalled;
-        if found.direction_mut(from).close_lost && !local {
+        let is_local = reason == CloseReason::Stalled;
+        if entry.direction_mut(from).close_lost && !is_local {
             return None;
         }
-        let held = found.is_held(from);
-        let obstacle = held || self.faults.is_obstructed(sender, receiver);
-        if obstacle && !local {
+        let must_wait = entry.is_held(from) || self.faults.is_obstructed(sender, receiver);
+        if must_wait && !is_local {
             self.links[link.slot as usize].hold(from, Held::Notice(reason));
             return None;
         }

@@ -144,8 +144,8 @@ impl TestBed {
         let world = &self.lab.world;
         let member = |number: usize| {
             let node = world.hosts()[number].node()?;
-            let alone = node.neighbors().iter().next().is_none();
-            (!alone).then(|| (number, node.instance().incarnation))
+            let is_isolated = node.neighbors().iter().next().is_none();
+            (!is_isolated).then(|| (number, node.instance().incarnation))
         };
         world.live().filter_map(member).collect()
     }

@@ -324,8 +324,8 @@ mod tests {
         }
         assert_eq!(text.matches("stable").count(), 1);
         let html = findings.html("Title", "partisan-sim paper <x>");
-        for part in ["2 of 2", "a &lt; b", "class=\"missed\"", "paper &lt;x&gt;"] {
-            assert!(html.contains(part) || part == "2 of 2", "{part}");
+        for part in ["a &lt; b", "class=\"missed\"", "paper &lt;x&gt;"] {
+            assert!(html.contains(part), "{part}");
         }
         assert!(html.contains("1 of 2"));
     }

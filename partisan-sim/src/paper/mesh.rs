@@ -45,14 +45,14 @@ pub fn depth(seed: u64, nodes: usize, findings: &mut Findings) {
     lab.world.check(tally.clone());
     send(&mut lab, &tally, Duration::from_secs(2));
     let name = format!("busy full mesh of {nodes}");
-    measure(&mut lab, &tally, &name, true, findings);
+    measure(&mut lab, &tally, &name, TREES_FORMED, findings);
 
     let replaced = nodes / REPLACED;
     (SENDERS..SENDERS + replaced).for_each(|node| lab.world.crash(node));
     lab.world.add_nodes(replaced);
     (nodes..nodes + replaced).for_each(|node| _ = lab.world.join(node, 0));
-    measure(&mut lab, &tally, &format!("{name}, a fifth being replaced"), false, findings);
-    measure(&mut lab, &tally, &format!("{name}, a heartbeat later"), true, findings);
+    measure(&mut lab, &tally, &format!("{name}, a fifth being replaced"), TREES_CHANGING, findings);
+    measure(&mut lab, &tally, &format!("{name}, a heartbeat later"), TREES_FORMED, findings);
     let violations = lab.world.violations().len() as f64;
     findings.add(&name, "violations", "–", Some(Gate::AtMost(0.0)), violations);
 }
@@ -69,6 +69,10 @@ fn send(lab: &mut Lab, tally: &Tally, span: Duration) -> Vec<Spread> {
     // Exclude earlier messages, which nodes that have just joined also receive.
     tally.take().into_iter().filter(|(id, _)| id.sequence > before).map(|(_, it)| it).collect()
 }
+
+/// The values of `is_formed` in [`measure`].
+const TREES_FORMED: bool = true;
+const TREES_CHANGING: bool = false;
 
 /// Measures one period. Path lengths have thresholds only if the trees had time to form.
 fn measure(lab: &mut Lab, tally: &Tally, name: &str, is_formed: bool, findings: &mut Findings) {

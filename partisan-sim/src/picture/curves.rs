@@ -47,8 +47,10 @@ struct Frame {
 
 impl Frame {
     fn at(&self, (x, y): (f64, f64)) -> (f64, f64) {
-        let across = (x - self.x.0) / (self.x.1 - self.x.0).max(1e-9);
-        let up = (y - self.y.0) / (self.y.1 - self.y.0).max(1e-9);
+        let (min_x, max_x) = self.x;
+        let (min_y, max_y) = self.y;
+        let across = (x - min_x) / (max_x - min_x).max(1e-9);
+        let up = (y - min_y) / (max_y - min_y).max(1e-9);
         let width = WIDTH - LEFT - RIGHT;
         let height = HEIGHT - TOP - BOTTOM;
         (LEFT + across * width, HEIGHT - BOTTOM - up * height)

@@ -59,12 +59,12 @@ impl Bars<'_> {
         }
         let width = ((WIDTH - 8.0 - LEFT) / bars as f64).min(MAX_BAR_WIDTH);
         for bar in 0..bars {
-            let least = first + bar * group;
+            let lowest = first + bar * group;
             let count = sum(self.histogram, bar);
             let name = if group == 1 {
-                format!("{least}")
+                format!("{lowest}")
             } else {
-                format!("{least}–{}", least + group - 1)
+                format!("{lowest}–{}", lowest + group - 1)
             };
             let left = LEFT + bar as f64 * width;
             if count > 0 {
@@ -84,7 +84,7 @@ impl Bars<'_> {
             }
             if bar.is_multiple_of(bars.div_ceil(16)) {
                 let at = (left + width / 2.0, HEIGHT - BOTTOM + 16.0);
-                picture.text(at, "label middle", &least.to_string());
+                picture.text(at, "label middle", &lowest.to_string());
             }
         }
         picture.line((LEFT, y(0.0)), (WIDTH - 8.0, y(0.0)), "axis");

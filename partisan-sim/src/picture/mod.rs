@@ -212,11 +212,14 @@ mod tests {
     fn a_standalone_picture_contains_its_style() {
         let mut picture = Picture::new("a < b", 10.0, 10.0);
         picture.text((1.0, 2.0), "label", "5 > 3 & more");
-        let alone = picture.standalone();
+        let standalone = picture.standalone();
         let inline = picture.inline();
-        assert!(alone.contains("prefers-color-scheme") && !inline.contains("<style"));
-        assert!(alone.contains(".f0 { fill: #2a6fdb; }") && !alone.contains("var("), "{alone}");
-        for text in [alone, inline] {
+        assert!(standalone.contains("prefers-color-scheme") && !inline.contains("<style"));
+        assert!(
+            standalone.contains(".f0 { fill: #2a6fdb; }") && !standalone.contains("var("),
+            "{standalone}"
+        );
+        for text in [standalone, inline] {
             assert!(text.contains("5 &gt; 3 &amp; more"), "{text}");
             assert!(text.contains("aria-label=\"a &lt; b\""), "{text}");
         }

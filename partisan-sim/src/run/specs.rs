@@ -38,7 +38,8 @@ pub(super) fn config(
     let server = matches!(scenario.manager, ManagerConfig::ClientServer(_))
         && number < managers::servers(scenario.nodes);
     if silent == Some(number) && !server {
-        world.tell_addresses(number, None);
+        let no_address = None;
+        world.tell_addresses(number, no_address);
     } else {
         let count = stream.below(MAX_EXTRA_ADDRESSES + 1);
         let more = (0..count).map(|_| unreachable_address(&mut stream, number)).collect();
@@ -71,11 +72,13 @@ pub(super) fn shorten_tombstones(manager: &mut ManagerConfig) {
     let memory = Duration::from_secs(22);
     match manager {
         ManagerConfig::Pluggable(config) => {
-            (config.removal_spread, config.removal_memory) = (spread, memory);
+            config.removal_spread = spread;
+            config.removal_memory = memory;
             config.forget_after = memory;
         }
         ManagerConfig::ClientServer(config) => {
-            (config.removal_spread, config.removal_memory) = (spread, memory);
+            config.removal_spread = spread;
+            config.removal_memory = memory;
         }
         ManagerConfig::HyParView(config) => Arc::make_mut(config).removal_memory = memory,
         _ => {}

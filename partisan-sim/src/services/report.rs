@@ -193,7 +193,8 @@ impl<'a> ReportBuilder<'a> {
         let kinds: Vec<_> = matching.iter().map(|index| kind_of(&events[*index])).collect();
         let mut lines = Vec::new();
         let mut gap = 0;
-        for row in filter.select(&kinds, count, true) {
+        let has_excerpts = true;
+        for row in filter.select(&kinds, count, has_excerpts) {
             match row {
                 filter::Row::Gap(count) => gap = count,
                 filter::Row::Event(at) => {

@@ -341,20 +341,20 @@ where
         let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
         let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|own| own.kind == verdict.kind);
-        let mut kept = recorded();
+        let mut best = recorded();
         let mut difference = None;
         for _ in 0..MAX_REPLAYS {
             let other = recorded();
             difference = difference
-                .or_else(|| ReportBuilder::new(&kept.recording).difference(&other.recording));
-            if !repeats(&kept) && repeats(&other) {
-                kept = other;
+                .or_else(|| ReportBuilder::new(&best.recording).difference(&other.recording));
+            if !repeats(&best) && repeats(&other) {
+                best = other;
             }
-            if difference.is_some() && (!is_failure || repeats(&kept)) {
+            if difference.is_some() && (!is_failure || repeats(&best)) {
                 break;
             }
         }
-        if let Some(own) = kept.verdict.as_ref().filter(|_| repeats(&kept)) {
+        if let Some(own) = best.verdict.as_ref().filter(|_| repeats(&best)) {
             *verdict = own.clone();
         }
         if is_failure {
@@ -365,7 +365,7 @@ where
             verdict.explanation += &format!("\n{frames}");
             verdict.at = if is_failure { verdict.at } else { at };
         }
-        kept
+        best
     }
 
     fn run_once(&self, seed: u64, mode: Mode) -> Run {

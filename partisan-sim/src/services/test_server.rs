@@ -78,8 +78,10 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(3_600);
 #[derive(Debug)]
 pub struct TestServer<S: AsyncServer> {
     solo: Solo<AsyncServerProcess<S>>,
-    /// The tokio time and the wall-clock time at the start.
-    began: (Instant, Duration),
+    /// The tokio time at the start.
+    started_at: Instant,
+    /// The wall-clock time at the start.
+    start_time_of_day: Duration,
 }
 
 impl<S: AsyncServer> TestServer<S> {
@@ -104,7 +106,7 @@ impl<S: AsyncServer> TestServer<S> {
         // This panics if the clock is not paused. Otherwise the test would sleep in real time.
         tokio::time::advance(Duration::ZERO).await;
         let solo = Solo::start_at(time_of_day, server.into());
-        let mut server = Self { solo, began: (Instant::now(), time_of_day) };
+        let mut server = Self { solo, started_at: Instant::now(), start_time_of_day: time_of_day };
         server.advance(Duration::ZERO).await;
         match server.exit_reason() {
             Some(reason) => Err(ServerStartError::Init(reason.clone())),
@@ -200,7 +202,7 @@ impl<S: AsyncServer> TestServer<S> {
     /// Returns the server's wall-clock time, as a duration since the Unix epoch.
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
-        self.began.1 + self.began.0.elapsed()
+        self.start_time_of_day + self.started_at.elapsed()
     }
 
     /// Returns why the server exited, or `None` if it is still running.
@@ -213,7 +215,7 @@ impl<S: AsyncServer> TestServer<S> {
     fn run(&mut self, task: &mut Context<'_>) {
         loop {
             let passed = self.solo.now().since(partisan_proto::Instant::ZERO);
-            self.solo.advance(self.began.0.elapsed().saturating_sub(passed));
+            self.solo.advance(self.started_at.elapsed().saturating_sub(passed));
             self.solo.resume(task);
             for effect in self.solo.take_effects() {
                 if let Effect::Act(ProcessAct::Call { number, .. }) = effect {

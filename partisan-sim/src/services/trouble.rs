@@ -235,10 +235,12 @@ impl Simulation {
             }
             Fault::BlackHole { node, span } => {
                 let others: Vec<_> = (0..nodes.len()).filter(|other| *other != node).collect();
-                self.block_links((&others, &[node]), false, span, nodes)
+                let symmetric = false;
+                self.block_links((&others, &[node]), symmetric, span, nodes)
             }
             Fault::Clog { from, to, span } => {
-                self.block_links((&[from], &[to]), false, span, nodes)
+                let symmetric = false;
+                self.block_links((&[from], &[to]), symmetric, span, nodes)
             }
             _ => None,
         }

@@ -243,7 +243,8 @@ mod tests {
     #[test]
     fn a_report_shows_a_fault_its_later_effects_and_the_end() {
         let mut kinds = [Kind::Message; 1_000];
-        (kinds[100], kinds[500]) = (Kind::Fault, Kind::Change);
+        kinds[100] = Kind::Fault;
+        kinds[500] = Kind::Change;
         let events = |range: std::ops::Range<usize>| range.map(Row::Event).collect::<Vec<_>>();
         let gaps = vec![Row::Gap(393), Row::Event(500), Row::Gap(496)];
         let expected = [events(98..107), gaps, events(997..1_000)].concat();

@@ -38,7 +38,8 @@ impl World {
     pub fn forget_plans(&mut self) {
         self.plans.faults.fill_with(|| None);
         for list in &mut self.plans.work {
-            (list.next, list.left) = (None, Box::new(iter::empty()));
+            list.next = None;
+            list.left = Box::new(iter::empty());
         }
     }
 

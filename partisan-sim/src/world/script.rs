@@ -88,7 +88,8 @@ impl World {
         self.waiting_sends.remove(&node);
         host.env.pending_events.clear();
         host.env.exchanges.clear();
-        (host.has_processes, host.env.processes) = (false, None);
+        host.has_processes = false;
+        host.env.processes = None;
         host.wake = Instant::FAR_FUTURE;
         host.wake_generation = host.wake_generation.wrapping_add(1);
         self.network.stop(self.now, node, death, &mut self.queue);

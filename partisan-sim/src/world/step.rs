@@ -170,7 +170,7 @@ impl World {
         if let Some(trace) = &mut self.trace {
             trace.event(self.now, number, &event);
         }
-        let told =
+        let visible_event =
             (!self.checkers.is_empty() && is_shown_to_checkers(&event)).then(|| event.clone());
         let mut out = self.out.take().unwrap_or_default();
         // The inline flag saves a cache miss on `env` for a node without processes.
@@ -179,7 +179,7 @@ impl World {
             Some(processes) => processes.host.handle(node, now, event, &mut out),
             None => node.handle(now, event, &mut out),
         }
-        self.finish_step(number, (happened, told.as_ref()), &mut out);
+        self.finish_step(number, (happened, visible_event.as_ref()), &mut out);
         self.out = Some(out);
         if self.hosts[number].has_processes {
             self.poll_host(number);
@@ -190,7 +190,7 @@ impl World {
     pub(super) fn finish_step(
         &mut self,
         number: usize,
-        (happened, told): (Happened, Option<&Event>),
+        (happened, visible_event): (Happened, Option<&Event>),
         out: &mut Outbox,
     ) {
         let crash_downtime =
@@ -208,7 +208,7 @@ impl World {
             }
         }
         if !self.checkers.is_empty() {
-            self.check_step(number, (happened, told), out);
+            self.check_step(number, (happened, visible_event), out);
         }
         for action in out.actions.drain(..) {
             self.perform(number, action);
@@ -222,13 +222,13 @@ impl World {
     fn check_step(
         &mut self,
         node: usize,
-        (happened, told): (Happened, Option<&Event>),
+        (happened, visible_event): (Happened, Option<&Event>),
         out: &Outbox,
     ) {
         let now = self.now;
         let actions = &out.actions[..];
         let wake_at = out.wake_at;
-        let step = Step { now, node, happened, told, actions, wake_at };
+        let step = Step { now, node, happened, told: visible_event, actions, wake_at };
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
         for checker in &mut checkers {

@@ -191,7 +191,8 @@ impl<P: Protocol> Keyed<P> {
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
     pub async fn call(&self, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
-        self.call_method(key, call, self.timeout, None).await
+        let method = None;
+        self.call_method(key, call, self.timeout, method).await
     }
 
     /// Like [`Keyed::call`], with another timeout.
@@ -204,7 +205,8 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
-        self.call_method(key, call, timeout, None).await
+        let method = None;
+        self.call_method(key, call, timeout, method).await
     }
 
     pub(super) async fn call_method(

@@ -416,9 +416,10 @@ impl Node {
             Box::pin(self.driver.after_parked_calls(node)).await;
         }
         let published = self.driver.published.load_full();
+        let ordering_key = None;
         let routes = &published.routes;
         if routes.orders_signals(node)
-            && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, None, 0)
+            && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, ordering_key, 0)
         {
             lane.queue.wait_for_capacity(Share::Signals, SIGNAL_BYTES).await;
         }

@@ -101,8 +101,8 @@ impl Variables {
                 alternatives.remove(0)
             }
         };
-        let kept = if value == list_of_strings(text) { Some(text) } else { value.as_str() };
-        self.warnings.extend(kept.and_then(|text| literal::warning(&excerpt(name), text)));
+        let literal_text = if value == list_of_strings(text) { Some(text) } else { value.as_str() };
+        self.warnings.extend(literal_text.and_then(|text| literal::warning(&excerpt(name), text)));
         self.settings.push(Setting { variable: name.into(), keys, value, alternatives, shape });
         Ok(())
     }
@@ -220,9 +220,9 @@ fn starts_with_ipv6(text: &str) -> bool {
 }
 
 fn checked<T: DeserializeOwned>(keys: &[String], value: Value) -> Result<Value, String> {
-    let mut alone = Table::new();
-    put::<T>(&mut alone, keys, 0, value.clone());
-    let written = toml::to_string(&alone).map_err(|error| error.to_string())?;
+    let mut single_setting = Table::new();
+    put::<T>(&mut single_setting, keys, 0, value.clone());
+    let written = toml::to_string(&single_setting).map_err(|error| error.to_string())?;
     match toml::from_str::<T>(&written) {
         Err(error) if !is_incomplete(&error) => Err(format_correction::<T>(&written, &error)),
         _ => Ok(value),

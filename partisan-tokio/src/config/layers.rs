@@ -118,8 +118,8 @@ impl Layers {
         let app = all.remove(APP);
         let table = if let Some(Value::Table(table)) = app { table } else { Table::new() };
         reject_unknown_keys::<AppTable<A>>(&table, &mut vec![APP.into()])?;
-        let alone = Table::from_iter([(APP.into(), table.clone().into())]);
-        Ok((self.convert::<AppTable<A>>(&alone, "the table [app]")?.app, table))
+        let app_only = Table::from_iter([(APP.into(), table.clone().into())]);
+        Ok((self.convert::<AppTable<A>>(&app_only, "the table [app]")?.app, table))
     }
 
     /// Rejects an `[app]` table, for a program that does not read one.

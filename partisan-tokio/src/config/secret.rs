@@ -51,7 +51,8 @@ impl SecretVariables {
 impl Settings {
     /// Whether peers must authenticate with a secret or a certificate.
     pub(super) fn is_authenticating(&self) -> bool {
-        self.config.secret.is_some() || self.driver.tls.encrypts(false)
+        let has_secret = self.config.secret.is_some();
+        has_secret || self.driver.tls.encrypts(has_secret)
     }
 
     /// Describes a secret that is empty or a placeholder.

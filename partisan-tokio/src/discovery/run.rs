@@ -198,9 +198,11 @@ fn poll_replies(
     cx: &mut Context<'_>,
 ) -> Poll<(JoinId, Reply)> {
     for index in 0..replies.len() {
-        if let Poll::Ready(reply) = Pin::new(&mut replies[index].1).poll(cx) {
+        let (_, receiver) = &mut replies[index];
+        if let Poll::Ready(reply) = Pin::new(receiver).poll(cx) {
             let reply = reply.unwrap_or(Err(CommandError::Stopping));
-            return Poll::Ready((replies.remove(index).0, reply));
+            let (join, _) = replies.remove(index);
+            return Poll::Ready((join, reply));
         }
     }
     Poll::Pending

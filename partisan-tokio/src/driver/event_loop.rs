@@ -473,7 +473,7 @@ impl EventLoop {
         self.helpers.shutdown().await;
         self.processes.close();
         for connection in self.connections.values() {
-            connection.end(true);
+            connection.flush_and_close();
         }
         self.driver.calls.clear();
         let tasks = &mut self.tasks;
@@ -507,7 +507,7 @@ impl EventLoop {
 impl Drop for EventLoop {
     fn drop(&mut self) {
         for connection in self.connections.values() {
-            connection.end(false);
+            connection.abort();
         }
         self.publish_disconnected();
         self.processes.close();

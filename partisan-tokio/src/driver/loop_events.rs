@@ -83,7 +83,8 @@ impl EventLoop {
         }
         match result {
             Ok(stream) => {
-                self.open(connection, stream, None);
+                let backlog_permit = None;
+                self.open(connection, stream, backlog_permit);
                 self.reseed();
                 self.feed(Event::Opened { connection });
             }

@@ -119,7 +119,11 @@ impl EventLoop {
         }
         if let Some(connection) = self.forget(id) {
             tracing::debug!(connection = ?id, %reason, "closed");
-            connection.end(flush);
+            if flush {
+                connection.flush_and_close();
+            } else {
+                connection.abort();
+            }
             self.ended.push(Ended::Connection(id));
         }
     }

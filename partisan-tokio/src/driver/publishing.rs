@@ -90,7 +90,7 @@ impl EventLoop {
 
     /// Publishes that no peer is connected, even if the core never reported it.
     pub(super) fn publish_disconnected(&self) {
-        self.driver.publish(self.driver.published.load().alone());
+        self.driver.publish(self.driver.published.load().without_connections());
     }
 
     /// Assigns each newly established connection its peer and channel. From now on the core may

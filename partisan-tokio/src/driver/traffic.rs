@@ -30,6 +30,16 @@ impl TrafficCounter {
         add(&self.bytes, bytes);
         add(&self.frames, frames);
     }
+
+    /// As [`Self::add`], for bytes that are not yet decoded into frames.
+    pub(crate) fn add_bytes(&self, bytes: usize) {
+        self.add(bytes, 0);
+    }
+
+    /// As [`Self::add`], for frames whose bytes are already counted.
+    pub(crate) fn add_frames(&self, frames: usize) {
+        self.add(0, frames);
+    }
 }
 
 /// The traffic totals and the current state of all connections of one channel.

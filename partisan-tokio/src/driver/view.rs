@@ -110,7 +110,7 @@ impl Published {
     }
 
     /// The same state for a node that has no connections.
-    pub(super) fn alone(&self) -> Self {
+    pub(super) fn without_connections(&self) -> Self {
         Self {
             instance: self.instance,
             spec: Arc::clone(&self.spec),

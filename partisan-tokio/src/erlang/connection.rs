@@ -106,15 +106,22 @@ impl Link {
         }
     }
 
+    /// Closes the connection at once, and drops the queued frames.
+    pub(super) fn abort(self) {
+        let Self { frames, task, .. } = self;
+        drop(frames);
+        task.abort();
+    }
+
     /// Closes the connection. With `flush`, first writes the queued frames, and returns a task that
     /// completes once the connection has closed.
     pub(super) fn close(self, flush: bool, timeout: Duration) -> Option<JoinHandle<()>> {
-        let Self { frames, mut task, .. } = self;
-        drop(frames);
         if !flush {
-            task.abort();
+            self.abort();
             return None;
         }
+        let Self { frames, mut task, .. } = self;
+        drop(frames);
         Some(tokio::spawn(async move {
             // Closing a socket with unread data resets it, which may lose our last frames. Keep
             // the task running until the peer closes its side.

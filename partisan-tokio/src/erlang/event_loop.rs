@@ -142,7 +142,7 @@ impl Drop for State {
     fn drop(&mut self) {
         self.dialing.values().for_each(AbortHandle::abort);
         for link in std::mem::take(&mut self.links).into_values() {
-            link.close(false, Duration::ZERO);
+            link.abort();
         }
     }
 }
@@ -242,7 +242,7 @@ impl EventLoop {
             }
             Input::Closed(connection, reason) => {
                 if let Some(link) = self.state.links.remove(&connection) {
-                    link.close(false, Duration::ZERO);
+                    link.abort();
                     self.handle(Event::Closed { connection, reason });
                 }
             }
@@ -359,7 +359,7 @@ impl EventLoop {
             Sent::Congested => Event::Congested { connection },
             Sent::Stalled => {
                 if let Some(link) = self.state.links.remove(&connection) {
-                    link.close(false, Duration::ZERO);
+                    link.abort();
                 }
                 Event::Closed { connection, reason: CloseReason::Stalled }
             }

@@ -238,10 +238,10 @@ fn channels(sample: &Sample) -> Vec<Metric> {
 fn peers(sample: &Sample, named: usize) -> Vec<Metric> {
     let (named, others) = sample.peers.split_at(named.min(sample.peers.len()));
     let metric = |name, help, value: fn(&[Peer]) -> Option<f64>| {
-        let alone =
+        let per_peer =
             named.iter().map(|peer| (Cow::Owned(peer.name.clone()), value(slice::from_ref(peer))));
-        let together = (!others.is_empty()).then(|| (Cow::Borrowed(OTHERS), value(others)));
-        let all = alone.chain(together);
+        let aggregate = (!others.is_empty()).then(|| (Cow::Borrowed(OTHERS), value(others)));
+        let all = per_peer.chain(aggregate);
         let values = all.filter_map(|(peer, value)| Some((vec![("peer", peer)], value?)));
         Metric::new(Kind::Gauge, name, help, values.collect())
     };

@@ -197,7 +197,8 @@ impl GenServer for Limiter {
     ) -> CallResult<Self> {
         let second = cx.now().as_nanos() / 1_000_000_000;
         if second != self.second {
-            (self.second, self.allowed) = (second, 0);
+            self.second = second;
+            self.allowed = 0;
         }
         self.allowed += 1;
         CallResult::reply(self.allowed <= LIMIT)

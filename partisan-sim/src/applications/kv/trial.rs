@@ -41,13 +41,12 @@ enum Operation {
 
 impl Operation {
     fn of(random: u64) -> (Key, Self) {
-        let write = |uses_context, delete, copies| Self::Write { uses_context, delete, copies };
         let operation = match random / KEYS % 10 {
             0..4 => Self::Read,
-            4..6 => write(true, false, 1),
-            6 => write(false, false, 1),
-            7 => write(true, true, 1),
-            _ => write(true, false, 2),
+            4..6 => Self::Write { uses_context: true, delete: false, copies: 1 },
+            6 => Self::Write { uses_context: false, delete: false, copies: 1 },
+            7 => Self::Write { uses_context: true, delete: true, copies: 1 },
+            _ => Self::Write { uses_context: true, delete: false, copies: 2 },
         };
         (format!("key {}", random % KEYS).into_bytes(), operation)
     }

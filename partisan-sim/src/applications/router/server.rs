@@ -208,9 +208,9 @@ impl Router {
             return RouterReply::Refused(RouterRefusal::TooManySubscriptions);
         }
         self.monitors.entry(subscriber).or_insert_with(|| cx.monitor(subscriber));
-        let new = !self.subscribers.contains_key(&topic);
+        let is_new_topic = !self.subscribers.contains_key(&topic);
         self.subscribers.entry(topic).or_default().insert(subscriber);
-        if new {
+        if is_new_topic {
             self.on_topics_changed(cx);
         }
         RouterReply::Done
@@ -224,8 +224,8 @@ impl Router {
         subscriber: ProcessId,
     ) {
         let before = self.subscribers.len();
-        self.subscribers.retain(|of, subscribers| {
-            if topic.is_none_or(|topic| topic == of) {
+        self.subscribers.retain(|subscribed_topic, subscribers| {
+            if topic.is_none_or(|topic| topic == subscribed_topic) {
                 subscribers.remove(&subscriber);
             }
             !subscribers.is_empty()
@@ -265,8 +265,8 @@ impl Router {
 
     /// The other nodes with a subscriber to this topic.
     fn subscribed_nodes<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = NodeId> + 'a {
-        let wants = self.remotes.iter().filter(|(_, remote)| remote.topics.contains(topic));
-        wants.map(|(node, _)| *node)
+        let subscribed = self.remotes.iter().filter(|(_, remote)| remote.topics.contains(topic));
+        subscribed.map(|(node, _)| *node)
     }
 
     /// Sends an event to the subscribers on this node.
@@ -281,8 +281,8 @@ impl Router {
         }
     }
 
-    /// Handles the version of another router's topics, and the topics themselves if they are
-    /// included.
+    /// Handles an announcement of another router's topic set. If the version is new, stores
+    /// `topics`, or requests them if the announcement carries only the version.
     fn on_topics_update(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -358,7 +358,8 @@ impl GenServer for Router {
                 self.on_topics_update(cx, (router, version), Some(topics));
             }
             RouterCast::Changes(router, version) => {
-                self.on_topics_update(cx, (router, version), None)
+                let topics = None;
+                self.on_topics_update(cx, (router, version), topics);
             }
             RouterCast::Tell(node) => self.send_topics(cx, node),
             RouterCast::Forward(event) => self.deliver_locally(cx, &event),
@@ -383,9 +384,10 @@ impl GenServer for Router {
                 self.remotes.remove(&instance.node);
             }
             Info::Signal(Signal::Down { number, .. }) => {
-                let ended = self.monitors.iter().find(|(_, monitor)| **monitor == number);
-                if let Some(subscriber) = ended.map(|(subscriber, _)| *subscriber) {
-                    self.unsubscribe(cx, None, subscriber);
+                let exited = self.monitors.iter().find(|(_, monitor)| **monitor == number);
+                if let Some(subscriber) = exited.map(|(subscriber, _)| *subscriber) {
+                    let all_topics = None;
+                    self.unsubscribe(cx, all_topics, subscriber);
                 }
             }
             _ => {}

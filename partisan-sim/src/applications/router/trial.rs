@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::{Action, Config, Duration, NodeId, Notification};
+use partisan_proto::{Action, Config, Duration, NodeId, Notification, ProcessId};
 
 use super::listener::{Heard, Listener};
 use super::server::{Event, Router, RouterCall, RouterReply, Session, Topic};
@@ -28,17 +28,28 @@ const BURST: u64 = 20;
 
 /// The router under test.
 #[derive(Debug, Default)]
-pub struct Trial(RefCell<Ledger>, Losses);
+pub struct Trial {
+    ledger: RefCell<Ledger>,
+    disconnects: Disconnects,
+}
 
-/// Identifies a listener: its node, the node's start count, and its index on the node.
-type ListenerId = (usize, u32, u64);
+/// Identifies a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct ListenerId {
+    node: usize,
+    /// The node's start count, which distinguishes its incarnations.
+    starts: u32,
+    /// The listener's index on the node.
+    slot: u64,
+}
 
-/// An operation of a user.
+/// An operation of a user. `slot` is the index of a session or listener on the user's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Publish { slot: u64, topic: u64 },
-    Subscribe { slot: u64, topic: u64, on: bool },
-    Listen { slot: u64 },
+    Subscribe { slot: u64, topic: u64 },
+    Unsubscribe { slot: u64, topic: u64 },
+    FetchEvents { slot: u64 },
 }
 
 impl Operation {
@@ -46,9 +57,9 @@ impl Operation {
         let slot = random % PER_NODE;
         let topic = random / PER_NODE % TOPICS;
         match random / PER_NODE / TOPICS % 8 {
-            0 => Self::Subscribe { slot, topic, on: true },
-            1 => Self::Subscribe { slot, topic, on: false },
-            2 => Self::Listen { slot },
+            0 => Self::Subscribe { slot, topic },
+            1 => Self::Unsubscribe { slot, topic },
+            2 => Self::FetchEvents { slot },
             _ => Self::Publish { slot, topic },
         }
     }
@@ -62,13 +73,14 @@ struct Ledger {
     /// The open sessions, keyed by node and start count.
     sessions: OrderedMap<(usize, u32), Vec<Session>>,
     /// All topics that each listener ever subscribed to.
-    wanted: OrderedMap<ListenerId, OrderedSet<Topic>>,
-    /// For each listener and session: the last sequence number, and its index in `published`.
-    heard: OrderedMap<(ListenerId, Session), (u64, u64)>,
-    /// The acknowledged publications of the final check, each with its node; and the publications
-    /// that each listener received.
+    subscriptions: OrderedMap<ListenerId, OrderedSet<Topic>>,
+    /// For each listener and session, the last event: its sequence number and its index in
+    /// `published`.
+    last_event: OrderedMap<(ListenerId, Session), (u64, u64)>,
+    /// The acknowledged publications of the final check, each with its publisher's node.
     acknowledged: OrderedMap<u64, usize>,
-    last: OrderedMap<ListenerId, OrderedSet<u64>>,
+    /// The publications that each listener received.
+    received: OrderedMap<ListenerId, OrderedSet<u64>>,
 }
 
 impl Ledger {
@@ -82,22 +94,23 @@ impl Ledger {
         if known != Some(&(event.session, event.topic.clone())) {
             return Some(format!("but {known:?} was published"));
         }
-        if !self.wanted.get(&listener_id).is_some_and(|topics| topics.contains(&event.topic)) {
+        let topics = self.subscriptions.get(&listener_id);
+        if !topics.is_some_and(|topics| topics.contains(&event.topic)) {
             return Some("the listener never subscribed to the topic".into());
         }
-        self.last.entry(listener_id).or_default().insert(publication);
-        let now = (event.number, publication);
-        let before = self.heard.insert((listener_id, event.session), now);
-        if let Some(before) = before
-            && (now.0 <= before.0 || now.1 <= before.1)
+        self.received.entry(listener_id).or_default().insert(publication);
+        let previous =
+            self.last_event.insert((listener_id, event.session), (event.number, publication));
+        if let Some((previous_number, previous_publication)) = previous
+            && (event.number <= previous_number || publication <= previous_publication)
         {
-            return Some(format!("it came after number {} of its session", before.0));
+            return Some(format!("it came after number {previous_number} of its session"));
         }
         None
     }
 
-    fn want(&mut self, listener_id: ListenerId, topic: &Topic) {
-        self.wanted.entry(listener_id).or_default().insert(topic.clone());
+    fn on_subscribe(&mut self, listener_id: ListenerId, topic: &Topic) {
+        self.subscriptions.entry(listener_id).or_default().insert(topic.clone());
     }
 }
 
@@ -112,18 +125,22 @@ fn first_topics(slot: u64) -> Vec<Topic> {
 
 /// Records each `NodeDown` notification, as the notified node and the lost peer.
 #[derive(Clone, Debug, Default)]
-struct Losses(Rc<RefCell<OrderedSet<(usize, NodeId)>>>);
+struct Disconnects(Rc<RefCell<OrderedSet<(usize, NodeId)>>>);
 
-impl Losses {
-    /// Whether one of two nodes lost the other.
-    fn lost(&self, world: &World, one: usize, other: usize) -> bool {
+impl Disconnects {
+    /// Whether either node was notified that the other is down.
+    fn contains(&self, world: &World, one: usize, other: usize) -> bool {
         let id = |node: usize| world.hosts()[node].name().id();
-        let losses = self.0.borrow();
-        losses.contains(&(one, id(other))) || losses.contains(&(other, id(one)))
+        let recorded = self.0.borrow();
+        recorded.contains(&(one, id(other))) || recorded.contains(&(other, id(one)))
+    }
+
+    fn clear(&self) {
+        self.0.borrow_mut().clear();
     }
 }
 
-impl Checker for Losses {
+impl Checker for Disconnects {
     fn on_step(&mut self, step: &Step<'_>, _: &World, _: &mut Vec<Violation>) {
         for action in step.actions {
             if let Action::Notify(Notification::NodeDown { instance, .. }) = action {
@@ -147,14 +164,16 @@ impl Application for Trial {
     }
 
     fn install(self: Rc<Self>, world: &mut World, _: usize) {
-        world.check(self.1.clone());
+        world.check(self.disconnects.clone());
         let channel = channel(world.config());
         world.set_program(Rc::new(move |node, starts| {
             let mut program =
                 vec![process(server_name(), ServerProcess::new(Router::new(channel)))];
             for slot in 0..PER_NODE {
                 for topic in first_topics(slot) {
-                    self.0.borrow_mut().want((node, starts, slot), &topic);
+                    self.ledger
+                        .borrow_mut()
+                        .on_subscribe(ListenerId { node, starts, slot }, &topic);
                 }
                 let listener = ServerProcess::new(Listener::new(first_topics(slot)));
                 program.push(process(Listener::name(slot as usize), listener));
@@ -165,14 +184,18 @@ impl Application for Trial {
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         let starts = world.hosts()[node].starts();
+        let listener_id = |slot| ListenerId { node, starts, slot };
         match Operation::of(random) {
             Operation::Publish { slot, topic: number } => {
                 self.publish(world, (node, starts), slot, topic(number));
             }
-            Operation::Subscribe { slot, topic: number, on } => {
-                self.subscribe(world, (node, starts, slot), topic(number), on);
+            Operation::Subscribe { slot, topic: number } => {
+                self.subscribe(world, listener_id(slot), topic(number));
             }
-            Operation::Listen { slot } => self.listen(world, (node, starts, slot)),
+            Operation::Unsubscribe { slot, topic: number } => {
+                unsubscribe(world, listener_id(slot), topic(number));
+            }
+            Operation::FetchEvents { slot } => self.fetch_events(world, listener_id(slot)),
         }
     }
 
@@ -181,31 +204,34 @@ impl Application for Trial {
         nodes * nodes * (seconds / 5 + 1)
     }
 
+    /// The final check: every listener subscribes to every topic, each session publishes a burst,
+    /// and all events must arrive between the nodes that stayed connected.
     fn settle(self: Rc<Self>, world: &mut World) {
         let listeners: Vec<ListenerId> = self.listeners(world);
         for listener_id in &listeners {
             for number in 0..TOPICS {
-                self.clone().subscribe(world, *listener_id, topic(number), true);
+                self.subscribe(world, *listener_id, topic(number));
             }
         }
         let mut stable_pairs = connected_pairs(world);
-        self.1.0.borrow_mut().clear();
+        self.disconnects.clear();
         world.run_for(PROPAGATION_TIMEOUT);
+        // Check the earlier events before the burst.
         for listener_id in &listeners {
-            self.clone().listen(world, *listener_id);
+            self.clone().fetch_events(world, *listener_id);
         }
         world.run_for(CALL_TIMEOUT);
-        self.0.borrow_mut().acknowledged.clear();
+        self.ledger.borrow_mut().acknowledged.clear();
         for _ in 0..BURST {
-            for (node, starts, slot) in &listeners {
+            for ListenerId { node, starts, slot } in &listeners {
                 self.clone().publish(world, (*node, *starts), *slot, topic(*slot));
             }
             world.run_for(Duration::from_millis(50));
         }
         world.run_for(CALL_TIMEOUT);
-        stable_pairs.retain(|(one, other)| !self.1.lost(world, *one, *other));
+        stable_pairs.retain(|(one, other)| !self.disconnects.contains(world, *one, *other));
         for listener_id in &listeners {
-            self.clone().listen(world, *listener_id);
+            self.clone().fetch_events(world, *listener_id);
         }
         world.run_for(CALL_TIMEOUT);
         self.check_final_state(world, &stable_pairs);
@@ -215,7 +241,8 @@ impl Application for Trial {
 impl Trial {
     fn listeners(&self, world: &World) -> Vec<ListenerId> {
         let incarnation = |node: usize| (node, world.hosts()[node].starts());
-        let listeners = |(node, starts)| (0..PER_NODE).map(move |slot| (node, starts, slot));
+        let listeners =
+            |(node, starts)| (0..PER_NODE).map(move |slot| ListenerId { node, starts, slot });
         world.live().map(incarnation).flat_map(listeners).collect()
     }
 
@@ -227,94 +254,68 @@ impl Trial {
         slot: u64,
         topic: Topic,
     ) {
-        let server = server_of::<Router>(world, incarnation.0, &server_name());
+        let (node, _) = incarnation;
+        let server = server_of::<Router>(world, node, &server_name());
         let session = {
-            let ledger = self.0.borrow();
+            let ledger = self.ledger.borrow();
             let sessions = ledger.sessions.get(&incarnation);
             sessions.and_then(|sessions| sessions.get(slot as usize)).copied()
         };
         let Some(session) = session else {
             let open = RouterCall::Open;
-            return world.ask(
-                incarnation.0,
-                &server,
-                &open,
-                Some(CALL_TIMEOUT),
-                move |world, reply| match reply {
+            return world.ask(node, &server, &open, Some(CALL_TIMEOUT), move |world, reply| {
+                match reply {
                     Ok(RouterReply::Opened(session)) => {
-                        self.0.borrow_mut().sessions.entry(incarnation).or_default().push(session);
+                        self.ledger
+                            .borrow_mut()
+                            .sessions
+                            .entry(incarnation)
+                            .or_default()
+                            .push(session);
                     }
                     Err(AnswerError::Call(_)) => {}
-                    other => broken(
-                        world,
-                        incarnation.0,
-                        format!("opening a session got the reply {other:?}"),
-                    ),
-                },
-            );
+                    other => {
+                        broken(world, node, format!("opening a session got the reply {other:?}"))
+                    }
+                }
+            });
         };
         let publication = {
-            let mut ledger = self.0.borrow_mut();
+            let mut ledger = self.ledger.borrow_mut();
             ledger.published.push((session, topic.clone()));
             ledger.published.len() as u64 - 1
         };
         let call = RouterCall::Publish(session, topic, publication.to_be_bytes().to_vec());
-        world.ask(
-            incarnation.0,
-            &server,
-            &call,
-            Some(CALL_TIMEOUT),
-            move |world, reply| match reply {
-                Ok(RouterReply::Published { .. }) => {
-                    self.0.borrow_mut().acknowledged.insert(publication, incarnation.0);
-                }
-                Err(AnswerError::Call(_)) => {}
-                other => {
-                    broken(world, incarnation.0, format!("publishing got the reply {other:?}"))
-                }
-            },
-        );
-    }
-
-    fn subscribe(
-        self: Rc<Self>,
-        world: &mut World,
-        listener_id: ListenerId,
-        topic: Topic,
-        on: bool,
-    ) {
-        let name = Listener::name(listener_id.2 as usize);
-        let node = world.hosts()[listener_id.0].node();
-        let Some(listener) = node.and_then(|node| node.whereis(&name)) else {
-            return;
-        };
-        let call = if on {
-            self.0.borrow_mut().want(listener_id, &topic);
-            RouterCall::Subscribe(topic, listener)
-        } else {
-            RouterCall::Unsubscribe(topic, listener)
-        };
-        let server = server_of::<Router>(world, listener_id.0, &server_name());
-        world.ask(listener_id.0, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
-            if !matches!(reply, Ok(RouterReply::Done) | Err(AnswerError::Call(_))) {
-                broken(world, listener_id.0, format!("a subscription got the reply {reply:?}"));
+        world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| match reply {
+            Ok(RouterReply::Published { .. }) => {
+                self.ledger.borrow_mut().acknowledged.insert(publication, node);
             }
+            Err(AnswerError::Call(_)) => {}
+            other => broken(world, node, format!("publishing got the reply {other:?}")),
         });
     }
 
-    /// Fetches a listener's events and checks them.
-    fn listen(self: Rc<Self>, world: &mut World, listener_id: ListenerId) {
-        let server =
-            server_of::<Listener>(world, listener_id.0, &Listener::name(listener_id.2 as usize));
-        world.ask(listener_id.0, &server, &(), Some(CALL_TIMEOUT), move |world, reply| {
+    fn subscribe(&self, world: &mut World, listener_id: ListenerId, topic: Topic) {
+        if let Some(listener) = find_listener(world, listener_id) {
+            self.ledger.borrow_mut().on_subscribe(listener_id, &topic);
+            change_subscription(world, listener_id.node, &RouterCall::Subscribe(topic, listener));
+        }
+    }
+
+    /// Fetches the events that a listener has buffered, and reports the first one that was never
+    /// published, belongs to another topic, or is out of order.
+    fn fetch_events(self: Rc<Self>, world: &mut World, listener_id: ListenerId) {
+        let ListenerId { node, slot, .. } = listener_id;
+        let server = server_of::<Listener>(world, node, &Listener::name(slot as usize));
+        world.ask(node, &server, &(), Some(CALL_TIMEOUT), move |world, reply| {
             let Ok(Heard { events, .. }) = reply else {
                 return;
             };
             for event in events {
-                let problem = self.0.borrow_mut().on_event(listener_id, &event);
+                let problem = self.ledger.borrow_mut().on_event(listener_id, &event);
                 if let Some(problem) = problem {
-                    let text = format!("listener {} heard {event:?}: {problem}", listener_id.2);
-                    return broken(world, listener_id.0, text);
+                    let text = format!("listener {slot} heard {event:?}: {problem}");
+                    return broken(world, node, text);
                 }
             }
         });
@@ -324,24 +325,48 @@ impl Trial {
     /// to its own node during the whole check.
     fn check_final_state(&self, world: &mut World, stable_pairs: &OrderedSet<(usize, usize)>) {
         for listener_id in self.listeners(world) {
-            let ledger = self.0.borrow();
-            let reaches = |node: &usize| {
-                *node == listener_id.0 || stable_pairs.contains(&(*node, listener_id.0))
-            };
-            let acknowledged = ledger.acknowledged.iter().filter(|(_, node)| reaches(node));
-            let heard = ledger.last.get(&listener_id);
-            let heard = |publication: &u64| heard.is_some_and(|heard| heard.contains(publication));
-            let missing = acknowledged.map(|(publication, _)| *publication);
-            let missing: Vec<u64> = missing.filter(|publication| !heard(publication)).collect();
+            let ListenerId { node, slot, .. } = listener_id;
+            let ledger = self.ledger.borrow();
+            let is_reachable =
+                |publisher: usize| publisher == node || stable_pairs.contains(&(publisher, node));
+            let expected =
+                ledger.acknowledged.iter().filter(|(_, publisher)| is_reachable(**publisher));
+            let expected = expected.map(|(publication, _)| *publication);
+            let received = ledger.received.get(&listener_id);
+            let has_arrived =
+                |publication: &u64| received.is_some_and(|received| received.contains(publication));
+            let missing: Vec<u64> =
+                expected.filter(|publication| !has_arrived(publication)).collect();
             drop(ledger);
             if let Some(first) = missing.first() {
-                let slot = listener_id.2;
                 let count = missing.len();
                 let text =
                     format!("listener {slot} lacks {count} publications, the first is {first}");
                 let kind = ViolationKind::Undelivered;
-                world.report(Violation::new(kind, world.now(), Some(listener_id.0), text));
+                world.report(Violation::new(kind, world.now(), Some(node), text));
             }
         }
     }
+}
+
+/// The process of a listener, if it is running.
+fn find_listener(world: &World, listener_id: ListenerId) -> Option<ProcessId> {
+    world.hosts()[listener_id.node].node()?.whereis(&Listener::name(listener_id.slot as usize))
+}
+
+fn unsubscribe(world: &mut World, listener_id: ListenerId, topic: Topic) {
+    if let Some(listener) = find_listener(world, listener_id) {
+        change_subscription(world, listener_id.node, &RouterCall::Unsubscribe(topic, listener));
+    }
+}
+
+/// Sends a `Subscribe` or `Unsubscribe` call to a node's router. The call may fail under faults,
+/// but the router must not refuse it.
+fn change_subscription(world: &mut World, node: usize, call: &RouterCall) {
+    let server = server_of::<Router>(world, node, &server_name());
+    world.ask(node, &server, call, Some(CALL_TIMEOUT), move |world, reply| {
+        if !matches!(reply, Ok(RouterReply::Done) | Err(AnswerError::Call(_))) {
+            broken(world, node, format!("a subscription got the reply {reply:?}"));
+        }
+    });
 }

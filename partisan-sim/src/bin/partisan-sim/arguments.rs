@@ -476,10 +476,10 @@ impl Cluster {
 
     /// A copy for each of the managers, with the manager's name.
     pub(crate) fn each_manager(&self) -> Vec<(String, Self)> {
-        let alone = |manager: &Manager| {
+        let with_only = |manager: &Manager| {
             (manager.to_string(), Self { manager: Some(Managers(vec![*manager])), ..self.clone() })
         };
-        self.managers().iter().map(alone).collect()
+        self.managers().iter().map(with_only).collect()
     }
 
     /// The scenario of one seed.

@@ -47,7 +47,8 @@ impl CostArguments {
                 let mut config = Config { manager: manager.config(), ..Config::default() };
                 config.on_demand.enabled = self.on_demand;
                 let mut costs = Costs::new(*nodes, config);
-                (costs.seed, costs.has_topics) = (self.seed, !self.no_topics);
+                costs.seed = self.seed;
+                costs.has_topics = !self.no_topics;
                 let title = format!("{manager}, n = {nodes}");
                 println!(
                     "{title:44} {:>10} {:>5} {:>10}  kinds of frames",

@@ -47,10 +47,12 @@ impl Exits {
 
     /// Whether there is a cause for terminating a process with this reason.
     fn may_end(&self, to: ProcessId, reason: &ExitReason) -> bool {
-        let killed = *reason == ExitReason::Killed && self.was_sent(to, &ExitReason::Kill, None);
+        let by_anyone = None;
+        let killed =
+            *reason == ExitReason::Killed && self.was_sent(to, &ExitReason::Kill, by_anyone);
         // The process was linked to one that does not exist or cannot be reached.
         let general = matches!(reason, ExitReason::NoProcess | ExitReason::NoConnection);
-        killed || general || self.reasons.contains(reason) || self.was_sent(to, reason, None)
+        killed || general || self.reasons.contains(reason) || self.was_sent(to, reason, by_anyone)
     }
 }
 

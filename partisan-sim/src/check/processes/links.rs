@@ -11,9 +11,9 @@ use crate::world::World;
 #[must_use]
 pub fn one_sided(world: &World) -> Option<Violation> {
     let links = all(world);
-    let alone = links.iter().find(|(one, other)| !links.contains(&(*other, *one)))?;
-    let text = format!("{:?} is linked to {:?}, but not vice versa", alone.0, alone.1);
-    let node = world.number(alone.0.node);
+    let (from, to) = links.iter().find(|(one, other)| !links.contains(&(*other, *one)))?;
+    let text = format!("{from:?} is linked to {to:?}, but not vice versa");
+    let node = world.number(from.node);
     Some(Violation::new(ViolationKind::Link, world.now(), node, text))
 }
 

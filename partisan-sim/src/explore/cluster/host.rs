@@ -169,7 +169,9 @@ impl Host {
         for end in self.ends.drain(..) {
             out.send_on(end.link.number(), end.peer, Packet::Closed(end.link));
         }
-        (self.history, self.state_hash, self.wake) = (None, 0, None);
+        self.history = None;
+        self.state_hash = 0;
+        self.wake = None;
         self.record = Record { crashes: self.record.crashes + 1, ..Record::default() };
     }
 

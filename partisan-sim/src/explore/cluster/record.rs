@@ -38,7 +38,9 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn update_views(&mut self, node: &Node, nodes: usize, out: &mut Output<Packet>) {
         let ids = (0..nodes).map(|number| (1 << number, node_name(number).id()));
-        (self.members, self.connected, self.neighbors) = (0, 0, 0);
+        self.members = 0;
+        self.connected = 0;
+        self.neighbors = 0;
         for (bit, id) in ids {
             let routes = node.routes().peer(id);
             self.members |= if node.member(id).is_some() { bit } else { 0 };

@@ -50,7 +50,10 @@ pub enum Message {
     Retry,
 }
 
-const BACKUPS: u8 = 0b110;
+const PRIMARY: usize = 0;
+const BACKUPS: [usize; 2] = [1, 2];
+/// [`BACKUPS`] as a bit set.
+const BACKUP_BITS: u8 = 0b110;
 
 impl Machine for AlsbergDay {
     type Node = Node;
@@ -61,20 +64,20 @@ impl Machine for AlsbergDay {
     }
 
     fn start(&self, out: &mut Output<Message>) -> Node {
-        let after = Duration::from_millis;
-        if out.me() == 0 {
-            out.after(after(0), Message::Write(1));
-            out.after(after(1_500), Message::Write(2));
-            let retries = match self.0 {
+        let millis = Duration::from_millis;
+        if out.me() == PRIMARY {
+            out.after(millis(0), Message::Write(1));
+            out.after(millis(1_500), Message::Write(2));
+            let retry_seconds = match self.0 {
                 Version::Plain => 0..0,
                 Version::OneRetry => 1..2,
                 Version::EndlessRetries | Version::Numbered => 1..5,
             };
-            retries.for_each(|second| out.after(after(1_000 * second), Message::Retry));
+            retry_seconds.for_each(|second| out.after(millis(1_000 * second), Message::Retry));
         }
         // The client reads from the primary, and then from the last backup.
-        if out.me() != 1 {
-            out.after(after(4_200 + 100 * out.me() as u64), Message::Read);
+        if out.me() != BACKUPS[0] {
+            out.after(millis(4_200 + 100 * out.me() as u64), Message::Read);
         }
         Node::default()
     }
@@ -91,22 +94,23 @@ impl Machine for AlsbergDay {
         match message {
             Message::Write(value) => {
                 node.value = value;
-                node.outstanding.insert(value, BACKUPS);
+                node.outstanding.insert(value, BACKUP_BITS);
                 let access = Access::Write(value);
                 node.history.push(Operation { asked, answered: None, access });
-                out.send_all([1, 2], Message::Collaborate(value, false));
+                let is_retry = false;
+                out.send_all(BACKUPS, Message::Collaborate(value, is_retry));
             }
             Message::Read => {
                 let access = Access::Read(node.value);
                 node.history.push(Operation { asked, answered: now, access });
             }
-            Message::Collaborate(value, again) => {
+            Message::Collaborate(value, is_retry) => {
                 if self.0 != Version::Numbered || value > node.value {
                     node.value = value;
                 }
-                out.send(0, Message::Acknowledge(value, again));
+                out.send(PRIMARY, Message::Acknowledge(value, is_retry));
             }
-            Message::Acknowledge(value, again) => {
+            Message::Acknowledge(value, is_retry) => {
                 let Some(missing) = node.outstanding.get_mut(&value) else {
                     return;
                 };
@@ -114,20 +118,24 @@ impl Machine for AlsbergDay {
                 if *missing > 0 {
                     return;
                 }
-                let is_it = |one: &&mut Operation| one.access == Access::Write(value);
-                if let Some(write) = node.history.iter_mut().find(is_it) {
+                let is_this_write =
+                    |operation: &&mut Operation| operation.access == Access::Write(value);
+                if let Some(write) = node.history.iter_mut().find(is_this_write) {
                     write.answered = write.answered.or(now);
                 }
-                if self.0 == Version::EndlessRetries && again {
-                    *missing = BACKUPS;
+                if self.0 == Version::EndlessRetries && is_retry {
+                    // This version's bug: the write stays pending, so a later retransmission can
+                    // overwrite a newer value.
+                    *missing = BACKUP_BITS;
                 } else {
                     node.outstanding.remove(&value);
                 }
             }
             Message::Retry => {
+                let is_retry = true;
                 for (value, missing) in &node.outstanding {
-                    let missing = [1, 2].into_iter().filter(|backup| missing >> backup & 1 == 1);
-                    out.send_all(missing, Message::Collaborate(*value, true));
+                    let missing = BACKUPS.into_iter().filter(|backup| missing >> backup & 1 == 1);
+                    out.send_all(missing, Message::Collaborate(*value, is_retry));
                 }
             }
         }
@@ -138,7 +146,7 @@ impl Machine for AlsbergDay {
         if is_linearizable(&history) {
             return Ok(());
         }
-        let accesses: Vec<_> = history.iter().map(|one| one.access).collect();
+        let accesses: Vec<_> = history.iter().map(|operation| operation.access).collect();
         Err(format!("no register would have answered {accesses:?}"))
     }
 }

@@ -42,6 +42,9 @@ pub enum Message {
     Tick,
 }
 
+const NODES: usize = 4;
+/// The node that broadcasts the message.
+const SENDER: usize = 0;
 /// The number of anti-entropy rounds.
 const ROUNDS: u64 = 6;
 
@@ -50,7 +53,7 @@ impl Machine for Mail {
     type Message = Message;
 
     fn nodes(&self) -> usize {
-        4
+        NODES
     }
 
     fn start(&self, out: &mut Output<Message>) -> Node {
@@ -58,8 +61,8 @@ impl Machine for Mail {
         if self.0 == Kind::AntiEntropy {
             (1..=ROUNDS).for_each(|round| out.after(Duration::from_secs(round), Message::Tick));
         }
-        if out.me() == 0 {
-            self.learn(&mut node, out);
+        if out.me() == SENDER {
+            self.on_first_receipt(&mut node, out);
         }
         node
     }
@@ -74,7 +77,7 @@ impl Machine for Mail {
         match message {
             Message::News => {
                 if !node.has_message {
-                    self.learn(node, out);
+                    self.on_first_receipt(node, out);
                 }
                 if self.0 == Kind::Acknowledged {
                     out.send(from, Message::Acknowledge);
@@ -85,36 +88,37 @@ impl Machine for Mail {
             Message::Compare(false) if node.has_message => out.send(from, Message::News),
             Message::Compare(false) => {}
             Message::Tick if self.0 == Kind::AntiEntropy => {
-                out.send((out.me() + 1) % 4, Message::Compare(node.has_message));
+                out.send((out.me() + 1) % NODES, Message::Compare(node.has_message));
             }
             Message::Tick => send_to_missing(node, out),
         }
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
-        let somebody = nodes.up().any(|(_, node)| node.has_message);
+        let any_has_message = nodes.up().any(|(_, node)| node.has_message);
         match nodes.up().find(|(_, node)| !node.has_message) {
-            Some((node, _)) if somebody => Err(format!("n{node} misses what others have")),
+            Some((node, _)) if any_has_message => Err(format!("n{node} misses what others have")),
             _ => Ok(()),
         }
     }
 }
 
 impl Mail {
-    fn learn(self, node: &mut Node, out: &mut Output<Message>) {
+    fn on_first_receipt(self, node: &mut Node, out: &mut Output<Message>) {
         node.has_message = true;
         let me = out.me();
         match self.0 {
-            Kind::Direct if me == 0 => out.send_all([1, 2, 3], Message::News),
-            Kind::Acknowledged if me == 0 => send_to_missing(node, out),
-            Kind::Rumor => out.send_all([1, 2].map(|step| (me + step) % 4), Message::News),
+            Kind::Direct if me == SENDER => out.send_all(1..NODES, Message::News),
+            Kind::Acknowledged if me == SENDER => send_to_missing(node, out),
+            Kind::Rumor => out.send_all([1, 2].map(|step| (me + step) % NODES), Message::News),
             _ => {}
         }
     }
 }
 
+/// Sends the message to the nodes that have not acknowledged it, and schedules a retransmission.
 fn send_to_missing(node: &Node, out: &mut Output<Message>) {
-    let missing: Vec<_> = (1..4).filter(|other| node.acknowledged >> other & 1 == 0).collect();
+    let missing: Vec<_> = (1..NODES).filter(|other| node.acknowledged >> other & 1 == 0).collect();
     if !missing.is_empty() {
         out.after(Duration::from_secs(1), Message::Tick);
     }

@@ -74,16 +74,18 @@ fn with_faults<M: Machine>(machine: &M, faults: usize, kinds: &[Fault]) -> Explo
 #[must_use]
 pub fn examples() -> Vec<Example> {
     let example = |name, faults, explore| Example { name, faults, filibuster_runs: None, explore };
-    let checked = |name, faults, runs, explore| Example {
-        filibuster_runs: Some(runs),
+    let with_baseline = |name, faults, filibuster_runs, explore| Example {
+        filibuster_runs: Some(filibuster_runs),
         ..example(name, Some(faults), explore)
     };
-    let late: fn(usize) -> Explored = |faults| {
+    let three_phase_with_delays: fn(usize) -> Explored = |faults| {
         let kinds = vec![Fault::Delay];
         explore(&ThreePhaseCommit, &Scope { faults, kinds, order: Order::Any, ..Scope::default() })
     };
     vec![
-        checked("two-phase commit", 1, 8, |faults| with_losses(&TwoPhaseCommit::default(), faults)),
+        with_baseline("two-phase commit", 1, 8, |faults| {
+            with_losses(&TwoPhaseCommit::default(), faults)
+        }),
         example("two-phase commit that repeats its decision", None, |faults| {
             with_losses(&TwoPhaseCommit { repeats: true, ..TwoPhaseCommit::default() }, faults)
         }),
@@ -91,9 +93,11 @@ pub fn examples() -> Vec<Example> {
             let two_phase = TwoPhaseCommit { counts_late_votes: true, repeats: false };
             with_faults(&two_phase, faults, &[Fault::Delay])
         }),
-        checked("termination protocol", 4, 12, |faults| with_losses(&TerminationProtocol, faults)),
-        checked("three-phase commit", 2, 26, |faults| with_losses(&ThreePhaseCommit, faults)),
-        example("three-phase commit, late messages", Some(1), late),
+        with_baseline("termination protocol", 4, 12, |faults| {
+            with_losses(&TerminationProtocol, faults)
+        }),
+        with_baseline("three-phase commit", 2, 26, |faults| with_losses(&ThreePhaseCommit, faults)),
+        example("three-phase commit, late messages", Some(1), three_phase_with_delays),
         example("Alsberg-Day", Some(1), |faults| with_losses(&AlsbergDay(Version::Plain), faults)),
         example("Alsberg-Day with one retry", Some(1), |faults| {
             with_losses(&AlsbergDay(Version::OneRetry), faults)
@@ -120,8 +124,8 @@ pub fn examples() -> Vec<Example> {
 }
 
 /// Checks atomicity: all nodes commit or none does, in agreement with the reply to the client.
-fn check_atomicity(answer: Option<bool>, has_value: &[bool]) -> Result<(), String> {
-    match answer {
+fn check_atomicity(outcome: Option<bool>, has_value: &[bool]) -> Result<(), String> {
+    match outcome {
         Some(true) if has_value.contains(&false) => {
             Err(format!("the client was told that all have the value, but {has_value:?}"))
         }

@@ -1,10 +1,15 @@
-//! A replicated log whose leader fails: why a new leader needs the logs of a majority.
+//! A replicated log with leader failover. It shows why a new leader must read the logs of a
+//! majority.
+//!
+//! The leader appends one entry, and commits it once a follower has stored it. If the standby
+//! missed the entry and takes over without reading another log, it overwrites the committed entry.
 
 use partisan_proto::Duration;
 
 use crate::explore::{Machine, Nodes, Output};
 
-/// Node 0 leads three nodes and appends one entry. Node 1 takes over if its ping gets no reply.
+/// A cluster of three nodes. Node 0, the leader, appends one entry. Node 1, the standby, takes over
+/// if its ping to the leader gets no reply.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicatedLog {
     /// Whether the new leader first collects the logs of the others. Otherwise it imposes its own.
@@ -28,7 +33,8 @@ pub enum Message {
     Append(u8),
     /// A follower acknowledges the entry.
     Stored,
-    /// The timer for checking the leader's liveness.
+    /// The standby's timer for pinging the leader.
+    #[doc(alias = "probe timer")]
     Look,
     /// A liveness probe to the leader.
     Ping,
@@ -44,6 +50,14 @@ pub enum Message {
     Follow(Vec<u8>),
 }
 
+const FIRST_LEADER: usize = 0;
+/// The follower that takes over if the leader fails.
+const STANDBY: usize = 1;
+/// The follower that never leads.
+const FOLLOWER: usize = 2;
+/// The value of the only log entry.
+const ENTRY: u8 = 1;
+
 impl Machine for ReplicatedLog {
     type Node = Node;
     type Message = Message;
@@ -52,14 +66,15 @@ impl Machine for ReplicatedLog {
         3
     }
 
+    /// The leader replicates its entry, and the standby schedules its ping to the leader.
     fn start(&self, out: &mut Output<Message>) -> Node {
         let mut node = Node::default();
         match out.me() {
-            0 => {
-                node.log.push(1);
-                out.send_all([1, 2], Message::Append(1));
+            FIRST_LEADER => {
+                node.log.push(ENTRY);
+                out.send_all([STANDBY, FOLLOWER], Message::Append(ENTRY));
             }
-            1 => out.after(Duration::from_secs(1), Message::Look),
+            STANDBY => out.after(Duration::from_secs(1), Message::Look),
             _ => {}
         }
         node
@@ -80,20 +95,21 @@ impl Machine for ReplicatedLog {
             // The leader and one follower are a majority of three.
             Message::Stored => node.is_committed = true,
             Message::Look => {
-                out.send(0, Message::Ping);
+                out.send(FIRST_LEADER, Message::Ping);
                 out.after(Duration::from_secs(1), Message::TakeOver);
             }
             Message::Ping => out.send(from, Message::Pong),
             Message::Pong => node.has_leader = true,
             Message::TakeOver if node.has_leader => {}
-            Message::TakeOver if self.votes => out.send_all([0, 2], Message::Ask),
-            Message::TakeOver => lead(node, out),
+            Message::TakeOver if self.votes => out.send_all([FIRST_LEADER, FOLLOWER], Message::Ask),
+            Message::TakeOver => become_leader(node, out),
             Message::Ask => out.send(from, Message::Log(node.log.clone())),
+            // The first reply and the standby's own log are a majority. The longer log wins.
             Message::Log(log) if !node.has_leader => {
                 if log.len() > node.log.len() {
                     node.log = log;
                 }
-                lead(node, out);
+                become_leader(node, out);
             }
             Message::Log(_) => {}
             Message::Follow(log) => node.log = log,
@@ -104,15 +120,16 @@ impl Machine for ReplicatedLog {
     fn on_restart(&self, _: &mut Node, _: &mut Output<Message>) {}
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
-        let copies = nodes.all().filter(|(_, node)| node.log.contains(&1)).count();
-        if nodes.get(0).is_committed && copies < 2 {
+        let copies = nodes.all().filter(|(_, node)| node.log.contains(&ENTRY)).count();
+        if nodes.get(FIRST_LEADER).is_committed && copies < 2 {
             return Err(format!("the entry is promised, but only {copies} of 3 nodes have it"));
         }
         Ok(())
     }
 }
 
-fn lead(node: &mut Node, out: &mut Output<Message>) {
+/// Makes the standby the leader, which replaces the other logs with its own.
+fn become_leader(node: &mut Node, out: &mut Output<Message>) {
     node.has_leader = true;
-    out.send_all([0, 2], Message::Follow(node.log.clone()));
+    out.send_all([FIRST_LEADER, FOLLOWER], Message::Follow(node.log.clone()));
 }

@@ -31,16 +31,19 @@ pub enum Message {
     Timeout,
 }
 
+const COORDINATOR: usize = 0;
+const PARTICIPANTS: usize = 3;
+
 impl Machine for TerminationProtocol {
     type Node = Node;
     type Message = Message;
 
     fn nodes(&self) -> usize {
-        4
+        PARTICIPANTS + 1
     }
 
     fn start(&self, out: &mut Output<Message>) -> Node {
-        if out.me() == 0 {
+        if out.me() == COORDINATOR {
             send_to_others(Message::Prepare, out);
             out.after(Duration::from_secs(1), Message::Timeout);
         }
@@ -56,12 +59,12 @@ impl Machine for TerminationProtocol {
     ) {
         match message {
             Message::Prepare => {
-                out.send(0, Message::Prepared);
+                out.send(COORDINATOR, Message::Prepared);
                 out.after(Duration::from_secs(2), Message::Timeout);
             }
             Message::Prepared => {
                 node.prepared.insert(from);
-                if node.prepared.len() == 3 && node.decision.is_none() {
+                if node.prepared.len() == PARTICIPANTS && node.decision.is_none() {
                     node.decision = Some(true);
                     send_to_others(Message::Decision(true), out);
                 }
@@ -73,7 +76,7 @@ impl Machine for TerminationProtocol {
                 }
             }
             Message::Timeout if node.decision.is_some() => {}
-            Message::Timeout if out.me() == 0 => {
+            Message::Timeout if out.me() == COORDINATOR => {
                 node.decision = Some(false);
                 send_to_others(Message::Decision(false), out);
             }
@@ -83,11 +86,11 @@ impl Machine for TerminationProtocol {
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
         let has_value = nodes.all().map(|(_, node)| node.decision == Some(true));
-        check_atomicity(nodes.get(0).decision, &has_value.collect::<Vec<_>>())
+        check_atomicity(nodes.get(COORDINATOR).decision, &has_value.collect::<Vec<_>>())
     }
 }
 
 fn send_to_others(message: Message, out: &mut Output<Message>) {
     let me = out.me();
-    out.send_all((0..4).filter(|other| *other != me), message);
+    out.send_all((0..=PARTICIPANTS).filter(|other| *other != me), message);
 }

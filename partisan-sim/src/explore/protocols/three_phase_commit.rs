@@ -45,7 +45,8 @@ pub enum Message {
     Timeout,
 }
 
-const OTHERS: [usize; 3] = [1, 2, 3];
+const COORDINATOR: usize = 0;
+const PARTICIPANTS: [usize; 3] = [1, 2, 3];
 
 impl Machine for ThreePhaseCommit {
     type Node = Node;
@@ -56,8 +57,8 @@ impl Machine for ThreePhaseCommit {
     }
 
     fn start(&self, out: &mut Output<Message>) -> Node {
-        if out.me() == 0 {
-            out.send_all(OTHERS, Message::Prepare);
+        if out.me() == COORDINATOR {
+            out.send_all(PARTICIPANTS, Message::Prepare);
             out.after(Duration::from_secs(1), Message::Timeout);
         }
         Node::default()
@@ -73,43 +74,46 @@ impl Machine for ThreePhaseCommit {
         match message {
             Message::Prepare => {
                 node.stage = Stage::Prepared;
-                out.send(0, Message::Prepared);
+                out.send(COORDINATOR, Message::Prepared);
                 out.after(Duration::from_secs(2), Message::Timeout);
             }
             Message::Precommit => {
                 node.stage = Stage::Precommitted;
-                out.send(0, Message::PrecommitAck);
+                out.send(COORDINATOR, Message::PrecommitAck);
             }
             Message::Commit => node.stage = Stage::Committed,
             Message::Abort => node.stage = Stage::Aborted,
-            Message::Timeout if out.me() > 0 => match node.stage {
+            Message::Timeout if out.me() != COORDINATOR => match node.stage {
                 Stage::Prepared => node.stage = Stage::Aborted,
                 Stage::Precommitted => node.stage = Stage::Committed,
                 _ => {}
             },
             Message::Timeout if node.answer.is_none() => {
-                (node.stage, node.answer) = (Stage::Aborted, Some(false));
-                out.send_all(OTHERS, Message::Abort);
+                node.stage = Stage::Aborted;
+                node.answer = Some(false);
+                out.send_all(PARTICIPANTS, Message::Abort);
             }
             Message::Timeout => {}
             Message::Prepared | Message::PrecommitAck if node.answer.is_some() => {}
             Message::Prepared | Message::PrecommitAck => {
                 node.answers.insert(from);
-                if node.answers.len() == 3 {
+                if node.answers.len() == PARTICIPANTS.len() {
                     node.answers.clear();
                     if message == Message::Prepared {
                         node.stage = Stage::Precommitted;
-                        return out.send_all(OTHERS, Message::Precommit);
+                        return out.send_all(PARTICIPANTS, Message::Precommit);
                     }
-                    (node.stage, node.answer) = (Stage::Committed, Some(true));
-                    out.send_all(OTHERS, Message::Commit);
+                    node.stage = Stage::Committed;
+                    node.answer = Some(true);
+                    out.send_all(PARTICIPANTS, Message::Commit);
                 }
             }
         }
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
-        let has_value: Vec<_> = nodes.all().map(|(_, one)| one.stage == Stage::Committed).collect();
-        check_atomicity(nodes.get(0).answer, &has_value)
+        let has_value: Vec<_> =
+            nodes.all().map(|(_, node)| node.stage == Stage::Committed).collect();
+        check_atomicity(nodes.get(COORDINATOR).answer, &has_value)
     }
 }

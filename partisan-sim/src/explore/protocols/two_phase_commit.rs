@@ -37,7 +37,11 @@ pub enum Message {
     Timeout,
 }
 
-const OTHERS: [usize; 3] = [1, 2, 3];
+const COORDINATOR: usize = 0;
+const PARTICIPANTS: [usize; 3] = [1, 2, 3];
+/// The two decisions.
+const COMMIT: bool = true;
+const ABORT: bool = false;
 
 impl Machine for TwoPhaseCommit {
     type Node = Node;
@@ -48,8 +52,8 @@ impl Machine for TwoPhaseCommit {
     }
 
     fn start(&self, out: &mut Output<Message>) -> Node {
-        if out.me() == 0 {
-            out.send_all(OTHERS, Message::Prepare);
+        if out.me() == COORDINATOR {
+            out.send_all(PARTICIPANTS, Message::Prepare);
             out.after(Duration::from_secs(1), Message::Timeout);
         }
         Node::default()
@@ -63,23 +67,23 @@ impl Machine for TwoPhaseCommit {
         out: &mut Output<Message>,
     ) {
         match message {
-            Message::Prepare => out.send(0, Message::Prepared),
+            Message::Prepare => out.send(COORDINATOR, Message::Prepared),
             Message::Prepared => {
                 node.prepared.insert(from);
-                let counts = self.counts_late_votes || node.answer.is_none();
-                if node.prepared.len() == OTHERS.len() && counts {
+                let accepts_votes = self.counts_late_votes || node.answer.is_none();
+                if node.prepared.len() == PARTICIPANTS.len() && accepts_votes {
                     node.has_value = true;
-                    self.decide(node, true, out);
+                    self.decide(node, COMMIT, out);
                 }
             }
             Message::Timeout => match node.answer {
-                None => self.decide(node, false, out),
+                None => self.decide(node, ABORT, out),
                 Some(decision) if self.repeats => self.decide(node, decision, out),
                 Some(_) => {}
             },
             Message::Commit | Message::Abort => {
                 node.has_value = message == Message::Commit;
-                out.send(0, Message::Acknowledge);
+                out.send(COORDINATOR, Message::Acknowledge);
             }
             Message::Acknowledge => {
                 node.acknowledged.insert(from);
@@ -89,7 +93,7 @@ impl Machine for TwoPhaseCommit {
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
         let has_value: Vec<_> = nodes.all().map(|(_, node)| node.has_value).collect();
-        check_atomicity(nodes.get(0).answer, &has_value)
+        check_atomicity(nodes.get(COORDINATOR).answer, &has_value)
     }
 }
 
@@ -97,7 +101,7 @@ impl TwoPhaseCommit {
     /// Sends the decision to all participants that have not acknowledged it.
     fn decide(self, node: &mut Node, commit: bool, out: &mut Output<Message>) {
         node.answer.get_or_insert(commit);
-        let missing = OTHERS.into_iter().filter(|other| !node.acknowledged.contains(other));
+        let missing = PARTICIPANTS.into_iter().filter(|other| !node.acknowledged.contains(other));
         let missing: Vec<_> = missing.collect();
         let must_repeat = self.repeats && !missing.is_empty();
         out.send_all(missing, if commit { Message::Commit } else { Message::Abort });

@@ -114,7 +114,8 @@ impl Costs {
             let node = run.lab.world.add_node();
             run.lab.world.join(node, actor);
             run.lab.world.run_until(|world| world.is_connected(node, actor), PERIOD);
-            run.users.start(&mut run.lab.world, node, false);
+            let subscribes_to_few = false;
+            run.users.start(&mut run.lab.world, node, subscribes_to_few);
         });
         run.event("a node crashes", each, None, |run| run.lab.world.crash(actor + 1));
         run.costs
@@ -187,7 +188,8 @@ impl Run {
             },
         );
         self.meter.node.set(None);
-        (self.background, self.counts) = (background, |_| true);
+        self.background = background;
+        self.counts = |_| true;
     }
 
     /// Measures the traffic that `cause` triggers, until a period passes without broadcast traffic.

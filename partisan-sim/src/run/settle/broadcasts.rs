@@ -26,6 +26,8 @@ const BROADCAST_INTERVAL: Duration = Duration::from_secs(12);
 /// latency exceeds [`HIGH_LATENCY`].
 const MAX_ATTEMPTS: u32 = 4;
 const HIGH_LATENCY: Duration = Duration::from_millis(5);
+/// How many broadcasts shape the sender's tree before it is checked.
+const WARM_UP_BROADCASTS: u32 = 4;
 /// The maximum number of waits for all broadcast state to expire.
 const MAX_EXPIRY_WAITS: usize = 5;
 /// How many nodes broadcast in a large cluster.
@@ -74,7 +76,7 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
     let root = component[0];
     let exchanges = broadcast::exchanges_neighbors(world);
     let _suspended = exchanges.then(|| suspend_exchanges(world));
-    for _ in 0..4 {
+    for _ in 0..WARM_UP_BROADCASTS {
         Work::Broadcast { node: root, count: 1 }.perform(world);
         world.run_for(BROADCAST_INTERVAL);
     }
@@ -110,14 +112,14 @@ fn tree_problem(world: &mut World, ledger: &Ledger, root: usize) -> Option<Viola
     // Nodes may have connected again since the first message.
     let components = broadcast::components(world);
     let nodes = components.iter().find(|component| component.contains(&root)).map_or(1, Vec::len);
-    let crooked = broadcast::crooked(world, root);
+    let malformed_tree = broadcast::crooked(world, root);
     let cost = |world: &World| sum(world, |counters| counters.payloads);
     let before = cost(world);
     Work::Broadcast { node: root, count: 1 }.perform(world);
     await_delivery(world, ledger, DELIVERY_TIMEOUT);
     let copies = cost(world) - before;
     let expected = nodes as u64 - 1;
-    crooked.or_else(|| {
+    malformed_tree.or_else(|| {
         let text = format!("{copies} copies of one message for {expected} nodes");
         let violation = Violation::new(ViolationKind::Tree, world.now(), Some(root), text);
         (copies != expected).then_some(violation)

@@ -24,13 +24,13 @@ pub(super) fn settle(
     overlay: CustomOverlay,
     broadcasts: impl Fn(&mut World),
 ) {
-    let mut cluster = Cluster { overlay, alone: None };
+    let mut cluster = Cluster { overlay, departed: None };
     cluster.recover(world);
     let live: Vec<usize> = world.live().collect();
     // A join that is still in progress could bring the departed node back.
     let may_leave = wait_for_joins(world) && live.len() > 3;
-    cluster.alone = (may_leave && stream.one_in(2)).then(|| live[stream.below(live.len())]);
-    if let Some(node) = cluster.alone {
+    cluster.departed = (may_leave && stream.one_in(2)).then(|| live[stream.below(live.len())]);
+    if let Some(node) = cluster.departed {
         world.leave(node);
     }
     cluster.recover(world);
@@ -47,12 +47,12 @@ pub(super) fn settle(
 struct Cluster {
     overlay: CustomOverlay,
     /// The node that has left.
-    alone: Option<usize>,
+    departed: Option<usize>,
 }
 
 impl Cluster {
     fn nodes(self, world: &World) -> Vec<usize> {
-        world.live().filter(|node| Some(*node) != self.alone).collect()
+        world.live().filter(|node| Some(*node) != self.departed).collect()
     }
 
     fn is_converged(self, world: &World) -> bool {
@@ -64,17 +64,22 @@ impl Cluster {
         wait_until(world, UNAIDED_TIMEOUT, |world| self.is_converged(world));
         let end = world.now() + RECOVERY_TIMEOUT;
         while world.now() < end && world.violations().is_empty() && !self.is_converged(world) {
-            self.help(world);
+            self.intervene(world);
             wait_until(world, OPERATOR_INTERVAL, |world| self.is_converged(world));
         }
         self.report_violations(world, "");
     }
 
-    fn help(self, world: &mut World) {
+    /// Acts as an operator: joins each component to the first one, and removes the dead nodes if
+    /// the overlay cannot.
+    fn intervene(self, world: &mut World) {
         if let [first, others @ ..] = &self.components(world)[..] {
-            for part in others {
-                world.record_intervention(&format!("joins node {} to node {}", part[0], first[0]));
-                world.join(part[0], first[0]);
+            for component in others {
+                world.record_intervention(&format!(
+                    "joins node {} to node {}",
+                    component[0], first[0]
+                ));
+                world.join(component[0], first[0]);
             }
         }
         if self.overlay.needs_operator && world.live().count() < world.hosts().len() {
@@ -129,7 +134,7 @@ impl Cluster {
     /// The connected components of the overlay, except that of the node that has left.
     fn components(self, world: &World) -> Vec<Vec<usize>> {
         let mut components = broadcast::components(world);
-        components.retain(|part| part != self.alone.as_slice());
+        components.retain(|component| component != self.departed.as_slice());
         components
     }
 
@@ -146,7 +151,7 @@ impl Cluster {
             let nodes = cluster.iter().filter_map(|node| world.hosts()[*node].node());
             (self.overlay.check)(&nodes.collect::<Vec<_>>()).err()
         };
-        let text = check(&cluster_nodes).or_else(|| check(&[self.alone?]))?;
+        let text = check(&cluster_nodes).or_else(|| check(&[self.departed?]))?;
         Some(violation(ViolationKind::Views, text))
     }
 }

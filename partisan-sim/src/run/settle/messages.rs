@@ -54,9 +54,10 @@ pub(super) fn end_partitions(world: &mut World) {
     live.iter().for_each(|node| check_no_partitions(world, *node));
 }
 
-fn resolve(world: &mut World, by: usize, of: usize) {
-    for id in world.partitions(of) {
-        world.command(by, Command::ResolvePartition(id));
+/// Makes `resolver` resolve the injected partitions that `node` is in.
+fn resolve(world: &mut World, resolver: usize, node: usize) {
+    for id in world.partitions(node) {
+        world.command(resolver, Command::ResolvePartition(id));
     }
 }
 
@@ -79,8 +80,8 @@ fn relay(world: &mut World, stream: &mut Stream) {
         return;
     };
     // In a larger component the first copy may exhaust its TTL, so a loss is not a violation.
-    let max = usize::from(world.hosts()[from].env.config.relay.ttl) + 1;
-    let problem = send_three(world, from, to).filter(|_| reached.len() <= max + 1);
+    let max_hops = usize::from(world.hosts()[from].env.config.relay.ttl) + 1;
+    let problem = send_three(world, from, to).filter(|_| reached.len() <= max_hops + 1);
     if let Some(text) = problem {
         world.report(Violation::new(ViolationKind::Undelivered, world.now(), Some(to), text));
     }
@@ -91,8 +92,9 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     let before = world.deliveries(to).len();
     let texts: [&[u8]; 3] = [b"first", b"second", b"third"];
     let mut answers = Vec::new();
+    let ordering_key = None;
     for text in texts {
-        let ticket = world.relay(from, to, ChannelId::DEFAULT, None, text);
+        let ticket = world.relay(from, to, ChannelId::DEFAULT, ordering_key, text);
         answers.extend(world.reply(from, ticket).cloned());
         world.run_for(PROPAGATION_TIMEOUT);
     }
@@ -104,8 +106,8 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
         return None;
     }
     // The message after a lost one searches for a new route, so no two in a row are lost.
-    let others: [&[&[u8]]; 3] = [&[texts[0], texts[2]], &texts[..2], &texts[1..2]];
-    if exchanges(world, from) && others.contains(&&arrived[..]) {
+    let allowed_with_xbot: [&[&[u8]]; 3] = [&[texts[0], texts[2]], &texts[..2], &texts[1..2]];
+    if exchanges(world, from) && allowed_with_xbot.contains(&&arrived[..]) {
         return None;
     }
     let arrived: Vec<_> = arrived.iter().map(|text| String::from_utf8_lossy(text)).collect();

@@ -119,11 +119,12 @@ fn wait_until(world: &mut World, within: Duration, is_converged: impl Fn(&World)
 /// Restarts most dead nodes. The others will be removed.
 fn restart_most(world: &mut World, stream: &mut Stream) {
     for node in 0..world.hosts().len() {
-        let returns = !stream.one_in(3);
+        let should_restart = !stream.one_in(3);
         let keep_state = stream.one_in(2);
         let new_address = stream.one_in(4);
-        let dead = world.hosts()[node].node().is_none();
-        if dead && (returns || world.live().next().is_none()) {
+        let is_dead = world.hosts()[node].node().is_none();
+        // At least one node must be alive.
+        if is_dead && (should_restart || world.live().next().is_none()) {
             world.restart(node, Restart { keep_state, new_address });
         }
     }
@@ -158,12 +159,12 @@ fn rejoin(world: &mut World) {
 /// member list, or they are not connected. This happens if both changed their addresses at once.
 fn unjoined_nodes(world: &World) -> Vec<usize> {
     let contact = world.live().next().unwrap_or(0);
-    let known = world.members(contact);
-    let knows = |node: &usize| {
-        let mutual = known.contains(node) && world.members(*node).contains(&contact);
+    let members = world.members(contact);
+    let is_joined = |node: &usize| {
+        let mutual = members.contains(node) && world.members(*node).contains(&contact);
         mutual && (*node == contact || world.is_connected(contact, *node))
     };
-    world.live().filter(|node| !knows(node)).collect()
+    world.live().filter(|node| !is_joined(node)).collect()
 }
 
 /// Whether all live nodes have the same member list, and it includes all of them.
@@ -189,12 +190,12 @@ fn has_agreed_dead_members(world: &World) -> bool {
 /// back. Returns whether all completed. Any that remain after [`JOIN_TIMEOUT`] target addresses at
 /// which no node listens.
 fn wait_for_joins(world: &mut World) -> bool {
-    let ended = |world: &World| {
+    let has_no_joins = |world: &World| {
         let mut live = world.hosts().iter().filter_map(|host| host.node());
         live.all(|node| node.joins().is_empty())
     };
-    wait_until(world, JOIN_TIMEOUT, ended);
-    ended(world)
+    wait_until(world, JOIN_TIMEOUT, has_no_joins);
+    has_no_joins(world)
 }
 
 /// Makes every live node remove every dead one.
@@ -232,12 +233,12 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
         }
     }
     let mut groups = Vec::new();
-    for how in 0..2 {
+    for leaves in [true, false] {
         if cluster_nodes.len() > 2 && stream.one_in(3) {
             let gone = cluster_nodes.remove(1 + stream.below(cluster_nodes.len() - 1));
-            match how {
-                0 => world.leave(gone),
-                _ => world.remove(contact, gone),
+            match leaves {
+                true => world.leave(gone),
+                false => world.remove(contact, gone),
             };
             groups.push(vec![gone]);
         }

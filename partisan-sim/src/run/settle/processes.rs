@@ -82,7 +82,8 @@ fn check_reliable_delivery(world: &mut World) {
             }
             for label in [None].into_iter().chain((0..labels().len() as u8).map(Some)) {
                 let lane = (ChannelId::DEFAULT, label.map(u64::from));
-                sent.push((*from, *to, world.send_parcel((*from, *to), lane, label, None)));
+                let expires = None;
+                sent.push((*from, *to, world.send_parcel((*from, *to), lane, label, expires)));
             }
         }
     }
@@ -106,7 +107,8 @@ fn choose_survivors(world: &mut World, stream: &mut Stream) -> BTreeSet<ProcessI
     let mut survivors = BTreeSet::new();
     for node in &nodes {
         // This spawns processes on nodes that have none.
-        world.perform_operation(*node, 0, Deed::Trap(true));
+        let pick = 0;
+        world.perform_operation(*node, pick, Deed::Trap(true));
     }
     world.run_for(PROPAGATION_TIMEOUT);
     let key = Some(0);

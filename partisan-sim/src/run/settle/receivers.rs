@@ -28,11 +28,11 @@ pub(super) fn settle(world: &mut World) {
     };
     let session = session(world, from, to);
     world.record(true);
-    let found = pause(world, from, to);
+    let violation = check_paused_inbox(world, from, to);
     world.record(false);
     // A partial view may have replaced the neighbor meanwhile.
-    let lasted = session.is_some() && self::session(world, from, to) == session;
-    if let Some((kind, text)) = found.filter(|_| lasted) {
+    let is_same_session = session.is_some() && self::session(world, from, to) == session;
+    if let Some((kind, text)) = violation.filter(|_| is_same_session) {
         world.report(Violation::new(kind, world.now(), Some(to), text));
     }
 }
@@ -52,7 +52,13 @@ fn session(world: &World, node: usize, peer: usize) -> Option<Epoch> {
     node.routes().peer(peer).map(|routes| routes.epoch)
 }
 
-fn pause(world: &mut World, from: usize, to: usize) -> Option<(ViolationKind, String)> {
+/// Pauses the inbox of `to`, sends more messages than it can hold, and resumes it. Returns the
+/// first violation.
+fn check_paused_inbox(
+    world: &mut World,
+    from: usize,
+    to: usize,
+) -> Option<(ViolationKind, String)> {
     let before = world.deliveries(to).len();
     world.pause_receiver(to, &Destination::Inbox);
     let network = world.network();
@@ -62,7 +68,7 @@ fn pause(world: &mut World, from: usize, to: usize) -> Option<(ViolationKind, St
         world.send(from, to, ChannelId::DEFAULT, Some(0), number.to_be_bytes().to_vec());
         world.run_for(pace);
     }
-    let other = send_to_another(world, from, to)?;
+    let is_other_delivered = send_to_another(world, from, to)?;
     world.run_for(PAUSE_DURATION);
     let waiting = world.mailbox_len(to, &Destination::Inbox);
     world.resume_receiver(to, &Destination::Inbox);
@@ -72,12 +78,12 @@ fn pause(world: &mut World, from: usize, to: usize) -> Option<(ViolationKind, St
         delivery.destination == Destination::Inbox && delivery.payload.len() == 4
     });
     let numbers: Vec<_> = inbox.map(|(_, delivery)| delivery.payload.to_vec()).collect();
-    let right = (0..MESSAGES).map(|number| number.to_be_bytes().to_vec());
-    if !numbers.iter().cloned().eq(right) {
+    let expected = (0..MESSAGES).map(|number| number.to_be_bytes().to_vec());
+    if !numbers.iter().cloned().eq(expected) {
         let text = format!("{} of {MESSAGES} messages arrived, or not in order", numbers.len());
         return Some((ViolationKind::Undelivered, text));
     }
-    if !other {
+    if !is_other_delivered {
         let text =
             format!("a message to another mailbox took longer than {OTHER_MAILBOX_TIMEOUT:?}");
         return Some((ViolationKind::Undelivered, text));

@@ -19,17 +19,19 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// keeps the overlay connected with high probability, not always. So the simulated operator joins
 /// the components again after the removals too.
 pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn(&mut World)) {
-    for pause in [JOIN_TIMEOUT, Duration::ZERO] {
-        rejoin(world, &[]);
-        world.run_for(pause);
+    // Rejoin a second time after the pending joins have had time to complete.
+    let departed = [];
+    for delay in [JOIN_TIMEOUT, Duration::ZERO] {
+        rejoin(world, &departed);
+        world.run_for(delay);
     }
-    let alone = remove_some(world, stream);
-    rejoin(world, &alone);
+    let departed = remove_some(world, stream);
+    rejoin(world, &departed);
     broadcasts(world);
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    report_violations(world, &alone);
+    report_violations(world, &departed);
     let heartbeats = scamp::mean_view(world) * world.live().count() as f64;
     let rounds = IDLE_PERIOD.as_secs() / 10 + 1;
     // A node that is in no view may subscribe again, and its subscription walks through the
@@ -46,14 +48,16 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
 
 /// Acts as an operator: repeatedly joins the overlay's components to each other, and removes the
 /// dead nodes from all views.
-fn rejoin(world: &mut World, alone: &[usize]) {
+fn rejoin(world: &mut World, departed: &[usize]) {
     let end = world.now() + RECOVERY_TIMEOUT;
-    let is_converged =
-        |world: &World| !has_half_open_connection(world) && scamp::problem(world, alone).is_none();
+    let is_converged = |world: &World| {
+        !has_half_open_connection(world) && scamp::problem(world, departed).is_none()
+    };
     while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         let parts = scamp::parts(world);
-        let mut cluster_nodes =
-            parts.iter().filter_map(|part| part.iter().find(|node| !alone.contains(node)));
+        let mut cluster_nodes = parts
+            .iter()
+            .filter_map(|component| component.iter().find(|node| !departed.contains(node)));
         let contact = cluster_nodes.next();
         for node in cluster_nodes {
             world.join(*node, *contact.unwrap_or(node));
@@ -61,19 +65,19 @@ fn rejoin(world: &mut World, alone: &[usize]) {
         remove_dead_nodes(world);
         world.run_for(OPERATOR_INTERVAL);
     }
-    report_violations(world, alone);
+    report_violations(world, departed);
 }
 
 /// Reports a violation only if it persists for some seconds, because a single check can race with
 /// the redial of a lost peer.
-fn report_violations(world: &mut World, alone: &[usize]) {
+fn report_violations(world: &mut World, departed: &[usize]) {
     for _ in 0..3 {
-        if scamp::problem(world, alone).is_some() && world.violations().is_empty() {
+        if scamp::problem(world, departed).is_some() && world.violations().is_empty() {
             world.run_for(Duration::from_secs(3));
         }
     }
     if world.violations().is_empty()
-        && let Some(problem) = scamp::problem(world, alone)
+        && let Some(problem) = scamp::problem(world, departed)
     {
         world.report(problem);
     }
@@ -82,20 +86,22 @@ fn report_violations(world: &mut World, alone: &[usize]) {
 /// At random, lets one node leave and has a node remove one of its members. Returns the nodes that
 /// are isolated afterward.
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<usize> {
-    let mut alone = Vec::new();
+    let mut departed = Vec::new();
     let live: Vec<_> = world.live().collect();
     if live.len() > 3 && stream.one_in(2) {
         let node = live[stream.below(live.len())];
         world.leave(node);
-        alone.push(node);
+        departed.push(node);
     }
     if live.len() > 3 && stream.one_in(2) {
         let by = live[stream.below(live.len())];
         let other = world.members(by).into_iter().find(|other| *other != by);
-        if let Some(other) = other.filter(|other| !alone.contains(other) && !alone.contains(&by)) {
+        if let Some(other) =
+            other.filter(|other| !departed.contains(other) && !departed.contains(&by))
+        {
             world.remove(by, other);
-            alone.push(other);
+            departed.push(other);
         }
     }
-    alone
+    departed
 }

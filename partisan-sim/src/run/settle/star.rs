@@ -34,6 +34,7 @@ pub(super) fn settle(
     wait_until(world, REMOVAL_TIMEOUT, is_converged);
     broadcasts(world);
     let before = world.frames();
+    // Check once before the idle period and once after it.
     for span in [None, Some(IDLE_PERIOD)] {
         world.run_for(span.unwrap_or_default());
         if world.violations().is_empty()
@@ -95,7 +96,7 @@ fn remove_dead_nodes(world: &mut World) {
 /// nodes changed their addresses at once.
 fn unjoined_nodes(world: &World, config: &ClientServerConfig, contact: usize) -> Vec<usize> {
     let known = world.members(contact);
-    let is_in = |node: usize| {
+    let is_joined = |node: usize| {
         let mutual = known.contains(&node) && world.members(node).contains(&contact);
         let connected = match star::is_server(world, node, config) {
             // A server may not have noticed yet that the contact was restarted.
@@ -104,16 +105,16 @@ fn unjoined_nodes(world: &World, config: &ClientServerConfig, contact: usize) ->
                     || world.is_connected(node, contact) && world.is_connected(contact, node)
             }
             false => {
-                let mut kept = star::kept(world, node).into_iter();
+                let mut servers = star::kept(world, node).into_iter();
                 // The client may not have noticed yet that a server died.
-                kept.any(|peer| {
+                servers.any(|peer| {
                     world.hosts()[peer].node().is_some() && world.is_connected(node, peer)
                 })
             }
         };
         mutual && connected
     };
-    world.live().filter(|node| !is_in(*node)).collect()
+    world.live().filter(|node| !is_joined(*node)).collect()
 }
 
 /// Whether all servers have the same member list, it includes all live nodes, and every node is

@@ -21,18 +21,17 @@ const RESTART_FAULTS: [FaultClass; 5] = [
     FaultClass::Absence,
 ];
 
-/// Restarts every dead node and checks that all live nodes find each other.
+/// Restarts every dead node from its persisted state, and checks that the nodes merge into one
+/// cluster by themselves.
 ///
-/// Does nothing if an application changed the membership, if a join was lost because its node was
-/// dead, or if more than half of the nodes lost their state. In these cases several clusters are a
-/// correct result.
+/// The check applies only to scenarios with restart faults, on the full mesh or HyParView, with at
+/// most [`LARGE`] nodes.
 pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
-    if !scenario.faults.iter().any(|class| RESTART_FAULTS.contains(class))
+    let has_restart_faults = scenario.faults.iter().any(|class| RESTART_FAULTS.contains(class));
+    if !has_restart_faults
         || scenario.overlay.is_some()
         || scenario.nodes > LARGE
-        || world.restarted_without_state() * 2 > scenario.nodes
-        || world.hosts().iter().any(|host| host.env.lost_join)
-        || changes_members(scenario)
+        || may_stay_split(scenario, world)
     {
         return;
     }
@@ -50,10 +49,10 @@ pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
         // Some nodes need an explicit join. Peers cannot find a node that changed its address,
         // advertises none, or was evicted, and that node may not know their addresses either. A
         // node that crashed before its first join knows no peers at all.
-        let findable = world.advertises_address(node)
+        let is_findable = world.advertises_address(node)
             && (!world.has_moved(node) || world.knows_unmoved_node(node));
         let host = &world.hosts()[node].env;
-        if !findable || !host.knew_members || !world.is_remembered(node) {
+        if !is_findable || !host.knew_members || !world.is_remembered(node) {
             world.join_all(node);
         }
     }
@@ -69,11 +68,19 @@ pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
     }
 }
 
-/// Whether an application makes nodes join, leave, be removed or disconnect.
+/// Whether several separate clusters would be a correct result: more than half of the nodes lost
+/// their state, a join was lost because its node was dead, or the workload changed the membership.
+fn may_stay_split(scenario: &Scenario, world: &World) -> bool {
+    world.restarted_without_state() * 2 > scenario.nodes
+        || world.hosts().iter().any(|host| host.env.lost_join)
+        || changes_members(scenario)
+}
+
+/// Whether the workload makes nodes join, leave, be removed or disconnect.
 fn changes_members(scenario: &Scenario) -> bool {
     let work = scenario.plan().work.into_iter().enumerate();
-    let mut left = work.filter(|(number, _)| !scenario.without_work.contains(number));
-    left.any(|(_, (_, work))| {
+    let mut enabled = work.filter(|(number, _)| !scenario.without_work.contains(number));
+    enabled.any(|(_, (_, work))| {
         matches!(
             work,
             Work::Join { .. } | Work::Leave { .. } | Work::Remove { .. } | Work::Disconnect { .. }
@@ -92,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_restarted_node_that_cannot_rejoin_is_reported() {
-        let left = |shut_out: bool| {
+        let violations = |shut_out: bool| {
             let faults = vec![FaultClass::SharedName];
             let scenario = Scenario { nodes: 4, faults, ..Scenario::default() };
             let mut world = World::new(WorldOptions::default());
@@ -109,7 +116,7 @@ mod tests {
             rejoin(&scenario, &mut world);
             world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
         };
-        assert_eq!(left(false), []);
-        assert_eq!(left(true), [ViolationKind::Membership]);
+        assert_eq!(violations(false), []);
+        assert_eq!(violations(true), [ViolationKind::Membership]);
     }
 }

@@ -50,10 +50,12 @@ impl Content {
             _ => ("send to", Tone::Message),
         };
         let receiver = meaning.subject.unwrap_or(receiver).to_owned();
-        let kept = if value.len() > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
+        let stored_bytes =
+            if value.len() > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
         let content =
             Self::words(tone, format!("{verb} {receiver}")).mark_library_if(meaning.is_library);
-        let value = Value { kind, receiver, bytes: kept.to_vec(), length: value.len(), decoder };
+        let value =
+            Value { kind, receiver, bytes: stored_bytes.to_vec(), length: value.len(), decoder };
         Self { value: Some(value), ..content }
     }
 

@@ -117,7 +117,8 @@ impl<P: Protocol> ServerHandle<P> {
         if !self.node.driver.spans.is_enabled() {
             return self.call_untraced(call, self.options()).await;
         }
-        Box::pin(self.call_method(call, self.options(), None)).await
+        let method = None;
+        Box::pin(self.call_method(call, self.options(), method)).await
     }
 
     /// Like [`ServerHandle::call`], with options for this call.
@@ -129,7 +130,8 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: impl Into<CallOptions>,
     ) -> Result<P::Reply, RequestError> {
-        self.call_method(call, options.into(), None).await
+        let method = None;
+        self.call_method(call, options.into(), method).await
     }
 
     pub(super) async fn call_method(

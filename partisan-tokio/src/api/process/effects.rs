@@ -140,7 +140,8 @@ impl EffectDriver for Performer<'_> {
         let Some(event_loop) = &mut self.event_loop else { unreachable!("see `Scope::Node`") };
         let parent = &self.actor.process;
         let supervisor = self.actor.runner.supervisor();
-        let state = parent.node().driver.new_process(serial, None);
+        let mailbox_limit = None;
+        let state = parent.node().driver.new_process(serial, mailbox_limit);
         if let Some(monitor) = options.monitor.filter(|it| it.owner == parent.id().serial) {
             _ = parent.state().expect(monitor.number);
         }

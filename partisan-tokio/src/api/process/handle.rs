@@ -162,7 +162,8 @@ impl Process {
     /// Like [`Process::poll_entry`], without registering a waker.
     pub(crate) fn has_entry(&mut self) -> bool {
         if self.taken.is_empty() {
-            self.state.mailbox.take(&mut self.taken, Load::default(), None);
+            let waker = None;
+            self.state.mailbox.take(&mut self.taken, Load::default(), waker);
         }
         !self.taken.is_empty()
     }
@@ -190,7 +191,8 @@ impl Process {
     /// Receives the next input if one is queued, without waiting.
     pub fn try_receive(&mut self) -> Option<Input> {
         self.next_wanted().or_else(|| {
-            self.state.mailbox.take(&mut self.taken, Load::default(), None);
+            let waker = None;
+            self.state.mailbox.take(&mut self.taken, Load::default(), waker);
             self.next_wanted()
         })
     }
@@ -259,8 +261,9 @@ impl Process {
 
     /// Submits an action that results in a signal to this process's mailbox. Returns the ID that
     /// the signal will carry.
-    async fn act_with_signal(&self, payload: usize, act: impl FnOnce(u64) -> ProcessAct) -> u64 {
-        let room = self.operations().room(payload).await;
+    async fn act_with_signal(&self, act: impl FnOnce(u64) -> ProcessAct) -> u64 {
+        let payload_bytes = 0;
+        let room = self.operations().room(payload_bytes).await;
         let number = self.state.number();
         if self.state.expect(number).is_ok() {
             let _ = room.act(self.node.order.sender(), self.state.id.serial, act(number));
@@ -312,7 +315,7 @@ impl Process {
         let MonitorOptions { lane, tag, alias } = options;
         self.node.wait_for_signal_capacity(target.node()).await;
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
-        let number = self.act_with_signal(0, watch).await;
+        let number = self.act_with_signal(watch).await;
         if alias.is_some() {
             let expected = ExpectedSignal { state: &self.state, number: Some(number) };
             self.confirm_alias(number).await;
@@ -375,7 +378,7 @@ impl Process {
     /// [`Signal::NodeLost`](crate::Signal::NodeLost) exactly once, when the session with the node
     /// ends, or at once if there is none.
     pub async fn monitor_node(&self, node: NodeId) -> u64 {
-        self.act_with_signal(0, |number| ProcessAct::MonitorNode { number, node }).await
+        self.act_with_signal(|number| ProcessAct::MonitorNode { number, node }).await
     }
 
     /// Subscribes to all nodes that connect and disconnect (`monitor_nodes/2`).
@@ -415,7 +418,7 @@ impl Process {
     /// once, with the number returned here. If `known` is `None` it arrives immediately, and
     /// otherwise as soon as the members differ from those of version `known`.
     pub async fn await_members(&self, known: Option<u64>) -> u64 {
-        self.act_with_signal(0, |number| ProcessAct::AwaitMembers { number, known }).await
+        self.act_with_signal(|number| ProcessAct::AwaitMembers { number, known }).await
     }
 
     /// Links this process to another one (`link/1`). When one of them exits, the other exits too,
@@ -486,7 +489,7 @@ impl Process {
         let payload = payload.map_err(SendError::Encode)?;
         let at = self.node.driver.clock_at(at.into()).ok_or(SendError::TooFar)?;
         let later = |number| ProcessAct::SendAt { number, at, target, payload };
-        Ok(self.act_with_signal(0, later).await)
+        Ok(self.act_with_signal(later).await)
     }
 
     /// Cancels a delayed message (`cancel_timer/1`). Returns the time that was left, or `None` if

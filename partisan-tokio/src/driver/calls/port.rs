@@ -201,12 +201,12 @@ impl CallDriver for CallAdapter<'_> {
         let published = self.routes.unwrap_or(&loaded);
         let connection = published.connections.get(route.connection).ok_or_else(closed)?;
         let bytes = frame.payload_frame_len();
-        let most = connection.max_frame();
+        let max_frame = connection.max_frame();
         if connection.is_cut() {
             return Err(CommandError::Partitioned(route.peer));
         }
-        if bytes > most {
-            return Err(CommandError::PayloadTooLarge { bytes, most });
+        if bytes > max_frame {
+            return Err(CommandError::PayloadTooLarge { bytes, most: max_frame });
         }
         // A non-call frame that was queued behind blocked calls has already reserved its capacity.
         let share = Share::of(&frame);

@@ -282,7 +282,8 @@ impl HandlerObserver for ActorObserver {
         let kind = self.kind.unwrap_or_else(|| driver.handled.kind(server, self.names().0));
         let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
         self.timing = driver.handled.begin(kind, stripe, || driver.clock());
-        (self.kind, self.span.0) = (Some(kind), driver.spans.of_handler(|| self.names(), parent));
+        self.span.0 = driver.spans.of_handler(|| self.names(), parent);
+        self.kind = Some(kind);
         // OpenTelemetry's layer ignores a name that is recorded after the span has been entered.
         if !self.has_methods {
             self.on_resume();

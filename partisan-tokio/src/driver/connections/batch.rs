@@ -161,7 +161,9 @@ impl Batch {
         self.shared.clear();
         self.shared_bytes = 0;
         self.frames = 0;
-        (self.piece, self.offset, self.written) = (0, 0, 0);
+        self.piece = 0;
+        self.offset = 0;
+        self.written = 0;
         self.hello = None;
         self.records = RecordFrame::default();
     }

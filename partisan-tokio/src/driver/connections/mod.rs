@@ -211,12 +211,21 @@ impl Connection {
         }
     }
 
-    /// Closes the connection, after writing the queued frames if `flush` is set. It delivers no
-    /// message after this method has returned.
-    pub(crate) fn end(&self, flush: bool) {
+    /// Closes the connection after writing the queued frames. It delivers no message after this
+    /// method has returned.
+    pub(crate) fn flush_and_close(&self) {
+        self.end(Phase::Flushing);
+    }
+
+    /// Closes the connection and drops the queued frames. It delivers no message after this method
+    /// has returned.
+    pub(crate) fn abort(&self) {
+        self.end(Phase::Dropping);
+    }
+
+    fn end(&self, next: Phase) {
         *self.gate.lock() = Gate::Closed;
         self.queue.close();
-        let next = if flush { Phase::Flushing } else { Phase::Dropping };
         self.phase.send_if_modified(|phase| {
             let ends = *phase == Phase::Running;
             if ends {
@@ -229,7 +238,7 @@ impl Connection {
 
     /// Called when the connection's task exits.
     pub(crate) fn finished(&self) {
-        self.end(false);
+        self.abort();
         self.pending.lock().take();
     }
 

@@ -137,7 +137,7 @@ impl Reader {
             match read {
                 Ok(0) => return Err(CloseReason::ClosedByPeer),
                 Ok(count) => {
-                    connection.received.add(count, 0);
+                    connection.received.add_bytes(count);
                     self.buffer.on_read(count, within_frame);
                     driver.operations.after_step().await;
                 }
@@ -248,7 +248,7 @@ impl Reader {
                 Ok(Decoded::Frame(Frame::Hello(hello)))
                     if driver.tls.is_some() && !self.is_handshake_done =>
                 {
-                    connection.received.add(0, 1);
+                    connection.received.add_frames(1);
                     self.greeting = Some(hello.clone());
                     // A connector turns to TLS before the core sees this hello.
                     if connection.id.is_dialled() && hello.begins_tls() {
@@ -287,7 +287,7 @@ impl Reader {
                 Err(error) => break Err(CloseReason::Malformed(error)),
             }
         };
-        connection.received.add(0, frames);
+        connection.received.add_frames(frames);
         match missing.is_ok() && self.should_read_ahead() {
             true => self.reads_ahead += 1,
             false => self.deliver(connection, driver).await?,

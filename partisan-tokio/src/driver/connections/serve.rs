@@ -65,7 +65,7 @@ async fn run_plain_then_encrypted(
 
 /// Closes a connection, and reports the reason to the event loop.
 pub(super) async fn fail(connection: &Connection, reason: CloseReason, driver: &Driver) {
-    connection.end(false);
+    connection.abort();
     let closed = LoopEvent::Closed { connection: connection.id, reason };
     // This fails only if the event loop has exited, and then nobody needs the event.
     let _ = driver.events.send(closed).await;
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
         // The reader may have delivered the third message by now, or be about to.
-        fixture.connection.end(false);
+        fixture.connection.abort();
         let third = inbox.try_recv();
         fixture.task.await.unwrap();
         assert!(inbox.try_recv().is_none(), "after the end; before it: {third:?}");
@@ -411,7 +411,7 @@ mod tests {
         let mut fixture = served().await;
         let goodbye = Frame::Control(ControlMessage::Ping { id: 9 });
         fixture.connection.queue.enqueue(Outgoing::Frame(&goodbye), Admit::Always).unwrap();
-        fixture.connection.end(true);
+        fixture.connection.flush_and_close();
         // Data that the peer still sends must not reset the connection before it has read
         // everything.
         fixture.peer.write_all(&encoded(&[message("late")])).await.unwrap();

@@ -104,7 +104,8 @@ impl Mailbox {
     /// The next message, if one is queued.
     pub fn try_recv(&mut self) -> Option<Message> {
         if self.taken.is_empty() {
-            self.queue.take(&mut self.taken, Load::default(), None);
+            let waker = None;
+            self.queue.take(&mut self.taken, Load::default(), waker);
         }
         self.next_taken()
     }

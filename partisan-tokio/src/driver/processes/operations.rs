@@ -232,7 +232,8 @@ impl LoopPermit<'_> {
     }
 
     pub(crate) fn submit(self, operation: Operation) -> Result<(), Stopped> {
-        self.send(operation, None)
+        let fence = None;
+        self.send(operation, fence)
     }
 
     /// Sends an operation, fenced so that the sender's later messages cannot overtake it.

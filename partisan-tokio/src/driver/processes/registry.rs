@@ -103,7 +103,8 @@ impl EventLoop {
     /// Creates the process on whose behalf handles make calls and set monitors.
     pub(crate) fn spawn_node_process(&mut self) {
         let own = Arc::clone(&self.driver.own);
-        if let Err(error) = self.add_process(&own, SpawnOptions::default(), None) {
+        let supervisor = None;
+        if let Err(error) = self.add_process(&own, SpawnOptions::default(), supervisor) {
             tracing::error!(%error, "the node has no process of its own");
         }
     }
@@ -159,21 +160,22 @@ impl EventLoop {
 
     pub(crate) fn spawn(&mut self, Spawn { state, begin, start }: Spawn) {
         let process = state.id.serial;
+        let supervisor = None;
         match start {
             Start::Task(task, reply) => {
                 let added = match reply.is_closed() {
                     true => Err(NodeError::Stopped),
-                    false => self.add_process(&state, begin, None),
+                    false => self.add_process(&state, begin, supervisor),
                 };
                 self.run_process(process, task);
                 drop(reply.send(added));
             }
             // If the caller has stopped waiting, the notifier is dropped, which ends the process.
             Start::Attach(notifier, reply) => {
-                drop(reply.send(self.add_process(&state, begin, None).map(|()| notifier)));
+                drop(reply.send(self.add_process(&state, begin, supervisor).map(|()| notifier)));
             }
             Start::For(task, spawn) => {
-                match self.add_process(&state, begin, None) {
+                match self.add_process(&state, begin, supervisor) {
                     Ok(()) => self.feedback.extend(spawn.on_spawned(state.id)),
                     Err(error) => self.feedback.push(spawn.on_refused(&error)),
                 }

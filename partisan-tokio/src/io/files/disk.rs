@@ -311,9 +311,10 @@ impl Content {
     /// Simulates a torn write. After appends, the synced content and a random prefix of the rest
     /// survive. After an overwrite, either the old content or a prefix of the new content does.
     fn crash(&mut self, random: &mut Random) {
-        let kept = if self.current.starts_with(&self.synced) { self.synced.len() } else { 0 };
-        if kept > 0 || self.synced.is_empty() || random.chance(0.5) {
-            self.current.truncate(kept + random.below(self.current.len() - kept + 1));
+        let durable_len =
+            if self.current.starts_with(&self.synced) { self.synced.len() } else { 0 };
+        if durable_len > 0 || self.synced.is_empty() || random.chance(0.5) {
+            self.current.truncate(durable_len + random.below(self.current.len() - durable_len + 1));
             self.synced = self.current.clone();
         } else {
             self.current = self.synced.clone();

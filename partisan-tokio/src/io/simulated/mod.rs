@@ -218,7 +218,8 @@ impl SimulatedNetwork {
         let mut state = self.0.lock();
         let cut = (state.address(from), state.address(to));
         state.cuts.push(cut);
-        state.on_disturbance(from, Disturbance::Cut(to), true);
+        let is_on = true;
+        state.on_disturbance(from, Disturbance::Cut(to), is_on);
     }
 
     /// Heals one cut from one node to another. Any overlapping cuts stay in effect.
@@ -229,7 +230,8 @@ impl SimulatedNetwork {
             state.cuts.swap_remove(place);
         }
         if !state.cuts.contains(&cut) {
-            state.on_disturbance(from, Disturbance::Cut(to), false);
+            let is_on = false;
+            state.on_disturbance(from, Disturbance::Cut(to), is_on);
         }
         drop(state);
         self.wake();
@@ -255,7 +257,8 @@ impl SimulatedNetwork {
         for (links, kind) in [(cuts, Disturbance::Cut as fn(_) -> _), (slow, Disturbance::Slow)] {
             for (from, to) in links {
                 if let Some((from, to)) = state.node_at(from).zip(state.node_at(to)) {
-                    state.on_disturbance(from, kind(to), false);
+                    let is_on = false;
+                    state.on_disturbance(from, kind(to), is_on);
                 }
             }
         }
