@@ -349,11 +349,18 @@ impl Node {
         let from = message.id.origin.node;
         let handler = message.target_handler();
         let channel = self.broadcast.channel(handler);
-        let parts = self.services.get().into_iter();
-        parts.flat_map(move |parts| parts.processes.listeners(handler)).flat_map(move |process| {
-            message.unbatch_detached().map(move |BroadcastMessage { payload, .. }| {
+        let listeners = move || {
+            self.services
+                .get()
+                .into_iter()
+                .flat_map(move |parts| parts.processes.listeners(handler))
+        };
+        // Detached, because a nearly full mailbox may accept only one message of each batch.
+        let messages = listeners().next().map(|_| message.unbatch_detached()).into_iter().flatten();
+        messages.flat_map(move |BroadcastMessage { payload, .. }| {
+            listeners().map(move |process| {
                 let destination = Destination::Process(process);
-                Delivery { from, channel, relayed: true, destination, payload }
+                Delivery { from, channel, relayed: true, destination, payload: payload.clone() }
             })
         })
     }

@@ -28,7 +28,7 @@ pub const FEATURE_BROADCAST_BATCHES: u64 = 1 << 13;
 /// The maximum number of messages in a batch.
 pub(crate) const MAX_BATCH_MESSAGES: usize = 512;
 
-/// The maximum length of a batch's payload. It bounds the memory that one message keeps alive.
+/// The maximum length of a batch's payload, which any of its messages may keep alive.
 pub(crate) const MAX_BATCH_BYTES: usize = 64 << 10;
 
 const BATCH_HANDLER: HandlerId = HandlerId::from_u64(u64::from_be_bytes(*b"\0\0\0batch"));
@@ -125,7 +125,7 @@ impl BroadcastMessage {
 
     /// Like [`BroadcastMessage::unbatch`], but copies the messages out of a batch. This is for callers
     /// that may keep only a few of them, which would otherwise keep the whole batch alive.
-    pub(crate) fn unbatch_detached(&self) -> impl Iterator<Item = Self> {
+    pub fn unbatch_detached(&self) -> impl Iterator<Item = Self> {
         self.unbatch().map(|message| match self.is_batch() {
             true => Self {
                 key: Bytes::copy_from_slice(&message.key),

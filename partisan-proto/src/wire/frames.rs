@@ -316,6 +316,21 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_counts_as_its_messages_in_a_run_of_its_target_handler() {
+        let single = crate::messaging::broadcast::tests::net::message(1, 1);
+        let mut builder = crate::wire::BatchBuilder::default();
+        (0..5).for_each(|_| builder.push(b"", b"x"));
+        let batch = builder.finish(single.id, single.handler, single.own);
+        let mut frames =
+            read(&[&single, &batch, &batch].map(|it| Frame::Broadcast(it.clone().into())));
+        let runs = [10, 1].map(|max_messages| frames.take_broadcasts(max_messages, 1_000).unwrap());
+        assert_eq!(
+            runs.map(|run| (run.handler, run.count, run.messages)),
+            [(single.handler, 2, 6), (single.handler, 1, 5)]
+        );
+    }
+
+    #[test]
     fn only_a_large_run_for_one_receiver_pins_the_read_buffer() {
         let to = |destination: &Destination, bytes| Frame::App {
             destination: destination.clone(),

@@ -23,6 +23,7 @@ mod life;
 mod managers;
 mod messages;
 mod processes;
+mod racing_calls;
 mod remote_children;
 mod retire;
 mod returning;

@@ -19,13 +19,13 @@ use super::open::OpenCall;
 use super::rules::may_be_system;
 use super::wait::{Stage, Wait};
 use super::{CallTable, Deadline, Serving, Take, Turn};
-use crate::types::{Duration, Failure, Instance, ReplyTo, RequestId, Serial};
+use crate::types::{Duration, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent};
 
 /// Holds at most one call from a task to a process of the same node. `C` is the driver's handle of
 /// the caller. With a handle of one word, a slot and its lock fit into a cache line.
 ///
 /// A driver may call [`CallSlot::open`] and [`CallSlot::take_request`] only while the table that
-/// would adopt the call [allows it](CallTable::allows_slots). A traced call must not use a slot.
+/// would adopt the call [allows it](CallTable::allows_slots).
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct CallSlot<C> {
@@ -63,6 +63,7 @@ impl<C> CallSlot<C> {
         server: Serial,
         payload: &[u8],
         deadline: Option<Deadline>,
+        trace: Option<TraceParent>,
         caller: C,
     ) -> Result<(), C> {
         let timeout_nanos = match deadline {
@@ -71,7 +72,7 @@ impl<C> CallSlot<C> {
             }
             Some(Deadline::At(_)) | None => None,
         };
-        let needs_table = deadline.is_some() && timeout_nanos.is_none();
+        let needs_table = trace.is_some() || (deadline.is_some() && timeout_nanos.is_none());
         if needs_table || self.call.is_some() || request.owner == server {
             return Err(caller);
         }
@@ -177,17 +178,19 @@ mod tests {
     const ADDRESS: ReplyTo = ReplyTo { node: ME.node, birth: ME.incarnation, request: REQUEST };
     const OTHER: RequestId = RequestId { number: 4, ..REQUEST };
     const CALLER: u8 = 9;
+    const UNTRACED: Option<TraceParent> = None;
 
     fn slot(timeout: Option<Duration>) -> CallSlot<u8> {
         let mut slot = CallSlot::default();
-        slot.open(REQUEST, SERVER, b"", timeout.map(Deadline::After), CALLER).unwrap();
+        slot.open(REQUEST, SERVER, b"", timeout.map(Deadline::After), UNTRACED, CALLER).unwrap();
         slot
     }
 
     #[test]
     fn a_slot_refuses_calls_that_need_the_table() {
-        let open =
-            |request, deadline| CallSlot::default().open(request, SERVER, b"", deadline, CALLER);
+        let open = |request, deadline| {
+            CallSlot::default().open(request, SERVER, b"", deadline, UNTRACED, CALLER)
+        };
         assert_eq!(open(REQUEST, Some(Deadline::At(Instant::ZERO))), Err(CALLER));
         assert_eq!(open(REQUEST, Some(Deadline::After(Duration::ZERO))), Err(CALLER));
         assert_eq!(open(REQUEST, Some(Deadline::After(Duration::MAX))), Err(CALLER));
@@ -196,7 +199,16 @@ mod tests {
             Err(CALLER),
             "it calls itself"
         );
-        assert_eq!(slot(None).open(OTHER, SERVER, b"", None, CALLER), Err(CALLER), "it is in use");
+        assert_eq!(
+            slot(None).open(OTHER, SERVER, b"", None, UNTRACED, CALLER),
+            Err(CALLER),
+            "it is in use"
+        );
+        let trace = TraceParent::new([1; 16], [2; 8], 1);
+        assert_eq!(
+            CallSlot::default().open(REQUEST, SERVER, b"", None, trace, CALLER),
+            Err(CALLER)
+        );
     }
 
     #[test]

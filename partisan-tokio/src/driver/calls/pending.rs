@@ -57,8 +57,10 @@ impl<'a> PendingCall<'a> {
         let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace);
         adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
-        let opened = match trace.is_none() && shard.allows_slots() {
-            true => shard.slot_for(request).open(request, server, &payload, deadline, caller),
+        let opened = match shard.allows_slots() {
+            true => shard.open_slot(request, |slot| {
+                slot.open(request, server, &payload, deadline, trace, caller)
+            }),
             false => Err(caller),
         };
         match opened {

@@ -5,7 +5,7 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
@@ -37,13 +37,13 @@ pub(super) struct Shard {
     /// A copy of [`CallTable::allows_slots`]. A thread that reads a stale value acts as if it had come
     /// a moment earlier.
     allows_slots: AtomicBool,
+    /// Whether a slot may have been used since the last [`Shard::adopt_all`].
+    needs_scan: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct CacheLine<T>(T);
-
-const _: () = assert!(size_of::<Slot>() == 64);
 
 /// The locked table. Dropping it updates [`Shard::allows_slots`].
 pub(super) struct TableGuard<'a> {
@@ -58,6 +58,7 @@ impl Shard {
             next_number: CacheLine(AtomicU64::new(first_number)),
             slots: OnceLock::new(),
             allows_slots: AtomicBool::new(true),
+            needs_scan: AtomicBool::new(false),
         }
     }
 
@@ -78,16 +79,21 @@ impl Shard {
         self.allows_slots.load(Relaxed)
     }
 
-    /// Locks the slot for a new call.
+    /// Calls `open` with the slot for a new call.
     #[inline]
-    pub(super) fn slot_for(&self, request: RequestId) -> MutexGuard<'_, CallSlot<OutcomeSender>> {
-        let slots = self.slots.get().unwrap_or_else(|| {
-            // Under the table's lock, so that a concurrent `adopt_all` either sees the slots or is
-            // ordered before the first call in them.
-            let _table = self.table();
-            self.slots.get_or_init(|| (0..SLOTS).map(|_| CacheLine::default()).collect())
-        });
-        slots[request.number as usize % SLOTS].0.lock()
+    pub(super) fn open_slot<R>(
+        &self,
+        request: RequestId,
+        open: impl FnOnce(&mut CallSlot<OutcomeSender>) -> R,
+    ) -> R {
+        let slots = self.slots.get_or_init(|| (0..SLOTS).map(|_| Slot::default()).collect());
+        let opened = open(&mut slots[request.number as usize % SLOTS].0.lock());
+        // After the slot is filled, so that a concurrent `adopt_all` either finds the call or leaves
+        // the flag set for the next one.
+        if !self.needs_scan.load(SeqCst) {
+            self.needs_scan.store(true, SeqCst);
+        }
+        opened
     }
 
     /// Locks the slot that would hold this call. `None` if no call has used a slot yet.
@@ -112,6 +118,9 @@ impl Shard {
     /// Moves the calls and the counts of all slots into the table.
     pub(super) fn adopt_all(&self, me: Instance) {
         let mut table = self.table();
+        if !self.needs_scan.swap(false, SeqCst) {
+            return;
+        }
         for slot in self.slots.get().into_iter().flatten() {
             table.adopt(me, &mut slot.0.lock());
         }
@@ -142,5 +151,15 @@ impl Drop for TableGuard<'_> {
         if self.allows_slots.load(Relaxed) != allows_slots {
             self.allows_slots.store(allows_slots, Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_fits_into_one_cache_line() {
+        assert_eq!(size_of::<Slot>(), 64);
     }
 }

@@ -137,7 +137,7 @@ impl CallTables {
             .then(|| &self.shards[(number / NUMBERS_PER_SHARD % SHARDS) as usize])
     }
 
-    /// Schedules a wake-up for the deadline of a call that is already in its table. Returns `true`
+    /// Schedules a wake-up for the deadline of a call that is in its slot or table. Returns `true`
     /// if the event loop must now wake earlier than planned.
     #[inline]
     pub(super) fn schedule_wake(&self, deadline: Deadline, now: impl FnOnce() -> Instant) -> bool {

@@ -363,7 +363,8 @@ impl Reader {
         if !driver.interception.is_active() {
             return forward_batch(connection, batch, driver).await;
         }
-        for message in batch.unbatch() {
+        // The core may discard most of them as duplicates.
+        for message in batch.unbatch_detached() {
             self.intercept(connection, Frame::Broadcast(Arc::new(message)), driver).await?;
         }
         Ok(())
