@@ -90,7 +90,7 @@ impl Static {
     }
 
     fn new(me: &Me, config: &StaticConfig, peers: Vec<Arc<NodeSpec>>, saved: Saved) -> Self {
-        let own = me.instance.node;
+        let local_node = me.instance.node;
         let mut fixed = Self {
             me: Member { incarnation: me.instance.incarnation, spec: me.spec.clone() },
             joined: saved.joined,
@@ -98,37 +98,44 @@ impl Static {
             max_peers: config.max_peers,
             listed: OrderedMap::new(),
             removed: OrderedSet::new(),
-            configured: peers.iter().map(|spec| spec.id()).filter(|node| *node != own).collect(),
+            configured: peers
+                .iter()
+                .map(|spec| spec.id())
+                .filter(|node| *node != local_node)
+                .collect(),
             unknown_origin: OrderedSet::new(),
             unlisted: OrderedMap::new(),
             counters: MembershipCounters::default(),
         };
-        for spec in peers.into_iter().filter(|spec| spec.id() != own) {
+        for spec in peers.into_iter().filter(|spec| spec.id() != local_node) {
             fixed.listed.insert(spec.id(), Member { incarnation: Incarnation::NONE, spec });
         }
-        fixed.restore(saved.entries, own);
+        fixed.restore(saved.entries, local_node);
         fixed
     }
 
     /// Restores what the application changed in earlier incarnations; it takes precedence over the
     /// configuration.
-    fn restore(&mut self, entries: Vec<Entry>, own: NodeId) {
+    fn restore(&mut self, entries: Vec<Entry>, local_node: NodeId) {
         for Entry { node, presence, .. } in entries {
             match presence {
+                // An entry without a presence records that the application removed the peer.
                 None if self.configured.contains(&node) => {
                     self.removed.insert(node);
                     self.listed.remove(&node);
                 }
                 Some(Presence { incarnation, joined, spec })
-                    if spec.id() == node && node != own =>
+                    if spec.id() == node && node != local_node =>
                 {
                     // The configuration has the current address of a configured peer, so only the
                     // incarnation is restored.
-                    let room = self.listed.len() < self.max_peers;
+                    let has_capacity = self.listed.len() < self.max_peers;
                     match self.listed.get_mut(&node) {
                         Some(known) => known.incarnation = incarnation,
+                        // The peer came from the configuration, which no longer lists it.
                         None if joined == CONFIGURED => {}
-                        None if room => {
+                        None if has_capacity => {
+                            // Releases before 0.1.5 stored the incarnation in `joined`.
                             if joined == incarnation {
                                 self.unknown_origin.insert(node);
                             }
@@ -332,6 +339,7 @@ impl Strategy for Static {
             removed: Incarnation::NONE,
             presence: Some(Presence {
                 incarnation: member.incarnation,
+                // This manager uses `joined` to record why the peer is listed.
                 joined: match node {
                     node if self.configured.contains(node) => CONFIGURED,
                     node if self.unknown_origin.contains(node) => member.incarnation,

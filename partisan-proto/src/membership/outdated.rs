@@ -82,27 +82,30 @@ pub(crate) enum Reaction {
 impl MembershipStatus {
     /// Decides how to react to a verified rejection. Returns `None` if no reaction is needed.
     pub(crate) fn on_refusal(self, cx: &Context<'_>, refusal: Refusal) -> Option<Reaction> {
-        let own = cx.me.instance.incarnation;
+        let local = cx.me.instance.incarnation;
         // While a duplicate is alive, the greater incarnation belongs to it. Catching up would make
         // the two nodes outbid each other forever.
         let is_unique =
             self.duplicate.is_none_or(|heard_at| cx.now.since(heard_at) >= DUPLICATE_MEMORY);
         // Only a node without a snapshot can be sure that it joined after the removal, because a
         // snapshot may be an old copy from the very membership period that was removed.
-        let began_here = self.has_members && self.stored == Incarnation::NONE;
+        let joined_after_removal = self.has_members && self.stored == Incarnation::NONE;
         match refusal {
             Refusal::DuplicateName => Some(Reaction::Duplicate),
             // There is no greater incarnation to take. The dial is retried later.
-            _ if own == Incarnation::MAX => None,
-            Refusal::StaleIncarnation(known) if known >= own && is_unique => match self.has_ended {
+            _ if local == Incarnation::MAX => None,
+            Refusal::StaleIncarnation(known) if known >= local && is_unique => match self.has_ended
+            {
                 true => Some(Reaction::RetireUpTo(known)),
                 false => Some(Reaction::CatchUp(known)),
             },
+            // No incarnation can exceed this removal, so it cannot be skipped.
             Refusal::Removed(upto) if upto >= Incarnation::MAX => Some(Reaction::Removed(upto)),
-            Refusal::Removed(upto) if upto > own && is_unique && began_here => {
+            Refusal::Removed(upto) if upto > local && is_unique && joined_after_removal => {
                 Some(Reaction::SkipOldRemoval(upto))
             }
-            Refusal::Removed(upto) if upto >= own => Some(Reaction::Removed(upto)),
+            Refusal::Removed(upto) if upto >= local => Some(Reaction::Removed(upto)),
+            // The rejection concerns an earlier incarnation, or a live duplicate.
             _ => None,
         }
     }

@@ -56,7 +56,7 @@ impl NodeOptions {
         let seed = &self.seed;
         let snapshot = self.snapshot.take();
         Ok(match (self.manager.take(), config) {
-            (Some(own), _) => own,
+            (Some(custom), _) => custom,
             (None, ManagerConfig::Pluggable(pluggable)) => {
                 Box::new(Pluggable::new(me, pluggable.clone(), seed, snapshot)?)
             }

@@ -40,10 +40,10 @@ pub(crate) fn address_of(name: &NodeName) -> Result<Address, ConfigError> {
 /// The inverse of [`address_of`]. `None` for other addresses.
 pub(super) fn name_of(address: &Address) -> Option<NodeName> {
     let Host::Name(host) = &address.host else { return None };
-    let mut pieces = host.strip_prefix(PREFIX)?.split('_');
-    let mut name = Vec::from(pieces.next()?);
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
+    let mut segments = host.strip_prefix(PREFIX)?.split('_');
+    let mut name = Vec::from(segments.next()?);
+    for segment in segments {
+        let (digits, rest) = segment.split_at_checked(2)?;
         name.push(u8::from_str_radix(digits, 16).ok()?);
         name.extend_from_slice(rest.as_bytes());
     }

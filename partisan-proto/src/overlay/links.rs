@@ -192,6 +192,7 @@ impl Links {
         output: &mut VecDeque<Output>,
     ) -> Arrival {
         let is_impostor = matches!(&frame, Some(Frame::Hello(hello)) if hello.name != *peer);
+        // A connection is identified by its number and by which side dialed it.
         let mut streams = self.links.get_mut(&peer.id()).into_iter().flat_map(|it| &mut it.streams);
         let stream =
             streams.find(|it| it.number == number && it.connection.is_dialled() != is_from_dialer);
@@ -204,6 +205,7 @@ impl Links {
                 stream.received = stream.received.wrapping_add(1);
                 Arrival::Frame(stream.connection, frame)
             }
+            // A hello for an unknown connection opens it.
             (None, Some(frame @ Frame::Hello(_))) if is_from_dialer && !is_impostor => {
                 let connection = ConnectionId::accepted(self.accepted);
                 self.accepted += 1;

@@ -102,6 +102,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                 self.connections.on_flow(cx, peer.node, message);
             }
             Frame::Control(message) => {
+                // The manager returns an error for a message that belongs to another manager.
                 let outcome = self.manager.receive(cx, peer, message);
                 if outcome.is_err() {
                     self.connections.on_manager_mismatch(cx, peer.node);

@@ -52,11 +52,11 @@ impl ClientServer {
         {
             self.full.unconfirm_all();
         }
-        let own = self.full.set().entry(self.me);
+        let local_entry = self.full.set().entry(self.me);
         let is_gossipable =
             |entry: &Entry| entry.node != self.me && self.full.can_gossip(entry.node);
         let others = self.full.set().entries().filter(is_gossipable);
-        let entries = own.into_iter().chain(others);
+        let entries = local_entry.into_iter().chain(others);
         Self::send_entries(cx, server, entries, StarMessage::Attach);
     }
 
@@ -65,13 +65,14 @@ impl ClientServer {
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         from: NodeId,
-        piece: &StarPiece,
+        chunk: &StarPiece,
     ) {
         // Ignore an empty entry ("unknown here") for a connected node. That node is up, even if the
         // sending server has forgotten it.
-        let up = |entry: &&Entry| is_empty_entry(entry) && self.peers.contains_key(&entry.node);
+        let is_ignored =
+            |entry: &&Entry| is_empty_entry(entry) && self.peers.contains_key(&entry.node);
         let entries: Vec<Entry> =
-            piece.entries.iter().filter(|entry| !up(entry)).cloned().collect();
+            chunk.entries.iter().filter(|entry| !is_ignored(entry)).cloned().collect();
         let stale = self.merge_entries(cx, out, from, &entries);
         if !stale.is_empty() {
             // Send the newer entries back, because no other member may have them. For example, a
@@ -80,11 +81,12 @@ impl ClientServer {
             let later = stale.into_iter().filter_map(|node| self.full.set().entry(node));
             Self::send_entries(cx, from, later, StarMessage::News);
         }
-        let joined = self.is_server(from);
-        let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced && joined) else {
+        // The rest runs once per session, when the last chunk completes the initial sync.
+        let is_server = self.is_server(from);
+        let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced && is_server) else {
             return;
         };
-        if !piece.last {
+        if !chunk.last {
             return;
         }
         peer.synced = true;
@@ -98,6 +100,7 @@ impl ClientServer {
         out.push(Outcome::Synced { node: from });
         let lacks_server = self.attached_servers.len() < self.config.servers;
         let is_move = self.moves.on_synced(from, lacks_server);
+        // Keep the server if the application joined it, or if this client needs or prefers it.
         if joining || lacks_server || is_move {
             self.attached_servers.insert(from);
             self.attempts.0.remove(&from);
@@ -264,19 +267,20 @@ impl ClientServer {
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         from: NodeId,
-        piece: &StarPiece,
+        chunk: &StarPiece,
     ) {
-        let servers = piece.entries.iter().filter(|entry| {
+        let servers = chunk.entries.iter().filter(|entry| {
             let spec = entry.presence.as_ref().map(|presence| &presence.spec);
             spec.is_some_and(|spec| Role::of(spec, &self.config) == Role::Server)
         });
         let servers: Vec<_> = servers.cloned().collect();
         self.merge_entries(cx, out, from, &servers);
-        if !piece.last {
+        if !chunk.last {
             return;
         }
         out.push(Outcome::Referred { by: from });
         out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
+        // If this client already has a synced server, the referred join is complete.
         let synced = self
             .peers
             .iter()

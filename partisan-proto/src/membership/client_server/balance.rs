@@ -57,6 +57,7 @@ impl ClientServer {
         attached_servers.sort_unstable_by_key(|node| self.rank(*node));
         let (chosen, replaced) =
             attached_servers.split_at(attached_servers.len().saturating_sub(self.moves.spares));
+        // Make before break: release the worst servers only once all lanes to the others are open.
         if chosen.iter().all(|node| cx.routes.peer(*node).is_some_and(|peer| peer.is_full())) {
             replaced.iter().for_each(|node| cx.on_demand(Step::Replaced(*node)));
         }
@@ -65,9 +66,11 @@ impl ClientServer {
         }
         let interval = MIN_INTERVAL + self.random.up_to(MAX_INTERVAL - MIN_INTERVAL);
         let is_first = self.moves.next_check.replace(cx.now + interval).is_none();
+        // The first call only schedules a check. A move in progress or a missing server blocks one.
         if is_first || self.moves.target.is_some() || chosen.len() < self.config.servers {
             return;
         }
+        // The old session must be able to continue on demand, so that no message is lost.
         let worst = chosen.last().filter(|node| cx.routes.has_feature(**node, FEATURE_ON_DEMAND));
         let Some(worst) = worst else { return };
         let is_better =

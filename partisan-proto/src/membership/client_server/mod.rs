@@ -225,12 +225,12 @@ impl ClientServer {
         let mut chunks =
             split_into_deltas(entries).into_iter().map(|delta| delta.entries).peekable();
         if chunks.peek().is_none() {
-            let piece = Box::new(StarPiece { last: true, ..StarPiece::default() });
-            cx.send(peer, ControlMessage::Star(message(piece)));
+            let chunk = Box::new(StarPiece { last: true, ..StarPiece::default() });
+            cx.send(peer, ControlMessage::Star(message(chunk)));
         }
         while let Some(entries) = chunks.next() {
-            let piece = Box::new(StarPiece { entries, last: chunks.peek().is_none() });
-            cx.send(peer, ControlMessage::Star(message(piece)));
+            let chunk = Box::new(StarPiece { entries, last: chunks.peek().is_none() });
+            cx.send(peer, ControlMessage::Star(message(chunk)));
         }
     }
 
@@ -277,23 +277,23 @@ impl ClientServer {
             return;
         };
         match (self.role, theirs, message) {
-            (Role::Server, Role::Client, StarMessage::Attach(piece)) => {
-                self.on_attach(cx, out, from, &piece);
+            (Role::Server, Role::Client, StarMessage::Attach(chunk)) => {
+                self.on_attach(cx, out, from, &chunk);
             }
-            (Role::Server, Role::Client, StarMessage::News(piece)) => {
-                self.merge_entries(cx, out, from, &piece.entries);
+            (Role::Server, Role::Client, StarMessage::News(chunk)) => {
+                self.merge_entries(cx, out, from, &chunk.entries);
             }
             (Role::Server, Role::Server, StarMessage::Clients { nodes, attached }) => {
                 self.on_clients(cx, out, from, &nodes, attached);
             }
-            (Role::Client, Role::Server, StarMessage::Servers(piece)) => {
-                self.on_servers(cx, out, from, &piece);
+            (Role::Client, Role::Server, StarMessage::Servers(chunk)) => {
+                self.on_servers(cx, out, from, &chunk);
             }
             (Role::Client, Role::Server, StarMessage::Clients { nodes, attached }) => {
                 self.on_server_states(cx, &nodes, attached);
             }
-            (Role::Client, Role::Client, StarMessage::Refer(piece)) => {
-                self.on_referral(cx, out, from, &piece);
+            (Role::Client, Role::Client, StarMessage::Refer(chunk)) => {
+                self.on_referral(cx, out, from, &chunk);
             }
             // Ignore messages that are invalid for this pair of roles.
             _ => {}
@@ -397,6 +397,7 @@ impl Strategy for ClientServer {
                 self.announce_server(cx, node, attached);
                 self.step_full(cx, out, |full, cx, out| full.peer_down(cx, out, instance));
             }
+            // A client has disconnected. Other servers learn of that with the next batch.
             (Role::Server, _) if peer.synced => {
                 out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
                 self.unannounced.insert(node);
@@ -457,12 +458,14 @@ impl Strategy for ClientServer {
 
     fn begin_anew(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, removed: Incarnation) {
         cx.timers.cancel(Timer::Strategy);
+        // A client's set may hold nodes that it never reported as members, so it must not report
+        // that they have left.
         let visible = |outcome: &Outcome| match outcome {
             Outcome::Left { node } => self.member(*node).is_some(),
             _ => true,
         };
-        let before = self.full.set().members().map(|(node, _)| Outcome::Left { node });
-        let hidden: Vec<_> = before.filter(|outcome| !visible(outcome)).collect();
+        let departures = self.full.set().members().map(|(node, _)| Outcome::Left { node });
+        let hidden: Vec<_> = departures.filter(|outcome| !visible(outcome)).collect();
         let mut outcomes = Outcomes::new();
         self.full.begin_anew(cx, &mut outcomes, removed);
         out.extend(outcomes.into_iter().filter(|outcome| !hidden.contains(outcome)));

@@ -18,18 +18,19 @@ impl ClientServer {
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         from: NodeId,
-        piece: &StarPiece,
+        chunk: &StarPiece,
     ) {
-        let new = self.full.set().presence(from).is_none();
-        let stale = self.merge_entries(cx, out, from, &piece.entries);
-        let member = self.full.set().presence(from).is_some();
-        if member && new {
+        let was_unknown = self.full.set().presence(from).is_none();
+        let stale = self.merge_entries(cx, out, from, &chunk.entries);
+        let is_member = self.full.set().presence(from).is_some();
+        if is_member && was_unknown {
             self.full.announce_to_all(from);
         }
+        // The entries of servers need no correction, because the server list contains them.
         let corrections = stale.into_iter().filter(|node| !self.is_server(*node));
         let corrections: Vec<_> =
             corrections.filter_map(|node| self.full.set().entry(node)).collect();
-        if !piece.last || !member {
+        if !chunk.last || !is_member {
             // If the client was not admitted or has more chunks to send, reply only with
             // corrections.
             let correction = StarPiece { entries: Bounded::from_first(corrections), last: false };
@@ -47,11 +48,9 @@ impl ClientServer {
             peer.synced = true;
             let instance = peer.instance;
             let spec = peer.spec.clone();
-            if cx
-                .routes
-                .membership_connection(from)
-                .is_some_and(|connection| connection.is_dialled())
-            {
+            let connection = cx.routes.membership_connection(from);
+            let is_dialer = connection.is_some_and(|connection| connection.is_dialled());
+            if is_dialer {
                 // The dialer opens the lanes, so this server must keep the session. It releases the
                 // client when the session closes, because redialing is the client's job.
                 out.push(Outcome::Keep { instance, spec });
@@ -78,6 +77,7 @@ impl ClientServer {
                     self.servers.insert(node);
                     self.send_update(cx, &[node]);
                 } else {
+                    // If the node used to be a server, the clients must learn of its new role.
                     if self.servers.remove(&node) {
                         self.send_update(cx, &[node]);
                     }
@@ -85,6 +85,7 @@ impl ClientServer {
                     return;
                 }
             }
+            // An empty entry makes the clients forget the server too.
             Outcome::Forgotten { node } if self.servers.remove(node) => {
                 for client in self.peers_of(Role::Client) {
                     let empty = core::iter::once(empty_entry(*node));

@@ -85,8 +85,10 @@ impl Contacts {
             let by_address = || contact.addresses.iter().find_map(|at| addresses.get(at)).copied();
             *state = match (*state, by_name.or_else(by_address)) {
                 _ if is_local_node(contact, node.spec) => State::ThisNode,
+                // Only `end_join` resolves a join in progress.
                 (State::ThisNode | State::Joining { .. }, _) => *state,
                 (_, Some(id)) => State::Node { id, seen: now },
+                // A join revealed the ID, although no member has the contact's name or address.
                 (State::Node { id, .. } | State::Left { id }, None) if members.contains(&id) => {
                     State::Node { id, seen: now }
                 }
@@ -103,9 +105,10 @@ impl Contacts {
             return None;
         }
         let count = self.all.len();
-        let own = self.all.iter().position(|(contact, _)| is_local_node(contact, node.spec));
+        let local_index =
+            self.all.iter().position(|(contact, _)| is_local_node(contact, node.spec));
         let by_id = (node.spec.id().as_u64() % count as u64) as usize;
-        let first = own.map_or(by_id, |own| own + 1);
+        let first = local_index.map_or(by_id, |index| index + 1);
         let due = |index: usize| match self.all[index].1 {
             State::Unknown { failures, from } if from <= now => Some((index, failures)),
             _ => None,
@@ -129,6 +132,7 @@ impl Contacts {
             JoinOutcome::Joined(id) => State::Node { id, seen: now },
             JoinOutcome::ThisNode => State::ThisNode,
             JoinOutcome::Failed => {
+                // The exponent is capped so that the shift cannot overflow.
                 let backoff = (MIN_JOIN_BACKOFF * (1 << failures.min(16))).min(MAX_JOIN_BACKOFF);
                 State::Unknown { failures: failures.saturating_add(1), from: now + backoff }
             }

@@ -273,6 +273,7 @@ impl Discovery {
         let join = &mut self.joins[index];
         let outcome = match reply {
             Ok(Answer::Joined(node)) => JoinOutcome::Joined(*node),
+            // A custom manager may lack `TryJoin`. The next poll sends `SyncJoin` instead.
             Err(CommandError::NotSupported(_)) if join.command == JoinCommand::TrySent => {
                 join.command = JoinCommand::SyncDue;
                 return;
@@ -348,6 +349,7 @@ impl Discovery {
             let reply_deadline = now + REPLY_TIMEOUT;
             self.joins.push(Join { id, contact, reply_deadline, command: JoinCommand::TrySent });
         }
+        // Wake up for the next join, unless the limit on concurrent joins would block it.
         if let Some(at) = contacts.next_join_at().filter(|_| self.joins.len() < MAX_JOINS) {
             self.check_at = self.check_at.min(at);
         }

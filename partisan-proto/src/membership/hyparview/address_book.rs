@@ -53,6 +53,7 @@ impl AddressBook {
             };
             self.take(index);
         }
+        // Grow in small steps instead of doubling, to save memory.
         if self.entries.len() == self.entries.capacity() {
             self.entries.reserve_exact(8);
         }
@@ -65,6 +66,7 @@ impl AddressBook {
             return;
         }
         match self.index(known.node) {
+            // The node is in the unreachable section.
             Some(index) if index >= self.reachable_count() => {
                 if self.entries[index].incarnation >= known.incarnation {
                     return;

@@ -64,14 +64,14 @@ impl HyParView {
         let DialError::Closed(CloseReason::Refused(refusal)) = error else {
             return;
         };
-        let answered = match refusal {
+        let is_other_node_listening = match refusal {
             Refusal::UnexpectedPeer => true,
             // Match only a rejection of the incarnation that this node expected of the peer. A
             // rejection of this node's own incarnation says nothing about who listens there.
             Refusal::StaleIncarnation(latest) => latest == known.incarnation,
             _ => false,
         };
-        if answered {
+        if is_other_node_listening {
             self.dial_any_node(cx, known.node, known.spec.addresses().to_vec());
         }
     }

@@ -76,6 +76,7 @@ impl HyParView {
         let picked = suspect.or_else(|| self.passive.pick(&mut self.random, eligible)).cloned();
         match picked {
             Some(known) => self.connect_for(cx, known, Purpose::Check),
+            // Every node has been checked.
             None if in_progress == 0 => self.checks = None,
             None => {}
         }

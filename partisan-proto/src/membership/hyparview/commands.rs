@@ -37,6 +37,7 @@ impl MembershipCommands for HyParView {
             true => self.joining.sync_join(cx, ticket, contact, is_member),
             false => self.joining.try_join(cx, ticket, contact, is_member),
         }
+        // Keep the contact as a fallback, except for `TryJoin`, which gives up at its deadline.
         if outlives_deadline && !self.joining.is_empty() {
             self.remember_contact(target);
         }
@@ -47,7 +48,7 @@ impl MembershipCommands for HyParView {
         if self.is_alone(cx) {
             return;
         }
-        let own = cx.me.instance;
+        let local = cx.me.instance;
         let neighbors: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for neighbor in neighbors {
             // Each neighbor is about to have a free slot. The hints suggest replacements, including
@@ -57,7 +58,7 @@ impl MembershipCommands for HyParView {
             let message = HyParViewMessage::Disconnect(end.into());
             cx.send(neighbor, ControlMessage::HyParView(message));
         }
-        self.start_alone(cx, own.incarnation, CloseReason::Left);
+        self.start_alone(cx, local.incarnation, CloseReason::Left);
     }
 
     fn remove(&mut self, cx: &mut Context<'_>, node: NodeId) {
@@ -67,6 +68,7 @@ impl MembershipCommands for HyParView {
         self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         self.contacts.retain(|contact| contact.name.as_ref().is_none_or(|name| name.id() != node));
         if !self.is_alone(cx) {
+            // `NONE` makes this a wildcard removal, which covers the node's current incarnation.
             self.record_removal(cx, node, Incarnation::NONE, None);
         }
     }
@@ -91,17 +93,17 @@ impl MembershipCommands for HyParView {
         let mut listed: Vec<NodeSpec> = wanted.into_values().collect();
         self.random.shuffle(&mut listed);
         let isolated = self.peers.active().next().is_none();
-        let mut joined = Ok(());
+        let mut first_error = Ok(());
         for (index, spec) in listed.into_iter().enumerate() {
             if isolated && index < MAX_LISTED_JOINS {
-                let asked = self.join(cx, Contact::from(&spec));
-                joined = joined.and(asked);
+                let result = self.join(cx, Contact::from(&spec));
+                first_error = first_error.and(result);
             } else if !known.contains(&spec.id()) && !spec.addresses().is_empty() {
                 let node = spec.id();
                 let incarnation = Incarnation::NONE;
                 self.add_to_passive(KnownNode { node, incarnation, spec: spec.into() });
             }
         }
-        joined
+        first_error
     }
 }

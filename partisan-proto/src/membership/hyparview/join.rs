@@ -103,7 +103,7 @@ impl HyParView {
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
-        room: bool,
+        has_slot: bool,
         offer: Option<Introduction>,
     ) {
         let Some(joiner) = self.peers.get(node).map(|peer| peer.introduction()) else {
@@ -120,15 +120,18 @@ impl HyParView {
         let walks = |slots: usize| if offer.is_some() { 0 } else { slots.div_ceil(2) };
         let size = self.config.active_size;
         let hints = offer.iter().cloned().chain([joiner.clone()]).collect();
-        if room {
+        if has_slot {
+            // The link to this node fills one of the joining node's slots.
             self.accept(cx, node);
             self.send_join_walks(cx, &joiner, if admitted { walks(size - 1) } else { 0 });
         } else if !admitted {
             self.send_decline(cx, node, Declined::Crowded);
         } else if self.can_evict(cx.now) {
+            // Splitting a link here fills two slots: this node and the evicted neighbor.
             self.send_join_walks(cx, &joiner, walks(size.saturating_sub(2)));
             self.evict_and_accept(cx, node, hints);
         } else {
+            // This node cannot evict again yet, so the walks have to fill all slots.
             self.send_join_walks(cx, &joiner, walks(size));
             self.send_decline(cx, node, Declined::Placed);
         }
@@ -237,6 +240,7 @@ impl HyParView {
         }
         match next {
             Some(next) => {
+                // As in the paper, the node at this TTL adds the joining node to its passive view.
                 if walk.joins && walk.hops == self.config.passive_walk {
                     self.add_to_passive(known);
                 }
@@ -244,6 +248,7 @@ impl HyParView {
                 let message = HyParViewMessage::Walk(walk);
                 cx.send(next, ControlMessage::HyParView(message));
             }
+            // The walk ends here. Link to its origin, unless a link exists or is being set up.
             None if linked => {}
             None if self.has_free_slot(&known.spec) => {
                 self.request_link_to_origin(cx, known, Purpose::Fill)
@@ -267,6 +272,7 @@ impl HyParView {
         contact: NodeId,
         why: Declined,
     ) {
+        // Track the join under the local ID, so that any new neighbor completes it.
         self.joining.refer(contact, cx.me.instance.node);
         if self.is_isolated() {
             self.start_fast_search(cx);
@@ -292,19 +298,23 @@ impl HyParView {
 
     /// Completes the joins that were waiting for a neighbor, now that `node` has become one.
     pub(super) fn finish_joins(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let through = self.joining.is_through(node);
-        let me = cx.me.instance.node;
-        if through || self.joining.is_through(me) {
+        let is_join_contact = self.joining.is_through(node);
+        // A join whose contact declined waits for any neighbor, so it is tracked under the local ID
+        // as a placeholder.
+        let referred_key = cx.me.instance.node;
+        if is_join_contact || self.joining.is_through(referred_key) {
             // Persist immediately, so that a node whose application has seen the join succeed can
             // find its cluster after a crash.
             self.save(cx);
             self.postpone_search(cx);
         }
-        if through {
+        if is_join_contact {
+            // Report the success of the joins whose contact is `node`.
             self.joining.through(cx, node);
         }
-        if self.joining.is_through(me) {
-            self.joining.through_other(cx, me, node);
+        let has_referred_joins = self.joining.is_through(referred_key);
+        if has_referred_joins {
+            self.joining.through_other(cx, referred_key, node);
         }
     }
 

@@ -85,7 +85,7 @@ use xbot::Exchanges;
 #[derive(Debug)]
 pub struct HyParView {
     me: NodeId,
-    own: Member,
+    local_member: Member,
     config: Arc<HyParViewConfig>,
     peers: Peers,
     passive: PassiveView,
@@ -147,9 +147,10 @@ impl HyParView {
     ) -> Result<Self, ConfigError> {
         let config = config.into();
         let incarnation = me.instance.incarnation;
+        let opens_all_lanes = false;
         let mut manager = Self {
             me: me.instance.node,
-            own: Member { incarnation, spec: me.spec.clone() },
+            local_member: Member { incarnation, spec: me.spec.clone() },
             peers: Peers::default(),
             passive: PassiveView::new(config.passive_size),
             address_book: AddressBook::new(config.remembered),
@@ -158,7 +159,7 @@ impl HyParView {
             search: Search::default(),
             last_shuffle_number: 0,
             last_shuffle_sample: Vec::new(),
-            joining: Joining::new(config.max_joins, false),
+            joining: Joining::new(config.max_joins, opens_all_lanes),
             contacts: Vec::new(),
             is_dialing_fallback_contacts: false,
             anonymous_dials: AnonymousDials::default(),
@@ -195,10 +196,11 @@ impl HyParView {
     ) {
         let too_many_non_neighbors = self.peers.get(instance.node).is_none()
             && self.peers.count_non_neighbors() >= self.config.max_strangers;
-        let own = cx.me.instance.incarnation;
+        let incarnation = cx.me.instance.incarnation;
         // The peer came across this node after it had left, and wrongly considers it a member.
-        let peer_missed_leave =
-            known.is_some_and(|known| known > self.ended && known <= own) && self.has_left();
+        let peer_missed_leave = known
+            .is_some_and(|known| known > self.ended && known <= incarnation)
+            && self.has_left();
         let verdict = if cx.me.stopping {
             Err(Refusal::Stopping)
         } else if instance.node == self.me {
@@ -214,7 +216,7 @@ impl HyParView {
             // restarted without persisted state.
             Err(Refusal::NotMember(self.ended))
         } else if peer_missed_leave {
-            Err(Refusal::NotMember(own))
+            Err(Refusal::NotMember(incarnation))
         } else if too_many_non_neighbors {
             self.refused += 1;
             Err(Refusal::TooMany)
@@ -225,10 +227,10 @@ impl HyParView {
             Ok(()) => Change::Admit { connection },
             Err(refusal) => Change::TurnAway { connection, refusal },
         });
-        if verdict == Err(Refusal::NotMember(own)) && peer_missed_leave {
+        if verdict == Err(Refusal::NotMember(incarnation)) && peer_missed_leave {
             // The peer now treats this incarnation as removed. Start a new one, so that this node
             // can join again later.
-            self.start_alone(cx, own, CloseReason::Left);
+            self.start_alone(cx, incarnation, CloseReason::Left);
         }
     }
 
@@ -241,6 +243,7 @@ impl HyParView {
     ) {
         let node = instance.node;
         let before = self.peers.get(node).map(|peer| (peer.state, peer.epoch));
+        // A new epoch is a new session. It starts idle, and closes if no request follows in time.
         if before.is_none_or(|(_, old)| old != epoch) {
             self.peers.insert(Peer::new(instance, spec.clone(), epoch, State::Idle));
             cx.set_timer(Timer::Peer(node), self.config.answer_timeout);
@@ -249,8 +252,10 @@ impl HyParView {
         if let Some(contact) = contact {
             self.on_contact_reached(cx, contact, node);
         } else if self.joining.is_through(node) {
+            // A pending join has reached this node before, so send the join request again.
             self.join_at(cx, node);
         }
+        // If this node was dialing the peer and the session is still unused, resume that purpose.
         if self.peers.state(node) == Some(State::Idle)
             && let Some((State::Dialing(purpose), _)) = before
         {
@@ -286,16 +291,17 @@ impl HyParView {
         }
         self.joining.lost(cx, node, reason);
         self.on_exchange_peer_lost(cx, node);
-        let on_manager_mismatch = reason == CloseReason::OTHER_MANAGER;
-        if on_manager_mismatch {
+        let is_manager_mismatch = reason == CloseReason::OTHER_MANAGER;
+        if is_manager_mismatch {
             self.passive.remove(node);
             self.address_book.remove(node);
         }
         match state {
             State::Active => {
-                if !on_manager_mismatch {
+                if !is_manager_mismatch {
                     self.add_to_passive(known);
                 }
+                // Suspect a failure, unless the peer dropped this node in an X-BOT exchange.
                 if !released {
                     self.passive.suspect(node);
                     self.schedule_checks();
@@ -308,7 +314,7 @@ impl HyParView {
                 self.on_attempt_failed(cx, purpose, node)
             }
             // The peer connected only briefly, perhaps for a liveness check, so it is alive.
-            State::Idle if !self.passive.is_full() && !on_manager_mismatch && !self.has_left() => {
+            State::Idle if !self.passive.is_full() && !is_manager_mismatch && !self.has_left() => {
                 self.add_to_passive(known);
                 self.search_after_brief_session(cx, node);
             }
@@ -350,7 +356,7 @@ impl HyParView {
 
     /// Updates the timers and persists changes. Runs after each event.
     fn after_event(&mut self, cx: &mut Context<'_>) {
-        self.own.incarnation = cx.me.instance.incarnation;
+        self.local_member.incarnation = cx.me.instance.incarnation;
         self.unsaved |= !self.is_isolated() && self.former.forget();
         if !cx.me.stopping {
             self.set_timers(cx);
@@ -375,11 +381,13 @@ impl HyParView {
 
 impl Manager for HyParView {
     fn start(&mut self, cx: &mut Context<'_>) {
+        // The incarnation must exceed the one in the snapshot, even if the clock went backward.
         if cx.me.instance.incarnation <= self.stored {
             cx.reincarnate(self.stored);
         }
         self.removals.restart_expiry(cx.now);
         self.last_non_neighbor_shuffle = cx.now;
+        // Without a snapshot, this start begins a new membership period.
         if self.stored == Incarnation::NONE {
             self.joined = cx.me.instance.incarnation;
         }
@@ -441,6 +449,7 @@ impl Manager for HyParView {
     ) -> Result<(), Box<ControlMessage>> {
         match message {
             ControlMessage::HyParView(message) => {
+                // Ignore a message from a session that this manager has already dropped.
                 if self.peers.get(from.node).is_some_and(|peer| peer.instance() == from) {
                     self.on_message(cx, from.node, message);
                     self.after_event(cx);
@@ -475,14 +484,14 @@ impl Manager for HyParView {
         let member =
             |peer: &Peer| Member { incarnation: peer.incarnation, spec: peer.spec.clone() };
         let mut members: Vec<Member> = self.peers.active().map(member).collect();
-        members.push(self.own.clone());
+        members.push(self.local_member.clone());
         members.sort_unstable_by(|one, other| one.spec.name().cmp(other.spec.name()));
         members
     }
 
     fn member(&self, node: NodeId) -> Option<Member> {
         if node == self.me {
-            return Some(self.own.clone());
+            return Some(self.local_member.clone());
         }
         let peer = self.peers.get(node).filter(|peer| peer.state == State::Active)?;
         Some(Member { incarnation: peer.incarnation, spec: peer.spec.clone() })
@@ -510,7 +519,7 @@ impl Manager for HyParView {
 
     fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
-        (self.own.incarnation, self.joined, self.ended).hash(&mut hasher);
+        (self.local_member.incarnation, self.joined, self.ended).hash(&mut hasher);
         (self.is_dialing_fallback_contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
         (self.unsaved, self.stored_alone).hash(&mut hasher);
         (self.last_eviction, self.last_merge, self.last_non_neighbor_shuffle).hash(&mut hasher);

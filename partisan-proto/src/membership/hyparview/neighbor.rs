@@ -39,16 +39,17 @@ impl HyParView {
 
     /// Like [`HyParView::has_free_slot`], but assumes that `held` slots are held.
     pub(super) fn fits(&self, spec: &NodeSpec, held: usize) -> bool {
-        let taken = self.peers.active().count() + held;
-        if taken >= self.config.active_size || self.config.reservations.is_empty() {
-            return taken < self.config.active_size;
+        let occupied = self.peers.active().count() + held;
+        if occupied >= self.config.active_size || self.config.reservations.is_empty() {
+            return occupied < self.config.active_size;
         }
-        let open = self.config.reservations.iter().map(|(tag, slots)| {
+        // Unfilled reserved slots are unavailable, unless the peer has their tag.
+        let reserved_for_others = self.config.reservations.iter().map(|(tag, slots)| {
             let holders = self.peers.active().filter(|peer| peer.has(tag)).count();
             let free_reserved = slots.saturating_sub(holders);
             if spec.tags().contains(tag) { 0 } else { free_reserved }
         });
-        taken + open.sum::<usize>() < self.config.active_size
+        occupied + reserved_for_others.sum::<usize>() < self.config.active_size
     }
 
     /// Whether a neighbor occupies a slot that is reserved for its tag.
@@ -103,10 +104,13 @@ impl HyParView {
             return;
         };
         match purpose {
+            // The slot was filled while the dial was in progress.
             Purpose::Fill if !self.has_free_slot(&peer.spec) => self.drain(cx, node),
+            // With a free slot, a merge needs no eviction and is an ordinary request.
             Purpose::Merge if self.has_free_slot(&peer.spec) => {
                 self.request(cx, node, Purpose::Fill)
             }
+            // Merges that evict a neighbor are rate-limited.
             Purpose::Merge if !self.can_merge(cx.now) => {
                 let known = peer.introduction().into();
                 self.address_book.insert(known);
@@ -127,9 +131,11 @@ impl HyParView {
             _ if self.can_split_link(cx) => Priority::High,
             _ => Priority::Low,
         };
+        // If a join or merge finds this node without a free slot, it offers the peer a neighbor
+        // that it will give up.
         let may_swap = matches!(wish, Priority::Join | Priority::Merge);
-        let full = self.peers.get(node).is_some_and(|peer| !self.has_free_slot(&peer.spec));
-        self.offered = if may_swap && full { self.pick_victim(node) } else { None };
+        let lacks_slot = self.peers.get(node).is_some_and(|peer| !self.has_free_slot(&peer.spec));
+        self.offered = if may_swap && lacks_slot { self.pick_victim(node) } else { None };
         let offer = self.offered.and_then(|node| self.peers.get(node)).map(Peer::introduction);
         let exchange = self.sample(node);
         let Some(peer) = self.peers.get_mut(node) else {
@@ -150,6 +156,7 @@ impl HyParView {
         request: NeighborRequest,
     ) {
         let NeighborRequest { wish, seen, offer, exchange } = request;
+        // The peer has missed this node's leave, and must not pull it back into the cluster.
         if wish != Priority::Join && self.has_left() {
             return self.leave_again(cx, node);
         }
@@ -164,7 +171,7 @@ impl HyParView {
         let Some(peer) = self.peers.get(node).filter(|peer| peer.sent == seen) else {
             return;
         };
-        let room = self.has_free_slot(&peer.spec);
+        let has_slot = self.has_free_slot(&peer.spec);
         let requester = peer.introduction();
         match (peer.state, wish) {
             (State::Dialing(_), _) => {}
@@ -172,10 +179,12 @@ impl HyParView {
             // Both nodes sent a request at the same time, so both accept. A `Fill` request already
             // holds a slot. For any other, this node evicts a neighbor if necessary.
             (State::Requested(Purpose::Fill), _) => self.accept(cx, node),
-            (State::Requested(_), _) if room => self.accept(cx, node),
+            (State::Requested(_), _) if has_slot => self.accept(cx, node),
             (State::Requested(_), _) => self.evict_and_accept(cx, node, vec![requester]),
-            (State::Idle | State::Draining, Priority::Join) => self.on_join(cx, node, room, offer),
-            (State::Idle | State::Draining, _) if room => self.accept(cx, node),
+            (State::Idle | State::Draining, Priority::Join) => {
+                self.on_join(cx, node, has_slot, offer)
+            }
+            (State::Idle | State::Draining, _) if has_slot => self.accept(cx, node),
             (State::Idle | State::Draining, Priority::Low) => {
                 self.send_decline(cx, node, Declined::Full);
             }
@@ -240,13 +249,14 @@ impl HyParView {
             return;
         };
         let offered = self.offered.take();
-        let free = |node: &NodeId| self.peers.is_active(*node) && !self.is_committed(*node);
-        let offered = offered.filter(free);
+        let is_evictable = |node: &NodeId| self.peers.is_active(*node) && !self.is_committed(*node);
+        let offered = offered.filter(is_evictable);
         // The slot that was held for this peer is available to it.
         let held = self.peers.pending_fills().filter(|peer| peer.node != node).count();
         let held = held + self.slots_for_candidate();
-        let room = peer.is_some_and(|peer| self.fits(&peer.spec, held));
-        if !room && !Bug::FullViewAccepts.is_planted() {
+        let has_slot = peer.is_some_and(|peer| self.fits(&peer.spec, held));
+        if !has_slot && !Bug::FullViewAccepts.is_planted() {
+            // Depending on the purpose, evict a neighbor for the peer, or withdraw the request.
             let (victim, why, hints) = match purpose {
                 Purpose::SplitLink => {
                     let requester = peer.map(Peer::introduction).into_iter().collect();
@@ -290,6 +300,7 @@ impl HyParView {
         if purpose == Purpose::Join {
             self.on_join_declined(cx, node, why);
         } else if self.joining.is_through(node) {
+            // A pending join has reached this peer and was waiting for the other request to end.
             return self.request(cx, node, Purpose::Join);
         }
         if let Some(peer) = self.peers.get(node) {
@@ -520,6 +531,7 @@ impl HyParView {
         };
         let known = peer.introduction().into();
         self.redial_anonymously(cx, &known, error);
+        // A liveness check keeps the node if the error does not show that it is dead.
         if !(purpose == Purpose::Check && is_inconclusive(error)) {
             self.on_unreachable(cx, known, purpose);
         }

@@ -188,6 +188,7 @@ impl HyParView {
     ) {
         if node == self.me {
             let is_specific = upto != Incarnation::NONE;
+            // A wildcard always applies. A specific removal must concern the current period.
             if !is_specific || (upto >= self.joined && !self.is_alone(cx)) {
                 self.on_removed(cx, upto);
             }
@@ -219,6 +220,7 @@ impl HyParView {
             }
             (upto, _) => upto,
         };
+        // A wildcard (`NONE`) is recorded with the latest incarnation known here.
         let upto =
             if to_forward == Incarnation::NONE { latest.unwrap_or(to_forward) } else { to_forward };
         if to_forward == Incarnation::NONE {
@@ -250,6 +252,7 @@ impl HyParView {
         };
         let was_active = peer.state == State::Active;
         let state = peer.state;
+        // `record_removal` notifies only neighbors, so notify any other connected peer here.
         if !was_active && from != Some(node) {
             send_removal(cx, node, (node, upto));
         }
@@ -305,10 +308,10 @@ impl HyParView {
     /// Repeats the leave for a peer that came across this node and considers it a member. That
     /// removes this incarnation from the peer's cluster, so this node starts a new one.
     pub(super) fn leave_again(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let own = cx.me.instance.incarnation;
+        let local = cx.me.instance.incarnation;
         let end = NeighborEnd { why: DisconnectReason::Leaving, hints: Bounded::default() };
         cx.send(node, ControlMessage::HyParView(HyParViewMessage::Disconnect(end.into())));
-        self.start_alone(cx, own, CloseReason::Left);
+        self.start_alone(cx, local, CloseReason::Left);
     }
 
     /// Handles this node's own removal: it continues alone, as a new incarnation.
@@ -364,13 +367,13 @@ impl HyParView {
 
     /// Handles a peer's rejection of this node's incarnation.
     pub(super) fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let stay = MembershipStatus {
+        let status = MembershipStatus {
             has_ended: self.has_left(),
             has_members: !self.is_isolated() || !self.passive.is_empty(),
             stored: self.stored,
             duplicate: self.duplicate,
         };
-        match stay.on_refusal(cx, refusal) {
+        match status.on_refusal(cx, refusal) {
             Some(Reaction::CatchUp(known)) => self.catch_up(cx, known),
             Some(Reaction::SkipOldRemoval(upto)) => {
                 self.catch_up(cx, upto);

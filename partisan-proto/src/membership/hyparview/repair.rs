@@ -101,6 +101,7 @@ impl HyParView {
             return self.is_isolated()
                 || (self.search.failed_searches > 2 && self.has_two_free_slots(cx));
         }
+        // The view must have a second free slot beyond what the pending requests will fill.
         let expected = self.neighbors_per_request() * self.peers.pending_fills().count()
             + self.slots_for_candidate();
         (self.is_isolated() && expected == 0) || self.fits(&cx.me.spec, expected + 1)
@@ -110,8 +111,8 @@ impl HyParView {
     /// time. This node and its neighbors then probably form a clique that is cut off from the rest.
     pub(super) fn is_in_disconnected_clique(&self, now: Instant) -> bool {
         let long = self.config.shuffle_interval.saturating_mul(CLIQUE_TIMEOUT_SHUFFLES);
-        let complete = self.peers.active().count() >= self.config.active_size;
-        complete && now.since(self.last_non_neighbor_shuffle) >= long
+        let is_view_full = self.peers.active().count() >= self.config.active_size;
+        is_view_full && now.since(self.last_non_neighbor_shuffle) >= long
     }
 
     /// If this node is in a disconnected clique, sends a merge request to a random passive node.
@@ -180,10 +181,11 @@ impl HyParView {
 
     fn begin_search(&mut self) {
         self.search.tried.clear();
-        let few = 2 * self.peers.active().count() < self.config.active_size;
+        let is_below_half = 2 * self.peers.active().count() < self.config.active_size;
         let preferred = self.search.preferred_nodes.len();
+        // The fewer neighbors this node has, the more nodes the search may try.
         self.search.budget = preferred
-            + match (self.is_isolated(), few) {
+            + match (self.is_isolated(), is_below_half) {
                 (true, _) => self.passive.len() + self.address_book.len(),
                 (false, true) => self.passive.len(),
                 (false, false) => self.config.parallel_requests,
@@ -204,6 +206,8 @@ impl HyParView {
         }
     }
 
+    /// Picks the next node to send a request to: a suggested node, else a random passive one. Only
+    /// an isolated node falls back on the address book.
     fn next_candidate(&mut self) -> Option<KnownNode> {
         while self.search.budget > 0 {
             self.search.budget -= 1;
@@ -219,6 +223,7 @@ impl HyParView {
                         && self.can_request(known.node)
                         && self.fits(&known.spec, held_slots)
                 };
+                // The generator is cloned because `eligible` borrows `self`.
                 let mut random = self.random.clone();
                 let picked = self.passive.pick(&mut random, eligible).cloned();
                 self.random = random;
@@ -245,21 +250,25 @@ impl HyParView {
     /// Handles [`Timer::Promote`]: starts the next periodic search.
     pub(super) fn on_promote_timer(&mut self, cx: &mut Context<'_>) {
         let interval = self.config.promotion_interval;
-        let me = cx.me.instance.node;
+        let referred_key = cx.me.instance.node;
         let is_fast = self.is_in_fast_search(cx.now);
-        // Retry a join whose contact declined, if that has not led to a neighbor in time.
-        if self.joining.is_through(me) && !self.is_in_fast_search(cx.now + interval / 4) {
-            self.joining.retry(cx, me);
+        // Retry a join whose contact declined, if that has not led to a neighbor in time. Such a
+        // join is tracked under the local ID.
+        let has_referred_joins = self.joining.is_through(referred_key);
+        if has_referred_joins && !self.is_in_fast_search(cx.now + interval / 4) {
+            self.joining.retry(cx, referred_key);
         }
         if self.is_isolated() && self.search.failed_searches > 0 {
             self.dial_fallback_contacts(cx);
             self.dial_former_address(cx);
         }
         // Do not back off during the fast search phase, because other nodes are still joining.
-        let more = u8::from(!is_fast);
-        let failed_searches = self.search.failed_searches.saturating_add(more).min(MAX_DOUBLINGS);
+        let increment = u8::from(!is_fast);
+        let failed_searches =
+            self.search.failed_searches.saturating_add(increment).min(MAX_DOUBLINGS);
         self.begin_search();
         self.search.failed_searches = failed_searches;
+        // After two failed searches, stop using the strategy for join bursts.
         self.search.joined_in_burst &= failed_searches < 2;
         if !self.is_isolated() && self.missing() > 0 && !self.passive.is_empty() {
             self.send_search_walk(cx);
@@ -292,18 +301,19 @@ impl HyParView {
 
     /// Sets or cancels the search and healing timers, according to the current state.
     pub(super) fn set_timers(&mut self, cx: &mut Context<'_>) {
-        let complete = self.peers.active().count() >= self.config.active_size;
+        let is_view_full = self.peers.active().count() >= self.config.active_size;
         let candidates = if self.is_isolated() {
             self.passive.len() + self.address_book.len() + self.contacts.len() + self.joining.len()
         } else {
             self.passive.len()
         };
-        let waits = self.joining.is_through(cx.me.instance.node);
-        self.search.joined_in_burst &= !complete;
-        if (complete || candidates == 0) && !waits {
+        // A join whose contact declined is tracked under the local ID. The search timer retries it.
+        let has_referred_joins = self.joining.is_through(cx.me.instance.node);
+        self.search.joined_in_burst &= !is_view_full;
+        if (is_view_full || candidates == 0) && !has_referred_joins {
             cx.timers.cancel(Timer::Promote);
             self.search.preferred_nodes = Vec::new();
-            if complete {
+            if is_view_full {
                 self.search.tried = Vec::new();
             }
         } else if cx.timers.due(Timer::Promote).is_none() {

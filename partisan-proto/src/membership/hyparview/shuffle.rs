@@ -46,17 +46,17 @@ impl HyParView {
         let Some(hop) = self.next_hop_of_walk(|_| true) else {
             return;
         };
-        let own = introduction_of_self(cx);
-        let some = self.sample_views(hop);
+        let local = introduction_of_self(cx);
+        let sample = self.sample_views(hop);
         self.last_shuffle_number = self.last_shuffle_number.wrapping_add(1);
         self.last_shuffle_sample.clear();
-        self.last_shuffle_sample.reserve_exact(some.len());
-        self.last_shuffle_sample.extend(some.iter().map(|node| node.spec.id()));
+        self.last_shuffle_sample.reserve_exact(sample.len());
+        self.last_shuffle_sample.extend(sample.iter().map(|node| node.spec.id()));
         let shuffle = Shuffle {
             number: self.last_shuffle_number,
             hops: self.config.active_walk,
             path: Bounded::from_first([self.me]),
-            nodes: introductions([own].into_iter().chain(some)),
+            nodes: introductions([local].into_iter().chain(sample)),
         };
         self.stats.counters.shuffles += 1;
         let message = HyParViewMessage::Shuffle(Box::new(shuffle));
@@ -69,9 +69,9 @@ impl HyParView {
         let mut active: Vec<&Peer> = others.collect();
         self.random.shuffle_front(&mut active, self.config.shuffle_active);
         active.truncate(self.config.shuffle_active);
-        let mut some: Vec<Introduction> = active.into_iter().map(Peer::introduction).collect();
-        some.extend(self.sample_passive(self.config.shuffle_passive));
-        some
+        let mut sample: Vec<Introduction> = active.into_iter().map(Peer::introduction).collect();
+        sample.extend(self.sample_passive(self.config.shuffle_passive));
+        sample
     }
 
     /// Samples the passive view for a peer that may become a neighbor. Neighbors are left out,
@@ -84,8 +84,8 @@ impl HyParView {
 
     /// A sample of both views, for a peer that does not become a neighbor.
     pub(super) fn sample_of_both(&mut self, peer: NodeId) -> Introductions {
-        let some = self.sample_views(peer);
-        introductions(some.into_iter().filter(|other| other.spec.id() != peer))
+        let sample = self.sample_views(peer);
+        introductions(sample.into_iter().filter(|other| other.spec.id() != peer))
     }
 
     /// Suggests replacements to a departing neighbor: `first`, followed by a sample of both views.
@@ -104,27 +104,26 @@ impl HyParView {
         mut shuffle: Box<Shuffle>,
     ) {
         let me = cx.me.instance.node;
-        if shuffle
-            .path
-            .first()
-            .is_some_and(|origin| *origin != me && !self.peers.is_active(*origin))
-        {
+        // A shuffle from beyond the neighbors shows that this node is not in an isolated clique.
+        let is_non_neighbor = |origin: &NodeId| *origin != me && !self.peers.is_active(*origin);
+        if shuffle.path.first().is_some_and(is_non_neighbor) {
             self.last_non_neighbor_shuffle = cx.now;
         }
         // Clamp the TTL, because only a faulty peer sends a higher one.
         let hops = shuffle.hops.min(self.config.active_walk).saturating_sub(1);
-        let came_by = |node: &NodeId| shuffle.path.contains(node);
+        let has_visited = |node: &NodeId| shuffle.path.contains(node);
         let mut next = None;
         if hops > 0 && !shuffle.path.is_full() {
             // Prefer a neighbor that the walk has not visited. Otherwise use any neighbor except
             // the sender and the origin.
-            next = self.next_hop_of_walk(|hop| hop != from && !came_by(&hop));
+            next = self.next_hop_of_walk(|hop| hop != from && !has_visited(&hop));
             if next.is_none() && self.peers.active().count() > 1 {
                 let origin = shuffle.path.first().copied().unwrap_or(me);
                 next = self.next_hop_of_walk(|hop| hop != from && hop != origin);
             }
         }
-        if let Some(next) = next.filter(|_| !came_by(&me)) {
+        // A walk that has looped back to this node ends here.
+        if let Some(next) = next.filter(|_| !has_visited(&me)) {
             shuffle.hops = hops;
             // This cannot fail, because `is_full` was checked above.
             let _ = shuffle.path.push(me);
@@ -132,6 +131,7 @@ impl HyParView {
             cx.send(next, ControlMessage::HyParView(message));
             return;
         }
+        // A node does not reply to its own shuffle.
         if shuffle.path.first() != Some(&me) {
             self.reply_to_shuffle(cx, from, *shuffle);
         }
@@ -143,10 +143,11 @@ impl HyParView {
         let origin = path.first().copied().unwrap_or(from);
         let count = nodes.len().max(1 + self.config.shuffle_active + self.config.shuffle_passive);
         let mut reply = self.sample_passive(count);
+        // If the passive view has too few nodes, fill up the reply with neighbors.
         let mut active: Vec<&Peer> = self.peers.active().collect();
-        let short = count.saturating_sub(reply.len());
-        self.random.shuffle_front(&mut active, short);
-        reply.extend(active.into_iter().take(short).map(Peer::introduction));
+        let shortfall = count.saturating_sub(reply.len());
+        self.random.shuffle_front(&mut active, shortfall);
+        reply.extend(active.into_iter().take(shortfall).map(Peer::introduction));
         reply.retain(|node| node.spec.id() != origin);
         let sent: Vec<NodeId> = reply.iter().map(|node| node.spec.id()).collect();
         let reply = ShuffleReply { number, path, nodes: introductions(reply) };

@@ -27,6 +27,7 @@ impl HyParView {
         self.stored = snapshot.incarnation;
         self.joined = snapshot.joined;
         for Entry { node, removed, presence } in snapshot.entries {
+            // Entries for the local node hold its own tombstone and its fallback contacts.
             if node == self.me {
                 self.ended = self.ended.max(removed);
                 if let Some(contact) = presence.and_then(contact_from) {
@@ -35,12 +36,14 @@ impl HyParView {
                 continue;
             }
             if removed != Incarnation::NONE {
+                // The timestamp is a placeholder, which `restart_expiry` replaces at the start.
                 self.removals.record(node, removed, Default::default());
             }
             let Some(Presence { incarnation, spec, .. }) = presence else {
                 continue;
             };
             let known = KnownNode { node, incarnation, spec };
+            // Skip a corrupt entry.
             if known.spec.id() != node {
                 continue;
             }

@@ -113,7 +113,7 @@ impl Joins {
     }
 
     /// Whether a join has connected to `node` and is waiting to be admitted.
-    pub(super) fn is_through(&self, node: NodeId) -> bool {
+    pub(super) fn has_reached(&self, node: NodeId) -> bool {
         self.pending.values().any(|join| join.reached == Some(node))
     }
 
@@ -193,15 +193,15 @@ impl Joins {
         }
     }
 
-    /// Removes and returns the joins through `node`, on success or cancellation.
-    pub(super) fn through(&mut self, node: NodeId) -> Vec<Join> {
+    /// Removes and returns the joins that have reached `node`, on success or cancellation.
+    pub(super) fn take_reached(&mut self, node: NodeId) -> Vec<Join> {
         self.take(|join| join.reached == Some(node))
     }
 
     /// Records that an attempt failed after reaching `node`: the session closed or it declined.
     pub(super) fn interrupted(&mut self, node: NodeId, error: &JoinError) {
-        let through = |join: &&mut Join| join.reached == Some(node);
-        for join in self.pending.values_mut().filter(through) {
+        let has_reached_node = |join: &&mut Join| join.reached == Some(node);
+        for join in self.pending.values_mut().filter(has_reached_node) {
             join.fail(error.clone());
         }
         for waiter in self.finishing.values_mut().filter(|waiter| waiter.node == node) {
@@ -228,13 +228,14 @@ impl Joins {
         matching: impl Fn(&Join) -> bool,
     ) -> Vec<(ContactId, ContactId, Contact)> {
         let matches = self.pending.iter().filter(|(_, join)| matching(join));
-        let old: Vec<ContactId> = matches.map(|(id, _)| *id).collect();
+        let old_ids: Vec<ContactId> = matches.map(|(id, _)| *id).collect();
         let mut renewed = Vec::new();
-        for old in old {
-            if let Some(mut join) = self.remove(old) {
+        for old_id in old_ids {
+            if let Some(mut join) = self.remove(old_id) {
                 join.reached = None;
                 let target = join.target.clone();
-                renewed.push((old, self.insert(join), target));
+                let new_id = self.insert(join);
+                renewed.push((old_id, new_id, target));
             }
         }
         renewed
@@ -279,8 +280,8 @@ impl Joins {
     /// Removes and returns the joins whose target has the name of `node` or turned out to be it.
     pub(super) fn cancel(&mut self, node: NodeId) -> Vec<(ContactId, Join)> {
         let named = |join: &Join| join.target.name.as_ref().is_some_and(|name| name.id() == node);
-        let of = |join: &Join| named(join) || join.reached == Some(node);
-        let ids = self.pending.iter().filter(|(_, join)| of(join));
+        let targets_node = |join: &Join| named(join) || join.reached == Some(node);
+        let ids = self.pending.iter().filter(|(_, join)| targets_node(join));
         let ids: Vec<ContactId> = ids.map(|(id, _)| *id).collect();
         let joins = ids.into_iter();
         joins.filter_map(|id| Some((id, self.remove(id)?))).collect()

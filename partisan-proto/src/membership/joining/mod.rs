@@ -111,9 +111,9 @@ impl Joining {
         outlives_deadline: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) {
-        let room = self.joins.check_waiters();
+        let waiter_limit = self.joins.check_waiters();
         let target = contact.clone();
-        let start = match room.and_then(|()| self.start_join(cx, contact, is_member)) {
+        let start = match waiter_limit.and_then(|()| self.start_join(cx, contact, is_member)) {
             Ok(start) => start,
             Err(error) => return cx.reply(ticket, Err(error)),
         };
@@ -175,7 +175,8 @@ impl Joining {
         ticket: Ticket,
         deadline: Option<Duration>,
     ) {
-        if cx.routes.peer(node).is_some_and(|routes| routes.is_full()) {
+        let are_all_lanes_open = cx.routes.peer(node).is_some_and(|routes| routes.is_full());
+        if are_all_lanes_open {
             cx.timers.cancel(Timer::EndJoin(ticket));
             return cx.reply(ticket, Ok(Answer::Joined(node)));
         }
@@ -193,30 +194,30 @@ impl Joining {
 
     /// Whether there is a pending join whose contact turned out to be `node`.
     #[must_use]
+    #[doc(alias = "has_reached")]
     pub fn is_through(&self, node: NodeId) -> bool {
-        self.joins.is_through(node)
+        self.joins.has_reached(node)
     }
 
-    /// Completes the joins through `node` successfully. Notifies the application immediately, and
-    /// replies to each waiting command once all lanes are open. The caller must first persist any
-    /// state that has to survive a crash.
+    /// Completes the joins whose contact is `node` successfully. Notifies the application
+    /// immediately, and replies to each waiting command once all lanes are open. The caller must
+    /// first persist any state that has to survive a crash.
     #[doc(alias = "complete")]
     pub fn through(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        for join in self.joins.through(node) {
+        for join in self.joins.take_reached(node) {
             let result = Ok(node);
             cx.notify(Notification::JoinEnded { result });
             for ticket in join.waiters {
-                self.await_lanes(
-                    cx,
-                    (node, join.target.clone(), join.outlives_deadline),
-                    ticket,
-                    None,
-                );
+                // The command's timer is already running.
+                let new_deadline = None;
+                let waiter = (node, join.target.clone(), join.outlives_deadline);
+                self.await_lanes(cx, waiter, ticket, new_deadline);
             }
         }
     }
 
     /// Completes the joins through `contact`, on whose behalf `node` has admitted this node.
+    #[doc(alias = "complete_redirected")]
     pub fn through_other(&mut self, cx: &mut Context<'_>, contact: NodeId, node: NodeId) {
         self.joins.redirect(contact, node);
         self.through(cx, node);
@@ -330,7 +331,7 @@ impl Joining {
 
     /// Fails the joins that have reached `node`, and the commands that wait for its lanes.
     fn fail_joins_through(&mut self, cx: &mut Context<'_>, node: NodeId, error: &CommandError) {
-        for join in self.joins.through(node) {
+        for join in self.joins.take_reached(node) {
             end_join(cx, join, error);
         }
         for ticket in self.joins.finished(node) {
@@ -382,12 +383,12 @@ pub(super) const fn is_self_connection(error: DialError) -> bool {
 /// # Errors
 /// [`CommandError::SelfJoin`] when the target has this node's name, or no other address.
 fn without_own_addresses(cx: &Context<'_>, mut target: Contact) -> Result<Contact, CommandError> {
-    let own = &cx.me.spec;
-    if target.name.as_ref().is_some_and(|name| name == own.name()) {
+    let local = &cx.me.spec;
+    if target.name.as_ref().is_some_and(|name| name == local.name()) {
         return Err(CommandError::SelfJoin);
     }
     let given = target.addresses.len();
-    target.addresses.retain(|address| !own.addresses().contains(address));
+    target.addresses.retain(|address| !local.addresses().contains(address));
     if given > 0 && target.addresses.is_empty() {
         return Err(CommandError::SelfJoin);
     }

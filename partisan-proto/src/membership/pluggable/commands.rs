@@ -32,6 +32,7 @@ impl MembershipCommands for Pluggable {
     fn leave(&mut self, cx: &mut Context<'_>) {
         self.joining.cancel_all(cx, &CommandError::Join(JoinError::Cancelled));
         let is_only_member = self.strategy.members().len() <= 1;
+        // A node that is already alone has no cluster to leave, and keeps its incarnation.
         if is_only_member && cx.routes.peers().next().is_none() {
             return;
         }
@@ -53,20 +54,22 @@ impl MembershipCommands for Pluggable {
         cx: &mut Context<'_>,
         specs: Vec<NodeSpec>,
     ) -> Result<(), CommandError> {
-        let partial = !self.strategy.knows_all();
-        if specs.is_empty() || (partial && self.strategy.members().len() > 1) {
+        let has_partial_view = !self.strategy.knows_all();
+        // A partial view cannot be compared with a list of all members. Such a node uses the list
+        // only to find its cluster, while it is alone.
+        if specs.is_empty() || (has_partial_view && self.strategy.members().len() > 1) {
             return Ok(());
         }
-        let own = cx.me.instance.node;
+        let local_node = cx.me.instance.node;
         let wanted: OrderedMap<NodeId, NodeSpec> =
             specs.into_iter().map(|spec| (spec.id(), spec)).collect();
         let members = self.strategy.members();
         let members = members.iter().map(|member| member.spec.id());
-        let is_unwanted = |node: &NodeId| *node != own && !wanted.contains_key(node);
+        let is_unwanted = |node: &NodeId| *node != local_node && !wanted.contains_key(node);
         let to_remove: Vec<NodeId> = members.filter(is_unwanted).collect();
         // A node from an earlier list that was never reached is not a member, but it is still being
         // dialed. Cancel those joins too.
-        let joins = if partial { Vec::new() } else { self.joining.list() };
+        let joins = if has_partial_view { Vec::new() } else { self.joining.list() };
         let dialed = joins.iter().filter_map(|join| Some(join.contact.name.as_ref()?.id()));
         for node in to_remove.iter().copied().chain(dialed.filter(is_unwanted)) {
             self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
@@ -76,8 +79,9 @@ impl MembershipCommands for Pluggable {
         let mut first_error = Ok(());
         for spec in wanted.into_values() {
             let node = spec.id();
-            if node != own && self.strategy.member(node).is_none() {
-                let result = self.joining.join(cx, Contact::from(&spec), |_| false);
+            if node != local_node && self.strategy.member(node).is_none() {
+                let is_member = |_: NodeId| false;
+                let result = self.joining.join(cx, Contact::from(&spec), is_member);
                 first_error = first_error.and(result);
             }
         }
@@ -86,6 +90,7 @@ impl MembershipCommands for Pluggable {
 }
 
 impl Pluggable {
+    /// Handles a join whose dial has reached `node`. The join completes after the initial sync.
     pub(super) fn on_contact_reached(
         &mut self,
         cx: &mut Context<'_>,
@@ -94,8 +99,9 @@ impl Pluggable {
     ) {
         self.joining.reached(contact, node);
         if self.strategy.is_synced(node) {
-            self.complete_joins_through(cx, node);
+            self.complete_joins_after_sync(cx, node);
         } else if !cx.is_connected(node) {
+            // The session has closed in the meantime, so dial the contact again.
             self.joining.retry(cx, node);
         } else {
             self.step(cx, |strategy, cx, out| strategy.join(cx, out, node));
@@ -109,23 +115,28 @@ impl Pluggable {
         let mut others = members.filter(|node| *node != cx.me.instance.node);
         if let Some(node) = others.find(|node| self.strategy.is_synced(*node)) {
             self.joining.continue_through(cx, contact, node);
-            self.complete_joins_through(cx, node);
+            self.complete_joins_after_sync(cx, node);
         }
     }
 
-    /// Completes the joins through `node`, now that this node has synced with it.
-    pub(super) fn complete_joins_through(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        if self.joining.is_through(node) {
+    /// Completes the pending joins that were waiting for the initial sync with `node`.
+    pub(super) fn complete_joins_after_sync(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let is_join_contact = self.joining.is_through(node);
+        if is_join_contact {
             // Persist before reporting success, so that a node that crashes right after the join
             // still finds its cluster.
             self.save(cx);
+            // Report the success of the joins whose contact is `node`.
             self.joining.through(cx, node);
         }
-        let me = cx.me.instance.node;
-        if self.joining.is_through(me) {
-            // A contact referred this node to others, and `node` is one of them.
+        // A contact that cannot admit this node refers it to other nodes. Such a join has no
+        // particular peer to wait for, so it is tracked under the local ID as a placeholder.
+        let referred_key = cx.me.instance.node;
+        let has_referred_joins = self.joining.is_through(referred_key);
+        if has_referred_joins {
             self.save(cx);
-            self.joining.through_other(cx, me, node);
+            // A sync with any peer completes a referred join.
+            self.joining.through_other(cx, referred_key, node);
         }
     }
 }

@@ -91,14 +91,14 @@ impl Pluggable {
         seed: &Seed,
         snapshot: Option<Snapshot>,
     ) -> Result<Self, ConfigError> {
-        let own = config.clone();
-        Self::with_strategy(me, config, seed, snapshot, |saved| match &own.strategy {
-            StrategyConfig::Full => Box::new(Full::new(me.instance.node, &own, seed, saved)),
+        let settings = config.clone();
+        Self::with_strategy(me, config, seed, snapshot, |saved| match &settings.strategy {
+            StrategyConfig::Full => Box::new(Full::new(me.instance.node, &settings, seed, saved)),
             StrategyConfig::ScampV1(scamp) => {
-                Box::new(Scamp::new(me, Version::V1, (&own, scamp), seed, saved))
+                Box::new(Scamp::new(me, Version::V1, (&settings, scamp), seed, saved))
             }
             StrategyConfig::ScampV2(scamp) => {
-                Box::new(Scamp::new(me, Version::V2, (&own, scamp), seed, saved))
+                Box::new(Scamp::new(me, Version::V2, (&settings, scamp), seed, saved))
             }
         })
     }
@@ -129,11 +129,13 @@ impl Pluggable {
         }
         let is_own_removal =
             |entry: &Entry| entry.node == me.instance.node && entry.removed != Incarnation::NONE;
+        // A snapshot with this node's own tombstone and no members means that it has left.
         let left = saved.entries.iter().any(is_own_removal)
             && saved.entries.iter().all(|entry| entry.presence.is_none());
+        let opens_all_lanes = true;
         Ok(Self {
             strategy: strategy(saved),
-            joining: Joining::new(config.max_joins, true),
+            joining: Joining::new(config.max_joins, opens_all_lanes),
             random: Random::fork(seed, "pluggable manager"),
             config,
             stored,
@@ -187,14 +189,16 @@ impl Pluggable {
                 }
                 Outcome::Release { node, reason } => cx.change(Change::Release { node, reason }),
                 Outcome::Synced { node } => {
-                    self.complete_joins_through(cx, node);
+                    self.complete_joins_after_sync(cx, node);
                     self.check_neighbor(cx, node);
                 }
                 Outcome::Referred { by } => {
+                    // Track the joins under the local ID until a sync with any peer completes them.
                     self.joining.refer(by, cx.me.instance.node);
                     self.was_referred = false;
                 }
                 Outcome::Unwanted { node } => {
+                    // With this error, `cancel` keeps the joins and redials with backoff.
                     let refusal = JoinError::Refused(Refusal::NotWanted);
                     self.joining.cancel(cx, node, &CommandError::Join(refusal));
                 }
@@ -244,7 +248,8 @@ impl Pluggable {
     fn flush(&mut self, cx: &mut Context<'_>) {
         let has_updates = self.strategy.has_news();
         let must_save = self.is_dirty && cx.timers.due(Timer::Store).is_none();
-        if !(has_updates || must_save) || cx.timers.due(Timer::News).is_some() || cx.me.stopping {
+        let is_rate_limited = cx.timers.due(Timer::News).is_some();
+        if !(has_updates || must_save) || is_rate_limited || cx.me.stopping {
             return;
         }
         if has_updates {
@@ -268,6 +273,7 @@ impl Pluggable {
         self.former.store(cx.me, &mut entries);
         let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
         let delay = STORE_DELAY_PER_ENTRY.saturating_mul(count);
+        // `flush` already waits for `news_interval`, so only a longer delay needs its own timer.
         if delay > self.config.news_interval && !cx.me.stopping {
             cx.set_timer(Timer::Store, delay);
         }
@@ -316,13 +322,13 @@ impl Pluggable {
 
     /// Handles a peer's refusal of this node's current incarnation.
     fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let stay = MembershipStatus {
+        let status = MembershipStatus {
             has_ended: self.left,
             has_members: self.strategy.members().len() > 1,
             stored: self.stored,
             duplicate: self.duplicate,
         };
-        match stay.on_refusal(cx, refusal) {
+        match status.on_refusal(cx, refusal) {
             Some(Reaction::CatchUp(known) | Reaction::SkipOldRemoval(known)) => {
                 self.catch_up(cx, known)
             }
@@ -419,10 +425,12 @@ impl Pluggable {
     /// contact named may be dead or have moved, and it may know others by now.
     fn retry_referred_joins(&mut self, cx: &mut Context<'_>) {
         let me = cx.me.instance.node;
+        // Referred joins are tracked under the local ID.
         let is_waiting = self.joining.is_through(me);
         if is_waiting && self.was_referred {
             self.joining.retry(cx, me);
         }
+        // Alternate the flag, so that a retry happens only in every second round of waiting.
         self.was_referred = is_waiting && !self.was_referred;
     }
 
@@ -439,12 +447,14 @@ impl Pluggable {
 
 impl Manager for Pluggable {
     fn start(&mut self, cx: &mut Context<'_>) {
+        // The incarnation must exceed the one in the snapshot, even if the clock went backward.
         if cx.me.instance.incarnation <= self.stored {
             cx.reincarnate(self.stored);
         }
         self.step(cx, |strategy, cx, out| strategy.start(cx, out));
         self.is_starting = false;
         self.poll_moved_members(cx);
+        // Start at a random offset, so that nodes do not gossip in lockstep.
         let first = self.random.up_to(self.config.gossip_interval);
         cx.set_timer(Timer::Gossip, first);
         self.flush(cx);

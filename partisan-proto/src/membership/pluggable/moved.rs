@@ -31,11 +31,9 @@ impl Pluggable {
         former: NodeId,
         addresses: Arc<[Address]>,
     ) {
-        if self
-            .identity_queries
-            .get(&former)
-            .is_none_or(|(at, _)| cx.now.since(*at) >= MIN_QUERY_INTERVAL)
-        {
+        let last_query = self.identity_queries.get(&former);
+        let is_due = last_query.is_none_or(|(at, _)| cx.now.since(*at) >= MIN_QUERY_INTERVAL);
+        if is_due {
             self.identity_queries.insert(former, (cx.now, addresses.clone()));
             cx.change(Change::Identify { former, addresses });
         }
@@ -64,6 +62,8 @@ impl Pluggable {
             return;
         }
         let has_moved = self.has_moved(cx.now);
+        // If the node is not a member, the strategy may still want to probe it, but it is asked
+        // only if this node has recently moved too.
         let member = self.strategy.member(node).or_else(|| {
             let channels = &cx.config.channels;
             let spec = NodeSpec::new(name.clone(), addresses.to_vec(), channels, Vec::new());
@@ -79,6 +79,7 @@ impl Pluggable {
     /// anymore. A third member may listen there now, and it cannot find this node if this node has
     /// moved too, so this node queries those addresses.
     pub(super) fn check_peer_moved(&mut self, cx: &mut Context<'_>, spec: &NodeSpec) {
+        // This node has reached a peer, so its own previous addresses are no longer needed.
         self.is_dirty |= self.former.forget();
         if self.has_moved(cx.now)
             && let Some(known) = self.strategy.member(spec.id())

@@ -106,12 +106,14 @@ impl HyParView {
 
     /// Handles [`Timer::Optimize`]: evaluates a few passive nodes as cheaper neighbors.
     pub(super) fn optimize(&mut self, cx: &mut Context<'_>) {
+        // Set the timer for the next round.
         self.start_exchanges(cx);
         let Some(count) = self.xbot().map(|xbot| xbot.candidates) else {
             return;
         };
         let ttl = self.bounds().ttl;
         self.exchanges.costs.expire(cx.now, ttl);
+        // Abandon the measurements and queries that the last round left unanswered.
         self.exchanges.measuring.clear();
         self.exchanges.cost_queries.clear();
         self.refresh_neighbor_costs(cx);
@@ -258,11 +260,11 @@ impl HyParView {
         ranked.sort_by_key(|(cost, node)| {
             (core::cmp::Reverse(cost.map_or(u64::MAX, u64::from)), *node)
         });
-        let free = |node: NodeId| {
+        let is_swappable = |node: NodeId| {
             !except.contains(&node)
                 && self.peers.get(node).is_some_and(|peer| !self.is_reserved(peer))
         };
-        let mut biased = ranked.into_iter().skip(protected);
-        biased.find(|(cost, node)| cost.is_some() && free(*node)).map(|(_, node)| node)
+        let mut unprotected = ranked.into_iter().skip(protected);
+        unprotected.find(|(cost, node)| cost.is_some() && is_swappable(*node)).map(|(_, node)| node)
     }
 }

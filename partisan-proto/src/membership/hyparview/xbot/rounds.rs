@@ -132,8 +132,11 @@ impl HyParView {
         if !self.is_idle(candidate) {
             return;
         }
-        let full = self.peers.get(candidate).is_some_and(|peer| !self.has_free_slot(&peer.spec));
-        let old = self.most_expensive(cx, &[]).filter(|_| full && self.can_start_exchange(cx));
+        // An exchange is needed only if there is no free slot. It replaces the costliest neighbor.
+        let lacks_slot =
+            self.peers.get(candidate).is_some_and(|peer| !self.has_free_slot(&peer.spec));
+        let old =
+            self.most_expensive(cx, &[]).filter(|_| lacks_slot && self.can_start_exchange(cx));
         let introduction = old.and_then(|old| self.peers.get(old)).map(Peer::introduction);
         let costs = old.and_then(|old| self.cost(cx, old)).zip(self.cost(cx, candidate));
         let gain = costs.filter(|(old, new)| self.would_gain(*old, *new));
@@ -159,10 +162,12 @@ impl HyParView {
     fn on_optimize(&mut self, cx: &mut Context<'_>, initiator: NodeId, optimize: Optimize) {
         let Optimize { round, seen, old, costs } = optimize;
         let old = KnownNode::from(old);
+        // The request is stale if it crossed a `Disconnect`, or names another incarnation.
         let is_current = self
             .peers
             .get(initiator)
             .is_some_and(|peer| peer.sent == seen && peer.instance() == round.initiator);
+        // The old neighbor must be a third node, and not a removed one.
         let is_invalid_request =
             [self.me, initiator].contains(&old.node) || self.report_if_removed(cx, initiator, &old);
         let costs =
@@ -175,6 +180,7 @@ impl HyParView {
             self.answer_initiator(cx, initiator, round, OptimizeReply::AcceptedIntoFreeSlot);
             return self.activate(cx, initiator);
         }
+        // There is no free slot, so ask the most expensive neighbor to act as the fourth node.
         let fourth = self.most_expensive(cx, &[old.node]);
         let Some((fourth, cost)) = fourth.and_then(|node| Some((node, self.cost(cx, node)?)))
         else {
@@ -213,13 +219,16 @@ impl HyParView {
     fn on_replace(&mut self, cx: &mut Context<'_>, candidate: NodeId, replace: Replace) {
         let Replace { round, old, costs } = replace;
         let old = KnownNode::from(old);
-        let own = [self.me, candidate];
-        let is_invalid_request = own.contains(&old.node)
-            || own.contains(&round.initiator.node)
+        // The four roles must be four different nodes, and the old neighbor not a removed one.
+        let link_ends = [self.me, candidate];
+        let is_invalid_request = link_ends.contains(&old.node)
+            || link_ends.contains(&round.initiator.node)
             || round.initiator.node == old.node
             || self.report_if_removed(cx, candidate, &old);
-        let free = matches!(self.peers.state(old.node), None | Some(State::Idle | State::Draining));
-        let costs = costs.filter(|_| free && !is_invalid_request && self.can_start_exchange(cx));
+        let is_old_available =
+            matches!(self.peers.state(old.node), None | Some(State::Idle | State::Draining));
+        let costs = costs
+            .filter(|_| is_old_available && !is_invalid_request && self.can_start_exchange(cx));
         let costs = costs.filter(|_| {
             let active = |peer: &Peer| peer.state == State::Active && !self.is_reserved(peer);
             self.peers.get(candidate).is_some_and(active)
@@ -227,8 +236,9 @@ impl HyParView {
         let Some(costs) = costs else {
             return send(cx, candidate, HyParViewMessage::NotReplaced { round });
         };
-        let known = self.cost(cx, old.node).is_some();
-        if known && !self.is_saving_sufficient(cx, candidate, old.node, costs) {
+        // A cached cost allows a rejection without dialing the old neighbor.
+        let is_cost_known = self.cost(cx, old.node).is_some();
+        if is_cost_known && !self.is_saving_sufficient(cx, candidate, old.node, costs) {
             return send(cx, candidate, HyParViewMessage::NotReplaced { round });
         }
         let target = old.clone();
@@ -245,17 +255,17 @@ impl HyParView {
         old: NodeId,
         (costs, reported_cost): (Costs, u32),
     ) -> bool {
-        let own = self.cost(cx, candidate);
+        let current = self.cost(cx, candidate);
         let new = self.cost(cx, old);
         let Some(new) = new else {
             return false;
         };
         match self.config.xbot.as_ref().map(|xbot| xbot.criterion) {
             Some(Criterion::Each) => {
-                own.is_some_and(|own| self.is_worth_exchange(own.into(), new.into()))
+                current.is_some_and(|current| self.is_worth_exchange(current.into(), new.into()))
             }
             Some(Criterion::Sum) => {
-                let before = u64::from(costs.old) + u64::from(own.unwrap_or(reported_cost));
+                let before = u64::from(costs.old) + u64::from(current.unwrap_or(reported_cost));
                 self.is_worth_exchange(before, u64::from(costs.new) + u64::from(new))
             }
             None => false,
@@ -288,6 +298,7 @@ impl HyParView {
                 round,
                 role: Role::Fourth { candidate, old, costs, switch_sent: false },
             }) if old.node == node => (*candidate, *round, *costs),
+            // No exchange is waiting for this node anymore, so close an unused session.
             _ if is_idle => return self.drain(cx, node),
             _ => return,
         };
@@ -301,6 +312,7 @@ impl HyParView {
         peer.state = State::Requested(Purpose::Exchange);
         let switch = Switch { round, seen: peer.seen, candidate: introduction };
         send(cx, node, HyParViewMessage::Switch(switch.into()));
+        // The exchange's timeout replaces the per-peer timeout.
         cx.timers.cancel(Timer::Peer(node));
         if let Some(Exchange { role: Role::Fourth { switch_sent, .. }, .. }) =
             &mut self.exchanges.current
@@ -313,12 +325,14 @@ impl HyParView {
     fn on_switch(&mut self, cx: &mut Context<'_>, fourth: NodeId, switch: Switch) {
         let Switch { round, seen, .. } = switch;
         let initiator = round.initiator.node;
-        let own = self.peers.get(initiator);
+        let initiator_peer = self.peers.get(initiator);
         let requester = self.peers.get(fourth);
+        // Accept only if the request crossed no `Disconnect`, and the initiator is still a neighbor
+        // outside the reserved slots.
         let accepted = self.can_start_exchange(cx)
             && self.is_idle(fourth)
             && requester.is_some_and(|peer| peer.sent == seen)
-            && own.is_some_and(|peer| {
+            && initiator_peer.is_some_and(|peer| {
                 let active = peer.state == State::Active && !self.is_reserved(peer);
                 active && peer.instance() == round.initiator
             });
@@ -428,9 +442,11 @@ impl HyParView {
         if !self.on_verdict(cx, node, verdict, Purpose::Candidate) {
             return;
         }
+        // The old neighbor is already gone, so the candidate takes its free slot.
         if !self.peers.is_active(old) {
             return self.activate(cx, node);
         }
+        // Without a fourth node, the old neighbor knows nothing of the exchange yet.
         if verdict.had_room {
             self.send_disconnect(cx, old, DisconnectReason::Evicted, Vec::new());
         }
@@ -452,6 +468,7 @@ impl HyParView {
         match role {
             Role::Initiator { old, candidate, phase } => {
                 self.withdraw_from(cx, candidate);
+                // The old neighbor has already dropped this node, so end the link here too.
                 if phase == Phase::Released && self.peers.is_active(old) {
                     self.deactivate(cx, old);
                     cx.set_timer(Timer::Peer(old), self.config.draining.saturating_mul(2));
@@ -495,6 +512,7 @@ impl HyParView {
             return;
         };
         let must_abort = match &mut exchange.role {
+            // The old neighbor has already switched. Hold its slot for the candidate.
             Role::Initiator { old, phase: phase @ Phase::Released, .. } if *old == node => {
                 *phase = Phase::Vacant;
                 false

@@ -136,11 +136,11 @@ impl Downtime {
         let overdue = |(since, node): &&(Instant, NodeId)| {
             let joined = self.members.get(node).and_then(|status| status.joined);
             let uptime = joined.map(|joined| since.since(joined));
-            let short_timeout =
+            // A short-lived member is forgotten sooner than `forget_after`.
+            let scaled_uptime =
                 uptime.map(|span| span.saturating_mul(UPTIME_FACTOR).max(MIN_DOWNTIME));
-            now.since(*since)
-                >= short_timeout
-                    .map_or(forget_after, |short_timeout| short_timeout.min(forget_after))
+            let timeout = scaled_uptime.map_or(forget_after, |scaled| scaled.min(forget_after));
+            now.since(*since) >= timeout
         };
         self.down.iter().filter(overdue).map(|(_, node)| *node).collect()
     }

@@ -63,10 +63,12 @@ impl Full {
                     self.send_summary(cx, from);
                 }
             }
+            // This is the first digest of a peer that dialed.
             Some(session) if !session.is_initial_sync_done => {
                 self.on_first_digest(cx, from, digest);
                 self.complete_sync(out, from);
             }
+            // This is the digest of a periodic gossip round.
             Some(_) if !equal => self.send_summary(cx, from),
             Some(_) => {}
         }
@@ -79,7 +81,7 @@ impl Full {
             self.send_digest(cx, from);
         } else if Some(digest) == self.set.digest_of(from) {
             // The peer knows no node but itself, so there is nothing to compare.
-            let all = self.summary(FIRST, LAST).map(|own| own.node);
+            let all = self.summary(FIRST, LAST).map(|local| local.node);
             let others: Vec<_> = all.filter(|node| *node != from).collect();
             self.send_entries(cx, from, &others);
             self.send_digest(cx, from);
@@ -92,7 +94,7 @@ impl Full {
 
     /// The summary of the nodes from `first` to `last`, without unconfirmed members.
     fn summary(&self, first: NodeId, last: NodeId) -> impl Iterator<Item = SummaryEntry> {
-        self.set.summary(first, last).filter(|own| self.can_gossip(own.node))
+        self.set.summary(first, last).filter(|local| self.can_gossip(local.node))
     }
 
     /// Sends a summary of the whole set, in chunks whose ranges cover all node IDs without a gap.
@@ -102,9 +104,10 @@ impl Full {
         for entry in self.summary(FIRST, LAST) {
             let node = entry.node;
             if let Err(entry) = entries.push(entry) {
-                let full = mem::take(&mut entries);
+                // The chunk is at capacity. Its range ends before `node`, which starts the next.
+                let chunk = mem::take(&mut entries);
                 let last = NodeId::from_u64(node.as_u64().saturating_sub(1));
-                send_summary_chunk(cx, peer, first, last, full);
+                send_summary_chunk(cx, peer, first, last, chunk);
                 first = node;
                 entries = Bounded::from_first([entry]);
             }
@@ -123,6 +126,7 @@ impl Full {
         let last = theirs.last;
         let ascending = theirs.entries.windows(2).all(|two| two[0].node < two[1].node);
         let within = |entry: &SummaryEntry| (first..=last).contains(&entry.node);
+        // Ignore a malformed summary. `compare` relies on the order for its binary search.
         if first > last || !ascending || !theirs.entries.iter().all(within) {
             return;
         }
@@ -157,30 +161,34 @@ impl Full {
                 found.forgotten.push(entry.node);
                 continue;
             }
+            // Prefer the peer's entry to an unconfirmed one, even with an earlier incarnation.
             if self.has_later_unconfirmed(entry.node, entry.present) {
                 found.wanted.push(entry.node);
                 continue;
             }
             self.downtime.confirm(entry.node);
-            let own = self.set.summary_of(entry.node).unwrap_or(SummaryEntry {
+            // An unknown node compares as an empty entry.
+            let local = self.set.summary_of(entry.node).unwrap_or(SummaryEntry {
                 node: entry.node,
                 hash: 0,
                 removed: Incarnation::NONE,
                 present: Incarnation::NONE,
             });
             let is_unknown = self.set.presence(entry.node).is_none();
-            let refused = is_unknown && self.is_full() && entry.present > own.removed;
-            if has_more(entry, &own) && !refused {
+            // Do not request a new member that the set has no capacity for.
+            let refused = is_unknown && self.is_full() && entry.present > local.removed;
+            if has_more(entry, &local) && !refused {
                 found.wanted.push(entry.node);
             }
-            if has_more(&own, entry) {
+            if has_more(&local, entry) {
                 found.newer.push(entry.node);
             }
         }
+        // The peer also lacks every local entry that its summary omits.
         let is_listed =
             |node: &NodeId| theirs.entries.binary_search_by_key(node, |e| e.node).is_ok();
-        let own = self.set.summary(theirs.first, theirs.last);
-        let omitted = own.map(|own| own.node).filter(|node| !is_listed(node));
+        let local = self.set.summary(theirs.first, theirs.last);
+        let omitted = local.map(|local| local.node).filter(|node| !is_listed(node));
         let (newer, unconfirmed): (Vec<_>, Vec<_>) =
             omitted.partition(|node| self.can_gossip(*node));
         found.newer.extend(newer);
@@ -270,10 +278,11 @@ fn has_more(one: &SummaryEntry, other: &SummaryEntry) -> bool {
     if one.hash == other.hash {
         return false;
     }
-    let present = one.present > other.present && one.present > other.removed;
-    let same = one.present == other.present && one.removed == other.removed;
-    let removed = one.removed > other.removed && !Bug::RemovalMissesAbsentMembers.is_planted();
-    removed || present || same
+    let has_later_presence = one.present > other.present && one.present > other.removed;
+    let is_tie = one.present == other.present && one.removed == other.removed;
+    let has_later_removal =
+        one.removed > other.removed && !Bug::RemovalMissesAbsentMembers.is_planted();
+    has_later_removal || has_later_presence || is_tie
 }
 
 /// Splits entries into deltas that fit a control frame.

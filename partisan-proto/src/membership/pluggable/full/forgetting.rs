@@ -36,9 +36,10 @@ impl Full {
         entry: &Entry,
     ) -> Result<Merged, Rejected> {
         let node = entry.node;
-        let known = self.forgotten.get(node).map_or(Incarnation::NONE, |known| known.removed);
-        if known != Incarnation::NONE {
-            let removed = Entry { removed: known, ..empty_entry(node) };
+        // Restore the tombstone of a forgotten member first, so that it applies to `entry`.
+        let tombstone = self.forgotten.get(node).map_or(Incarnation::NONE, |known| known.removed);
+        if tombstone != Incarnation::NONE {
+            let removed = Entry { removed: tombstone, ..empty_entry(node) };
             self.set.merge(&removed, cx.now)?;
         }
         let removed_upto = self.set.removed(node).max(entry.removed);
@@ -72,6 +73,7 @@ impl Full {
         };
         self.downtime.remove(node);
         self.updates.forget(node);
+        // A follower does not dial forgotten members, so it does not record them.
         if !self.is_follower {
             self.forgotten.add(entry, cx.now, self.max_removals);
         }
@@ -81,6 +83,7 @@ impl Full {
 
     /// Forgets members that have been down for too long, and dials a forgotten one.
     pub(super) fn forget_dead(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
+        // A follower is not connected to all members, so it cannot tell which ones are down.
         if self.is_follower {
             return;
         }
@@ -172,6 +175,7 @@ impl Full {
     pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, reported: &Entry) {
         let node = reported.node;
         let removed = self.set.removed(reported.node);
+        // Only a presence that the local tombstone does not cover counts.
         let Some(presence) =
             reported.presence.as_ref().filter(|reported| reported.joined > removed)
         else {
@@ -187,6 +191,7 @@ impl Full {
         if !self.is_follower && cx.routes.peer(node).is_none() {
             out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         }
+        // `forget_member` also dropped the tombstone, so put it back.
         if removed != Incarnation::NONE {
             // The merge cannot fail for lack of capacity, because the member was just removed.
             let _ = self.set.merge(&Entry { removed, ..empty_entry(node) }, cx.now);
@@ -225,6 +230,7 @@ impl Full {
     /// Restores the entries of other nodes from the snapshot.
     pub(super) fn restore(&mut self, cx: &Context<'_>, out: &mut Outcomes) {
         let saved = mem::take(&mut self.saved);
+        // An empty entry marks its node as forgotten: see `saved_forgotten`.
         let forgotten = saved.iter().filter(|entry| is_empty_entry(entry)).map(|entry| entry.node);
         let mut forgotten: Vec<NodeId> = forgotten.collect();
         forgotten.sort_unstable();

@@ -191,6 +191,7 @@ impl Full {
             self.on_unknown(cx, out, entry.node);
             return false;
         }
+        // A secondhand report with nothing new does not restore a forgotten member.
         if from != entry.node && self.forgotten.covers(entry) {
             self.forgotten.on_reported(entry);
             self.on_forgotten(cx, from, &[entry.node]);
@@ -199,12 +200,14 @@ impl Full {
         self.drop_outdated(cx, out, entry);
         let merged = match self.merge(cx, out, entry) {
             Ok(merged) => merged,
+            // There is no capacity for the sender itself, so close its session.
             Err(Rejected::Full) if from == entry.node => {
                 let node = entry.node;
                 let reason = CloseReason::NotWanted;
                 out.push(Outcome::Release { node, reason });
                 return false;
             }
+            // The set has counted the rejection.
             Err(_) => return false,
         };
         self.downtime.confirm(entry.node);
@@ -227,6 +230,7 @@ impl Full {
 
     /// Handles a peer's entry for this node itself. Returns whether that entry is stale.
     fn on_own_entry(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, entry: &Entry) -> bool {
+        // The removal covers the current membership period, so this node has been removed.
         if entry.removed >= self.joined {
             let upto = entry.removed;
             out.push(Outcome::Removed { upto });
@@ -235,19 +239,21 @@ impl Full {
         if !is_sound(entry) {
             return false;
         }
-        if let (Some(theirs), Some(own)) = (&entry.presence, self.set.presence(self.me)) {
-            let newer = theirs.incarnation > own.incarnation;
-            let other = theirs.incarnation == own.incarnation && theirs != own;
-            if theirs.spec.name() != own.spec.name() {
+        if let (Some(theirs), Some(local)) = (&entry.presence, self.set.presence(self.me)) {
+            let is_newer = theirs.incarnation > local.incarnation;
+            let is_conflicting = theirs.incarnation == local.incarnation && theirs != local;
+            // A different name with the same ID is a hash collision, not a duplicate of this node.
+            if theirs.spec.name() != local.spec.name() {
                 return false;
             }
-            if newer || other {
+            if is_newer || is_conflicting {
                 let spec = theirs.spec.clone();
                 out.push(Outcome::DuplicateName { spec });
                 out.push(Outcome::Outdated { known: theirs.incarnation });
                 return false;
             }
         }
+        // Merge only the tombstone, because this node is the authority on its own presence.
         let removed = Entry { presence: None, ..entry.clone() };
         match self.set.merge(&removed, cx.now) {
             Ok(merged) => {
@@ -324,12 +330,13 @@ impl Full {
 impl Strategy for Full {
     fn start(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         self.update_clock(cx);
-        let own = self.saved.iter().filter(|entry| entry.node == self.me);
-        let removed = own.map(|entry| entry.removed).max().unwrap_or_default();
+        let local_entries = self.saved.iter().filter(|entry| entry.node == self.me);
+        let removed = local_entries.map(|entry| entry.removed).max().unwrap_or_default();
         let resumes_membership = self.joined > removed && self.joined != Incarnation::NONE;
         if !resumes_membership {
             self.joined = cx.me.instance.incarnation;
         }
+        // Drop a tombstone that would cover the current membership period.
         let removed = match removed < self.joined {
             true => removed,
             false => Incarnation::NONE,
@@ -524,14 +531,14 @@ impl Strategy for Full {
     }
 
     fn saved(&self) -> Saved {
-        let own = self.set.removed(self.me);
-        let own = (own != Incarnation::NONE).then_some(Entry {
+        let removed = self.set.removed(self.me);
+        let local_tombstone = (removed != Incarnation::NONE).then_some(Entry {
             node: self.me,
-            removed: own,
+            removed,
             presence: None,
         });
         let others = self.set.entries().filter(|entry| entry.node != self.me);
-        let entries = own.into_iter().chain(others).chain(self.saved_forgotten());
+        let entries = local_tombstone.into_iter().chain(others).chain(self.saved_forgotten());
         Saved { joined: self.joined, entries: entries.collect() }
     }
 

@@ -75,6 +75,7 @@ impl Full {
         let mut peers = without_sole_source(peers, &some);
         self.random.shuffle_front(&mut peers, self.fanout);
         for peer in peers.into_iter().take(self.fanout) {
+            // Skip the updates that came from this peer or are about it.
             let fresh = some.iter().filter(|(node, from)| **from != peer && **node != peer);
             let nodes: Vec<_> = fresh.map(|(node, _)| *node).collect();
             self.send_entries(cx, peer, &nodes);

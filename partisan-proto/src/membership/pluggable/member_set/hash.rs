@@ -24,6 +24,7 @@ fn hash_spec(spec: &NodeSpec, hasher: &mut StableHasher) {
     hash_text(spec.name().as_str(), hasher);
     hasher.write_usize(spec.addresses().len());
     for address in spec.addresses() {
+        // A tag byte tells the kinds of host apart: 4 for IPv4, 6 for IPv6, and 0 for a name.
         match &address.host {
             Host::Ip(IpAddr::V4(ip)) => {
                 hasher.write(&[4]);

@@ -144,6 +144,7 @@ impl MemberSet {
         let merged_removed = if overwrites { entry.removed } else { removed.max(entry.removed) };
         let newest = newest(present, entry.presence.as_ref());
         let merged_presence = newest.filter(|presence| presence.joined > merged_removed);
+        // The sender is behind if its own view of the node differs from the merged result.
         let uncovered = |presence: &&Presence| presence.joined > entry.removed;
         let theirs = entry.presence.as_ref().filter(uncovered);
         let behind = entry.removed != merged_removed || theirs != merged_presence;
@@ -187,6 +188,7 @@ impl MemberSet {
             self.forget(node);
         }
         let spread = self.limits.spread;
+        // Hashes are combined by XOR, so a second XOR takes an old tombstone out of the digest.
         for (learned, node) in &self.removals {
             if !aged(*learned, spread) {
                 break;

@@ -90,16 +90,17 @@ impl Scamp {
         out.push(Outcome::Changed);
         self.lost_nodes.forget(node);
         let session = self.sessions.get(&node).map(|session| session.instance.incarnation);
-        let ended = session.is_some_and(|incarnation| incarnation <= upto);
-        if ended {
+        let is_session_removed = session.is_some_and(|incarnation| incarnation <= upto);
+        if is_session_removed {
             self.sessions.remove(&node);
         }
         let is_in_view = self.view.get(&node).is_some_and(|entry| entry.incarnation <= upto);
-        if is_in_view && (ended || session.is_none()) {
+        if is_in_view && (is_session_removed || session.is_none()) {
             self.view.remove(&node);
             out.push(Outcome::Left { node });
             out.push(Outcome::Release { node, reason });
-        } else if ended {
+        } else if is_session_removed {
+            // The node was connected, but the view has no removed incarnation of it.
             cx.neighbor_down(node);
             out.push(Outcome::Release { node, reason });
         }
@@ -117,7 +118,9 @@ impl Scamp {
         upto: Incarnation,
     ) {
         if node == self.node() {
+            // Ignore a removal that predates the current membership period.
             if upto >= self.joined {
+                // In version 2, the nodes that have this one in their views get replacements.
                 if self.version == Version::V2 {
                     self.send_leave(cx);
                 }

@@ -138,6 +138,7 @@ impl Scamp {
             counters: MembershipCounters::default(),
         };
         for Entry { node: other, removed, presence } in saved.entries {
+            // The entry for the local node holds its own tombstone.
             if other == node {
                 scamp.ended = scamp.ended.max(removed);
                 continue;
@@ -197,7 +198,7 @@ impl Scamp {
             self.counters.malformed += 1;
             return false;
         }
-        let full = self.view.len() >= self.config.max_view;
+        let is_view_full = self.view.len() >= self.config.max_view;
         let is_new = match self.view.get_mut(&id) {
             Some(entry) if *entry.spec.name() != *spec.name() => {
                 self.counters.collisions += 1;
@@ -210,7 +211,7 @@ impl Scamp {
                 entry.last_seen = cx.now;
                 false
             }
-            None if full => {
+            None if is_view_full => {
                 self.counters.refused += 1;
                 return false;
             }
@@ -272,9 +273,11 @@ impl Scamp {
 impl Strategy for Scamp {
     fn start(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         self.me.incarnation = cx.me.instance.incarnation;
+        // Begin a new membership period, unless the snapshot has one that has not ended.
         if self.joined <= self.ended || self.joined == Incarnation::NONE {
             self.joined = cx.me.instance.incarnation;
         }
+        // The local tombstone must not cover the current period.
         self.ended = self.ended.min(Incarnation(self.joined.0.saturating_sub(1)));
         self.last_heartbeat = cx.now;
         self.last_subscribed = cx.now;
@@ -299,6 +302,7 @@ impl Strategy for Scamp {
             return Err(Refusal::Removed(removed));
         }
         match self.view.get(&node) {
+            // The dialer missed this node's leave or removal, and would pull it back in.
             None if known.is_some_and(|known| known <= self.ended) => {
                 Err(Refusal::NotMember(self.ended))
             }
@@ -416,6 +420,7 @@ impl Strategy for Scamp {
         let ControlMessage::Scamp(message) = message else {
             return Err(Box::new(message));
         };
+        // A removed peer has no session here, although its messages may still arrive.
         if !self.sessions.contains_key(&from.node) {
             return Ok(());
         }
@@ -457,6 +462,7 @@ impl Strategy for Scamp {
         self.lost_nodes = LostNodes::default();
         self.me.incarnation = cx.me.instance.incarnation;
         self.joined = cx.me.instance.incarnation;
+        // The local tombstone must not cover the new membership period.
         self.ended = removed.min(Incarnation(self.joined.0.saturating_sub(1)));
         self.last_heartbeat = cx.now;
         self.last_subscribed = cx.now;
@@ -517,7 +523,7 @@ impl Strategy for Scamp {
     }
 
     fn saved(&self) -> Saved {
-        let own = (self.ended != Incarnation::NONE).then_some(Entry {
+        let local_tombstone = (self.ended != Incarnation::NONE).then_some(Entry {
             node: self.node(),
             removed: self.ended,
             presence: None,
@@ -533,7 +539,7 @@ impl Strategy for Scamp {
         });
         let removed =
             self.removals.iter().map(|(node, removed)| Entry { node, removed, presence: None });
-        let entries = own.into_iter().chain(view).chain(removed).collect();
+        let entries = local_tombstone.into_iter().chain(view).chain(removed).collect();
         Saved { joined: self.joined, entries }
     }
 

@@ -67,11 +67,13 @@ impl Scamp {
         let isolation_timeout = self.period.saturating_mul(self.config.window);
         let isolated = cx.now.since(self.last_heartbeat) >= isolation_timeout;
         let lease = self.config.lease;
+        // Renew now if the lease would expire before the next period. Zero means no lease.
         let expiring =
             !lease.is_zero() && cx.now.since(self.last_subscribed) + self.period >= lease;
         if isolated || expiring {
             // Restart the isolation timeout, so that a failed attempt is retried after that long.
             self.last_heartbeat = cx.now;
+            // Resubscribe through a node of the view or, if none is connected, through any peer.
             let others: Vec<NodeId> = match reachable.is_empty() {
                 true => self.sessions.keys().copied().collect(),
                 false => reachable,
@@ -129,6 +131,7 @@ impl Scamp {
         let Some((node, lost)) = self.lost_nodes.0.iter_mut().nth(index) else {
             return;
         };
+        // A node that has used up its attempts is dialed only occasionally.
         if lost.dial_attempts >= MAX_DIAL_ATTEMPTS && !late {
             return;
         }

@@ -52,6 +52,7 @@ impl Scamp {
         }
         let mut others = self.reachable();
         others.retain(|other| *other != subscriber);
+        // Forward the subscription while its walk has hops left. The last node distributes it.
         let hops = hops.min(self.config.indirection);
         if let Some(hops) = hops.checked_sub(1)
             && !others.is_empty()
@@ -59,10 +60,12 @@ impl Scamp {
             let next = others[self.random.below(others.len())];
             return Self::send(cx, next, ScampMessage::Subscribe { node, hops, renewed });
         }
+        // There is no other node to send a copy to, so keep the subscription here.
         if others.is_empty() {
             self.add_to_view(cx, out, &node);
             return;
         }
+        // A renewal gets no extra copies, because the cluster has not grown.
         let copies = if renewed { 0 } else { self.config.copies };
         let extra: Vec<NodeId> =
             (0..copies).map(|_| others[self.random.below(others.len())]).collect();
@@ -89,7 +92,7 @@ impl Scamp {
             return;
         }
         let subscriber = node.spec.id();
-        let own = subscriber == self.node();
+        let is_local = subscriber == self.node();
         let known = self.view.get(&subscriber).map(|entry| entry.incarnation);
         if known.is_some_and(|known| known < node.incarnation) {
             // The later incarnation replaces the earlier one.
@@ -99,7 +102,7 @@ impl Scamp {
         let is_reachable =
             !node.spec.addresses().is_empty() || self.sessions.contains_key(&subscriber);
         let has_free_slot = known.is_none() && self.view.len() < self.config.max_view;
-        let can_keep = !own && is_reachable && has_free_slot;
+        let can_keep = !is_local && is_reachable && has_free_slot;
         let probability = 1.0 / (1.0 + self.view.len() as f64);
         let forced = hops >= self.config.hop_limit;
         if can_keep && (forced || self.random.chance(probability)) {
