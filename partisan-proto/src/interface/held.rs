@@ -125,18 +125,19 @@ impl<W: Default> HeldSenders<W> {
     }
 
     fn update(&mut self, held: &HeldReceivers) {
-        let known = core::mem::replace(&mut self.known, held.clone());
-        let before = known.as_slice();
-        let mut now = held.as_slice();
-        if self.waiting.is_empty() || core::ptr::eq(before, now) {
+        let previous = core::mem::replace(&mut self.known, held.clone());
+        let before = previous.as_slice();
+        let mut current = held.as_slice();
+        if self.waiting.is_empty() || core::ptr::eq(before, current) {
             return;
         }
+        // Both lists are sorted. Resume the receivers that were paused before and no longer are.
         for receiver in before {
-            while now.first().is_some_and(|first| first < receiver) {
-                now = &now[1..];
+            while current.first().is_some_and(|first| first < receiver) {
+                current = &current[1..];
             }
-            match now.split_first() {
-                Some((first, rest)) if first == receiver => now = rest,
+            match current.split_first() {
+                Some((first, rest)) if first == receiver => current = rest,
                 _ => self.resumed.extend(self.waiting.remove(receiver)),
             }
         }

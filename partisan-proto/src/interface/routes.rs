@@ -521,6 +521,7 @@ impl Routes {
         };
         if let Some(slot) = Arc::make_mut(routes).channels.lane_mut(channel, lane) {
             *slot = connection;
+            // Remember that all lanes have been open once, even if one closes later.
             *was_full = *was_full || routes.is_full();
             self.version += 1;
         }

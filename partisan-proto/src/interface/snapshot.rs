@@ -60,13 +60,13 @@ impl Snapshot {
         if magic != MAGIC {
             return Err(SnapshotError::NotASnapshot);
         }
-        let (version, stored) = header.split_at(2);
+        let (version, stored_checksum) = header.split_at(2);
         let found = u16::from_be_bytes([version[0], version[1]]);
         if found != VERSION {
             let known = VERSION;
             return Err(SnapshotError::Version { found, known });
         }
-        if stored != checksum(found, content) {
+        if stored_checksum != checksum(found, content) {
             return Err(SnapshotError::Checksum);
         }
         let snapshot = read_flat(content).ok().filter(Self::is_consistent);

@@ -162,20 +162,22 @@ impl Timers {
     /// Sets `timer` to `at`. If the timer is already active, it moves. A timer at
     /// [`Instant::FAR_FUTURE`] never fires.
     pub fn set(&mut self, timer: Timer, at: Instant) {
+        // A timer that has just fired is not in the queue, so it needs no search.
         if self.fired == Some(timer) {
             self.fired = None;
         } else if let Some(position) = self.position(timer) {
             // Fast path: some timers are reset for every message, almost always to the same
             // deadline.
-            let is_last_then = self.queue.get(position + 1).is_none_or(|(next, _)| *next > at);
-            if self.queue[position].0 == at && is_last_then {
+            let is_last_at_deadline =
+                self.queue.get(position + 1).is_none_or(|(next, _)| *next > at);
+            if self.queue[position].0 == at && is_last_at_deadline {
                 return;
             }
             self.queue.remove(position);
         }
         // Insert the timer after those with the same deadline. Most timers go to the end.
-        let last = self.queue.back().is_none_or(|(due, _)| *due <= at);
-        let position = match last {
+        let goes_last = self.queue.back().is_none_or(|(due, _)| *due <= at);
+        let position = match goes_last {
             true => self.queue.len(),
             false => self.queue.partition_point(|(due, _)| *due <= at),
         };
@@ -203,13 +205,14 @@ impl Timers {
             let kind = mem::discriminant(&timer);
             let is_match = |(_, other): &_| mem::discriminant(other) == kind && *other == timer;
             let (front, back) = self.queue.as_slices();
-            let behind = || back.iter().position(is_match).map(|position| front.len() + position);
-            return front.iter().position(is_match).or_else(behind);
+            let search_back =
+                || back.iter().position(is_match).map(|position| front.len() + position);
+            return front.iter().position(is_match).or_else(search_back);
         };
         let at = *index.get(&timer)?;
         let first = self.queue.partition_point(|(due, _)| *due < at);
-        let of_deadline = self.queue.range(first..).position(|(_, other)| *other == timer);
-        of_deadline.map(|position| first + position)
+        let offset = self.queue.range(first..).position(|(_, other)| *other == timer);
+        offset.map(|position| first + position)
     }
 
     /// Updates the index after a timer has left the queue, and returns unused memory.
@@ -221,9 +224,9 @@ impl Timers {
                 self.index = None;
             }
         }
-        let few = self.index.is_none();
-        let room = self.queue.capacity() - self.queue.len();
-        if few && room > 2 * GROWTH {
+        let is_small = self.index.is_none();
+        let spare_capacity = self.queue.capacity() - self.queue.len();
+        if is_small && spare_capacity > 2 * GROWTH {
             self.queue.shrink_to(self.queue.len() + GROWTH);
         }
     }

@@ -172,6 +172,7 @@ impl Fate {
         let Self::Passes { rewritten, mut delay, copies } = self else {
             return None;
         };
+        // Counts the verdicts that a limit prevents from being applied.
         let mut refused = 0;
         match rewritten.map(|payload| rewrite(frame.clone(), payload)) {
             Some(rewritten) if rewritten.payload_frame_len() > max_frame => refused += 1,
@@ -278,8 +279,9 @@ pub fn rewrite(frame: Frame, payload: Bytes) -> Frame {
         Frame::Relayed { header, .. } if !header.cargo.acknowledges() => {
             Frame::Relayed { header, payload }
         }
-        Frame::Request { header, payload: before } => {
-            let payload = match header.split_trace(&before) {
+        Frame::Request { header, payload: old_payload } => {
+            // Keep the trace context that follows the old payload.
+            let payload = match header.split_trace(&old_payload) {
                 (_, []) => payload,
                 (_, trace) => [&payload[..], trace].concat().into(),
             };

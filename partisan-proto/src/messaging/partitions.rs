@@ -130,13 +130,13 @@ impl Partitions {
     }
 
     fn on_inject(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
-        let full = self.active.len() >= cx.config.partitions.max_active;
+        let is_at_capacity = self.active.len() >= cx.config.partitions.max_active;
         match self.active.get_mut(&id) {
             // The copy on a longer path arrived first. This one has more hops left, so forward it
             // too.
             Some(active) if active.ttl < ttl => active.ttl = ttl,
             Some(_) => return,
-            None if full => {
+            None if is_at_capacity => {
                 self.refused += 1;
                 return;
             }
@@ -154,13 +154,13 @@ impl Partitions {
     }
 
     fn on_resolve(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
-        let known = self.resolved.has_seen(number(id));
+        let was_resolved = self.resolved.has_seen(number(id));
         let bounds = Bounds { nodes: cx.config.partitions.max_resolved, window: WINDOW };
         self.resolved.record(cx.now, number(id), cx.me.instance.node, bounds);
         if self.active.remove(&id).is_some() {
             self.publish(cx);
             cx.notify(Notification::PartitionResolved { id });
-        } else if known && from.is_some() {
+        } else if was_resolved && from.is_some() {
             // Stop only duplicates from peers. A repeated local command is flooded again, to reach
             // the nodes that missed the first one.
             return;

@@ -55,8 +55,11 @@ impl Routes {
         let Some(gates) = &self.gates else { return false };
         let awaits = match (gates.nodes.get(node), self.peers.get(node)) {
             (Some(gate), _) => !matches!(gate, Gate::Failed(_)),
+            // The node is unknown, so only a session on demand can reach it.
             (None, None) => true,
+            // A full mesh connects to all of its members anyway.
             (None, Some(Route::Awaited | Route::Lost)) => !gates.is_full_mesh,
+            // The session is up, but has not yet had all of its lanes open.
             (None, Some(Route::Up { features, was_full, .. })) => {
                 !was_full && u64::from(*features) & FEATURE_ON_DEMAND != 0
             }

@@ -40,14 +40,15 @@ impl Announcements {
 
     /// Queues a run of `count` messages. If `max` runs are queued, drops the older half first.
     pub(super) fn add(&mut self, next: Announcement, count: usize, max: usize) {
-        if let Some((first, known)) = self.runs[self.older..].last_mut()
+        // Extend the last run if `next` continues it and neither of them has a subject.
+        if let Some((first, run_len)) = self.runs[self.older..].last_mut()
             && first.id.origin == next.id.origin
-            && first.id.sequence.checked_add(*known as u64) == Some(next.id.sequence)
+            && first.id.sequence.checked_add(*run_len as u64) == Some(next.id.sequence)
             && (first.hops, first.own) == (next.hops, next.own)
             && first.subject.is_none()
             && next.subject.is_none()
         {
-            *known += count;
+            *run_len += count;
             return;
         }
         if self.runs.len() >= max {
@@ -84,6 +85,8 @@ impl Announcements {
             let MessageId { origin, sequence } = first.id;
             let last = id_after(first.id, count - 1);
             messages += count as u64;
+            // A long run is sent as a range, a short one as single IHAVEs. In both cases the last
+            // message gets an IHAVE, which the receiver applies to the whole range.
             if count >= MIN_RANGE {
                 ranges.push(Range { origin, first: sequence, last: last.sequence });
             } else {

@@ -229,11 +229,13 @@ impl Backlog {
         if pending.failures >= MIN_ATTEMPTS && pending.is_expired(cx) {
             return self.record_missed(cx.now, pending.message.id.origin);
         }
+        // On the first failure, copy the message so that it does not keep the read buffer alive.
         if pending.failures == 1 {
             let key = detach_from_buffer(&pending.message.key);
             let payload = detach_from_buffer(&pending.message.payload);
             pending.message = Arc::new(BroadcastMessage { key, payload, ..*pending.message });
         }
+        // Exponential backoff. The exponent is capped so that the shift cannot overflow.
         let backoff = (MIN_BACKOFF * (1 << (pending.failures - 1).min(8))).min(MAX_BACKOFF);
         self.retry_bytes += pending.bytes();
         self.retries.insert((cx.now + backoff, pending.serial), pending);

@@ -72,6 +72,7 @@ impl Cache {
             && batch.is_batch()
         {
             let mut cursor = BatchCursor::default();
+            // `{ cursor }` is a copy, so this peeks at the next message without advancing.
             while let Some(next) = batch.read_next(&mut { cursor }) {
                 let rest = Rest { next: &next, last, contents: batch.records(cursor) };
                 cursor = batch.skip(cursor, self.insert_some(rest, via, now, config));
@@ -99,6 +100,7 @@ impl Cache {
     ) -> usize {
         let next = rest.next;
         let appended = self.append(rest, via, now, config);
+        // A message that was not appended starts a new entry, unless it is already cached.
         if appended == 0 && !self.contains(next.id) {
             self.messages += 1;
             self.bytes += size(next);
@@ -117,6 +119,7 @@ impl Cache {
         now: Instant,
         config: &CacheConfig,
     ) -> usize {
+        // Only an entry created at this instant may grow, because its messages expire together.
         let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else { return 0 };
         let is_cached = self.entries.range(next.id..=last).next().is_some();
         let is_continued = |entry: &&mut Entry| {
@@ -166,13 +169,13 @@ impl Cache {
 
     /// Removes and returns this node's own messages up to `last`, the oldest first.
     pub(super) fn take_own(&mut self, last: MessageId) -> Vec<BroadcastMessage> {
-        let own = self.entries.range(MessageId { sequence: 0, ..last }..=last);
-        let ids: Vec<MessageId> = own.map(|(id, _)| *id).collect();
-        let mut taken = Vec::new();
+        let entries = self.entries.range(MessageId { sequence: 0, ..last }..=last);
+        let ids: Vec<MessageId> = entries.map(|(id, _)| *id).collect();
+        let mut removed = Vec::new();
         for id in &ids {
             let Some(entry) = self.remove(*id) else { continue };
             let mut messages = (0..entry.len()).map(|index| entry.get(index)).peekable();
-            taken.extend(core::iter::from_fn(|| messages.next_if(|message| message.id <= last)));
+            removed.extend(core::iter::from_fn(|| messages.next_if(|message| message.id <= last)));
             // The rest of the entry stays cached, at the same position in the eviction order.
             let Some(first) = messages.next() else { continue };
             let mut rest = Entry::new(&first, entry.via);
@@ -183,7 +186,7 @@ impl Cache {
             self.order.iter_mut().filter(|(_, it)| it == id).for_each(|(_, it)| *it = first.id);
         }
         self.order.retain(|(_, id)| ids.binary_search(id).is_err());
-        taken
+        removed
     }
 
     /// The entry that contains a message, and the message's index in it.

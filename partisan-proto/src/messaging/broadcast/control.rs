@@ -88,26 +88,30 @@ impl Engine {
         {
             return message;
         }
-        let subject = (message.id, message.handler);
-        let longest = message.frame_len() + MAX_KEY;
+        let id_and_handler = (message.id, message.handler);
+        let max_frame_len = message.frame_len() + MAX_KEY;
+        let first_hop = 1;
         let mut key = vec![DIRECT];
         let mut reached = vec![];
         for node in cx.routes.nodes() {
             if cx.neighbors.contains(node)
                 && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)
-                && self.lane(cx.routes, node, subject, 1, longest).is_ok()
+                && self.lane(cx.routes, node, id_and_handler, first_hop, max_frame_len).is_ok()
             {
                 reached.push(node);
             } else {
                 key.extend(node.as_u64().to_be_bytes());
             }
         }
+        // One trailing byte marks the message as ephemeral.
         key.extend(is_ephemeral(&message).then_some(0));
+        // The skipped peers do not fit in the key, so fall back to the tree.
         if key.len() > MAX_KEY {
             return message;
         }
         let message = BroadcastMessage { key: key.into(), ..message };
-        let onward = [Arc::new(BroadcastMessage { hops: 1, ..message.clone() })];
+        let onward = [Arc::new(BroadcastMessage { hops: first_hop, ..message.clone() })];
+        // The result of `push` is ignored, because the loop above has checked each lane.
         reached.into_iter().for_each(|node| _ = self.push(cx, node, &onward));
         message
     }

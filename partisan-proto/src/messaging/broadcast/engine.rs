@@ -250,6 +250,8 @@ impl Engine {
         if !self.links.insert(node) {
             return;
         }
+        // Add the link to every tree. Keep the IDs of those in which it is eager and another node
+        // is the root.
         let mut ids = self.tree_ids();
         ids.retain(|id| {
             let flood = *id == TreeId::Shared && !cx.config.broadcast.heartbeats;
@@ -302,6 +304,7 @@ impl Engine {
     }
 
     fn on_neighbor_swapped(&mut self, cx: &mut Context<'_>, gone: NodeId, node: NodeId) {
+        // The new neighbor can inherit a role only if `gone` was a link and `node` is not one yet.
         if !self.links.contains(gone) || self.links.contains(node) {
             self.on_neighbor_down(cx, gone);
             return self.on_neighbor_up(cx, node);
@@ -352,12 +355,12 @@ impl Engine {
         self.recent.clear();
         self.own.clear();
         self.shared = Tree::flood(&self.links);
-        let heartbeats = self.root_state.last_number;
+        let last_heartbeat_number = self.root_state.last_number;
         self.root_state = RootState::default();
         self.sender = Sender::default();
         if cx.me.instance.incarnation == Incarnation::MAX {
             // The incarnation cannot increase any further, so the sequence numbers must continue.
-            self.skip_heartbeats(heartbeats);
+            self.skip_heartbeats(last_heartbeat_number);
         } else {
             self.sequence = 0;
         }
@@ -402,11 +405,11 @@ impl Engine {
             self.report_missed(cx, missed, None);
         }
         self.expire_backlogs(cx);
-        let busy = !self.cache.is_empty() || !self.own.is_empty();
-        if !busy {
+        let is_active = !self.cache.is_empty() || !self.own.is_empty();
+        if !is_active {
             self.recent.clear();
         }
-        if busy || self.seen.may_have_losses() || !self.merges.is_empty() {
+        if is_active || self.seen.may_have_losses() || !self.merges.is_empty() {
             self.schedule_cleanup(cx);
         }
     }

@@ -96,6 +96,7 @@ impl Engine {
         let now = cx.now;
         self.end_exchanges(cx, ExchangeOutcome::TimedOut, |running| running.deadline <= now);
         self.cache.expire(now, &cx.config.broadcast.cache);
+        // Serve the stores round-robin. `None` stands for the message cache.
         let mut stores = alloc::vec![None];
         stores.extend(self.handlers.with_stores().map(|handler| Some(handler.id)));
         for _ in 0..stores.len() {
@@ -127,8 +128,10 @@ impl Engine {
             None => 1,
         };
         let running = self.exchanges.running.iter();
-        let busy_peers: Vec<_> =
-            running.filter(|one| one.handler == handler).map(|one| one.peer).collect();
+        let busy_peers: Vec<_> = running
+            .filter(|exchange| exchange.handler == handler)
+            .map(|exchange| exchange.peer)
+            .collect();
         if busy_peers.len() >= max_running {
             return;
         }
@@ -158,16 +161,16 @@ impl Engine {
         busy_peers: &[NodeId],
     ) -> Option<Instance> {
         let is_eligible = |peer: &Instance| {
-            let linked = handler.is_some() || self.links.contains(peer.node);
-            linked && !busy_peers.contains(&peer.node) && cx.is_connected(peer.node)
+            let is_usable = handler.is_some() || self.links.contains(peer.node);
+            is_usable && !busy_peers.contains(&peer.node) && cx.is_connected(peer.node)
         };
         let mut peers: Vec<_> = cx.neighbors.iter().filter(is_eligible).collect();
         let is_lazy = |peer: &Instance| !self.shared.is_eager(peer.node);
         let optimized = cx.config.broadcast.exchange.selection == ExchangeSelection::Optimized;
         // Sometimes allow eager peers too, because the only remaining link into a part of the
         // cluster is always eager.
-        let any = self.random.below(ANY_NEIGHBOR_EVERY) == 0;
-        if optimized && !any && peers.iter().any(is_lazy) {
+        let allows_eager = self.random.below(ANY_NEIGHBOR_EVERY) == 0;
+        if optimized && !allows_eager && peers.iter().any(is_lazy) {
             peers.retain(is_lazy);
         }
         let index = self.random.below(peers.len());
@@ -204,6 +207,8 @@ impl Engine {
             return;
         }
         let Holdings { answer, ranges } = holdings;
+        // Record the end of every range first, so that losses are detected even if the table of
+        // missing messages fills up below.
         for range in ranges.iter() {
             let last = MessageId { origin: range.origin, sequence: range.last };
             let is_new = false;
@@ -216,11 +221,13 @@ impl Engine {
             }
         }
         self.set_graft_timer(cx);
+        // `answer` asks for this node's list. Without it, this is a reply and ends the exchange.
         if answer {
             self.send_holdings(cx, from);
         } else {
-            let ours = |one: &Running| one.handler.is_none() && one.peer == from;
-            self.end_exchanges(cx, ExchangeOutcome::Done, ours);
+            let is_cache_exchange_with_peer =
+                |running: &Running| running.handler.is_none() && running.peer == from;
+            self.end_exchanges(cx, ExchangeOutcome::Done, is_cache_exchange_with_peer);
         }
     }
 
@@ -232,6 +239,7 @@ impl Engine {
     fn record_range(&mut self, cx: &Context<'_>, from: NodeId, range: Range) -> bool {
         let Range { origin, first, last } = range;
         let run = self.missing.ihave_from(MessageId { origin, sequence: last }, from);
+        // Without an IHAVE the hop count is unknown, so it gets the maximum.
         let (hops, own, promote) =
             run.map_or((u8::MAX, false, false), |run| (run.hops, run.own, run.promote));
         // A range can span all sequence numbers, so examine at most `max_missing` messages.
@@ -297,6 +305,7 @@ impl Engine {
                 ExchangeOutcome::Done => self.counters.exchanges_done += 1,
                 _ => self.counters.exchanges_failed += 1,
             }
+            // Cache exchanges have no handler and are not reported to the application.
             if let Some(handler) = *handler {
                 let exchange = *exchange;
                 let peer = *peer;

@@ -81,8 +81,8 @@ impl Engine {
         if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
             return false;
         }
-        let longest = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
-        let Ok(lane) = self.lane(cx.routes, node, (id, handler), hops, longest) else {
+        let max_frame_len = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
+        let Ok(lane) = self.lane(cx.routes, node, (id, handler), hops, max_frame_len) else {
             self.counters.held_back += message_count(run) as u64;
             return false;
         };
@@ -98,8 +98,10 @@ impl Engine {
         from: NodeId,
         mut messages: &[Arc<BroadcastMessage>],
     ) {
+        // Direct control broadcasts bypass the tree, so they do not make their sender a link.
         let is_link = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
         while let Some(first) = messages.first() {
+            // Group the leading new messages into one run. A batch is always handled by itself.
             let len = match messages.len() > 1 && !first.is_batch() {
                 true => self.count_unknown(cx, first.id, || run_len(messages)).max(1),
                 false => 1,
@@ -160,6 +162,8 @@ impl Engine {
     fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let id = run[0].id;
         let me = cx.me.instance;
+        // This node cannot have sent a message with a later incarnation or an unused sequence
+        // number. Sequence numbers start at 1.
         let forged = id.origin.node == me.node
             && (id.origin.incarnation > me.incarnation
                 || (id.origin == me && id.sequence > self.sequence));
@@ -167,6 +171,7 @@ impl Engine {
             self.counters.forged += 1;
             return;
         }
+        // Acknowledge messages that come straight from their origin, for its flow control.
         if is_link && cx.routes.peer(from).is_some_and(|peer| peer.instance == id.origin) {
             Self::acknowledge(cx, run);
         }
@@ -185,6 +190,7 @@ impl Engine {
         self.counters.received += message_count(run) as u64;
         self.record_activity(cx, last.handler);
         self.seen.record_content_hash(last.id, hash_content(last));
+        // The sender is a next hop to the origin, if the origin is within the relay's hop limit.
         if is_control(last.handler) && last.hops < cx.config.relay.ttl {
             cx.change(Change::HeardOf { id: last.id, via: from });
         }
@@ -194,9 +200,9 @@ impl Engine {
         let shortest = entry.as_ref().and_then(|entry| entry.shortest());
         let is_from_anti_entropy =
             entry.as_ref().is_some_and(|it| !it.promote && it.was_requested_from(from));
-        let mut known = Vec::new();
+        let mut holders = Vec::new();
         if let Some(entry) = entry {
-            known.extend(entry.announcers.iter().map(|announcer| announcer.node));
+            holders.extend(entry.announcers.iter().map(|announcer| announcer.node));
             self.sample_delays(cx, from, message.id, entry);
         }
         if is_link {
@@ -227,7 +233,7 @@ impl Engine {
                 cx,
                 &Vec::from_iter(run.iter().map(stale)),
                 Some(from),
-                &known,
+                &holders,
             );
         }
         if !is_control(message.handler) {
@@ -236,15 +242,15 @@ impl Engine {
         if self.seen.was_seen_before_rejoin(message.id) {
             // An earlier incarnation of this node delivered it. Forward it anyway, because the
             // cluster that this node has joined since then may not have it.
-            return self.forward_run(cx, run, Some(from), &known);
+            return self.forward_run(cx, run, Some(from), &holders);
         }
         let has_store =
             self.handlers.get(message.handler).is_some_and(|handler| handler.has_store());
         if has_store {
-            return run.iter().for_each(|one| self.merge(cx, one.clone(), from, known.clone()));
+            return run.iter().for_each(|one| self.merge(cx, one.clone(), from, holders.clone()));
         }
         self.deliver(cx, run);
-        self.forward_run(cx, run, Some(from), &known);
+        self.forward_run(cx, run, Some(from), &holders);
     }
 
     /// Plumtree's tree optimization: switches the parent to a neighbor whose IHAVE shows a path
@@ -327,6 +333,7 @@ impl Engine {
             };
             if !is_sent {
                 self.queue_ihaves(cx, node, announcement(&run[0]), message_count(run));
+            // The origin counts its pushed messages until the neighbor acknowledges them.
             } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
                 link.unacknowledged += message_count(run) as u64;
             }
@@ -372,6 +379,7 @@ impl Engine {
     fn prune_graft(&mut self, cx: &mut Context<'_>, from: NodeId, id: TreeId, message: MessageId) {
         let via = self.cache.via(message).flatten();
         let Some(tree) = self.tree_mut(id) else { return };
+        // `faster` is a grafted link that delivered the message before the parent did.
         let faster = via.filter(|via| *via != from && tree.is_grafted(*via));
         let faster = faster.filter(|_| tree.parent == Some(from));
         let is_redundant = if !tree.is_eager(from) {
@@ -395,14 +403,14 @@ impl Engine {
 
     /// Prunes a link whose message had already arrived on another eager link.
     fn prune(&mut self, cx: &mut Context<'_>, from: NodeId, id: TreeId, message: MessageId) {
-        let own = message.origin == cx.me.instance;
+        let is_local_origin = message.origin == cx.me.instance;
         let via = self.cache.via(message);
         let Some(tree) = self.tree_mut(id) else { return };
         let came_by_another_link = match via {
             // A neighbor sent the first copy.
             Some(Some(via)) => via != from && tree.is_eager(via),
             // This node sent the message.
-            Some(None) => own,
+            Some(None) => is_local_origin,
             // The message has left the cache.
             None => false,
         };

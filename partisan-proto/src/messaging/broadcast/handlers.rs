@@ -31,10 +31,10 @@ pub(super) struct Handlers(Vec<Handler>);
 
 impl Handlers {
     pub(super) fn new(config: &Config) -> Self {
-        let always = declaration::handlers().chain([BroadcastConfig::DEFAULT_HANDLER]);
+        let built_in = declaration::handlers().chain([BroadcastConfig::DEFAULT_HANDLER]);
         let rare = || declaration::on_demand_handlers().chain([ADDRESS_HANDLER]);
         let mut all = config.broadcast.handlers.clone();
-        for name in always.chain(rare().filter(|_| config.on_demand.enabled)) {
+        for name in built_in.chain(rare().filter(|_| config.on_demand.enabled)) {
             all.entry(HandlerName::new(name).expect("the constant name is valid")).or_default();
         }
         let mut handlers: Vec<_> = all

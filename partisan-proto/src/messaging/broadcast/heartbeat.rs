@@ -75,6 +75,7 @@ impl Engine {
     pub(super) fn maintain_trees_after_send(&mut self, cx: &mut Context<'_>, handler: HandlerId) {
         self.ensure_root(cx);
         self.ensure_root_timer(cx);
+        // Messages of rarely used handlers do not count toward a per-sender tree.
         if self.handlers.get(handler).is_some_and(|it| it.is_rare) {
             return;
         }
@@ -85,6 +86,7 @@ impl Engine {
             OwnTrees::Repeating => last.is_some_and(|at| cx.now.since(at) < config.repeat_window),
             OwnTrees::Always => last.is_some(),
         };
+        // The root needs no per-sender tree, because the shared tree is already rooted at it.
         if repeats && !self.root_state.is_root && !self.sender.is_renewing {
             self.build_own_tree(cx);
         }
@@ -130,8 +132,8 @@ impl Engine {
             OwnTrees::Never | OwnTrees::Repeating => config.repeat_window,
         };
         let me = cx.me.instance;
-        let used = self.sender.last.is_some_and(|at| cx.now.since(at) < idle_timeout);
-        if !used || self.root_state.is_root || !self.own.contains_key(&me) {
+        let is_in_use = self.sender.last.is_some_and(|at| cx.now.since(at) < idle_timeout);
+        if !is_in_use || self.root_state.is_root || !self.own.contains_key(&me) {
             self.sender.is_renewing = false;
             self.own.remove(&me);
             return;
@@ -245,13 +247,13 @@ impl Engine {
     /// sending heartbeats is skipped, because it must not spread back to nodes that have already
     /// expired it. Even an empty list is sent, to tell the neighbor that this node uses the link.
     pub(super) fn send_all_heartbeats(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let renewed = |id: &TreeId| match id {
+        let is_live = |id: &TreeId| match id {
             TreeId::Shared => self.has_live_root(cx),
             TreeId::Own(root) => {
                 self.own.get(root).is_some_and(|tree| !has_missed_heartbeat(cx, tree))
             }
         };
-        let ids = self.tree_ids().into_iter().filter(renewed);
+        let ids = self.tree_ids().into_iter().filter(is_live);
         let all: Vec<_> = ids.filter_map(|id| self.heartbeat(id, node)).collect();
         if all.is_empty() {
             return self.send_heartbeats(cx, node, []);
@@ -308,6 +310,7 @@ impl Engine {
                     self.schedule_cleanup(cx);
                 }
                 if !own {
+                    // Another node is now the shared root, so it needs no tree of its own.
                     self.root_state.is_root = false;
                     self.own.remove(&root);
                 }
@@ -368,8 +371,10 @@ impl Engine {
                 self.reattach(cx, id, from);
             }
         } else if parent {
+            // The neighbor has chosen this node as its parent.
             tree.promote(from);
         } else if tree.is_orphan(me) && hops < tree.hops {
+            // This node has no parent, and the neighbor is closer to the root.
             tree.attach(from);
             self.notify_parent(cx, id, from);
         } else if let Some(first) = tree.parent.filter(|_| Bug::PrunesParent.is_planted()) {
@@ -403,8 +408,9 @@ impl Engine {
         if self.own.len() < config.max_own_trees {
             return true;
         }
-        let idlest = self.own.iter().min_by_key(|(_, tree): &(&Instance, &Tree)| tree.used);
-        let Some((root, tree)) = idlest else { return false };
+        let least_recently_used =
+            self.own.iter().min_by_key(|(_, tree): &(&Instance, &Tree)| tree.used);
+        let Some((root, tree)) = least_recently_used else { return false };
         let root = *root;
         let idle = cx.now.since(tree.used) >= config.heartbeat_interval.saturating_mul(2);
         if idle {

@@ -98,6 +98,7 @@ impl Engine {
         self.counters.announcements += list.len() as u64;
         for Announcement { id, hops, own, subject } in list {
             self.check_own_number(cx, id.origin, id.sequence);
+            // An IHAVE for a message of this node acknowledges it.
             if id.origin == cx.me.instance {
                 self.on_acknowledged(from, id.sequence);
             }
@@ -145,12 +146,13 @@ impl Engine {
         let id = ihave.id;
         let config = &cx.config.broadcast;
         if !self.await_arrival(cx, id, ihave.promote) {
+            // The message is not missing, so there is nothing to record.
             return true;
         }
-        let known = self.missing.get_mut(id).is_some();
+        let is_tracked = self.missing.get_mut(id).is_some();
         let Some(link) = self.links.get_mut(from) else { return false };
         if link.missing >= max_missing_per_neighbor(config)
-            || (!known && self.missing.len() >= config.max_missing)
+            || (!is_tracked && self.missing.len() >= config.max_missing)
         {
             return false;
         }
@@ -250,6 +252,7 @@ impl Engine {
         self.sample_graft_timeouts(cx, &due);
         let mut loads = self.missing.loads(&due);
         for id in due {
+            // The message's store applies backpressure, so postpone the request.
             if self.is_paused_for(id) {
                 self.missing.set_due(id, cx.now + cx.config.broadcast.max_graft_timeout);
                 continue;
@@ -261,10 +264,10 @@ impl Engine {
                 Choice::Ask(_, 2..) if Bug::GraftsOnce.is_planted() => {
                     self.missing.set_due(id, Instant::FAR_FUTURE);
                 }
-                Choice::Ask(node, times) => {
+                Choice::Ask(node, attempts) => {
                     loads.entry(node).or_default().add();
-                    let wait = self.graft_deadline(cx, node, times);
-                    self.missing.set_due(id, wait);
+                    let deadline = self.graft_deadline(cx, node, attempts);
+                    self.missing.set_due(id, deadline);
                     let (tree, subject) = self.graft_details(id);
                     batches.entry((node, tree)).or_default().push(Wanted { id, subject });
                 }
@@ -432,15 +435,16 @@ impl Engine {
                 tree.graft(from);
             }
         }
-        let mut lacking = Vec::new();
+        let mut not_found = Vec::new();
         for Wanted { id, subject } in wanted {
             match self.cache.get(id) {
                 Some(message) => self.send_requested(cx, from, replayed(message)),
+                // The handler's store was asked for the payload, and its response is sent later.
                 None if self.fetch(cx, from, id, subject.as_deref(), tree) => {}
-                None => lacking.push(id),
+                None => not_found.push(id),
             }
         }
-        self.send_not_found(cx, from, lacking);
+        self.send_not_found(cx, from, not_found);
     }
 
     /// Sends a requested message. If the lane is congested, the neighbor retries later.

@@ -129,8 +129,9 @@ impl Links {
         if neighbors.len() <= max_links || self.len() < max_links / 2 {
             return true;
         }
-        let mine = rank(me, node);
-        self.0.iter().filter(|link| rank(me, link.node) < mine).count() < max_links / 2
+        // Accept the neighbor only if it would be among the `max_links / 2` best-ranked links.
+        let node_rank = rank(me, node);
+        self.0.iter().filter(|link| rank(me, link.node) < node_rank).count() < max_links / 2
     }
 
     /// The neighbors that should become links.
@@ -142,6 +143,7 @@ impl Links {
     ) -> Vec<NodeId> {
         let others = neighbors.iter().map(|other| other.node);
         let mut others: Vec<_> = others.filter(|node| !self.contains(*node)).collect();
+        // With too many neighbors, fill only half of the slots, with the best-ranked ones.
         if neighbors.len() > max_links {
             others.sort_unstable_by_key(|node| rank(me, *node));
             others.truncate((max_links / 2).saturating_sub(self.len()));

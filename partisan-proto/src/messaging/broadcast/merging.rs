@@ -108,6 +108,7 @@ impl Engine {
         let backlog = &mut self.merges.backlogs[index];
         backlog.push(cx, serial, message.clone());
         backlog.ask(cx);
+        // The store is falling behind, so apply backpressure to the neighbor that sent this.
         if backlog.should_pause(cx) && !backlog.paused.contains(&via) {
             let hold = FlowMessage::Hold(ReceiverId::of_handler(backlog.handler));
             if cx.routes.controls_flow(via) && cx.send(via, ControlMessage::Flow(hold)) {

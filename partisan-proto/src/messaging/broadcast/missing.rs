@@ -133,9 +133,9 @@ impl MissingMessage {
         let unknown = Duration::MAX;
         let best = self.announcers.iter_mut().min_by_key(|announcer| {
             let node = announcer.node;
-            let span = links.round_trip(node).unwrap_or(unknown);
+            let round_trip = links.round_trip(node).unwrap_or(unknown);
             let Load { outstanding, asked } = loads.get(&node).copied().unwrap_or_default();
-            (announcer.asked, outstanding / SMALL_LOAD, !asked, announcer.hops, span, node)
+            (announcer.asked, outstanding / SMALL_LOAD, !asked, announcer.hops, round_trip, node)
         });
         match best {
             Some(announcer) if announcer.asked < MAX_REQUESTS => {
@@ -219,10 +219,10 @@ impl Missing {
         loads: &Loads,
     ) -> Choice {
         let Some(entry) = self.messages.get_mut(&id) else { return Choice::GiveUp };
-        let before = entry.awaited;
+        let previously_asked = entry.awaited;
         let choice = entry.choose(links, now, loads);
         if let Choice::Ask(node, _) = choice {
-            self.end_wait(before);
+            self.end_wait(previously_asked);
             *self.awaited.entry(node).or_default() += 1;
         }
         choice
@@ -273,8 +273,8 @@ impl Missing {
             (*node, Load { outstanding: *outstanding, asked: false })
         };
         let mut loads = Loads::from_iter(self.awaited.iter().map(load));
-        let late = due.iter().filter_map(|id| self.messages.get(id)?.awaited);
-        for node in late {
+        let timed_out = due.iter().filter_map(|id| self.messages.get(id)?.awaited);
+        for node in timed_out {
             if let Some(load) = loads.get_mut(&node) {
                 load.outstanding -= 1;
             }
@@ -356,10 +356,10 @@ impl Missing {
         now: Instant,
         is_lost: impl Fn(MessageId, &MissingMessage) -> bool,
     ) {
-        let waits = |(id, entry): &(&MessageId, &MissingMessage)| {
+        let should_make_due = |(id, entry): &(&MessageId, &MissingMessage)| {
             entry.due > now && !entry.was_requested() && is_lost(**id, entry)
         };
-        let ids: Vec<_> = self.messages.iter().filter(waits).map(|(id, _)| *id).collect();
+        let ids: Vec<_> = self.messages.iter().filter(should_make_due).map(|(id, _)| *id).collect();
         for id in ids {
             self.set_due(id, now);
         }

@@ -175,6 +175,7 @@ impl Broadcasts {
 
     /// Handles a state change that another component of the node has published.
     pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
+        // Without a running engine, track only shutdown and the congested connections.
         let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) else {
             match change {
                 Change::Stopping => self.stopped = true,
@@ -209,6 +210,7 @@ impl Broadcasts {
             PlumtreeMessage::Graft(graft) => engine.on_graft(cx, from, *graft),
             PlumtreeMessage::NotFound(list) => engine.on_not_found(cx, from, list),
             PlumtreeMessage::Holdings(holdings) => engine.on_holdings(cx, from, holdings),
+            // `Awake` only activates the engine, which has happened above.
             PlumtreeMessage::Awake => {}
         }
     }

@@ -47,9 +47,11 @@ impl Engine {
         heartbeat: Heartbeat,
     ) {
         let id = if heartbeat.own { TreeId::Own(heartbeat.root) } else { TreeId::Shared };
+        // In a full mesh, other copies may offer a better parent, unless the root sent this one.
         let has_choice = cx.config.manager.is_full_mesh() && heartbeat.hops > 0;
         if let Some((_, copies)) = self.held_heartbeats.0.get_mut(&id) {
             copies.push((from, heartbeat));
+            // Stop waiting if this copy is from the root, or if there is one copy per link.
             if !has_choice || copies.len() >= self.links.len() {
                 self.release(cx, id);
             }
@@ -58,6 +60,7 @@ impl Engine {
             && self.held_heartbeats.0.len() <= cx.config.broadcast.max_own_trees
             && self.is_newer(cx, heartbeat)
         {
+            // This is the first copy of a new heartbeat, so wait for the others.
             self.held_heartbeats.0.insert(id, (cx.now + HOP_WAIT, alloc::vec![(from, heartbeat)]));
             self.set_graft_timer(cx);
         } else {

@@ -62,19 +62,19 @@ impl Engine {
             Response::Merge(merged) => return self.on_merged(cx, id, merged),
             response => response,
         };
-        let fits = self.questions.0.get(&id).is_some_and(|(_, asked)| {
+        let is_matching_kind = self.questions.0.get(&id).is_some_and(|(_, query)| {
             matches!(
-                (asked, &response),
+                (query, &response),
                 (Query::IsStale(_), Response::IsStale(_))
                     | (Query::Fetch { .. }, Response::Fetch(_))
             )
         });
-        if !fits {
+        if !is_matching_kind {
             return;
         }
-        let asked = self.questions.0.remove(&id);
+        let query = self.questions.0.remove(&id);
         self.set_questions_timer(cx);
-        match (asked, response) {
+        match (query, response) {
             (Some((_, Query::IsStale(id))), Response::IsStale(stale)) => {
                 self.on_is_stale(cx, id, stale);
             }
@@ -87,8 +87,8 @@ impl Engine {
 
     /// Fails the queries that have timed out.
     pub(super) fn on_query_timer(&mut self, cx: &mut Context<'_>) {
-        while let Some(asked) = self.questions.pop_due(cx.now) {
-            match asked {
+        while let Some(query) = self.questions.pop_due(cx.now) {
+            match query {
                 Query::IsStale(id) => {
                     self.counters.failed_questions += 1;
                     let is_stale = false;

@@ -53,6 +53,8 @@ impl Engine {
         if origin != cx.me.instance || last <= self.sequence || last >= MAX_SEQUENCE {
             return;
         }
+        // Neighbors already know these sequence numbers and drop them as duplicates, so resend
+        // the cached messages under new ones.
         let lost = self.cache.take_own(MessageId { origin, sequence: last });
         self.sequence = last;
         self.seen.fill(origin, last);

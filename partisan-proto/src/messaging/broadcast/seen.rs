@@ -80,20 +80,23 @@ impl Seen {
         }
         let origin = self.0.entry(id.origin).or_default();
         origin.last_active = now;
+        // Messages before the first one seen from an origin do not count as lost.
         if origin.newest() == 0 {
             origin.losses.reported_up_to = id.sequence;
         }
+        // The stored hash belongs to the highest sequence number, which this message replaces.
         if origin.numbers.last().is_none_or(|last| last < id.sequence) {
             origin.content_hash = None;
         }
-        let new = origin.numbers.insert(id.sequence);
+        let is_new = origin.numbers.insert(id.sequence);
+        // `numbers` holds ranges, and n ranges have n - 1 gaps between them.
         while origin.numbers.len() > config.max_gaps + 1 {
             if let Some(gap) = origin.numbers.fill_lowest_gap() {
                 origin.losses.count_as_lost(gap);
             }
             counters.forgotten_gaps += 1;
         }
-        new
+        is_new
     }
 
     /// Records that a neighbor has a message, so that it counts as lost unless it arrives. Loss
@@ -111,6 +114,7 @@ impl Seen {
                 .or_insert_with(|| Origin { last_active: now, ..Origin::default() });
         }
         let Some(origin) = self.0.get_mut(&id.origin) else { return };
+        // Zero means that no message of this origin has arrived or been announced yet.
         match origin.newest() {
             0 if !is_new => return,
             0 => origin.losses.reported_up_to = id.sequence.saturating_sub(1),

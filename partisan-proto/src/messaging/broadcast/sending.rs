@@ -199,6 +199,7 @@ impl Engine {
         self.counters.sent += count as u64;
         self.record_activity(cx, handler);
         self.mark_run_seen(cx, run);
+        // A handler with a store gets no local delivery.
         if !run[0].stored
             && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender)
         {
@@ -224,6 +225,7 @@ impl Engine {
         for node in self.links.nodes() {
             match self.lane(routes, node, message, FIRST_HOP, frame) {
                 Err(CommandError::QueueFull(node)) => congested = Some(node),
+                // One link that is not congested is enough.
                 _ => return Ok(()),
             }
         }

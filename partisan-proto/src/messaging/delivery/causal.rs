@@ -29,7 +29,7 @@ pub(super) struct Pending {
     pub(super) arrival: Arrival,
     pub(super) since: Instant,
     /// When the latest header arrived. The ages in the header are relative to this time.
-    pub(super) dated: Instant,
+    pub(super) header_received_at: Instant,
 }
 
 impl Pending {
@@ -91,15 +91,19 @@ impl Causal {
     ) -> Stamp {
         self.sent += 1;
         let mut stamp = Stamp::new(from, to, label, self.sent);
-        for ((receiver, origin), dated) in &self.barrier {
-            let message = Dependency { origin: *origin, number: dated.number };
+        for ((receiver, origin), entry) in &self.barrier {
+            let message = Dependency { origin: *origin, number: entry.number };
+            let predecessor = Predecessor { message, at: entry.at };
             if *receiver != to {
-                stamp.add_elsewhere(*receiver, Predecessor { message, at: dated.at });
+                stamp.add_for_other_receiver(*receiver, predecessor);
             } else {
-                stamp.add_after(Predecessor { message, at: dated.at });
+                stamp.add_dependency(predecessor);
             }
         }
-        if stamp.after().any(|before| before.message.origin != from) {
+        // The new message subsumes every barrier entry for `to`. The insert below overwrites this
+        // node's entry, so the barrier needs a scan only if other origins have entries too.
+        let has_other_origins = stamp.after().any(|dependency| dependency.message.origin != from);
+        if has_other_origins {
             self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == from);
         }
         self.barrier.insert((to, from), Timestamped { number: self.sent, at: Timestamp::of(now) });
@@ -115,18 +119,18 @@ impl Causal {
 
     /// Removes an acknowledged message from the barrier, because later ones need not wait for it.
     pub(super) fn delivered_to(&mut self, to: Instance, me: Instance, number: u64) {
-        let known = self.barrier.get(&(to, me));
-        if known.is_some_and(|dated| dated.number <= number) {
+        let current = self.barrier.get(&(to, me));
+        if current.is_some_and(|entry| entry.number <= number) {
             self.barrier.remove(&(to, me));
         }
     }
 
     /// Reassigns a barrier entry from an earlier incarnation of this node to the current one, `me`.
     pub(super) fn rename(&mut self, to: Instance, message: Dependency, me: Instance) {
-        let known = self.barrier.get(&(to, message.origin)).copied();
-        if let Some(dated) = known.filter(|dated| dated.number == message.number) {
+        let current = self.barrier.get(&(to, message.origin)).copied();
+        if let Some(entry) = current.filter(|entry| entry.number == message.number) {
             self.barrier.remove(&(to, message.origin));
-            self.learn(to, me, dated);
+            self.learn(to, me, entry);
         }
     }
 
@@ -138,7 +142,9 @@ impl Causal {
     pub(super) fn failed(&mut self, now: Instant, config: &DeliveryConfig, stamp: &Stamp) {
         let key = (stamp.to, stamp.from);
         let number = stamp.number;
-        let Some(own) = self.barrier.get(&key).copied().filter(|own| own.number == number) else {
+        // Nothing to undo unless the failed message is still this node's latest entry for `to`.
+        let Some(entry) = self.barrier.get(&key).copied().filter(|entry| entry.number == number)
+        else {
             return;
         };
         self.barrier.remove(&key);
@@ -149,7 +155,7 @@ impl Causal {
         // expired too.
         let has_expired = |earlier: &Timestamped| earlier.at.plus(config.expire_after) <= now;
         if self.barrier.get(&key).is_none_or(has_expired) {
-            let at = own.at.min(Timestamp::before(now, lifetime(config)));
+            let at = entry.at.min(Timestamp::before(now, lifetime(config)));
             self.barrier.insert(key, Timestamped { number, at });
         }
     }
@@ -162,11 +168,12 @@ impl Causal {
     ) -> Result<Bounded<Elsewhere, MAX_DEPENDENCIES>, CommandError> {
         self.remove_expired(now, timeout);
         let mut past = Bounded::new();
-        for ((to, origin), dated) in &self.barrier {
-            let message = Dependency { origin: *origin, number: dated.number };
+        for ((to, origin), entry) in &self.barrier {
+            let message = Dependency { origin: *origin, number: entry.number };
             let limit = MAX_DEPENDENCIES;
-            let full = past.push(Elsewhere { to: *to, message, age: dated.at.age(now) }).is_err();
-            if full {
+            let is_full =
+                past.push(Elsewhere { to: *to, message, age: entry.at.age(now) }).is_err();
+            if is_full {
                 return Err(CommandError::TooManyDependencies { limit });
             }
         }
@@ -185,10 +192,10 @@ impl Causal {
     }
 
     /// Adds a message to the barrier: it precedes the next messages of this node.
-    fn learn(&mut self, to: Instance, origin: Instance, dated: Timestamped) {
-        let known = self.barrier.entry((to, origin)).or_insert(dated);
-        if known.number < dated.number {
-            *known = dated;
+    fn learn(&mut self, to: Instance, origin: Instance, entry: Timestamped) {
+        let current = self.barrier.entry((to, origin)).or_insert(entry);
+        if current.number < entry.number {
+            *current = entry;
         }
     }
 
@@ -199,29 +206,30 @@ impl Causal {
 
     /// Buffers a received message, or returns `false` if the buffer is full. A message whose
     /// dependencies are met is always accepted, because buffered messages may depend on it.
-    pub(super) fn take(&mut self, cx: &Context<'_>, mut waiting: Pending, limit: usize) -> bool {
-        if !self.is_ready(cx, &waiting.header, waiting.since) {
+    pub(super) fn take(&mut self, cx: &Context<'_>, mut pending: Pending, limit: usize) -> bool {
+        if !self.is_ready(cx, &pending.header, pending.since) {
             let bytes: usize =
                 self.waiting.iter().map(|it| it.arrival.delivery.payload.len()).sum();
             if self.waiting.len() >= limit || bytes >= cx.config.delivery.max_outstanding_bytes {
                 return false;
             }
-            waiting.arrival.unshare();
+            pending.arrival.unshare();
         }
-        self.waiting.push_back(waiting);
+        self.waiting.push_back(pending);
         true
     }
 
     /// Handles a retransmission of a buffered message. Returns whether its dependencies changed,
     /// which happens when some of them have failed or expired.
     pub(super) fn update(&mut self, now: Instant, from: Instance, header: CausalHeader) -> bool {
-        let is_match = |one: &&mut Pending| one.header.number == header.number && one.from == from;
+        let is_match =
+            |pending: &&mut Pending| pending.header.number == header.number && pending.from == from;
         let found = self.waiting.iter_mut().find(is_match);
-        let Some(waiting) = found.filter(|one| one.header.after != header.after) else {
+        let Some(waiting) = found.filter(|pending| pending.header.after != header.after) else {
             return false;
         };
         waiting.header = header;
-        waiting.dated = now;
+        waiting.header_received_at = now;
         true
     }
 
@@ -229,8 +237,9 @@ impl Causal {
     /// out, so that the message is delivered with a dependency missing.
     pub(super) fn next(&mut self, cx: &Context<'_>, timeout: Duration) -> Option<(Pending, bool)> {
         self.last_poll = cx.now;
-        let is_ready = |one: &Pending| self.is_ready(cx, &one.header, one.since);
+        let is_ready = |pending: &Pending| self.is_ready(cx, &pending.header, pending.since);
         let ready = self.waiting.iter().position(is_ready);
+        // With no message ready, deliver only if the oldest one has timed out.
         if ready.is_none() && self.waiting.front()?.since + timeout > cx.now {
             return None;
         }
@@ -245,10 +254,10 @@ impl Causal {
         // Visit each origin once. Only forged headers can form a cycle, which would loop forever.
         let mut origins = Vec::new();
         loop {
-            let one = &self.waiting[index];
+            let current = &self.waiting[index];
             let earlier = self.waiting.iter().enumerate();
             let earlier = earlier
-                .filter(|(_, other)| one.follows(other, me) && !origins.contains(&other.from));
+                .filter(|(_, other)| current.follows(other, me) && !origins.contains(&other.from));
             let Some((first, other)) = earlier.min_by_key(|(_, other)| other.header.number) else {
                 return index;
             };
@@ -267,14 +276,14 @@ impl Causal {
         let origin = before.origin;
         // Once a later incarnation of the origin has connected, the missing message cannot arrive.
         // But it may subsume messages of other nodes, which retransmit them until `expire_after`.
-        let later = || {
+        let has_origin_restarted = || {
             if since + cx.config.delivery.expire_after > cx.now {
                 return false;
             }
             let peer = cx.routes.session(origin.node);
             peer.is_some_and(|peer| peer.instance.incarnation > origin.incarnation)
         };
-        !self.is_missing(before) || origin == cx.me.instance || later()
+        !self.is_missing(before) || origin == cx.me.instance || has_origin_restarted()
     }
 
     /// Whether a message for this node was neither delivered nor skipped.
@@ -291,23 +300,27 @@ impl Causal {
     /// can happen because headers omit old messages, and those that a lost message subsumes.
     /// Dropping it is safe, because its sender retransmits it unless it has already failed.
     pub(super) fn next_overtaken(&mut self, cx: &Context<'_>, next: &Pending) -> Option<Pending> {
+        // Return early if the buffer is empty.
         self.waiting.front()?;
         let me = cx.me.instance;
         let follows_a_loss = expired(&next.header, me).any(|before| self.is_missing(before));
-        let span = if follows_a_loss { Duration::ZERO } else { cx.config.delivery.expire_after };
-        let mut earlier = self.waiting.iter().take_while(|one| one.since + span < next.since);
-        let index = earlier.position(|one| !one.follows(next, me))?;
+        // Only a message that arrived more than this long before `next` can be such a predecessor.
+        let min_lead =
+            if follows_a_loss { Duration::ZERO } else { cx.config.delivery.expire_after };
+        let mut earlier =
+            self.waiting.iter().take_while(|pending| pending.since + min_lead < next.since);
+        let index = earlier.position(|pending| !pending.follows(next, me))?;
         self.waiting.remove(index)
     }
 
-    /// Records the delivery of a message whose header arrived at `dated`. Its dependencies are
-    /// merged into the barrier, because they also precede this node's next messages.
+    /// Records the delivery of a message whose header arrived at `header_received_at`. Its
+    /// dependencies join the barrier, because they also precede this node's next messages.
     pub(super) fn deliver(
         &mut self,
         cx: &Context<'_>,
         from: Instance,
         header: &CausalHeader,
-        dated: Instant,
+        header_received_at: Instant,
     ) {
         let now = cx.now;
         let me = cx.me.instance;
@@ -323,7 +336,7 @@ impl Causal {
             if to == me || message.origin == me || Bug::ForgetsCausalPast.is_planted() {
                 continue;
             }
-            let at = Timestamp::before(dated, Duration::from_millis(age.into()));
+            let at = Timestamp::before(header_received_at, Duration::from_millis(age.into()));
             self.learn(to, message.origin, Timestamped { number: message.number, at });
         }
     }
@@ -331,10 +344,10 @@ impl Causal {
     /// Removes entries that are older than any message that can still arrive.
     pub(super) fn remove_expired(&mut self, now: Instant, timeout: Duration) {
         self.last_cleanup = now;
-        self.barrier.retain(|_, dated| dated.at.plus(timeout) > now);
+        self.barrier.retain(|_, entry| entry.at.plus(timeout) > now);
         // Keep these twice as long as barrier entries, because buffered messages may refer to them.
-        self.delivered.retain(|_, dated| dated.at.plus(2 * timeout) > now);
-        self.skipped.retain(|_, dated| dated.at.plus(2 * timeout) > now);
+        self.delivered.retain(|_, entry| entry.at.plus(2 * timeout) > now);
+        self.skipped.retain(|_, entry| entry.at.plus(2 * timeout) > now);
     }
 
     /// The next deadline of this label: a buffered message times out, or entries may have expired.

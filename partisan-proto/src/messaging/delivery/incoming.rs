@@ -18,7 +18,7 @@ const MAX_GAPS: usize = 1 << 16;
 
 /// The result of duplicate detection for a received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Receipt {
+pub(super) enum ArrivalClass {
     /// It has not arrived before.
     New,
     /// It was already delivered, or its sender has abandoned it.
@@ -241,16 +241,16 @@ impl Incoming {
     /// Classifies a received message. One that is more than `limit` ahead of the first gap is
     /// accepted only while fewer than `limit` gaps, and fewer than `limit` ordered streams, are
     /// tracked.
-    pub(super) fn classify(&self, sequence: u64, limit: usize) -> Receipt {
+    pub(super) fn classify(&self, sequence: u64, limit: usize) -> ArrivalClass {
         let is_full = self.known.gaps().max(self.orders.len()) >= limit;
         if self.has(sequence) {
-            Receipt::Known
+            ArrivalClass::Known
         } else if self.waiting.contains(&sequence) {
-            Receipt::Buffered
+            ArrivalClass::Buffered
         } else if is_full && sequence - self.known.upto() > limit as u64 {
-            Receipt::TooFarAhead
+            ArrivalClass::TooFarAhead
         } else {
-            Receipt::New
+            ArrivalClass::New
         }
     }
 
@@ -377,9 +377,10 @@ impl Incoming {
         self.waiting.remove(&sequence);
         self.known.insert(sequence);
         self.arrived(sequence);
+        // Release the buffered successors of a message that was delivered beyond a gap.
         if sequence > self.known.upto() {
             let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
-            self.released.extend(next.map(|(_, waits)| *waits));
+            self.released.extend(next.map(|(_, successor)| *successor));
         }
         true
     }
@@ -435,16 +436,19 @@ impl Incoming {
         }
         let also = if self.to_acknowledge().gaps() <= MAX_RANGES {
             self.unreported = Ranges::default();
+            // The range that starts at 1 is omitted, because the cumulative `upto` covers it.
             Bounded::from_first(self.to_acknowledge().iter().filter(|(first, _)| *first > 1))
         } else {
             Bounded::from_first(core::iter::from_fn(|| self.unreported.pop_first()))
         };
         let upto = self.to_acknowledge().upto();
-        let of = |place: u64| Some((place, self.newest.get(&place)?.number));
-        let mut newest = Bounded::from_first(self.seen.iter().copied().filter_map(of));
+        let with_latest_number = |place: u64| Some((place, self.newest.get(&place)?.number));
+        let mut newest =
+            Bounded::from_first(self.seen.iter().copied().filter_map(with_latest_number));
         // Places that did not fit stay in `seen` for the next acknowledgement.
         let last_reported = newest.last().map_or(0, |(place, _)| *place);
         self.seen.remove_below(&last_reported.saturating_add(u64::from(!newest.is_empty())));
+        // Rejected messages share the list `newest`, under the reserved place `NO_RECEIVER`.
         while let Some(sequence) = self.rejected.first().copied()
             && newest.push((NO_RECEIVER, sequence)).is_ok()
         {
@@ -503,8 +507,8 @@ mod tests {
                 let floor = floor.min(sequence);
                 lowest = lowest.max(floor);
                 let expected = match sequence < lowest || known.contains(&sequence) {
-                    true => Receipt::Known,
-                    false => Receipt::New,
+                    true => ArrivalClass::Known,
+                    false => ArrivalClass::New,
                 };
                 incoming.advance_floor(floor);
                 prop_assert_eq!(incoming.classify(sequence, 100), expected);
@@ -528,15 +532,15 @@ mod tests {
     fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {
         let mut incoming = Incoming::new(from(1));
         for sequence in (2..100).chain([200]) {
-            assert_eq!(incoming.classify(sequence, 2), Receipt::New);
+            assert_eq!(incoming.classify(sequence, 2), ArrivalClass::New);
             incoming.delivered(from(1), sequence);
         }
         assert_eq!(
             (incoming.classify(300, 2), incoming.classify(1, 2)),
-            (Receipt::TooFarAhead, Receipt::New)
+            (ArrivalClass::TooFarAhead, ArrivalClass::New)
         );
         incoming.delivered(from(1), 1);
-        assert_eq!(incoming.classify(300, 2), Receipt::New);
+        assert_eq!(incoming.classify(300, 2), ArrivalClass::New);
     }
 
     #[test]
@@ -559,8 +563,8 @@ mod tests {
         let mut incoming = Incoming::new(from(1));
         incoming.delivered(from(1), 1);
         incoming.begin(from(2), Instant::default());
-        assert_eq!(incoming.classify(1, 4), Receipt::New);
+        assert_eq!(incoming.classify(1, 4), ArrivalClass::New);
         assert!(!incoming.delivered(from(1), 1));
-        assert_eq!(incoming.classify(1, 4), Receipt::New);
+        assert_eq!(incoming.classify(1, 4), ArrivalClass::New);
     }
 }

@@ -265,12 +265,13 @@ impl Deliveries {
             Change::LaneOpened { node } => self.flush(cx, transport, *node),
             Change::LaneClosed { node, connection } => {
                 if let Some(outgoing) = self.outgoing.get_mut(node) {
-                    outgoing.lost(|by| by == *connection);
+                    outgoing.lost(|sent_on| sent_on == *connection);
                     self.flush(cx, transport, *node);
                 }
             }
             Change::PeerDown { instance, reason, .. } => {
                 if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
+                    // Everything in flight to this peer is lost, on all connections.
                     outgoing.lost(|_| true);
                     if has_left(*reason) {
                         self.on_peer_left(cx, instance.node);
@@ -286,11 +287,12 @@ impl Deliveries {
             }
             Change::Relayed { from, parcel } => self.receive_relayed(cx, transport, *from, parcel),
             Change::RelayTooLarge { to, sequence }
-                if self.outgoing.get(to).is_some_and(|all| all.is_relayed(*sequence)) =>
+                if self.outgoing.get(to).is_some_and(|outgoing| outgoing.is_relayed(*sequence)) =>
             {
                 self.complete(cx, *to, &[*sequence], Some(&CommandError::RelayTooLarge(*to)));
                 self.flush(cx, transport, *to);
             }
+            // A partition began or ended, so retry the peers that have unsent messages.
             Change::Partitioned => {
                 let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
                 peers.into_iter().for_each(|node| self.on_drained(cx, transport, node));
@@ -304,11 +306,11 @@ impl Deliveries {
     /// Handles the start of a session. Messages for an earlier incarnation of the peer fail.
     fn on_peer_up(&mut self, cx: &mut Context<'_>, instance: Instance) {
         if let Some(outgoing) = self.outgoing.get(&instance.node) {
-            let old = outgoing.for_other_incarnations(instance);
+            let outdated = outgoing.for_other_incarnations(instance);
             self.complete(
                 cx,
                 instance.node,
-                &old,
+                &outdated,
                 Some(&CommandError::PeerRestarted(instance.node)),
             );
         }

@@ -37,10 +37,10 @@ impl Deliveries {
         let lane = Lane { channel, key };
         let can_add_place = self.places < limit;
         let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
-        let before = outgoing.newest.len();
-        let put = outgoing.newest.put(lane, destination, payload, can_add_place);
-        self.places += outgoing.newest.len() - before;
-        let (place, superseded) = put.ok_or(CommandError::TooManyPlaces { limit })?;
+        let places_before = outgoing.newest.len();
+        let stored = outgoing.newest.put(lane, destination, payload, can_add_place);
+        self.places += outgoing.newest.len() - places_before;
+        let (place, superseded) = stored.ok_or(CommandError::TooManyPlaces { limit })?;
         outgoing.newest_at = cx.now;
         self.counters.superseded += u64::from(superseded);
         want_session(cx, to);
@@ -63,6 +63,7 @@ impl Deliveries {
         let window = cx.config.delivery.monotonic_window;
         for &place in places {
             let Some((lane, frame)) = outgoing.newest.frame(place, window) else { continue };
+            // Skip the place while its lane or its destination mailbox applies backpressure.
             if congested.contains(&lane) || cx.routes.holds(to, &frame) {
                 continue;
             }
@@ -73,6 +74,7 @@ impl Deliveries {
                     self.places -= 1;
                     self.counters.expired += 1;
                 }
+                // Any other error is temporary, so the message stays unsent for a later flush.
                 Err(_) => _ = congested.insert(lane),
             }
         }
@@ -88,13 +90,13 @@ impl Deliveries {
     ) {
         let limit = cx.config.delivery.max_places;
         let content_hash = hash_content(&header.destination, &payload);
-        let is_awaited =
+        let may_get_receiver =
             !is_permanently_missing(&header.destination) && !cx.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
         // A node that has just started may still register the name, so withhold the acknowledgement
         // to force a retransmission. Do so only for a limited time, because monotonic messages
         // never expire within a session.
-        if is_awaited && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
+        if may_get_receiver && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
             return self.counters.refused += 1;
         }
         if incoming.is_newest(&header, content_hash, cx.now, limit) {
@@ -115,13 +117,15 @@ impl Deliveries {
         if let Err(CommandError::UnknownNode(_)) = cx.routes.reachable(to)
             && let Some(outgoing) = self.outgoing.get_mut(&to)
             && match outgoing.unreachable {
+                // A session on demand has failed: keep the messages until they expire.
                 Some(_) => outgoing.newest_at + cx.config.delivery.expire_after <= cx.now,
+                // Otherwise keep them only while such a session may still open.
                 None => !cx.routes.awaits_session(to),
             }
         {
-            let forgotten = outgoing.newest.forget();
-            self.places -= forgotten;
-            self.counters.expired += forgotten as u64;
+            let dropped = outgoing.newest.forget();
+            self.places -= dropped;
+            self.counters.expired += dropped as u64;
         }
     }
 }

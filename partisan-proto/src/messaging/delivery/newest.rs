@@ -78,14 +78,14 @@ impl Newest {
         can_add_place: bool,
     ) -> Option<(u64, bool)> {
         let number = place_of(lane, &destination);
-        let known = self.places.get_mut(&number);
-        if known.is_none() && !can_add_place {
+        let existing = self.places.get_mut(&number);
+        if existing.is_none() && !can_add_place {
             return None;
         }
         self.last += 1;
         let newest = (self.last, payload);
         let superseded = !self.unsent.insert(number);
-        match known {
+        match existing {
             Some(place) => place.newest = newest,
             None => {
                 let unacknowledged = OrderedMap::new();
@@ -158,28 +158,29 @@ impl Newest {
 
     /// Handles an acknowledgement of sequence number `upto`. Returns whether the place exists.
     pub(super) fn acknowledged(&mut self, place: u64, upto: u64) -> bool {
-        let Some(known) = self.places.get_mut(&place) else { return false };
-        if upto > known.newest.0 && upto < MAX_NUMBER && !known.renumbered {
+        let Some(state) = self.places.get_mut(&place) else { return false };
+        if upto > state.newest.0 && upto < MAX_NUMBER && !state.renumbered {
             // This sequence number was never sent, so this node was restored from a VM snapshot.
             // Renumber the message, because the receiver would discard it as old.
             self.last = self.last.max(upto) + 1;
-            known.newest.0 = self.last;
-            known.renumbered = true;
-            known.unacknowledged.clear();
+            state.newest.0 = self.last;
+            state.renumbered = true;
+            state.unacknowledged.clear();
             self.unsent.insert(place);
             return true;
         }
-        known.unacknowledged.retain(|number, _| *number > upto);
-        if known.newest.0 <= upto {
+        state.unacknowledged.retain(|number, _| *number > upto);
+        if state.newest.0 <= upto {
             self.remove(place);
         }
         true
     }
 
     /// Records that the messages on these connections are lost.
-    pub(super) fn lost(&mut self, which: impl Fn(ConnectionId) -> bool) {
+    pub(super) fn lost(&mut self, is_lost: impl Fn(ConnectionId) -> bool) {
         for (number, place) in self.places.iter_mut() {
-            place.unacknowledged.retain(|_, by| !which(*by));
+            place.unacknowledged.retain(|_, connection| !is_lost(*connection));
+            // Allow renumbering again once nothing of this place is in flight.
             place.renumbered &= !place.unacknowledged.is_empty();
             if !place.is_newest_in_flight() {
                 self.unsent.insert(*number);
@@ -199,7 +200,7 @@ impl Newest {
 
     /// Marks messages that were not acknowledged in time as unsent. Returns their places.
     pub(super) fn retransmit(&mut self, now: Instant, timeout: Duration) -> Vec<u64> {
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         while let Some((at, number)) = self.in_flight.first().copied()
             && at + timeout <= now
         {
@@ -208,10 +209,10 @@ impl Newest {
                 place.unacknowledged.clear();
                 self.unsent.insert(number);
                 place.sent = None;
-                late.push(number);
+                timed_out.push(number);
             }
         }
-        late
+        timed_out
     }
 }
 

@@ -117,13 +117,13 @@ impl Outgoing {
     /// That means that this node was restored from a VM snapshot, and that the receiver would
     /// discard its messages as duplicates. Renumbers at most once per session, and returns whether
     /// it did.
-    pub(super) fn renumber(&mut self, of: &Acknowledgement) -> bool {
-        let known = of.also.last().map_or(of.upto, |(_, last)| of.upto.max(*last));
-        if known <= self.last || known >= MAX_NUMBER || self.renumbered {
+    pub(super) fn renumber(&mut self, ack: &Acknowledgement) -> bool {
+        let highest_acked = ack.also.last().map_or(ack.upto, |(_, last)| ack.upto.max(*last));
+        if highest_acked <= self.last || highest_acked >= MAX_NUMBER || self.renumbered {
             return false;
         }
         let newest = core::mem::take(&mut self.newest);
-        let old = core::mem::replace(self, Self { last: known, newest, ..Self::default() });
+        let old = core::mem::replace(self, Self { last: highest_acked, newest, ..Self::default() });
         self.renumbered = true;
         for message in old.messages.into_values() {
             let sequence = self.add(Outstanding { sent: None, transmitted: false, ..message });
@@ -173,9 +173,10 @@ impl Outgoing {
         }
         match message.sent {
             None => _ = self.unsent.remove(&sequence),
-            Some((by, at)) => {
-                self.in_flight.remove(at, sequence);
-                self.relayed -= usize::from(by.is_none());
+            Some((connection, sent_at)) => {
+                self.in_flight.remove(sent_at, sequence);
+                // A message that was sent without a connection was relayed.
+                self.relayed -= usize::from(connection.is_none());
             }
         }
         self.messages.remove(sequence);
@@ -196,6 +197,7 @@ impl Outgoing {
             }
         };
         let soon = now + SKIP_AFTER;
+        // Retransmit together with an already scheduled successor, if that one is due earlier.
         let at = self.stale.first().map_or(soon, |(first, _)| soon.min(*first));
         self.stale.extend(next.map(|next| (at, next)));
     }
@@ -456,27 +458,29 @@ impl Outgoing {
         config: &DeliveryConfig,
     ) -> (Vec<u64>, Vec<u64>) {
         let timeout = self.timeout(config);
-        let mut late = self.in_flight.due(now, timeout);
+        let mut due = self.in_flight.due(now, timeout);
         let places = self.newest.retransmit(now, timeout);
-        let again = !places.is_empty() || !late.is_empty();
+        let has_timeouts = !places.is_empty() || !due.is_empty();
         while let Some((_, sequence)) = self.stale.first().copied().filter(|(at, _)| *at <= now) {
             self.stale.pop_first();
-            late.extend(self.get(sequence).and_then(|message| message.sent).map(|_| sequence));
+            // Only a message that is in flight needs a retransmission.
+            due.extend(self.get(sequence).and_then(|message| message.sent).map(|_| sequence));
         }
-        late.sort_unstable();
-        late.dedup();
-        for &sequence in &late {
+        due.sort_unstable();
+        due.dedup();
+        for &sequence in &due {
             let Some(message) = self.messages.get_mut(sequence) else { continue };
+            // Retransmit when a dependency expires, so that the receiver stops waiting for it.
             let expiry = message.causal.as_ref().and_then(|stamp| stamp.next_expiry(now, config));
             self.stale.extend(expiry.filter(|at| *at < message.expires).map(|at| (at, sequence)));
-            if let Some((by, at)) = message.sent.take() {
-                self.in_flight.remove(at, sequence);
-                self.relayed -= usize::from(by.is_none());
+            if let Some((connection, sent_at)) = message.sent.take() {
+                self.in_flight.remove(sent_at, sequence);
+                self.relayed -= usize::from(connection.is_none());
             }
             self.unsent.insert(sequence);
         }
-        self.timeouts = self.timeouts.saturating_add(u32::from(again));
-        (late, places)
+        self.timeouts = self.timeouts.saturating_add(u32::from(has_timeouts));
+        (due, places)
     }
 }
 

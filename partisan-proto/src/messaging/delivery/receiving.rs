@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Deliveries;
 use super::causal::Pending;
-use super::incoming::{Arrival, Incoming, Receipt};
+use super::incoming::{Arrival, ArrivalClass, Incoming};
 use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
 use crate::interface::{Action, Change, Context, Delivery, Parcel, Step, Timer, Transport};
@@ -33,6 +33,7 @@ impl Deliveries {
         if is_outdated(cx, from, known, session.map(|(instance, _)| instance)) {
             self.counters.refused += 1;
             let is_peer = session.is_some_and(|(instance, _)| instance == from);
+            // The peer's current incarnation is lower than one seen before, so notify the peer.
             if let Some(known) = known.filter(|_| is_peer && cx.config.on_demand.enabled) {
                 cx.on_demand(Step::Outdated(known.from()));
             }
@@ -57,7 +58,7 @@ impl Deliveries {
         header: ReliableHeader,
         payload: Bytes,
     ) {
-        let ahead = cx.config.delivery.max_ahead;
+        let max_ahead = cx.config.delivery.max_ahead;
         let Some(incoming) = self.incoming_of(cx, from) else { return };
         let sequence = header.sequence;
         let mut terms = header.terms;
@@ -73,12 +74,15 @@ impl Deliveries {
         if Bug::ComparesContents.is_planted() {
             terms.id.get_or_insert_with(|| content_hash.into());
         }
-        let receipt = match incoming.classify(sequence, ahead) {
-            Receipt::Known if incoming.is_sequence_reused(sequence, content_hash) => Receipt::New,
-            receipt => receipt,
+        let class = match incoming.classify(sequence, max_ahead) {
+            // Different content under a known sequence number is a new message, not a duplicate.
+            ArrivalClass::Known if incoming.is_sequence_reused(sequence, content_hash) => {
+                ArrivalClass::New
+            }
+            class => class,
         };
-        match receipt {
-            Receipt::New => {
+        match class {
+            ArrivalClass::New => {
                 incoming.note_content_hash(sequence, content_hash);
                 let from_node = from.node;
                 let destination = header.destination;
@@ -89,17 +93,17 @@ impl Deliveries {
                     None => self.take(cx, from, sequence, arrival),
                 }
             }
-            Receipt::Known => {
+            ArrivalClass::Known => {
                 incoming.on_duplicate(sequence);
                 self.counters.duplicates += 1;
                 self.acknowledge_soon(cx, from.node);
             }
             // Do not acknowledge it yet, because it has not been delivered.
-            Receipt::Buffered => {
+            ArrivalClass::Buffered => {
                 self.counters.duplicates += 1;
                 header.causal.into_iter().for_each(|causal| self.update_causal(cx, from, causal));
             }
-            Receipt::TooFarAhead => self.counters.refused += 1,
+            ArrivalClass::TooFarAhead => self.counters.refused += 1,
         }
         if has_buffered {
             self.deliver_released(cx, from);
@@ -118,19 +122,19 @@ impl Deliveries {
         let limit = config.max_waiting;
         let label = header.label;
         let since = cx.now;
-        let Some(barrier) = self.labels.get_mut(&label) else {
+        let Some(causal) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
         // Treat one sender's messages with this label as an ordered stream, so that a failed
         // message is dropped if it arrives late.
         arrival.terms.order = Some(InOrder { order: label.as_u64(), after: None });
         // The label's first message must take the slow path, which sets the cleanup timer.
-        let is_ready = !barrier.is_empty() && barrier.can_deliver_now(cx, &header);
-        let waiting = Pending { from, sequence, header, arrival, since, dated: since };
+        let is_ready = !causal.is_empty() && causal.can_deliver_now(cx, &header);
+        let waiting = Pending { from, sequence, header, arrival, since, header_received_at: since };
         if is_ready {
             return self.deliver_in_causal_order(cx, waiting);
         }
-        if barrier.take(cx, waiting, limit) {
+        if causal.take(cx, waiting, limit) {
             if let Some(incoming) = self.incoming.get_mut(&from.node) {
                 incoming.wait(sequence);
             }
@@ -153,10 +157,12 @@ impl Deliveries {
     fn take(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, arrival: Arrival) {
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let after = arrival.terms.order.and_then(|order| order.after);
+        // If this is a retransmission of a buffered message, replace it but keep its arrival time.
         let since = incoming.take_held(sequence).map(|(since, _)| since);
         self.counters.duplicates += u64::from(since.is_some());
         let timer = Timer::Ordered(from.node);
         let Some(after) = after.filter(|after| !incoming.has(*after)) else {
+            // The predecessor is not missing. Stop the timer if this emptied the buffer.
             if since.is_some() && incoming.held() == 0 {
                 cx.timers.cancel(timer);
             }
@@ -241,6 +247,7 @@ impl Deliveries {
                 self.receive(cx, (from, parcel.channel, relayed), header, parcel.payload.clone());
             }
             RelayedFrame::Acknowledgement { life } => {
+                // Ignore an acknowledgement that is meant for another incarnation of this node.
                 if life == cx.me.instance.incarnation
                     && let Some(acknowledgement) = Acknowledgement::decode(&parcel.payload)
                 {
@@ -306,19 +313,21 @@ impl Deliveries {
         let label = waiting.header.label;
         let number = waiting.header.number;
         let message = Dependency { origin: waiting.from, number };
+        // A causal successor was already delivered, so this message is too late.
         if self.labels.get(&label).is_some_and(|causal| causal.is_skipped(message)) {
             return self.drop_overtaken(&waiting);
         }
+        // Drop the buffered messages that this one may overtake, to preserve causal order.
         while let Some(causal) = self.labels.get_mut(&label)
             && let Some(overtaken) = causal.next_overtaken(cx, &waiting)
         {
             self.drop_overtaken(&overtaken);
         }
-        let Pending { from, sequence, header, arrival, dated, .. } = waiting;
+        let Pending { from, sequence, header, arrival, header_received_at, .. } = waiting;
         if self.deliver(cx, from, sequence, arrival)
             && let Some(causal) = self.labels.get_mut(&label)
         {
-            causal.deliver(cx, from, &header, dated);
+            causal.deliver(cx, from, &header, header_received_at);
         }
     }
 
@@ -396,6 +405,7 @@ impl Deliveries {
                         ControlMessage::Acknowledge(Box::new(acknowledgement)),
                     );
                 }
+                // There is no session, but the sender's messages were relayed, so relay the reply.
                 (None, Some(channel)) => {
                     let cargo = RelayedFrame::Acknowledgement { life: from.incarnation };
                     let key = None;
@@ -424,10 +434,11 @@ impl Deliveries {
         if self.incoming.len() < cx.config.delivery.max_senders {
             return;
         }
-        let age = |(node, incoming): &(&NodeId, &Incoming)| {
+        let eviction_order = |(node, incoming): &(&NodeId, &Incoming)| {
             (cx.routes.session(**node).is_some(), incoming.last_heard(), **node)
         };
-        if let Some(oldest) = self.incoming.iter().min_by_key(age).map(|(node, _)| *node) {
+        if let Some(oldest) = self.incoming.iter().min_by_key(eviction_order).map(|(node, _)| *node)
+        {
             self.incoming.remove(&oldest);
             cx.timers.cancel(Timer::Acknowledge(oldest));
             cx.timers.cancel(Timer::Ordered(oldest));

@@ -47,6 +47,7 @@ impl Deliveries {
         if !may_relay {
             want_session(cx, to);
         }
+        // The result only says whether to try further messages, and there is just this one.
         _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         outgoing.queue_unless_sent(sequence);
@@ -110,7 +111,7 @@ impl Deliveries {
         if self.bytes.saturating_add(send.payload.len()) > limit {
             return Err(CommandError::TooManyOutstandingBytes { limit });
         }
-        let keep = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
+        let lifetime = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
         let order = match send.label {
             Some(label) => Some((label, self.causal_receiver(cx, label, send.to)?)),
             None => None,
@@ -129,7 +130,7 @@ impl Deliveries {
             causal,
             ordered: send.ordered,
             id: send.id,
-            expires: cx.now + keep,
+            expires: cx.now + lifetime,
             sent: None,
             transmitted: false,
         }))
@@ -146,8 +147,8 @@ impl Deliveries {
         let peer = cx.routes.check(to).map_err(|error| cx.routes.explain(error))?.instance;
         let config = &cx.config.delivery;
         let limit = config.max_dependencies;
-        let barrier = self.labels.entry(label).or_default();
-        match barrier.fits(cx.now, config.causal_patience, limit) {
+        let causal = self.labels.entry(label).or_default();
+        match causal.fits(cx.now, config.causal_patience, limit) {
             true => Ok(peer),
             false => Err(CommandError::TooManyDependencies { limit }),
         }
@@ -187,7 +188,8 @@ impl Deliveries {
         mut numbers: RangeInclusive<u64>,
         congested: &mut OrderedSet<Lane>,
     ) {
-        while let Some(sequence) = self.outgoing.get(&to).and_then(|all| all.first_unsent(&numbers))
+        while let Some(sequence) =
+            self.outgoing.get(&to).and_then(|outgoing| outgoing.first_unsent(&numbers))
             && self.transmit(cx, transport, to, sequence, congested).is_continue()
         {
             numbers = sequence + 1..=*numbers.end();
@@ -215,9 +217,11 @@ impl Deliveries {
         }
         match transport.transmit(cx, to, lane, frame) {
             Ok(connection) => {
-                let again = outgoing.sent(sequence, Some(connection), cx.now);
-                self.counters.retransmitted += u64::from(again);
+                let is_retransmission = outgoing.sent(sequence, Some(connection), cx.now);
+                self.counters.retransmitted += u64::from(is_retransmission);
             }
+            // The direct path is unavailable, so relay the message if its options and the
+            // relay window allow that.
             Err(error)
                 if (may_help_to_relay(&error) || cx.routes.is_paused(to))
                     && outgoing.may_relay(sequence, window) =>
@@ -225,8 +229,8 @@ impl Deliveries {
                 if let Some(parcel) = outgoing.parcel(to, sequence) {
                     cx.change(Change::Relay(Box::new(parcel)));
                 }
-                let again = outgoing.sent(sequence, None, cx.now);
-                self.counters.retransmitted += u64::from(again);
+                let is_retransmission = outgoing.sent(sequence, None, cx.now);
+                self.counters.retransmitted += u64::from(is_retransmission);
             }
             Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
                 congested.insert(lane);
@@ -250,6 +254,7 @@ impl Deliveries {
         let waiting = waiting.filter(|_| cx.routes.session(to).is_none());
         let next_poll = waiting.map(|outgoing| {
             // Every attempt to open a session on demand runs this, and must not postpone the poll.
+            // `age` and `elapsed` align the poll to multiples of `expire_after` since `newest_at`.
             let age =
                 outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
             let elapsed = age.checked_rem(config.expire_after.as_nanos()).unwrap_or(0);
@@ -304,16 +309,16 @@ impl Deliveries {
         acknowledgement: &Acknowledgement,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&from.node) else { return };
-        let before = outgoing.newest.len();
+        let places_before = outgoing.newest.len();
         outgoing.seen(acknowledgement);
-        self.places -= before - outgoing.newest.len();
+        self.places -= places_before - outgoing.newest.len();
         if outgoing.renumber(acknowledgement) {
             return self.flush(cx, transport, from.node);
         }
-        let numbers = outgoing.acknowledged(acknowledgement);
+        let acked = outgoing.acknowledged(acknowledgement);
         let rejected = outgoing.rejected(acknowledgement);
-        self.counters.acknowledged += numbers.len() as u64;
-        self.complete(cx, from.node, &numbers, None);
+        self.counters.acknowledged += acked.len() as u64;
+        self.complete(cx, from.node, &acked, None);
         self.complete(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
         // The acknowledgement may have freed space in the relay window or in a monotonic window.
         if self.can_relay_more(cx, from.node) {
@@ -343,6 +348,8 @@ impl Deliveries {
         let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
         if let Some(reason) = outgoing.unreachable {
+            // Messages that were never transmitted fail with `Unreachable`, because they
+            // certainly did not arrive. For the others the outcome is unknown.
             let unsent: Vec<u64> = expired
                 .extract_if(.., |it| outgoing.transmitted(*it, *it).next().is_none())
                 .collect();

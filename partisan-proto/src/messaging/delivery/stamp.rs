@@ -30,7 +30,7 @@ impl Stamp {
     }
 
     /// Adds a dependency that the receiver must deliver first.
-    pub(super) fn add_after(&mut self, before: Predecessor) {
+    pub(super) fn add_dependency(&mut self, before: Predecessor) {
         match self.after {
             None => self.after = Some(before),
             Some(_) => self.more.get_or_insert_default().after.push(before),
@@ -38,7 +38,7 @@ impl Stamp {
     }
 
     /// Adds a causally earlier message that is addressed to another node.
-    pub(super) fn add_elsewhere(&mut self, to: Instance, before: Predecessor) {
+    pub(super) fn add_for_other_receiver(&mut self, to: Instance, before: Predecessor) {
         self.more.get_or_insert_default().elsewhere.push((to, before));
     }
 
@@ -64,15 +64,15 @@ impl Stamp {
         if self.after().all(|before| before.message != failed.message()) {
             return false;
         }
-        let own = self.after().filter(|before| before.message != failed.message());
+        let remaining = self.after().filter(|before| before.message != failed.message());
         let inherited = failed.after().filter(|before| before.at.plus(timeout) > now);
-        let mut all: Vec<Predecessor> = own.chain(inherited).collect();
+        let mut all: Vec<Predecessor> = remaining.chain(inherited).collect();
         // Keep only the last message of each origin, because it subsumes the earlier ones.
         all.sort_unstable_by_key(|before| core::cmp::Reverse(before.message));
         all.dedup_by_key(|before| before.message.origin);
         self.after = None;
         self.more.iter_mut().for_each(|more| more.after.clear());
-        all.into_iter().for_each(|before| self.add_after(before));
+        all.into_iter().for_each(|before| self.add_dependency(before));
         true
     }
 
@@ -89,6 +89,7 @@ impl Stamp {
         let label = self.label;
         let number = self.number;
         let can_arrive = |before: &Predecessor| before.expires(config) > now;
+        // Fast path: there is at most one dependency, and it has not expired.
         if self.more.is_none() && self.after.as_ref().is_none_or(can_arrive) {
             let after = self.after.map_or_else(Bounded::new, |it| Bounded::of_one(it.message));
             return CausalHeader { label, number, after, elsewhere: Bounded::new() };

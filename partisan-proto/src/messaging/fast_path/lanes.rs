@@ -50,11 +50,14 @@ impl LanePicker {
         let is_small = frame < LOAD_STEP;
         let last = self.0.filter(|last| is_small && (last.to, last.channel) == (to, channel));
         let sticky = last.filter(|last| last.remaining >= frame);
+        // The closure runs only if `Routes::lane` compares lanes by load.
         let mut has_choice = false;
         let lane = routes.lane(to, channel, key, frame, |lane| {
             has_choice = true;
             match (sticky, last) {
+                // Stay on the sticky lane: it costs 0, and every other lane 1.
                 (Some(last), _) => usize::from(lane != last.lane),
+                // Count other lanes double, so that only a much lower load causes a switch.
                 (None, Some(last)) if lane != last.lane => load(lane) / LOAD_STEP * 2 + 1,
                 _ => load(lane) / LOAD_STEP,
             }

@@ -71,6 +71,8 @@ impl ReceiveOrder {
             let may_open = channel.is_none() && handled < self.last;
             return if may_open { ReceivePath::Wait(self.last) } else { ReceivePath::Loop };
         }
+        // The fast path is safe once the loop has handled the barrier frame. Until then, a few
+        // frames may follow it through the loop, which keeps them in order, and the rest wait.
         if handled >= self.barrier {
             self.barrier = 0;
             self.followers = 0;

@@ -67,6 +67,7 @@ impl Known {
         bounds: Bounds,
     ) -> Novelty {
         let entry = self.entry(id.origin, bounds);
+        // Reject an older incarnation while the newer one has been heard from recently.
         if id.incarnation < entry.incarnation && now < entry.last_heard + OLD_INCARNATION_TIMEOUT {
             return Novelty::TooOld;
         }
@@ -170,6 +171,7 @@ impl Known {
     }
 
     fn entry(&mut self, node: NodeId, bounds: Bounds) -> &mut Entry {
+        // At capacity, evict the least recently used node.
         if !self.nodes.contains_key(&node)
             && self.nodes.len() >= bounds.nodes
             && let Some((_, oldest)) = self.order.pop_first()
@@ -225,6 +227,7 @@ impl Window {
             return Novelty::Seen;
         }
         self.newest = self.newest.max(sequence);
+        // `words` is a sparse bitmap of (word index, 64 bits) pairs.
         let bit = 1 << (sequence % 64);
         match self.position(sequence) {
             Ok(position) => self.words[position].1 |= bit,

@@ -211,10 +211,10 @@ impl Relay {
             let reason = failure(&error, &transit);
             // Report even a flooded message if it is too large for the target, because then no
             // other copy can arrive either.
-            let of_target = reason == RelayFailure::TooLarge
+            let is_too_large_for_target = reason == RelayFailure::TooLarge
                 && cx.routes.peer(transit.header.target).is_some()
                 && transit.header.cargo.must_arrive();
-            if !transit.header.flooded || of_target {
+            if !transit.header.flooded || is_too_large_for_target {
                 self.send_failure(cx, &transit.header, reason);
             }
         }
@@ -233,10 +233,10 @@ impl Relay {
         if header.flooded || header.target == cx.me.instance.node {
             return;
         }
-        let place = self.forwarded.iter().rposition(|(id, _)| *id == header.id);
-        let before = place.and_then(|place| self.forwarded.remove(place));
+        let index = self.forwarded.iter().rposition(|(id, _)| *id == header.id);
+        let previous = index.and_then(|index| self.forwarded.remove(index));
         let has_hops = header.ttl > 0 && header.ttl + header.hops <= MAX_RELAY_TTL;
-        let has_changed = |hop: &NodeId| before.is_some_and(|(_, before)| before != *hop);
+        let has_changed = |hop: &NodeId| previous.is_some_and(|(_, old_hop)| old_hop != *hop);
         let hop = self.hop(cx, transport, transit).filter(|hop| has_hops && has_changed(hop));
         let flooded = false;
         if hop.is_none_or(|hop| self.transmit(cx, transport, transit, hop, flooded).is_err()) {
@@ -284,6 +284,7 @@ impl Relay {
             match self.transmit(cx, transport, transit, target, flooded) {
                 // Other nodes may have an open lane to the target.
                 Err(CommandError::LaneDown(_)) if ttl > 0 => {}
+                // No hops are left and the message is another node's, so wait for the lane.
                 Err(CommandError::LaneDown(_)) if transit.from.is_some() => {
                     return self.wait(cx, Queued::new(cx.now, transit, flooded, vec![target]));
                 }
@@ -296,9 +297,11 @@ impl Relay {
         if let Some(hop) = self.hop(cx, transport, transit) {
             match self.transmit(cx, transport, transit, hop, flooded) {
                 Ok(()) => {
+                    // Keep a copy of a publication, to resend it if this hop disconnects.
                     if is_publication(&transit.payload) {
                         self.in_flight.keep(cx.now, transport.rtt(), hop, transit);
                     }
+                    // Record the hop, so that `on_duplicate` can tell whether the path has changed.
                     if !flooded && transit.from.is_some() {
                         self.forwarded
                             .drain(..self.forwarded.len().saturating_sub(MAX_FORWARDED - 1));
@@ -313,6 +316,7 @@ impl Relay {
         }
         self.known.record_flood(target, id);
         self.flood(cx, transport, transit)?;
+        // A unicast message had to be flooded, so the earlier hops must drop their path.
         if !flooded && transit.from.is_some() {
             let notice = Box::new(notice(&transit.header));
             self.send_notice(cx, transit.header.id.origin, RelayMessage::Astray(notice));
@@ -330,12 +334,13 @@ impl Relay {
         let RelayHeader { target, flooded, .. } = transit.header;
         // These nodes have already handled the message and would drop it.
         let visited = [transit.from, Some(transit.header.id.origin), Some(cx.me.instance.node)];
-        let other = |hop: &NodeId| !visited.contains(&Some(*hop));
-        let from_manager = transport.next_hop(target).filter(other);
+        let is_unvisited = |hop: &NodeId| !visited.contains(&Some(*hop));
+        let from_manager = transport.next_hop(target).filter(is_unvisited);
         // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
         let learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
         let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
-        from_manager.or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(other))
+        from_manager
+            .or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(is_unvisited))
     }
 
     fn flood(
@@ -420,13 +425,13 @@ impl Relay {
     ) {
         self.expire_waiting(cx);
         let mut waiting = mem::take(&mut self.waiting);
-        let stuck = waiting.review(node, |Queued { transit, flooded, unsent, .. }| {
+        let never_sent = waiting.review(node, |Queued { transit, flooded, unsent, .. }| {
             let sent = self.transmit(cx, transport, transit, node, *flooded);
             *unsent &= sent.is_err();
             !matches!(sent, Err(CommandError::LaneDown(_)))
         });
         self.waiting = waiting;
-        self.drop_unsent(cx, stuck);
+        self.drop_unsent(cx, never_sent);
     }
 
     fn expire_waiting(&mut self, cx: &mut Context<'_>) {
@@ -474,20 +479,21 @@ impl Relay {
         }
         let RelayNotice { id, target, hops } = notice;
         if id.origin == cx.me.instance.node {
-            let mine = id.incarnation == cx.me.instance.incarnation;
+            let is_current_incarnation = id.incarnation == cx.me.instance.incarnation;
             let to = target;
             let number = id.sequence;
             match message {
-                RelayMessage::Failed { reason, .. } if mine => {
+                RelayMessage::Failed { reason, .. } if is_current_incarnation => {
                     cx.notify(Notification::RelayFailed { to, sequence: number, reason });
                 }
-                RelayMessage::TooLarge { sequence, .. } if mine => {
+                RelayMessage::TooLarge { sequence, .. } if is_current_incarnation => {
                     cx.change(Change::RelayTooLarge { to, sequence });
                 }
                 _ => {}
             }
             return;
         }
+        // Forward the notice toward the origin while it has hops left.
         let Some(hops) = hops.checked_sub(1).filter(|left| *left > 0) else {
             return;
         };
@@ -550,8 +556,8 @@ impl Relay {
                 self.on_lane_opened(cx, transport, *node);
             }
             Change::PeerDown { instance, .. } => {
-                let stuck = self.waiting.review(instance.node, |_| true);
-                self.drop_unsent(cx, stuck);
+                let never_sent = self.waiting.review(instance.node, |_| true);
+                self.drop_unsent(cx, never_sent);
                 // A session that left the overlay but is still open has lost no messages.
                 if cx.routes.session(instance.node).is_none() {
                     for transit in self.in_flight.take(cx.now, instance.node) {

@@ -57,11 +57,11 @@ impl Waiting {
         mut is_done: impl FnMut(&mut Queued) -> bool,
     ) -> Vec<Queued> {
         for queued in &mut self.0 {
-            let place = queued.to.iter().position(|to| *to == node);
-            if let Some(place) = place
+            let index = queued.to.iter().position(|to| *to == node);
+            if let Some(index) = index
                 && is_done(queued)
             {
-                queued.to.swap_remove(place);
+                queued.to.swap_remove(index);
             }
         }
         self.end(|queued| queued.to.is_empty())
