@@ -83,6 +83,7 @@ impl Connections {
         let needs_session =
             peer.session.as_ref().is_none_or(|it| it.overlay_state != OverlayState::Inside);
         let needs_dial = needs_session && peer.dialing.is_none();
+        // A peer that was already persistent keeps its scheduled dial, and thus its backoff.
         if needs_dial
             && !(was_persistent && cx.timers.due(Slot::membership(node).timer()).is_some())
         {
@@ -111,6 +112,7 @@ impl Connections {
         let inside =
             peer.session.as_ref().filter(|session| session.overlay_state == OverlayState::Inside);
         let has_session = inside.is_some();
+        // The peer is already connected, so the probe succeeds without a dial.
         if let Some(session) = inside.filter(|session| session.goodbye.is_none()) {
             let instance = session.instance;
             let epoch = session.epoch;
@@ -134,6 +136,7 @@ impl Connections {
         };
         let connected = peer.session.is_some();
         match reason {
+            // If the session can continue on demand, it only leaves the overlay.
             CloseReason::NotWanted if self.release_from_overlay(cx, node) => {}
             // The peer knows that it has left or was removed, or will learn it. Wait for its last
             // messages and its goodbye.
@@ -206,6 +209,7 @@ impl Connections {
         let slots = missing.map(|lane| Slot { node, channel: lane.channel, lane: lane.number });
         let slots: Vec<_> = slots.collect();
         for slot in slots {
+            // A lane with a pending timer is in backoff, and is dialed when that timer fires.
             if cx.timers.due(slot.timer()).is_none() {
                 self.dial(cx, slot);
             }
@@ -218,12 +222,15 @@ impl Connections {
         if is_claim_timer(slot) {
             return self.on_claim_timer(cx, slot);
         }
+        // A session on demand already exists, so move it into the overlay instead of dialing.
         if slot.is_membership() && self.is_outside_overlay(slot.node) {
             return self.request_admission(cx, slot.node);
         }
         let Some(peer) = self.peers.get(slot.node).filter(|_| !self.is_closing(slot.node)) else {
             return;
         };
+        // Without a session only the membership connection is dialed. Within a session only the
+        // other lanes are, and only by the connector.
         let can_dial = match &peer.session {
             None => {
                 slot.is_membership()
@@ -283,6 +290,7 @@ impl Connections {
 
     /// Handles a dial that failed at any point before its handshake completed.
     pub(super) fn on_dial_failed(&mut self, cx: &mut Context<'_>, slot: Slot, error: DialError) {
+        // A nonzero `dial_kind` marks a dial on demand, which has its own retry logic.
         if slot.is_membership() && self.peers.get(slot.node).is_some_and(|it| it.dial_kind != 0) {
             return self.on_demand_dial_error(cx, slot.node, error);
         }
@@ -309,6 +317,7 @@ impl Connections {
         let is_persistent = peer.is_persistent;
         cx.notify(Notification::DialFailed { node: Some(slot.node), error, failures });
         let in_session = peer.session.is_some();
+        // Only persistent peers are redialed, so a failed probe removes the peer.
         if slot.is_membership() && !is_persistent && !in_session {
             let node = slot.node;
             if self.peers.remove(node).is_some_and(|peer| peer.is_probed) {
@@ -316,6 +325,7 @@ impl Connections {
             }
             return cx.routes.forget(node);
         }
+        // Retry the membership connection while there is no session, and a lane while there is one.
         if (slot.is_membership() && is_persistent && !in_session)
             || (!slot.is_membership() && in_session)
         {
@@ -497,6 +507,7 @@ impl Connections {
             }
             Origin::For(_) | Origin::Identify(_) | Origin::Accepted => None,
         };
+        // Other contacts may refer to the same node. Close their dials, and treat them as reached.
         let others = self.contacts.iter().filter(|(_, dial)| dial.is_for(spec));
         let others: Vec<_> = others.map(|(contact, dial)| (*contact, dial.dialing)).collect();
         let dials = others.iter().filter_map(|(_, dial)| *dial).chain(peer_dial);

@@ -124,6 +124,7 @@ pub(super) fn check_hello(me: &Me, config: &Config, theirs: &Hello) -> Result<()
     if theirs.cluster != config.cluster {
         return Err(Refusal::Cluster);
     }
+    // Same name: this node has either dialed itself, or reached another node with its name.
     if theirs.name == *me.spec.name() {
         let same_incarnation = theirs.incarnation == me.instance.incarnation;
         return Err(if same_incarnation {
@@ -132,6 +133,7 @@ pub(super) fn check_hello(me: &Me, config: &Config, theirs: &Hello) -> Result<()
             Refusal::DuplicateName
         });
     }
+    // Two different names map to the same identifier.
     if theirs.name.id() == me.instance.node {
         return Err(Refusal::IdentifierCollision);
     }

@@ -103,6 +103,8 @@ impl Connections {
         id: ConnectionId,
         frame: Frame,
     ) {
+        // Over TLS, a connector with two secrets proves both. Store its second proof for the check,
+        // and handle the frame as an ordinary `Confirm`.
         let frame = match (frame, self.auth(id)) {
             (Frame::Control(ControlMessage::ConfirmEither { confirm, previous }), Some(auth))
                 if auth.binding.is_some() =>
@@ -152,8 +154,10 @@ impl Connections {
                         self.set_step(id, Step::AwaitingManager(first, proof, spec));
                         Ok(())
                     }
+                    // The connection is a lane, which has opened without asking the manager.
                     Ok(None) => Ok(()),
                     Err(abort) => {
+                        // Restore the step, because `refuse` reads the peer's hello from it.
                         self.set_step(id, Step::ExpectConfirm(first, second));
                         Err(abort)
                     }
@@ -204,6 +208,7 @@ impl Connections {
             // still has that session sees from the epoch in our hello that its dial is redundant.
             // Any other connector gets the chance to prove its identity first.
             Err(Abort::Refuse(Refusal::AlreadyConnected)) => {}
+            // The name is already connected. `claims` resolves that after the connector's proof.
             Err(_) if slot.is_membership() && self.is_claimed(theirs) => {}
             // Defer this refusal until the connector has sent its proof over TLS. The connector
             // acts only on an authenticated refusal, and its proof shows which of two secrets to
@@ -247,6 +252,7 @@ impl Connections {
         let has_session = session.is_some_and(|session| {
             session.instance == theirs.instance() || belongs_to_session(session, theirs)
         });
+        // A membership dial is redundant if the session exists, whereas a lane requires it.
         match (slot.is_membership(), has_session) {
             (true, true) => return Err(Abort::Surplus),
             (false, false) => return Err(Abort::Refuse(Refusal::NoSession)),
@@ -254,11 +260,12 @@ impl Connections {
         }
         let spec = slot.is_membership().then(|| cx.me.spec.clone());
         let origin = self.table.get(&id).and_then(Connection::origin);
-        let (known, secret) = match origin {
+        let (known_incarnation, secret) = match origin {
             Some(Origin::For(_)) => {
                 (known.map(|it| it.incarnation), known.map_or(0, |it| it.secret))
             }
             Some(Origin::ForContact(contact)) => {
+                // The contact's secret is unknown, so alternate between the two on each retry.
                 let failures = self.contacts.get(&contact).map_or(0, |dial| dial.failures);
                 (None, (failures % 2) as u8)
             }
@@ -266,17 +273,18 @@ impl Connections {
         };
         let prover = self.prover(cx, id);
         let proof = |number| prover.proof(number, Role::Connector, ours, theirs);
-        let present = proof(0);
+        let current = proof(0);
         let previous = proof(1);
-        let confirm = |proof| Box::new(Confirm { proof, spec, known });
+        let confirm = |proof| Box::new(Confirm { proof, spec, known: known_incarnation });
+        // Over TLS both secrets can be proved at once. Otherwise prove the one at index `secret`.
         let message = match previous {
             Some(previous) if prover.auth.binding.is_some() => {
-                let confirm = confirm(present);
+                let confirm = confirm(current);
                 let previous = Box::new(previous);
                 ControlMessage::ConfirmEither { confirm, previous }
             }
             Some(previous) if secret == 1 => ControlMessage::Confirm(confirm(Some(previous))),
-            _ => ControlMessage::Confirm(confirm(present)),
+            _ => ControlMessage::Confirm(confirm(current)),
         };
         cx.send_on(id, Frame::Control(message));
         Ok(())
@@ -313,6 +321,7 @@ impl Connections {
         let connection = id;
         let instance = first.instance();
         let known = confirm.known;
+        // The manager does not see sessions on demand, so it decides only on the others.
         if first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some() {
             let is_for_leases = first.dials(DIALS_VOTER);
             let can_relay = first.dials(DIALS_PREFERRED);
@@ -349,10 +358,12 @@ impl Connections {
         let last = self.peers.get(spec.id()).map_or(Epoch(0), |peer| peer.last_epoch);
         let Some(epoch) = last.max(theirs.epoch).max(self.remembered_epoch(spec.id())).next()
         else {
+            // The epoch counter is exhausted. Restore the step, because `refuse` reads it.
             self.set_step(id, Step::AwaitingManager(theirs, proof, spec));
             return self.refuse(cx, id, Refusal::NoSession);
         };
         self.send_accept(cx, id, proof, Some(cx.me.spec.clone()), epoch);
+        // This node is the acceptor, so the connector's hello is also the peer's hello.
         self.begin_session(cx, id, (&theirs, &theirs), spec, epoch);
     }
 
@@ -395,6 +406,7 @@ impl Connections {
             if is_epoch_reused {
                 self.request_later_epoch(id, accept.epoch);
             }
+            // A new session needs a higher epoch than the last one, which our hello reported.
             if is_epoch_reused || accept.epoch <= first.epoch {
                 return Err(Abort::Refuse(Refusal::NoSession));
             }
@@ -454,6 +466,7 @@ impl Connections {
     /// Checks that the slot that a connector requests is free, or that its current connection may
     /// be replaced.
     fn check_slot(&self, slot: Slot, theirs: &Hello) -> Result<(), Abort> {
+        // An unknown peer may start a session, but has none to add a lane to.
         let Some(peer) = self.peers.get(slot.node) else {
             return if slot.is_membership() {
                 Ok(())
@@ -473,11 +486,14 @@ impl Connections {
         }
         if slot.is_membership() {
             let same = session.filter(|session| session.instance == theirs.instance());
+            // An older epoch means that this dial raced with the current session. Otherwise the
+            // peer has lost that session and may replace it, unless it is closing by agreement.
             return match same.filter(|it| theirs.epoch < it.epoch || self.is_drained(slot.node)) {
                 Some(_) => Err(Abort::Refuse(Refusal::AlreadyConnected)),
                 None => Ok(()),
             };
         }
+        // Only the connector of a session dials lanes, and only until the session starts to close.
         let open_to_lanes = |session: &&super::Session| {
             belongs_to_session(session, theirs)
                 && !session.is_connector

@@ -110,6 +110,7 @@ struct Timing {
 impl KeepAlive {
     pub(super) const fn new(now: Instant, dialed: bool, watch: Watch) -> Self {
         let flags = if dialed { DIALED } else { 0 };
+        // Start half a wraparound ago, so that the peer's first ping does not look frequent.
         let peer_pinged = second(now).wrapping_add(128);
         Self {
             last_received: now,
@@ -124,6 +125,7 @@ impl KeepAlive {
 
     /// Sets how closely the peer is watched. This changes as nodes join and leave.
     pub(super) fn set_watch(&mut self, watch: Watch) {
+        // An alert stays in effect until its ping has been sent.
         if (watch, self.watch) != (Watch::Loose, Watch::Alerted) {
             self.watch = watch;
         }
@@ -151,6 +153,7 @@ impl KeepAlive {
         // close watcher. Without this check, two nodes would keep alerting each other after one
         // alert.
         let took_turns = self.flags & DIALED == 0 && now.since(self.pinged).as_secs() < since;
+        // A close watcher pings at least once in two idle timeouts, plus a second for rounding.
         since <= config.idle_timeout.as_secs().saturating_mul(2).saturating_add(1)
             && !took_turns
             && self.alert()
@@ -171,13 +174,14 @@ impl KeepAlive {
         let idle = config.idle_timeout;
         let ping = config.ping_timeout;
         let attempts = config.max_attempts;
-        let longer = idle.max(config.lane_timeout / 3);
+        let long_idle = idle.max(config.lane_timeout / 3);
         match self.watch {
             Watch::Close | Watch::Alerted => Timing { idle, ping, attempts },
-            Watch::Loose => Timing { idle: longer, ping, attempts },
+            Watch::Loose => Timing { idle: long_idle, ping, attempts },
             Watch::Lane => {
+                // Split `lane_timeout` into one third of idle time and four pings of one sixth.
                 let ping = ping.max(config.lane_timeout / 6);
-                Timing { idle: longer, ping, attempts: attempts.max(4) }
+                Timing { idle: long_idle, ping, attempts: attempts.max(4) }
             }
         }
     }
@@ -189,13 +193,14 @@ impl KeepAlive {
     pub(super) fn idle_deadline(&self, config: &KeepAliveConfig) -> Instant {
         let idle = self.timing(config).idle;
         let dialed = self.flags & DIALED != 0;
-        let longer = if dialed { Duration::ZERO } else { idle / 4 };
-        let quiet = self.last_received + idle.saturating_add(longer);
+        // The acceptor waits longer, so that normally only the connector pings.
+        let acceptor_delay = if dialed { Duration::ZERO } else { idle / 4 };
+        let deadline = self.last_received + idle.saturating_add(acceptor_delay);
         if let Watch::Close | Watch::Alerted = self.watch {
-            return quiet;
+            return deadline;
         }
         let quarter = u64::try_from(idle.as_nanos() / 4).unwrap_or(u64::MAX).max(1);
-        let rounded = quiet.as_nanos().checked_next_multiple_of(quarter);
+        let rounded = deadline.as_nanos().checked_next_multiple_of(quarter);
         rounded.map_or(Instant::FAR_FUTURE, Instant::from_nanos)
     }
 
@@ -224,6 +229,7 @@ impl KeepAlive {
     ) -> Due {
         let idle_deadline = self.idle_deadline(config);
         if self.attempts == 0 && now < idle_deadline {
+            // The connection is not idle, so ping only if the round trip is unknown or stale.
             let stale = self.pinged + config.idle_timeout.saturating_mul(MEASURE_AFTER_IDLE);
             let measures = self.watch != Watch::Lane;
             return match measures && (self.last_ping == 0 || now >= stale) {
@@ -233,17 +239,18 @@ impl KeepAlive {
         }
         let Timing { idle, ping, attempts } = self.timing(config);
         let lane_deadline = self.last_received + config.lane_timeout.max(idle);
-        let alive = last_received_on_lanes > self.pinged && now < lane_deadline;
-        if self.attempts >= attempts && !alive && !Bug::PingsForever.is_planted() {
+        let is_alive_on_lanes = last_received_on_lanes > self.pinged && now < lane_deadline;
+        if self.attempts >= attempts && !is_alive_on_lanes && !Bug::PingsForever.is_planted() {
             return Due::Dead;
         }
-        let unanswered = self.is_unanswered() && self.watch != Watch::Lane && !alive;
+        let should_suspect =
+            self.is_unanswered() && self.watch != Watch::Lane && !is_alive_on_lanes;
         let (id, again) = self.ping(ping, now);
         // The peer does not watch this node closely, or it would have pinged first.
         if self.watch == Watch::Alerted {
             self.watch = Watch::Loose;
         }
-        if unanswered && self.flags & SUSPECTED == 0 {
+        if should_suspect && self.flags & SUSPECTED == 0 {
             self.flags |= SUSPECTED;
             return Due::Suspect(id, again);
         }

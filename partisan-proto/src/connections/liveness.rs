@@ -25,6 +25,7 @@ impl Connections {
     pub(super) fn watch(&self, cx: &Context<'_>, slot: Slot) -> Watch {
         let me = cx.me.instance.node;
         let connected = || self.peers.iter().filter(|(_, peer)| peer.session.is_some());
+        // Counts the connected peers between two nodes on the ring, up to `WATCHED_PER_SIDE`.
         let between = |from: NodeId, to: NodeId| {
             let is_between = |node: NodeId| match from < to {
                 true => from < node && node < to,
@@ -61,6 +62,7 @@ impl Connections {
         let connected = self.peers.iter().filter(|(_, peer)| peer.session.is_some());
         let mut ring: Vec<NodeId> = connected.map(|(node, _)| *node).collect();
         if ring.len() > MAX_SESSIONS_TO_WATCH_ALL {
+            // Start the ring at this node, and keep only its nearest successors and predecessors.
             let before = ring.partition_point(|node| *node < cx.me.instance.node);
             ring.rotate_left(before);
             ring.drain(WATCHED_PER_SIDE..ring.len() - WATCHED_PER_SIDE);
@@ -142,6 +144,7 @@ impl Connections {
         let instance = open.peer();
         if was_suspected && !self.is_outside_overlay(slot.node) {
             cx.notify(Notification::PeerTrusted { instance });
+            // The lane is busy with the peer's message, so report on the membership connection.
         }
         if let Some(channel) = cx.config.channels.name(slot.channel)
             && !slot.is_membership()
@@ -183,6 +186,7 @@ impl Connections {
             return;
         };
         let slot = open.slot;
+        // Traffic on other lanes matters only while a membership ping is unanswered.
         let last_received_on_lanes = match slot.is_membership() && open.keep_alive.is_unanswered() {
             true => self.last_received_on_lanes(slot.node),
             false => Instant::ZERO,
@@ -212,9 +216,11 @@ impl Connections {
             self.open(id).filter(|it| it.slot.is_membership() && !it.keep_alive.is_unanswered())?;
         let node = open.slot.node;
         let config = &cx.config.connections.keep_alive;
+        // Use a copy to compute when a loosely watched peer would be pinged.
         let mut loose = open.keep_alive.clone();
         loose.set_watch(Watch::Loose);
         let ping_at = loose.idle_deadline(config);
+        // Wait only if the session has been unused since before the last frame arrived.
         let can_wait = self.is_outside_overlay(node)
             && cx.now < ping_at
             && self.sample(cx, users, node) > cx.now.since(loose.last_received());
@@ -235,6 +241,7 @@ impl Connections {
             Due::Wait(until) => return cx.timers.set(Timer::KeepAlive(id), until),
             Due::Measure(ping, again) | Due::Ping(ping, again) => (ping, again),
             Due::Suspect(ping, again) => {
+                // Suspicion is reported only for peers in the overlay.
                 if let Some(open) =
                     self.open(id).filter(|open| !self.is_outside_overlay(open.slot.node))
                 {
@@ -271,9 +278,9 @@ impl Connections {
     pub(super) fn on_pong(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
         let Some(open) = self.open(id) else { return };
         let slot = open.slot;
-        let value = open.keep_alive.pong(cx.now, ping);
+        let pong = open.keep_alive.pong(cx.now, ping);
         let config = &cx.config.connections.keep_alive;
-        match value {
+        match pong {
             PongMatch::RoundTrip(span) => {
                 if config.enabled {
                     // The pong has arrived, so replace the ping timeout with the idle timeout.

@@ -338,6 +338,7 @@ impl Connections {
         let timeout = limits.handshake_timeout;
         self.table.insert(id, Connection::handshaking(Origin::Accepted, Step::ExpectFirstHello));
         cx.set_timer(Timer::EndHandshake(id), timeout);
+        // Too many handshakes are pending, so evict one, which may be this connection.
         if let Some(overflow) = self.pending.admit(cx.now, id, from, max, timeout / 2) {
             self.counters.too_many += 1;
             if overflow.is_news {
@@ -574,6 +575,7 @@ impl Connections {
                 self.probe_at(cx, (*instance, spec), addresses);
             }
             Change::PeerDown { .. } => self.watch_next_peers(cx),
+            // These changes concern other components.
             Change::Knock { .. }
             | Change::PeerUp { .. }
             | Change::WrongPeer { .. }

@@ -82,6 +82,7 @@ impl Connections {
         if peer.spec.addresses().is_empty() {
             peer.fallback_addresses = Some(addresses.clone());
         }
+        // Replace a dial in progress, which has got no hello from the old addresses.
         if let Some(connection) = peer.dialing.take()
             && self.remove(cx, connection).is_some()
         {

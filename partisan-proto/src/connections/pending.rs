@@ -72,6 +72,7 @@ impl<K: Copy + Ord> Pending<K> {
     ) -> Option<Overflow<K>> {
         self.remove(key);
         let source = from.map(source_of);
+        // A connection from an unknown address is never evicted merely for being silent.
         let new = Entry { source, overdue_at: now + timeout, is_silent: source.is_some() };
         self.connections.insert(key, new);
         if let Some(source) = source {

@@ -169,9 +169,9 @@ impl Connections {
         self.close_session(cx, node, CloseReason::Replaced);
         let fallback_addresses = self.fallback_addresses(&spec, origin);
         let is_outside_overlay = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
-        let contact = self.cancel_other_dials(cx, &spec, (id, origin), is_outside_overlay);
-        let every_lane = is_outside_overlay || contact.is_some_and(|(_, lanes)| lanes);
-        let contact = contact.map(|(contact, _)| contact);
+        let reached = self.cancel_other_dials(cx, &spec, (id, origin), is_outside_overlay);
+        let every_lane = is_outside_overlay || reached.is_some_and(|(_, wants_lanes)| wants_lanes);
+        let contact = reached.map(|(contact, _)| contact);
 
         let secret = self.auth(id).map_or(0, |auth| auth.secret);
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
@@ -182,6 +182,7 @@ impl Connections {
         peer.spec = spec.clone();
         peer.fallback_addresses = fallback_addresses;
         peer.last_epoch = epoch;
+        // A session on demand does not complete a probe, because the manager cannot see it.
         peer.is_probed = peer.is_probed && is_outside_overlay;
         peer.wants_lanes = peer.is_persistent || every_lane;
         let is_connector = origin != Origin::Accepted;
@@ -254,7 +255,7 @@ impl Connections {
         };
         let config = &cx.config.connections.keep_alive;
         let keep_alive = KeepAlive::new(cx.now, id.is_dialled(), watch);
-        let first = keep_alive.idle_deadline(config);
+        let first_check = keep_alive.idle_deadline(config);
         let incarnation = from.incarnation;
         if let Stage::Handshaking(handshaking) = &connection.stage {
             self.rtt.add_sample(handshaking.round_trip);
@@ -263,7 +264,7 @@ impl Connections {
         self.pending.remove(id);
         cx.timers.cancel(Timer::EndHandshake(id));
         if config.enabled {
-            cx.timers.set(Timer::KeepAlive(id), first);
+            cx.timers.set(Timer::KeepAlive(id), first_check);
         }
         self.counters.established += 1;
     }
@@ -274,11 +275,12 @@ impl Connections {
         let Some(session) = peer.and_then(|peer| peer.session.as_mut()) else {
             return;
         };
-        let first = !session.is_open(channel);
+        let is_first_of_channel = !session.is_open(channel);
         if let Some(lane) = session.lane_mut(slot) {
             lane.state = LaneState::Open(id);
             lane.failures = 0;
         }
+        // Reset the channel's load counters, or the new lane would attract all traffic.
         for lane in session.lanes.iter().filter(|lane| lane.channel == channel) {
             let connection = lane.connection().and_then(|id| self.table.get_mut(&id));
             if let Some(connection) = connection {
@@ -288,7 +290,7 @@ impl Connections {
         cx.routes.set_lane(node, channel, lane, Some(id));
         cx.change(Change::LaneOpened { node });
         let is_inside = session.overlay_state == OverlayState::Inside;
-        if first && is_inside {
+        if is_first_of_channel && is_inside {
             cx.notify(Notification::ChannelUp { node, channel });
         }
         if session.is_complete() && !session.was_complete && session.goodbye.is_none() {
@@ -297,6 +299,7 @@ impl Connections {
                 cx.notify(Notification::FullyConnected { node });
                 cx.change(Change::FullyConnected { node });
             }
+            // Senders may be waiting for this session's lanes to open.
             if cx.routes.is_paused(node) {
                 cx.on_demand(interface::Step::Poll(node));
             }
@@ -316,6 +319,7 @@ impl Connections {
             return;
         };
         let said_goodbye = session.goodbye;
+        // After a goodbye, the session stays open until its other lanes have closed too.
         if slot.is_membership() && said_goodbye.is_none() {
             return self.close_session(cx, slot.node, reason);
         }
@@ -374,6 +378,7 @@ impl Connections {
         let instance = session.instance;
         let epoch = session.epoch;
         let is_agreed = self.on_session_ended(cx, &session);
+        // The manager and the application are not notified of sessions outside the overlay.
         if session.overlay_state != OverlayState::Inside {
             let peer = interface::Peer { instance, spec, epoch };
             cx.on_demand(interface::Step::Down(peer, (!is_agreed).then_some(reason)));
@@ -402,11 +407,13 @@ impl Connections {
             return;
         }
         let config = &cx.config.connections;
+        // A long-lived session resets the backoff.
         if cx.now.since(session.began) >= config.retry_most {
             peer.failures = 0;
         }
         let failures = peer.failures;
         match reason {
+            // A new session is starting, so there is nothing to redial.
             CloseReason::Replaced => {}
             // Back off after a deliberate close, and after repeated short sessions, each of which
             // counts as a failed dial. Some peers accept a connection and close it immediately, for

@@ -105,6 +105,7 @@ impl LaneShares {
 
     /// Records that the first `bytes` of the queue have been written.
     pub fn on_written(&mut self, mut bytes: usize) {
+        // Progress resets the idle time.
         self.idle_since.take_if(|_| bytes > 0);
         while bytes > 0
             && let Some((share, left)) = self.earlier.front_mut()

@@ -103,6 +103,7 @@ impl Connection {
             return Ok(None);
         };
         let binding = tls.decrypt(bytes, &mut self.input)?;
+        // TLS is established, so release the hello that was withheld from the node.
         if binding.is_some() {
             self.arrived.extend(self.acceptor_hello.take().map(Frame::Hello));
         }
@@ -118,6 +119,7 @@ impl Connection {
         let limit = if self.has_handshake { max_frame } else { MIN_FRAME_LIMIT };
         self.input_size = self.input_size.max(self.input.capacity());
         let frame = loop {
+            // After the handshake, split off all complete frames at once.
             if self.has_handshake && self.frames.is_empty() {
                 self.frames = Frames::take_detached(&mut self.input, limit, self.input_size);
             }
@@ -135,6 +137,7 @@ impl Connection {
         };
         self.is_busy = frame.has_payload() || !self.frames.is_empty() || !self.input.is_empty();
         match frame {
+            // This hello starts TLS. Withhold it from the node until TLS is established.
             Frame::Hello(hello) if self.on_hello(&hello, Role::Connector, encryptor)? => {
                 self.acceptor_hello = Some(hello);
                 return Ok(None);
@@ -171,11 +174,13 @@ impl Connection {
         role: Role,
         encryptor: Option<&Encryptor>,
     ) -> Result<bool, CloseReason> {
+        // Only a plaintext connection in its handshake can upgrade, and only if this node has TLS.
         let Some(encryptor) = encryptor.filter(|_| !self.has_handshake && self.tls.is_none())
         else {
             return Ok(false);
         };
         if !hello.begins_tls() {
+            // Store a connector's TLS offer, because the upgrade needs both hellos.
             self.connector_hello =
                 (hello.features & FEATURE_TLS != 0).then(|| hello.clone().into());
             return Ok(false);

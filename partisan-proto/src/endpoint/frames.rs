@@ -48,6 +48,7 @@ impl Endpoint {
         while let Some(connection) =
             self.connections.get_mut(&id).filter(|connection| connection.is_open())
         {
+            // Deliver the decoded frames first. Decode another only when none is waiting.
             if !connection.arrived.is_empty() {
                 let Some(frame) = self.admit(id) else {
                     self.blocked.insert(id);
@@ -60,6 +61,7 @@ impl Endpoint {
             match connection.decode(max_frame, self.encryptor.as_ref()) {
                 Ok(Some(frame)) => self.interpose(id, Side::Receiving, frame),
                 Ok(None) => {
+                    // No complete frame is buffered, so request more bytes.
                     self.next_reads.insert(id);
                     break;
                 }
@@ -123,6 +125,7 @@ impl Endpoint {
                 while let Some((mailbox, flow)) = self.host.admission(to)
                     && !mailbox.admits(arrival, sender, flow)
                 {
+                    // The mailbox is full: start a timed wait, keep waiting, or handle its expiry.
                     match connection.admission_deadline.take_if(|until| *until <= self.now) {
                         Some(_) => connection.admission_timeout.expire(self.now, mailbox),
                         None if connection.admission_deadline.is_some() => return None,
@@ -142,6 +145,7 @@ impl Endpoint {
     /// Runs the interposers on a frame, and applies their verdict.
     pub(super) fn interpose(&mut self, id: ConnectionId, side: Side, frame: Frame) {
         let Interposition { interposers, delayed, delays, refused } = &mut self.interposition;
+        // Bypass the interposers if there are none, or if this is not a message on an open lane.
         let parts = Kind::of(&frame).filter(|_| !interposers.is_empty());
         let parts = parts.and_then(|parts| Some((parts, self.node.connections.lane_of(id)?)));
         let Some(((kind, payload), (peer, channel))) = parts else {
@@ -149,12 +153,14 @@ impl Endpoint {
         };
         let passing = Passing { at: self.now, side, peer, channel, kind, payload };
         let mut fate = Fate::UNTOUCHED;
+        // A panic in an interposer leaves the frame untouched, and counts as a refused verdict.
         *refused += u64::from((self.catch)(&mut || fate = interposers.judge(&passing)).is_err());
         let max_frame = match side {
             Side::Sending => self.node.routes().session(peer).map_or(0, |to| to.max_frame as usize),
             Side::Receiving => usize::MAX,
         };
         let may_delay = delayed.len() < self.limits.delayed_messages;
+        // `None` means that the interposers have dropped the frame.
         let Some(passage) = fate.apply(frame, max_frame, may_delay) else { return };
         *refused += u64::from(passage.refused);
         if passage.delay.is_zero() {
@@ -230,6 +236,7 @@ impl Endpoint {
             matches!(channel, ChannelId::MEMBERSHIP | ChannelId::DEFAULT).then_some(peer)
         });
         let before = core::mem::replace(&mut connection.signals_paused_to, peer);
+        // `xor` yields the peer only if this connection has just become paused or unpaused.
         if let Some(peer) = before.xor(peer) {
             self.publish_signal_backpressure(peer);
         }

@@ -127,6 +127,7 @@ impl Endpoint {
         };
         send.unsent = Some(recipients.len());
         for recipient in recipients {
+            // A copy must not overtake earlier ones that wait for the same recipient.
             let is_behind = self.group_sends.waiting.contains_key(&recipient.process);
             if !self.send_copy(ticket, &recipient, is_behind) {
                 self.group_sends.wait(ticket, recipient);
@@ -138,15 +139,18 @@ impl Endpoint {
 
     /// Retries the pending copies, collects receipts, and expires the sends that have timed out.
     pub(super) fn poll_group_sends(&mut self) {
+        // The copy at the front of a queue has no earlier copy to wait for.
+        let is_behind = false;
         for (process, mut copies) in core::mem::take(&mut self.group_sends.waiting) {
             while let Some(&(ticket, recipient)) = copies.front()
-                && self.send_copy(ticket, &recipient, false)
+                && self.send_copy(ticket, &recipient, is_behind)
             {
                 copies.pop_front();
                 self.complete_send_if_done(ticket);
             }
             self.group_sends.waiting.extend((!copies.is_empty()).then_some((process, copies)));
         }
+        // Collect the acknowledgments of offers.
         while let Some(ticket) = self.group_sends.readable.pop() {
             while let Some(send) = self.group_sends.all.get_mut(&ticket)
                 && let Some(input) = send.receipts.and_then(|it| self.host.receive(it.serial))
@@ -157,6 +161,7 @@ impl Endpoint {
             }
             self.complete_send_if_done(ticket);
         }
+        // Sends are ordered by deadline, so only the first needs checking.
         while let Some((&ticket, send)) = self.group_sends.all.first_key_value()
             && (send.deadline <= self.now || self.node.is_stopping())
         {
@@ -168,6 +173,7 @@ impl Endpoint {
     /// Periodically checks whether the recipients of pending copies have left their group.
     fn recheck(&mut self) {
         let GroupSends { all, waiting, recheck_at, rechecks, .. } = &mut self.group_sends;
+        // Start a round only after the last one completes. Arm the timer only while copies wait.
         let is_due = recheck_at.take_if(|at| *at <= self.now).is_some() && rechecks.is_empty();
         *recheck_at = recheck_at.or(Some(self.now + RECHECK)).filter(|_| !waiting.is_empty());
         let oldest_copies = waiting.values().take_while(|_| is_due).filter_map(|copies| {
@@ -225,6 +231,7 @@ impl Endpoint {
         if count >= MAX_SENDS || load >= MAX_SEND_BYTES {
             return Err(ServiceError::Full);
         }
+        // An offer needs a process that receives the recipients' acknowledgments.
         let receipts = is_offer.then(|| self.attach(self.now, SpawnOptions::default()));
         let receipts = receipts.transpose()?;
         let bytes = payload.len();
@@ -245,6 +252,7 @@ impl Endpoint {
 
     /// Returns `false` if the copy must wait. `is_behind` means that an earlier copy is pending.
     fn send_copy(&mut self, ticket: Ticket, recipient: &Recipient, is_behind: bool) -> bool {
+        // The send has already completed, so its copy is discarded.
         let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
             return true;
         };
@@ -256,6 +264,7 @@ impl Endpoint {
         let sent =
             if is_behind { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
         let Some(send) = self.group_sends.all.get_mut(&ticket) else { return true };
+        // After a retryable error the copy waits, except that an offer skips the recipient.
         if !matches!(sent, Err(CommandError::QueueFull(_) | CommandError::LaneDown(_))) {
             send.fanout.on_sent(recipient, sent.is_ok());
         } else if send.fanout.on_full(recipient) {
@@ -275,6 +284,7 @@ impl Endpoint {
     /// Completes a send with its outcome, and drops its pending copies.
     fn complete_send(&mut self, ticket: Ticket) {
         let Some(GroupSend { mut fanout, unsent, .. }) = self.remove_send(ticket) else { return };
+        // Report the copies that are still waiting as not sent.
         if unsent.is_some_and(|unsent| unsent > 0) {
             self.group_sends.waiting.retain(|_, copies| {
                 let index = copies.iter().position(|(of, _)| *of == ticket);
@@ -284,6 +294,7 @@ impl Endpoint {
                 !copies.is_empty()
             });
         }
+        // `unsent` is `None` if the recipient lookup has not returned, so the send has timed out.
         let outcome = unsent.map(|_| Box::new(fanout.into_outcome()) as _);
         if outcome.is_none() {
             self.requests.forget(ticket);

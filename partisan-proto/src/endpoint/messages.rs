@@ -74,6 +74,7 @@ impl Endpoint {
         let result = match is_full {
             true => Err(CommandError::QueueFull(send.to)),
             false => match self.submit(Command::SendReliable(Box::new(send))) {
+                // An immediate error is returned directly. Every other result arrives as an event.
                 (_, Some(Err(error))) => Err(error),
                 (ticket, Some(result)) => {
                     self.events.push(EndpointEvent::Reply { ticket, result });
@@ -197,10 +198,13 @@ impl Endpoint {
     pub(super) fn on_lane_capacity(&mut self, shares: u8) {
         let Senders { wake_at, app_went_first, are_actors_paused, has_sent, .. } =
             &mut self.senders;
+        // End the actors' pause once the application has used its turn.
         *are_actors_paused &= !core::mem::take(has_sent);
+        // Alternate who goes first, unless the application's turn is still pending.
         if !*are_actors_paused {
             *app_went_first ^= shares;
         }
+        // Pause the actors if it is the turn of an application that is waiting to send.
         match *are_actors_paused || wake_at.is_some() && *app_went_first & shares != 0 {
             true => (*are_actors_paused, self.has_freed_capacity) = (true, true),
             false => self.host.retry_blocked(),

@@ -356,6 +356,7 @@ impl Endpoint {
                 self.stop(now);
                 Ok(Answer::Done)
             }
+            // The node does not know the names of the application's mailboxes, so check them here.
             Command::Register { name, .. } if self.host.has_mailbox(&name) => {
                 Err(NameRefused::InUse.error(name))
             }
@@ -457,6 +458,7 @@ impl Endpoint {
         let ticket = self.ticket();
         let event = Event::Command { ticket, command };
         self.host.handle(&mut self.node, self.now, event, &mut self.out);
+        // Take the reply out of the actions, so that it is returned and not emitted as an event.
         let is_reply =
             |one: &mut _| matches!(one, Action::Reply { ticket: of, .. } if *of == ticket);
         let result = match self.out.actions.extract_if(.., is_reply).next() {
@@ -491,6 +493,7 @@ impl Endpoint {
         if Downs::concerns(self.id(), &action) {
             self.requests.downs.on_action(self.now, &action);
         }
+        // Intercept the lease server's store call, because the host has no such function.
         let action = match action {
             Action::Serve(request) if self.is_for_store(&request) => {
                 return self.store_fence(request);
@@ -505,8 +508,10 @@ impl Endpoint {
             Action::Send { connection, frame } => self.interpose(connection, Side::Sending, frame),
             Action::Close { connection, flush, .. } => self.close(connection, flush),
             Action::DeliverBroadcast(message) => self.deliver_broadcast(message),
+            // The application did not issue this command, so it gets no reply.
             Action::Reply { ticket: STOP_TICKET, .. } => {}
             Action::Reply { ticket, result } => {
+                // A reply may complete an acknowledged message, which frees capacity for senders.
                 self.senders.on_room();
                 if !self.discoveries.on_reply(self.now, ticket, &result) {
                     self.events.push(EndpointEvent::Reply { ticket, result });

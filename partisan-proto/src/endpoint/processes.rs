@@ -63,6 +63,7 @@ impl Endpoint {
         code: impl FnOnce(&mut ActorContext<'_>) -> R,
     ) -> Result<R, CommandError> {
         self.set_time(now);
+        // Fire due timers first, so that a holder whose lease has expired is killed before it acts.
         if self.node.is_holder(process.serial) {
             self.read_clock();
             self.fire_timers();

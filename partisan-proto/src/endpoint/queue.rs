@@ -74,6 +74,7 @@ impl SendQueue {
     /// The bytes to write next, or an empty slice if there are none.
     pub(super) fn front(&mut self) -> &[u8] {
         if self.written == self.batch.len() {
+            // The batch is fully written, so start the next one. Control frames go first.
             self.batch.clear();
             (self.written, self.records) = Default::default();
             self.batch_has_payloads = self.control.is_empty();

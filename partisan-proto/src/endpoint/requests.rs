@@ -174,12 +174,14 @@ impl Endpoint {
                         return Some(event);
                     }
                 }
+                // A listener serves no calls.
                 Input::Request { reply_to, .. } => {
                     self.handle(built_in::reply(reply_to, Err(Failure::NotUnderstood)));
                 }
                 Input::Signal(_) => {}
             }
         }
+        // The mailbox is empty. Report a failed subscription or the listener's exit, but only once.
         let error = match self.requests.handles.outcome(&listener.feed.owner) {
             Some(Err(error)) => error.clone(),
             _ if self.is_down(process) => ServiceError::Ended(process),
@@ -233,6 +235,7 @@ impl Endpoint {
                     self.on_answer(number, result);
                 }
             }
+            // A completed call may unblock the keyed calls that were paused behind it.
             self.resume_paused_calls();
             if self.is_down(caller) {
                 let open = mem::take(&mut self.requests.open).into_values();
@@ -295,6 +298,7 @@ impl Endpoint {
             Some((server, payload, timeout)) => {
                 self.send_call(open, server.into(), payload, timeout)
             }
+            // The call must wait, because it could overtake an earlier one.
             None => self.requests.paused.push(open),
         }
     }
@@ -304,6 +308,7 @@ impl Endpoint {
             if let Some((router, mut attempt)) = keyed
                 && let Some(calls) = self.requests.keyed.get_mut(&router)
             {
+                // An attempt that cannot resume yet is unchanged, so `call_key` pauses it again.
                 if calls.can_resume(self.now, &attempt) {
                     attempt = calls.resume(self.now, attempt);
                 }
@@ -335,6 +340,7 @@ impl Endpoint {
     }
 
     fn on_answer(&mut self, number: u64, mut answer: Result<Bytes, CallError>) {
+        // The request may have been abandoned.
         let Some(OpenRequest { ticket, request, keyed }) = self.requests.open.remove(&number)
         else {
             return;

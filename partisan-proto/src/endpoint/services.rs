@@ -33,6 +33,7 @@ impl Endpoint {
         }
         let (mut actor, spawn) = service.clone().program();
         let Service::Leases(options) = service else { return self.spawn_boxed(now, actor, spawn) };
+        // A voter gets a server that persists its highest fencing token.
         if options.is_voter(self.id()) {
             let store = ProcessName::new(FENCE_STORE).expect("the constant name is valid");
             let server = LeaseServer::new(options.clone())
@@ -56,7 +57,7 @@ impl Endpoint {
     pub fn leases(&mut self, now: Instant, options: LeaseOptions) -> Result<Leases, ServiceError> {
         let leases = Leases::new(&options, self.ticket().0);
         match self.lease_server.as_ref().filter(|(server, _)| self.is_alive(*server)) {
-            Some((_, own)) if *own == options => {}
+            Some((_, running_options)) if *running_options == options => {}
             Some(_) => return Err(ServiceError::OtherOptions(self.id())),
             None => _ = self.start_service(now, Service::Leases(options))?,
         }

@@ -72,8 +72,10 @@ impl Endpoint {
             (Phase::Dialing { .. }, _) => {}
             (Phase::Open, 0) => self.fail(id, CloseReason::ClosedByPeer),
             (Phase::Open, _) => self.on_bytes(id, count.min(self.read_buffer.len())),
+            // The peer has closed its side, so there is no need to linger after the flush.
             (Phase::Flushing { lingers }, 0) => *lingers = false,
             (Phase::Lingering, 0) => self.release(id),
+            // Discard the bytes, and keep reading until the peer closes its side.
             (Phase::Flushing { .. } | Phase::Lingering, _) => _ = self.next_reads.insert(id),
         }
         self.run_to_completion();
@@ -150,6 +152,7 @@ impl Endpoint {
         self.process_frames(id);
         // TLS may have produced output of its own, such as a handshake message.
         self.request_write(id);
+        // Report progress within a large message, so that keep-alive does not suspect the peer.
         if let Some(connection) = self.connections.get_mut(&id)
             && connection.is_busy
             && self.now.since(connection.heard_at) >= HEARD_EVERY
@@ -173,6 +176,7 @@ impl Endpoint {
     pub(super) fn dial(&mut self, id: ConnectionId, addresses: Arc<[Address]>, timeout: Duration) {
         let phase = Phase::Dialing { addresses, next: 0, timeout };
         self.connections.insert(id, Connection::new(self.now, phase, self.limits.queue));
+        // This error is reported only if there is no address to try.
         self.dial_next(id, OpenError::NoAddress);
     }
 
@@ -227,6 +231,7 @@ impl Endpoint {
         }
         self.set_deadline(id, Some(self.now + self.limits.flush_deadline));
         self.blocked.remove(&id);
+        // Keep reading, to see when the peer closes its side.
         self.next_reads.insert(id);
         self.update_signal_backpressure(id);
         self.request_write(id);

@@ -29,7 +29,7 @@ pub(super) struct Store {
     /// The lease server's store calls whose [`Io::Store`] the driver has not taken yet.
     waiting: Vec<ReplyTo>,
     /// The store calls whose [`Io::Store`] the driver has taken. The next turn replies to them.
-    taken: Vec<ReplyTo>,
+    in_progress: Vec<ReplyTo>,
 }
 
 impl Store {
@@ -50,16 +50,18 @@ impl Store {
 
     /// The driver has taken an [`Io::Store`], which it completes before its next turn.
     pub(super) fn on_taken(&mut self) {
-        self.taken.append(&mut self.waiting);
+        self.in_progress.append(&mut self.waiting);
     }
 
     pub(super) const fn has_confirmations(&self) -> bool {
-        !self.taken.is_empty()
+        !self.in_progress.is_empty()
     }
 
     /// Takes the replies for the lease server. Called at the start of a turn.
     pub(super) fn confirmations(&mut self) -> impl Iterator<Item = Event> + use<> {
-        mem::take(&mut self.taken).into_iter().map(|call| built_in::reply(call, Ok(Bytes::new())))
+        mem::take(&mut self.in_progress)
+            .into_iter()
+            .map(|call| built_in::reply(call, Ok(Bytes::new())))
     }
 }
 
@@ -93,6 +95,7 @@ impl Endpoint {
             joined: incarnation,
             entries: Vec::new(),
         };
+        // Append the fencing token, if there is one, to the snapshot as a fake removed node.
         let with_fence = self.store.fence.and_then(|fence| {
             let membership = self.store.membership.as_deref();
             let mut snapshot = membership.map_or_else(|| Ok(empty()), Snapshot::decode).ok()?;

@@ -107,9 +107,9 @@ impl Session {
         while !bytes.is_empty() && self.tls.read_tls(&mut bytes).or(Err(TlsError::Corrupt))? > 0 {
             self.tls.process_new_packets().map_err(|error| tls::cause(&error))?;
             let mut reader = self.tls.reader();
-            while let Ok(plain @ [_, ..]) = reader.fill_buf() {
-                let count = plain.len();
-                input.extend_from_slice(plain);
+            while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
+                let count = plaintext.len();
+                input.extend_from_slice(plaintext);
                 reader.consume(count);
             }
         }
@@ -127,9 +127,11 @@ impl Session {
             self.output.clear();
             self.written = 0;
             if self.state == State::Secured {
-                let plain = queue.front();
-                let taken = self.tls.writer().write(&plain[..plain.len().min(CHUNK)]);
-                queue.consume(taken.unwrap_or(0));
+                let plaintext = queue.front();
+                let encrypted_len =
+                    self.tls.writer().write(&plaintext[..plaintext.len().min(CHUNK)]);
+                // After an error, the plaintext stays in the queue.
+                queue.consume(encrypted_len.unwrap_or(0));
             }
             while self.tls.wants_write() && self.tls.write_tls(&mut self.output).is_ok() {}
         }

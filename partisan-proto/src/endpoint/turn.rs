@@ -92,6 +92,7 @@ impl Endpoint {
         self.set_time(now);
         match self.turns.current {
             None => self.begin_turn(),
+            // Deferred steps can run once the driver has passed a later time.
             Some(turn) if self.io.is_empty() && !self.turns.deferred.is_empty() => {
                 if now > turn.stepped_at {
                     self.run_steps(turn);
@@ -103,6 +104,7 @@ impl Endpoint {
         match io {
             Some(Io::Store(_)) => self.store.on_taken(),
             Some(_) => {}
+            // The turn ends when no task is left.
             None => self.turns.current = None,
         }
         io
@@ -136,10 +138,12 @@ impl Endpoint {
         self.release_delayed_frames();
         self.poll_discoveries();
         self.run_to_completion();
+        // Start a new round of polling the waiting actors, unless one is still in progress.
         if self.turns.resumes == 0 {
             self.turns.request_poll();
         }
         self.run_steps(Turn { began: self.now, steps: 0, stepped_at: self.now });
+        // The steps may have freed capacity at the receivers that blocked these connections.
         for id in self.blocked.clone() {
             self.process_frames(id);
         }
@@ -157,12 +161,14 @@ impl Endpoint {
                 self.read_clock();
                 is_stale = false;
             }
+            // The time budget never prevents the first step, so that every turn makes progress.
             let is_late = turn.steps > 0 && self.now.since(turn.began) >= self.limits.turn_time;
             if is_late || turn.steps >= self.limits.turn_steps {
                 break;
             }
             let deferred = if is_stale { None } else { self.turns.deferred.pop_front() };
             let Some(step) = deferred.or_else(|| self.turns.ready.pop_front()) else {
+                // Nothing is runnable. Poll the waiting actors once before giving up.
                 if mem::replace(&mut has_polled, true) {
                     break;
                 }
@@ -170,10 +176,12 @@ impl Endpoint {
                 continue;
             };
             let (Step::Run(process) | Step::Resume(process)) = step;
+            // The last step may have outlasted a lease, so these actors wait for a fresh time.
             if is_stale && (self.host.is_keyed_server(process) || self.node.is_holder(process)) {
                 self.turns.deferred.push_back(step);
                 continue;
             }
+            // Time has advanced, so a timer may have to kill a holder before its step.
             if self.now > turn.stepped_at {
                 self.fire_timers();
             }

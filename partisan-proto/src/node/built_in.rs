@@ -86,6 +86,7 @@ pub fn serve(
     tags: &Tags,
     waiting: impl FnOnce(Serial) -> usize,
 ) -> Result<Served, Failure> {
+    // Compare the whole identifier, because another incarnation may reuse the serial number.
     let info = |process: ProcessId| node.process(process.serial).filter(|it| it.process == process);
     let answer = match name.as_str() {
         WHEREIS => write_whole(&node.whereis(&read(payload)?)),
@@ -276,6 +277,7 @@ impl RemoteSpawn {
     #[must_use]
     pub fn on_signal(&self, process: Serial, signal: &Signal) -> Option<Release> {
         match signal {
+            // The spawner's exit signal `normal` releases the process.
             Signal::Exit { from, reason: ExitReason::Normal }
                 if *from == self.reply_to.caller() =>
             {

@@ -115,6 +115,7 @@ impl OptionalComponents {
                 Change::PeerDown { instance, .. } => {
                     calls.on_closed(|route| route.peer == instance.node);
                 }
+                // No lane has closed, but the queued calls must be checked again.
                 Change::Partitioned => {}
                 _ => return,
             }
@@ -158,7 +159,9 @@ impl OptionalComponents {
         if calls.table.take_needs_flush() {
             Calls(Step { cx, connections, processes, calls }).flush();
         }
+        // The frames that the calls have just sent are in order, so `keep_order` can skip them.
         calls.ordered = cx.actions.len();
+        // Only the earliest deadline has a timer.
         let first = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
         if first == calls.timer {
             return;

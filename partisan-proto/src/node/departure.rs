@@ -92,6 +92,7 @@ impl Parts<'_> {
             let with_leases = true;
             !self.servers(with_leases).is_empty()
         };
+        // A handover is needed only if there are servers to hand over and peers to take them.
         if self.is_leaving() || has_peers && has_servers() {
             self.wait_for_leave(cx, ticket, command);
         } else {
@@ -145,6 +146,7 @@ impl Parts<'_> {
             {
                 phase
             }
+            // A plain `HandOver` completes here. Only a leave continues with the lease holders.
             Phase::Shards { .. } if !self.is_leaving() => return self.finish_departure(cx),
             Phase::Shards { .. } => {
                 self.notify_servers(cx, Notice::Leaving);
@@ -201,7 +203,9 @@ impl Parts<'_> {
     fn notify_servers(&mut self, cx: &mut Context<'_>, notice: Notice) {
         let node = cx.me.instance.node;
         let birth = self.services.birth();
-        for process in self.servers(notice != Notice::HandOver) {
+        let with_leases = notice != Notice::HandOver;
+        for process in self.servers(with_leases) {
+            // Before a handover, report the open sessions on demand to the server.
             if notice == Notice::HandOver {
                 let sessions = cx.routes.on_demand().map(|it| ReachNews::Session(it.instance.node));
                 let signals: Vec<_> = sessions.map(Signal::Reach).collect();
@@ -209,6 +213,7 @@ impl Parts<'_> {
             }
             cx.act(Action::Deliver(notice.to(ProcessId { node, birth, serial: process })));
         }
+        // The routers must confirm every notice except the last one.
         if notice != Notice::Left {
             let with_leases = false;
             let routers = self.servers(with_leases).into_iter().collect();

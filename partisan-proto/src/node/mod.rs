@@ -209,13 +209,15 @@ impl Node {
             changes,
             receivers,
         };
+        // Actions of earlier steps have already been checked for ordering.
         if let Some(optional) = parts.services.get_mut() {
             optional.calls.ordered = cx.actions.len();
         }
-        let first = cx.actions.len();
+        let first_action = cx.actions.len();
         step(&mut parts, &mut cx);
         parts.finish(&mut cx);
-        if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first) {
+        // Handling an address broadcast may record further changes, so finish the step again.
+        if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first_action) {
             parts.finish(&mut cx);
         }
     }

@@ -142,6 +142,8 @@ impl Parts<'_> {
                 let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
                 broadcast.on_change(cx, &down);
                 let Some(parts) = services.get_mut() else { return };
+                // With a reason, the session was lost. Without one, it was idle and closed by
+                // agreement, so no message was lost.
                 if reason.is_some() {
                     parts.on_change(cx, transport, &down);
                     parts.processes.notify_possible_loss(cx, peer.instance.node);
@@ -156,6 +158,7 @@ impl Parts<'_> {
                     parts.deliveries.on_change(cx, transport, &down);
                 }
             }
+            // The session stays open, so only the users of the overlay see a disconnect.
             Step::Released(peer) => {
                 let down = peer.down(CloseReason::NotWanted);
                 transport.manager.change(cx, &down);
@@ -190,10 +193,12 @@ impl Parts<'_> {
     /// as a timer.
     pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
         let processes = self.services.processes(cx);
+        // The report is sent as a timer, which fires immediately.
         if processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
+        // Only the library's own processes may declare a node dead.
         if let Some(dead) = read_whole(report).ok().filter(|_| processes.is_of_library(timer.owner))
         {
             self.transport.connections.on_declared_dead(cx, dead);
@@ -206,6 +211,7 @@ impl Parts<'_> {
             return;
         }
         let connections = &mut *self.transport.connections;
+        // A new demand starts from the address that the manager knows, which avoids a lookup.
         if let Some(member) =
             self.transport.manager.member(node).filter(|_| !cx.routes.is_paused(node))
         {
@@ -228,6 +234,7 @@ impl Parts<'_> {
             };
             queue.iter().any(is_ahead).then_some(Need::Preferred)
         } else if is_publication(&send.payload) {
+            // A publication can be relayed, so it waits only if a session slot may be free.
             (!cx.routes.is_at_session_limit(send.to)).then_some(Need::Preferred)
         } else {
             Some(Need::Required)
@@ -312,11 +319,13 @@ impl Parts<'_> {
             return;
         }
         let is_first_failure = self.transport.connections.complete_demand(cx, node, failure);
+        // A failure is void if a session has opened in the meantime.
         if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
             if is_first_failure && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
                 self.services.processes(cx).notify_possible_loss(cx, node);
             }
+            // The other reasons, such as a session limit, do not suggest that the node is down.
             if matches!(reason, ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_))
             {
                 self.services.processes(cx).notify_services(cx, ReachNews::Unreachable(node));
@@ -364,11 +373,13 @@ impl Parts<'_> {
     fn release_causal(&mut self, cx: &mut Context<'_>) {
         let parts = self.services.get_or_create(cx);
         while let Some((since, ticket, mut send)) = parts.waiting.causal.pop_front() {
+            // Stop at the first message that lacks a session, because later ones depend on it.
             if awaits_session(cx, send.to) {
                 cx.on_demand(Step::Wanted(send.to));
                 return parts.waiting.causal.push_front((since, ticket, send));
             }
             parts.waiting.causal_bytes -= send.payload.len();
+            // The time in this queue counts toward the message's expiry.
             send.expires = send.expires.map(|expires| expires.saturating_sub(cx.now.since(since)));
             parts.deliveries.send(cx, &mut self.transport, ticket, send);
         }
@@ -385,8 +396,10 @@ impl Parts<'_> {
     pub(super) fn want_sessions(&mut self, cx: &mut Context<'_>) {
         let Some(parts) = self.services.get() else { return };
         let wanted = parts.processes.voters().iter().copied().chain(parts.deliveries.wanted());
+        // A session counts as missing until all its lanes have opened.
         let is_missing = |node: &NodeId| *node != cx.me.instance.node && !cx.routes.was_full(*node);
         let missing: Vec<NodeId> = wanted.filter(is_missing).collect();
+        // Check again while any of these sessions is still opening or in backoff.
         if missing
             .iter()
             .any(|node| cx.routes.gate(*node).is_some() || cx.routes.awaits_session(*node))
@@ -409,6 +422,7 @@ impl Parts<'_> {
             _ => false,
         };
         let all: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
+        // Removing actions has shifted the indices, so reset the start of the ordering check.
         if let Some(parts) = self.services.get_mut() {
             parts.calls.ordered = cx.actions.len();
         }

@@ -50,6 +50,7 @@ impl Parts<'_> {
         self.transport.connections.on_change(cx, change);
         self.transport.manager.change(cx, change);
         self.broadcast.on_change(cx, change);
+        // Only a relay request needs the optional components. Fresh ones ignore other changes.
         let services = match change {
             Change::Relay(_) => Some(self.services.get_or_create(cx)),
             _ => self.services.get_mut(),
@@ -107,6 +108,7 @@ impl Parts<'_> {
             Event::Answered { id, response } => self.on_response(cx, id, response),
             Event::SessionWanted { node } => self.demand(cx, node, Need::Required),
             Event::SessionPreferred { node } => self.demand(cx, node, Need::Preferred),
+            // `Node::handle_event` handles this by firing the due timers.
             Event::Wake => {}
         }
     }
@@ -187,6 +189,7 @@ impl Parts<'_> {
                 ProcessMessage::Abandon { birth, request } => {
                     self.calls(cx, |calls| calls.on_abandon(peer.node, birth, request));
                 }
+                // On a lane, `Settle` is the end marker of a session on demand that is closing.
                 ProcessMessage::Settle { number } => {
                     transport.connections.on_end_marker(cx, peer.node, number);
                 }
@@ -372,6 +375,7 @@ impl Parts<'_> {
             SendPath::Monotonic => {
                 return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }
+            // The session is not open yet, so either queue the message for it or relay it.
             SendPath::Lane if cx.routes.awaits_session(to) => match self.need_of(cx, &send) {
                 Some(need) => return self.send_later(cx, send, need),
                 None => send.relay = true,
@@ -389,6 +393,7 @@ impl Parts<'_> {
                 Err(error)
             }
             Err(error) if !send.relay || error == CommandError::Partitioned(to) => Err(error),
+            // There is no direct route, but the message may be relayed.
             Err(_) => {
                 let Send { to, channel, key, destination, payload, .. } = send;
                 let cargo = RelayedFrame::Message;
@@ -447,6 +452,7 @@ impl Parts<'_> {
             }
             Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
             Timer::Addresses => self.broadcast_address(cx),
+            // Without sessions on demand, this timer only checks that the voters are known.
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
             Timer::WantSessions => self.services.processes(cx).warn_if_voter_unknown(cx),
             Timer::HandOver => self.continue_departure(cx),
@@ -477,6 +483,7 @@ impl Parts<'_> {
                     self.calls(cx, |calls| calls.call(call, ()));
                 }
             }
+            // A subscription has no reply that could report the error, so kill the process.
             ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx.config, handler) => {
                 let text = format!("this node delivers no broadcasts of handler {handler}");
                 let reason = ExitReason::other(text.as_bytes()).unwrap_or(ExitReason::NoProcess);
@@ -485,6 +492,7 @@ impl Parts<'_> {
                     processes.kill(cx, &mut self.transport, process, reason);
                 }
             }
+            // Handover confirmations and death reports are encoded as timers with special targets.
             ProcessAct::SendAfter { number, ref target, .. }
                 if Notice::is_confirmation(target, cx.me.instance.node) =>
             {

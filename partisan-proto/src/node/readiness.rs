@@ -82,6 +82,7 @@ impl Readiness {
     pub fn on_notification(&mut self, node: &Node, notification: &Notification) {
         match notification {
             Notification::NodeUp { .. } => (self.has_met_peer, self.lost_in) = (true, None),
+            // A peer that has stopped or failed is still a member, unlike one that has left.
             Notification::NodeDown { reason, .. }
                 if *reason == CloseReason::Stopped || !reason.is_on_purpose() =>
             {
@@ -109,6 +110,7 @@ impl Readiness {
         let Some(last) = self.discoveries.get_mut(&discovery) else {
             return;
         };
+        // A failed lookup does not overwrite an earlier successful one.
         let has_answer = !matches!(last, None | Some(Finding::Failed(_)));
         if !(has_answer && matches!(finding, Finding::Failed(_))) {
             *last = Some(finding);

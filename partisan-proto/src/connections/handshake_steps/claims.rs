@@ -129,6 +129,7 @@ impl Connections {
         let Some(session) = peer.and_then(|peer| peer.session.as_mut()) else {
             return HOLDER_PING_TIMEOUT;
         };
+        // Clear the stored round trip, so that a new value shows that the holder has replied.
         let timeout = holder_ping_timeout(cx, session.round_trip.take());
         self.measure(cx, node);
         timeout
@@ -146,6 +147,7 @@ impl Connections {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
+        // `ping_holder` cleared `round_trip`, so `None` means that the ping got no reply.
         let is_silent = peer.session.as_ref().is_some_and(|session| {
             let outdated = session.instance.incarnation < peer.incarnation;
             outdated && session.goodbye.is_none() && session.round_trip.is_none()
@@ -154,6 +156,7 @@ impl Connections {
             let is_persistent = peer.is_persistent;
             self.close_session(cx, node, CloseReason::PingTimeout);
             if is_persistent {
+                // Redial immediately, to reach the newer incarnation.
                 cx.set_timer(Slot::membership(node).timer(), Duration::ZERO);
             }
         }
@@ -163,16 +166,18 @@ impl Connections {
     fn decide_claims(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let claimants = self.claimants(node);
         let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
-        let held = session.filter(|session| session.goodbye.is_none());
-        let holder = held.map(|session| session.instance);
-        let answered = held.is_some_and(|session| session.round_trip.is_some());
-        let silent = claimants.iter().any(|(_, until)| *until <= cx.now);
-        if held.is_some() && !answered && !silent {
+        let holder_session = session.filter(|session| session.goodbye.is_none());
+        let holder = holder_session.map(|session| session.instance);
+        // `ping_holder` cleared `round_trip`, so a value means that the holder has replied since.
+        let answered = holder_session.is_some_and(|session| session.round_trip.is_some());
+        let has_timed_out = claimants.iter().any(|(_, until)| *until <= cx.now);
+        if holder_session.is_some() && !answered && !has_timed_out {
             if !claimants.is_empty() {
                 cx.set_timer(claims_timer(node), POLL_INTERVAL);
             }
             return;
         }
+        // If the holder has replied, refuse all claimants. Otherwise the first one replaces it.
         let mut successor = None;
         for (id, _) in claimants {
             let Some(Step::Claiming(claim)) = self.take_step(id) else {

@@ -78,11 +78,12 @@ impl Addresses {
     /// lookup is allowed.
     pub(super) fn look_up(&mut self, cx: &mut Context<'_>, node: NodeId) -> Instant {
         let entry = self.entry(cx.config, node);
-        let delay = |asked: u32| (IN_FLIGHT_TIME * (1 << asked.min(5))).min(MAX_LOOKUP_BACKOFF);
+        let delay = |lookups: u32| (IN_FLIGHT_TIME * (1 << lookups.min(5))).min(MAX_LOOKUP_BACKOFF);
         let next = entry.last_lookup.map(|at| at + delay(entry.lookups));
         if let Some(next) = next.filter(|next| *next > cx.now) {
             return next;
         }
+        // A broadcast would reach nobody, so try again soon without raising the backoff.
         if cx.neighbors.is_empty() {
             return cx.now + MIN_BROADCAST_INTERVAL;
         }
@@ -135,12 +136,14 @@ impl Connections {
         from: Instance,
         announcement: &AddressAnnouncement,
     ) {
+        // The broadcast is a sign of life. `cache_address` records that only for a new entry.
         if !self.cache_address(cx, from, &announcement.spec) {
             self.on_sign_of_life(cx, from.node);
         }
         let Some(state) = &mut self.on_demand else { return };
         let addresses = &mut state.addresses;
         let me = cx.me.instance.node;
+        // The replies to these lookups reach every node, so this node need not repeat them.
         for node in announcement.sought.iter().filter(|node| **node != me) {
             addresses.entry(cx.config, *node).last_lookup = Some(cx.now);
             addresses.sought.remove(node);
@@ -178,6 +181,7 @@ impl Connections {
             addresses.last_broadcast = Some(cx.now);
             announcement.sought.iter().for_each(|node| _ = addresses.sought.remove(node));
         }
+        // Drop the lookups for which no sender waits any more.
         addresses.sought.retain(|node| state.demands.contains_key(node));
         if addresses.is_reply_due || !addresses.sought.is_empty() {
             cx.set_timer(Timer::Addresses, MIN_BROADCAST_INTERVAL);
@@ -195,6 +199,7 @@ impl Connections {
     pub(crate) fn on_declared_dead(&mut self, cx: &mut Context<'_>, dead: Instance) {
         let Some(state) = &mut self.on_demand else { return };
         let entry = state.addresses.entry(cx.config, dead.node);
+        // The report is stale if a newer incarnation is known.
         if entry.known.as_ref().is_some_and(|(known, _)| *known > dead) {
             return;
         }
@@ -217,6 +222,7 @@ impl Connections {
         if cx.routes.is_at_session_limit(node) {
             return;
         }
+        // End the backoff now, or else let a pending demand dial immediately.
         if let Some(until) = state.failed.get_mut(&node) {
             *until = cx.now;
         } else if let Some(demand) = state.demands.get_mut(&node) {

@@ -41,16 +41,19 @@ impl Connections {
         let Some(state) = self.on_demand.as_ref().filter(|state| !state.has_left) else {
             return self.refuse(cx, connection, Refusal::NotWanted);
         };
-        let ahead = state.backlog.len();
+        let backlog_len = state.backlog.len();
         let is_admitted = match can_relay {
+            // Sessions for leases are exempt from the limit.
             _ if is_for_leases => true,
+            // The peer can relay instead, so no session is evicted for it.
             true => self.has_spare_capacity(cx),
-            false => ahead == 0 && self.try_free_slot(cx, users),
+            // A required session may evict another, but must not overtake the backlog.
+            false => backlog_len == 0 && self.try_free_slot(cx, users),
         };
         if is_admitted {
             self.admit(cx, connection);
         } else if !can_relay
-            && ahead < MAX_BACKLOG
+            && backlog_len < MAX_BACKLOG
             && self.required_dials() < cx.config.on_demand.max_sessions
             && let Some(node) = self.admissible_peer(cx, connection)
             && let Some(state) = &mut self.on_demand
@@ -151,6 +154,7 @@ impl Connections {
     /// Returns whether a session slot is free. If none is, starts to evict idle sessions.
     pub(super) fn try_free_slot(&mut self, cx: &mut Context<'_>, users: &impl Users) -> bool {
         let max = cx.config.on_demand.max_sessions;
+        // Check `peers.len()` first, because it is a cheap upper bound on the session count.
         if self.peers.len() < max || self.bounded_sessions() < max {
             return true;
         }
@@ -158,6 +162,7 @@ impl Connections {
             return false;
         };
         state.next_eviction = cx.now + RETRY_DELAY;
+        // Evict enough sessions to free a slot for every waiting demand and handshake.
         let waiting = state.demands.values().filter(|it| it.reason == ReachError::TooManySessions);
         let wanted = (waiting.count() + state.backlog.len()).max(1);
         self.evict(cx, users, self.bounded_sessions() + wanted - max);

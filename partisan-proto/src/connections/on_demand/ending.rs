@@ -102,6 +102,7 @@ impl Connections {
         users: &impl Users,
         node: NodeId,
     ) -> Option<Instant> {
+        // Sessions in the overlay never close for being idle.
         self.overlay_state(node).filter(|overlay_state| *overlay_state != OverlayState::Inside)?;
         if let Some(next) = self.poll_ending(cx, users, node) {
             return Some(next);
@@ -112,20 +113,25 @@ impl Connections {
         }
         let config = &cx.config.on_demand;
         let idle_time = self.sample(cx, users, node);
-        let is_crowded = self.peers.len() > config.max_sessions
+        let is_over_limit = self.peers.len() > config.max_sessions
             && self.live_session(node).is_some_and(|session| !session.is_for_leases)
             && self.bounded_sessions() > config.max_sessions;
         let entry = self.usage_of(node)?;
-        let is_urgent = entry.is_released || is_crowded;
-        let idle = if is_urgent {
+        let is_urgent = entry.is_released || is_over_limit;
+        // Each rejected proposal doubles the idle timeout.
+        let idle_timeout = if is_urgent {
             (MIN_IDLE_TIME * (1 << entry.refusals)).min(config.idle)
         } else {
             config.idle.saturating_mul(1 << entry.refusals)
         };
-        let delay =
-            if is_urgent || idle_time.is_zero() { idle } else { idle / SAMPLES_PER_IDLE_TIMEOUT };
+        // Sample a session in use once per timeout, and an unused one more often.
+        let delay = if is_urgent || idle_time.is_zero() {
+            idle_timeout
+        } else {
+            idle_timeout / SAMPLES_PER_IDLE_TIMEOUT
+        };
         entry.next_sample = cx.now + delay.max(Duration::from_millis(1));
-        if idle_time < idle {
+        if idle_time < idle_timeout {
             return Some(entry.next_sample);
         }
         self.propose_close(cx, node, is_urgent);
@@ -140,7 +146,7 @@ impl Connections {
                 .is_some_and(|it| it.overlay_state != OverlayState::Inside && !it.is_for_leases)
         };
         let mut nodes: Vec<NodeId> = state.usages.keys().copied().filter(is_bounded).collect();
-        let ending = nodes.extract_if(.., |node| self.is_closing(*node)).count();
+        let already_closing = nodes.extract_if(.., |node| self.is_closing(*node)).count();
         let rtt = self.rtt.get();
         let idle_time = nodes.into_iter().map(|node| (self.sample(cx, users, node), node));
         // Give a new session more time, because a peer that is still dialing its lanes would reject
@@ -150,7 +156,7 @@ impl Connections {
         let mut idle: Vec<_> =
             idle_time.filter(|(idle_time, node)| *idle_time >= min_idle_time(*node)).collect();
         idle.sort_unstable();
-        for (_, node) in idle.into_iter().rev().take(count.saturating_sub(ending)) {
+        for (_, node) in idle.into_iter().rev().take(count.saturating_sub(already_closing)) {
             let is_urgent = true;
             self.propose_close(cx, node, is_urgent);
             cx.on_demand(Step::Poll(node));
@@ -164,11 +170,12 @@ impl Connections {
         users: &impl Users,
         node: NodeId,
     ) -> Duration {
-        let of_lane = |id| {
-            let of_driver = cx.receivers.as_ref().map_or(0, |driver| driver.frames_sent(id));
-            of_driver.wrapping_add(self.table.get(&id).map_or(0, |lane| lane.sent.into()))
+        // A multithreaded driver also sends without the node, so add both counters.
+        let frames_sent_on = |id| {
+            let by_driver = cx.receivers.as_ref().map_or(0, |driver| driver.frames_sent(id));
+            by_driver.wrapping_add(self.table.get(&id).map_or(0, |lane| lane.sent.into()))
         };
-        let sent = self.open_lanes_of(node).map(of_lane).fold(0, u64::wrapping_add);
+        let sent = self.open_lanes_of(node).map(frames_sent_on).fold(0, u64::wrapping_add);
         let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
         let has_sent = entry.sent.replace(sent).is_some_and(|before| before != sent);
         let is_used = has_sent || self.is_needed(cx, users, node);
@@ -212,9 +219,11 @@ impl Connections {
         node: NodeId,
         (round, lanes, is_urgent): (u64, u16, bool),
     ) {
+        // Ignore a proposal from an earlier round.
         if self.usage_of(node).is_none_or(|entry| entry.round != round) {
             return;
         }
+        // Unless both nodes have proposed at once, reject the close or agree to it.
         if !self.is_closing(node) {
             let is_idle = is_urgent || self.sample(cx, users, node) >= cx.config.on_demand.idle / 2;
             if !is_idle || self.is_needed(cx, users, node) {
@@ -269,8 +278,10 @@ impl Connections {
                 self.cancel_close(cx, node);
                 return None;
             } else if ending.lanes != Some(arrived) {
+                // The peer's `Ending` or some of its end markers have not arrived yet.
                 return Some(ending.since + timeout);
             } else if ending.since == cx.now {
+                // Give the driver one turn to pause its senders before the final check.
                 return Some(cx.now + NEXT_TURN_DELAY);
             } else if self.is_needed(cx, users, node) {
                 self.cancel_close(cx, node);
@@ -308,11 +319,13 @@ impl Connections {
         entry.used_at = cx.now;
         entry.is_released = false;
         entry.refusals = (entry.refusals + 1).min(MAX_BACKOFF_DOUBLINGS);
+        // Report the lane closes that `defer_lane_close` withheld.
         for connection in ending.closed {
             cx.change(Change::LaneClosed { node, connection });
         }
         self.dial_missing_lanes(cx, node);
         self.ensure_dial_timer(cx, node);
+        // Resume the senders, unless a pending demand will do that when it completes.
         if self.on_demand.as_ref().is_some_and(|state| !state.demands.contains_key(&node)) {
             cx.routes.set_gate(node, None);
             // The lanes of a new session may still be opening.

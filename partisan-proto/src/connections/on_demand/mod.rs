@@ -199,6 +199,7 @@ impl Connections {
             state.counters.opened += 1;
             state.usages.insert(node, Usage::new(cx.now));
         }
+        // A session in the overlay means that this node is in a cluster again.
         state.has_left &= is_outside_overlay;
         cx.on_demand(Step::Poll(node));
         self.request_admission(cx, node);

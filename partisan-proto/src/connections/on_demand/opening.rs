@@ -58,6 +58,7 @@ impl Connections {
             demand.need = demand.need.max(need);
             return;
         }
+        // A sender that can relay does not open a session while this node or the peer is full.
         if !cx.routes.awaits_session(node)
             || (need == Need::Preferred && cx.routes.is_at_session_limit(node))
         {
@@ -95,6 +96,7 @@ impl Connections {
     ) -> bool {
         let Some(state) = &mut self.on_demand else { return false };
         state.demands.remove(&node);
+        // A failure is void if a session has opened in the meantime.
         let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) else {
             cx.routes.open_gate(node);
             return false;
@@ -103,6 +105,7 @@ impl Connections {
         let failures = &mut state.addresses.entry(cx.config, node).failures;
         let is_first_failure = *failures == 0;
         let delay = FAILURE_BACKOFF * (1 << (*failures).min(2));
+        // Reaching the local session limit is not the peer's fault, so it does not count.
         *failures = failures.saturating_add((reason != ReachError::TooManySessions).into());
         self.suspend_dials(cx, node, Gate::Failed(reason), delay);
         is_first_failure
@@ -130,6 +133,7 @@ impl Connections {
 
     fn suspend_dials(&mut self, cx: &mut Context<'_>, node: NodeId, gate: Gate, backoff: Duration) {
         let Some(state) = &mut self.on_demand else { return };
+        // Bound the table by ending another node's backoff early.
         if state.failed.len() >= MAX_DEMANDS
             && let Some((other, _)) = state.failed.pop_first()
         {
@@ -168,6 +172,7 @@ impl Connections {
             demand.deadline = cx.now + cx.config.on_demand.timeout;
             return None;
         }
+        // Wait for all lanes to open, but settle for a partial session at the deadline.
         if has_session && (cx.routes.was_full(node) || deadline <= cx.now) {
             cx.on_demand(Step::Opened(node));
             return None;
@@ -209,13 +214,14 @@ impl Connections {
         if demand.needs_lookup || is_slow || !can_dial {
             next = state.addresses.look_up(cx, node);
             let entry = state.addresses.entry(cx.config, node);
+            // For a node that is probably dead, the demand fails when the lookup times out.
             if entry.failures > 0 || entry.is_dead {
                 let rtt = self.rtt.get();
                 // A node without an address answers by dialing this one.
                 let timeout =
                     if can_dial { rtt.overlay(LOOKUP_TIMEOUT) } else { rtt.dial(LOOKUP_TIMEOUT) };
-                let answered = entry.last_lookup.map(|at| at + timeout);
-                next = next.min(answered.filter(|at| *at > cx.now)?);
+                let lookup_deadline = entry.last_lookup.map(|at| at + timeout);
+                next = next.min(lookup_deadline.filter(|at| *at > cx.now)?);
             }
         }
         if is_busy || !can_dial {
@@ -233,6 +239,7 @@ impl Connections {
             Need::Preferred => DIALS_PREFERRED,
             Need::Required => 0,
         };
+        // A preferred session evicts nothing, so its senders relay if either node is full.
         if demand.need == Need::Preferred
             && (demand.reason == ReachError::PeerIsFull || !self.has_spare_capacity(cx))
         {
@@ -240,6 +247,7 @@ impl Connections {
             return Some(cx.now + RETRY_DELAY);
         }
         let must_wait = is_required && !self.can_dial_more(cx);
+        // Sessions with voters are exempt from the session limit.
         if !is_voter && (must_wait || !self.try_free_slot(cx, users)) {
             self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
             return Some(cx.now + RETRY_DELAY);
@@ -257,6 +265,7 @@ impl Connections {
         let Some(((instance, spec), demand)) = known.zip(state.demands.get_mut(&node)) else {
             return;
         };
+        // The demand now waits for this dial, so report a timeout if the deadline passes first.
         if matches!(demand.reason, ReachError::NotFound | ReachError::TooManySessions) {
             demand.reason = ReachError::Open(OpenError::TimedOut);
         }
@@ -293,6 +302,7 @@ impl Connections {
         error: DialError,
     ) {
         self.set_dialing(Slot::membership(node), None);
+        // Resume the manager's dial if it wants this peer. Otherwise the entry is no longer needed.
         match self.peers.get_mut(node).filter(|peer| peer.session.is_none()) {
             Some(peer) if peer.is_persistent || peer.is_probed => self.ensure_dial_timer(cx, node),
             Some(_) => {
@@ -308,6 +318,7 @@ impl Connections {
         // Back off longer if the peer has left its cluster, because it will not rejoin within
         // milliseconds.
         let has_left = error == DialError::Closed(CloseReason::Refused(Refusal::NotWanted));
+        // Each failure quadruples the delay, up to 128 times `RETRY_DELAY`.
         let delay = RETRY_DELAY * (1 << (2 * demand.failures + 6 * u32::from(has_left)).min(7));
         demand.next_dial = cx.now + delay / 2 + self.random.up_to(delay / 2);
         demand.failures += 1;

@@ -52,6 +52,7 @@ impl Connections {
         let has_contact = !self.contacts_at(node).is_empty();
         let peer =
             self.peers.get(node).filter(|peer| peer.is_persistent || peer.is_probed || has_contact);
+        // As in a handshake, a join through a contact reports no known incarnation.
         let Some(known) = peer.map(|peer| (!has_contact).then_some(peer.incarnation)) else {
             return;
         };
@@ -83,9 +84,11 @@ impl Connections {
         node: NodeId,
         known: Option<Incarnation>,
     ) {
+        // The request shows that the peer considers the session to be outside the overlay.
         self.leave_overlay(cx, node);
         self.cancel_close(cx, node);
         match self.overlay_state(node) {
+            // Both nodes requested admission at once, and the smaller identifier wins.
             Some(OverlayState::AwaitingPeer) if cx.me.instance.node < node => {
                 send(cx, node, OnDemandMessage::Refused(Refusal::SimultaneousDial));
             }
@@ -141,6 +144,7 @@ impl Connections {
             let is_local_request = true;
             return self.enter_overlay(cx, node, is_local_request);
         }
+        // This node did not ask, or no longer wants the peer. Make both sides agree on "outside".
         self.set_overlay_state(node, OverlayState::Outside);
         send(cx, node, OnDemandMessage::Released);
     }
@@ -161,18 +165,20 @@ impl Connections {
             None => return,
         }
         self.counters.refused_by_peer += 1;
-        let theirs = self.live_session(node).map(|session| session.instance.incarnation);
+        let peer_incarnation = self.live_session(node).map(|session| session.instance.incarnation);
         match refusal {
             Refusal::StaleIncarnation(_) | Refusal::Removed(_) | Refusal::DuplicateName => {
                 cx.change(Change::Outdated { refusal });
             }
+            // A peer may report only that its own incarnations have left the cluster.
             Refusal::NotMember(upto)
-                if Some(upto) <= theirs && self.contacts_at(node).is_empty() =>
+                if Some(upto) <= peer_incarnation && self.contacts_at(node).is_empty() =>
             {
                 cx.change(Change::NotMember { node, upto });
             }
             _ => {}
         }
+        // From here on, handle the refusal like a failed dial.
         let error = DialError::Closed(CloseReason::Refused(refusal));
         for contact in self.contacts_at(node) {
             self.on_contact_dial_failed(cx, contact, error);
@@ -199,6 +205,7 @@ impl Connections {
             return;
         };
         let mut contacts = self.contacts_at(node);
+        // One contact is reported with `PeerUp`, as if it was dialed. The rest count as reached.
         let contact = if is_local_request { contacts.pop() } else { None };
         contact.into_iter().for_each(|contact| _ = self.remove_contact(contact));
         for contact in contacts {
@@ -232,8 +239,10 @@ impl Connections {
         cx: &mut Context<'_>,
         node: NodeId,
     ) -> bool {
-        let can_go_on = self.supports_on_demand(cx, node);
-        let peer = self.peers.get_mut(node).filter(|peer| can_go_on || peer.dial_kind != 0);
+        let supports_on_demand = self.supports_on_demand(cx, node);
+        // A nonzero `dial_kind` marks a dial on demand, which must survive the release.
+        let peer =
+            self.peers.get_mut(node).filter(|peer| supports_on_demand || peer.dial_kind != 0);
         let Some(peer) = peer else { return false };
         peer.is_persistent = false;
         peer.is_probed = false;
@@ -277,6 +286,7 @@ impl Connections {
         }
         cx.on_demand(Step::Poll(node));
         if let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.is_persistent) {
+            // A short stay in the overlay counts as a failed dial. A long one resets the backoff.
             peer.failures = if has_lasted { 1 } else { peer.failures.saturating_add(1) };
             let failures = peer.failures;
             self.dial_later(cx, Slot::membership(node), failures);

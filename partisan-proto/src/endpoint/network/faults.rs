@@ -21,9 +21,9 @@ impl Network {
 
     /// Breaks a connection. The bytes in flight are lost.
     pub(crate) fn cut(&mut self, index: usize, pick: u8) {
-        let own = self.pick(index, pick);
-        let peer = own.and_then(|own| self.sockets.get(&own)?.peer);
-        for id in own.into_iter().chain(peer) {
+        let picked = self.pick(index, pick);
+        let peer = picked.and_then(|picked| self.sockets.get(&picked)?.peer);
+        for id in picked.into_iter().chain(peer) {
             if let Some(socket) = self.sockets.get_mut(&id) {
                 socket.unread.clear();
                 socket.peer = None;

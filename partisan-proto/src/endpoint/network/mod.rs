@@ -147,6 +147,7 @@ impl Network {
     pub(super) fn run_at_most(&mut self, span: Duration, turns: usize) {
         let until = self.now + span;
         for _ in 0..turns {
+            // When no endpoint has work, advance the clock to the next timer.
             if !self.step() {
                 let wakes = self.machines.iter().filter_map(|machine| machine.endpoint.wake_at());
                 let Some(at) = wakes.min().filter(|at| *at <= until) else { break };
@@ -231,8 +232,8 @@ impl Network {
             return self[machine].on_connect_failed(now, connection, OpenError::Refused);
         };
         let acceptor = (listener, self[listener].accept(now, None));
-        for (own, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
-            self.sockets.insert(own, Socket { peer, ..Socket::default() });
+        for (local, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
+            self.sockets.insert(local, Socket { peer, ..Socket::default() });
         }
         self[machine].on_connected(now, connection);
     }
@@ -270,6 +271,7 @@ impl Network {
         let before = self.written;
         while let Some(bytes) = endpoint.write_buffer(id) {
             let count = bytes.len().min(SOCKET_BYTES.saturating_sub(peer.unread.len()));
+            // The peer's buffer is full. `wants_write` stays set, so a later step continues.
             if count == 0 {
                 return self.written > before;
             }

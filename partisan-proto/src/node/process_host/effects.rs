@@ -165,6 +165,7 @@ impl EffectDriver for Port<'_> {
     }
 
     fn send(&mut self, send: &Send) -> Attempt {
+        // Remember where the topic server sends its publications, for `is_publication`.
         if let Some(publisher) = publisher_of(&send.payload)
             && send.to != self.host.me.node
             && self.whereis(publisher) == Some(self.process)
@@ -234,6 +235,8 @@ impl EffectDriver for Port<'_> {
         let host = &mut *self.host;
         let head = (self.process, place);
         let Some(entry) = host.processes.get(&self.process) else { return };
+        // Park the effect on whatever blocks it: a full local mailbox, a paused remote receiver, or
+        // anything else, which is retried periodically.
         match entry.runner.output().get(place) {
             Some(Effect::Send(send)) if send.to == host.me.node => match host.full_mailbox(send) {
                 Some(key) => host.mailboxes.wait_for_room(key, head),

@@ -140,6 +140,7 @@ impl ProcessHost {
         else {
             return true;
         };
+        // A shed request gets an error reply. Any other skipped request is dropped silently.
         let (turn, _) = entry.runner.callers.take(self.now, process, reply_to, Take::First);
         if turn == Turn::Refuse {
             self.queue_event(built_in::reply(*reply_to, Err(Failure::Overloaded)));
@@ -151,8 +152,8 @@ impl ProcessHost {
     /// if load shedding rejects the request.
     fn admit_request(&mut self, node: &Node, process: Serial, request: ReplyTo) -> bool {
         let wait = node.services.get().and_then(|parts| parts.calls.table.wait_of(&request));
-        let both = self.processes.get_mut(&process).zip(wait);
-        both.is_none_or(|(process, (wait, tally))| {
+        let server_and_wait = self.processes.get_mut(&process).zip(wait);
+        server_and_wait.is_none_or(|(process, (wait, tally))| {
             process.runner.callers.admits((request, request.node == self.me.node), wait, tally)
         })
     }

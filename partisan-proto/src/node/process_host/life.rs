@@ -109,6 +109,7 @@ impl ProcessHost {
         options: SpawnOptions,
     ) {
         if self.is_stopping {
+            // The actor's destructor is application code, and may panic.
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
         }
@@ -121,7 +122,7 @@ impl ProcessHost {
             Spawner::Parent(parent, _) => {
                 supervisor = self.processes.get(parent).and_then(|one| one.runner.supervisor());
             }
-            Spawner::Peer(_, own) => limit = *own,
+            Spawner::Peer(_, requested_limit) => limit = *requested_limit,
         }
         let id = self.id(process);
         let name = options.name.as_ref();
@@ -182,6 +183,7 @@ impl ProcessHost {
     }
 
     pub(super) fn signal(&mut self, process: Serial, signal: Signal) {
+        // A suspended process does not receive its signals. They only start or terminate it.
         let Some(Process { state: State::Held(spawn), .. }) = self.processes.get(&process) else {
             return self.put(Key::Process(process), Entry::Other(Input::Signal(signal)));
         };
@@ -244,6 +246,7 @@ impl ProcessHost {
         match stop.poll(now, node.has_unsent_calls()) {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
+                // A process that traps exits gets a signal. Any other is shut down directly.
                 Some(signal) => self.signal(process, signal),
                 None => self.shut_down(now, process),
             },

@@ -282,6 +282,7 @@ impl ProcessHost {
         if let Some(name) = name {
             self.mailboxes.update_name(node, &name);
         }
+        // New routes or a drained lane may unblock effects, so retry them.
         let version = node.routes().version();
         if core::mem::replace(&mut self.routes_version, version) != version || has_drained {
             self.mailboxes
@@ -302,6 +303,7 @@ impl ProcessHost {
             }
             Action::Serve(request) => return self.serve(node, request).map(Action::Serve),
             Action::Signal { process, signal } if self.processes.contains_key(&process) => {
+                // The signal may end an alias of the process, whose name must then be refreshed.
                 if let Some(alias) = self.mailboxes.directory.ended_by(process, &signal) {
                     self.mailboxes.update_name(node, &alias);
                 }
@@ -483,7 +485,9 @@ impl ProcessHost {
             true => self.resumable.insert(process),
             false => self.resumable.remove(&process),
         };
-        filled.into_iter().for_each(|key| self.on_entry(key, true));
+        // These mailboxes were empty before this step forwarded a message to them.
+        let is_first = true;
+        filled.into_iter().for_each(|key| self.on_entry(key, is_first));
         self.after_step(process);
     }
 
@@ -497,6 +501,7 @@ impl ProcessHost {
         let entry =
             self.processes.get(&process).filter(|one| matches!(one.state, State::Running))?;
         let mailbox = self.mailboxes.get(Key::Process(process))?;
+        // Avoid scanning the mailbox if it holds no signal and the actor accepts nothing else.
         if !mailbox.has_signals() && entry.runner.intake() != Intake::All {
             return None;
         }

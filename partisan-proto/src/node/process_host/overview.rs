@@ -14,7 +14,7 @@ impl ProcessHost {
         let mut overview = Overview::default();
         let directory = &self.mailboxes.directory;
         for (key, mailbox) in &self.mailboxes.all {
-            let (receiver, taken) = match key {
+            let (receiver, backlog) = match key {
                 Key::Inbox => (Receiver::Inbox, 0),
                 Key::Named(_) => (Receiver::Name(mailbox.destination.as_name().unwrap_or("")), 0),
                 Key::Process(serial) => {
@@ -26,7 +26,7 @@ impl ProcessHost {
                     (Receiver::Process(self.id(*serial), &process.label), actor.backlog())
                 }
             };
-            overview.mailboxes.add(receiver, &mailbox.admission, taken, directory);
+            overview.mailboxes.add(receiver, &mailbox.admission, backlog, directory);
         }
         overview
     }
