@@ -323,6 +323,7 @@ impl OutgoingStream {
                 let (_, piece) = self.in_flight.remove(place)?;
                 Some(self.on_piece_reply(cx, piece, result))
             }
+            // The backoff has expired: halve the limit on pieces in flight, and resend.
             Signal::Timer { number, .. } if self.retry.on_timer(*number) => {
                 self.is_paused = false;
                 self.limit = self.limit.div_ceil(2);
@@ -357,11 +358,13 @@ impl OutgoingStream {
         result: &Result<Bytes, CallError>,
     ) -> Progress {
         match result {
+            // An empty piece marks the end of the stream.
             Ok(_) if piece.len() == OFFSET_LEN => return Progress::Confirmed,
             Ok(_) => {
                 self.limit = self.window.min(self.limit + 1);
                 self.retry.on_progress();
             }
+            // Keep the refused pieces sorted by offset, to resend them in order.
             Err(error) if is_retryable(error) => {
                 let place = self.refused.partition_point(|it| offset_of(it) < offset_of(&piece));
                 self.refused.insert(place, piece);
@@ -458,6 +461,7 @@ impl IncomingStream {
     pub fn handle(&mut self, cx: &mut ActorContext<'_>, input: &Input) -> Option<Arrival> {
         match input {
             Input::Request { reply_to, payload } if reply_to.caller() == self.sender => {
+                // Refuse a piece that is out of order. The sender retries after `Overloaded`.
                 if offset_of(payload) != Some(self.received) {
                     cx.reply(*reply_to, Err(Failure::Overloaded));
                     return Some(Arrival::Refused);

@@ -260,11 +260,15 @@ impl<E: Engine> Behaviour<E> {
     fn describe_input(&self, input: &Input) -> String {
         let typed = match input {
             Input::Request { payload, .. } => match envelope::request_kind(payload) {
-                RequestKind::Call(call) => self.engine.describe(true, call),
+                RequestKind::Call(call) => {
+                    let is_call = true;
+                    self.engine.describe(is_call, call)
+                }
                 RequestKind::System(_) | RequestKind::Unknown => None,
             },
             Input::Message { payload, .. } => {
-                envelope::as_cast(payload).and_then(|cast| self.engine.describe(false, cast))
+                let is_call = false;
+                envelope::as_cast(payload).and_then(|cast| self.engine.describe(is_call, cast))
             }
             Input::Signal(_) => None,
         };
@@ -284,6 +288,7 @@ impl<E: Engine> Behaviour<E> {
     #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
+            // System requests are never shed, so the result is ignored.
             cx.take_request(reply_to, Take::Exempt);
             return match request {
                 Ok(request) => self.on_system_request(cx, reply_to, request),
@@ -306,12 +311,12 @@ impl<E: Engine> Behaviour<E> {
     }
 
     fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let full = self.is_buffer_full();
+        let is_full = self.is_buffer_full();
         match &input {
-            Input::Request { reply_to, .. } if full => {
+            Input::Request { reply_to, .. } if is_full => {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
             }
-            Input::Message { .. } if full => return self.statistics.dropped += 1,
+            Input::Message { .. } if is_full => return self.statistics.dropped += 1,
             Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
             Input::Signal(_) => {}
         }
@@ -330,6 +335,7 @@ impl<E: Engine> Behaviour<E> {
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         cx.deadline = None;
         let is_call = match &input {
+            // The request has expired or was shed.
             Input::Request { reply_to, .. } if !cx.take_request(*reply_to, Take::First) => return,
             input => matches!(input, Input::Request { .. }),
         };
@@ -354,6 +360,7 @@ impl<E: Engine> Behaviour<E> {
         match self.engine.call(cx, reply_to, call) {
             Ok(flow) => self.apply_flow(cx, flow),
             Err(_) => {
+                // The call did not decode, so it does not count as handled.
                 self.statistics.calls -= 1;
                 let (reason, refusal) = incompatible::explain::<CallOf<E>>(call);
                 let server = core::any::type_name::<E::Protocol>();
@@ -445,6 +452,7 @@ impl<E: Engine> Behaviour<E> {
                 self.owner = Some(Box::new(owner));
                 return self.begin(cx, Some(reply_to));
             }
+            // The process was already started.
             SystemRequest::Start | SystemRequest::StartFor(_) => {
                 send_reply(cx, reply_to, &Started::Running);
             }
@@ -519,12 +527,14 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        // A new input must not overtake the held ones.
         if self.has_due_input() {
             return self.hold(cx, input);
         }
         if !self.engine.is_busy() {
             return self.dispatch(cx, input);
         }
+        // A handler is pending. It gets the signals that it waits for; all other inputs are held.
         let input = match input {
             Input::Signal(signal) => match self.engine.signal(cx, signal) {
                 Ok(flow) => return self.on_handler_progress(cx, flow),

@@ -85,6 +85,7 @@ impl Queue {
         let count = match &outgoing.message {
             CallMessage::Request(to, _) => {
                 apply(&mut load.request_bytes, bytes);
+                // An application's function is no process, so it is not counted.
                 (!matches!(to, ServerAt::Function(name) if !name.is_reserved()))
                     .then_some(&mut load.for_processes)
             }
@@ -161,6 +162,8 @@ impl Outgoing {
             CallMessage::Request(to, mut payload) => {
                 let header = RequestHeader { birth, request, to };
                 let mut header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
+                // The trace context is at the end of the payload. Remove it unless the peer reads
+                // it and the header can flag it.
                 if self.wait.is_traced && !(has_trace && header.mark_trace()) {
                     payload.truncate(payload.len().saturating_sub(TraceParent::LENGTH));
                 }
@@ -213,11 +216,14 @@ impl Backlog {
     /// Whether a new call on this connection has a chance of getting its reply in time.
     #[inline]
     pub(super) fn admits(&mut self, route: CallRoute, wait: &Wait) -> bool {
+        // Only an overloaded connection has a pacer.
         let (Some(pacer), Some(now)) = (self.pacers.get_mut(&route), wait.since) else {
             return true;
         };
         let Some(queue) = self.queues.get(&route) else { return true };
         let first = queue.messages.range(FIRST_APP_POSITION..).next();
+        // Estimate the queueing delay: the age of the oldest application message, or the time to
+        // send all queued bytes, whichever is longer.
         let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
         let delay = delay.max(pacer.time_for(queue.load.request_bytes + queue.load.reply_bytes));
         let is_late = pacer.missed.timeout_of(wait, now).is_some_and(|timeout| delay > timeout / 4);
@@ -230,10 +236,11 @@ impl Backlog {
 
     pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
-        let first =
+        // Library messages take lower positions, so they are sent before the application's.
+        let base =
             if outgoing.wait.is_of_library { PROBE_REPLY_POSITION } else { FIRST_APP_POSITION };
         let queue = self.queues.entry(route).or_default();
-        let position = first + self.last_position;
+        let position = base + self.last_position;
         queue.count(&outgoing, usize::saturating_add);
         if matches!(outgoing.message, CallMessage::Request(..) | CallMessage::Reply(_)) {
             self.positions.entry(outgoing.address).or_insert((route, position));
@@ -271,9 +278,12 @@ impl Backlog {
         // An older node sends no timeout, so this one is only a guess. No reply is dropped on a
         // guess.
         let timeout = timeout.filter(|_| wait.limit != Limit::Unknown);
+        // Stale: the message has been queued for longer than its caller is expected to keep
+        // waiting.
         let is_stale =
             timeout.is_some_and(|it| now.since(*since) > it.saturating_sub(wait.age(now)));
         let address = outgoing.address;
+        // The first two arms drop a reply that would arrive too late.
         match (&outgoing.message, pacer) {
             (CallMessage::Reply(_), _) if outgoing.wait.has_expired(now) => {
                 self.on_caller_gone(now, &address);

@@ -109,6 +109,7 @@ impl Callers {
         (mut wait, trace): CopiedCall,
         atomic_counters: &Arc<AtomicCounters>,
     ) -> bool {
+        // The first request creates the local copy of the callers' state.
         if !self.are_known() {
             let waits = OrderedMap::new();
             let queue = ServerQueue::default();

@@ -103,6 +103,7 @@ impl<D: CallDriver> Calls<D> {
         if !must_wait {
             return Some(frame);
         }
+        // A follower belongs to no call, so it gets a placeholder address.
         let request = RequestId { owner: PROBE_OWNER, number: 0 };
         let address = ReplyTo { node: route.peer, birth: Incarnation::NONE, request };
         let mut outgoing =

@@ -94,6 +94,8 @@ impl Withdrawals {
             return (!timeout.is_zero() && delay > timeout / 4)
                 .then(|| MissedTimeout::expired(timeout));
         }
+        // The caller canceled early, perhaps because of a timeout that it did not declare. Only a
+        // series of cancellations at a similar age counts as evidence of that.
         let age = wait.age(now);
         let declared = wait.timeout_or(age).filter(|_| delay > age / 4)?;
         self.0.take_if(|series| series.is_stale(now) || is_clearly_longer(age, series.age));

@@ -131,13 +131,14 @@ impl Pacer {
             Some(self.min_round_trip.map_or(round_trip, |min| min.min(round_trip)));
 
         let target = self.target_round_trip();
-        let carried =
+        // The bytes that the link delivers in one target round trip, at the measured rate.
+        let capacity =
             u128::from(in_flight).saturating_mul(target.as_nanos()) / round_trip.as_nanos().max(1);
         // Growth is limited, because a few bytes on an idle link overestimate its throughput.
-        let carried = u64::try_from(carried).unwrap_or(u64::MAX).min(2 * in_flight);
+        let capacity = u64::try_from(capacity).unwrap_or(u64::MAX).min(2 * in_flight);
         // A fast probe never shrinks the window: few bytes in flight mean that the senders had
         // little to send, not that the link is slow.
-        let window = if round_trip > target { carried } else { carried.max(self.window) };
+        let window = if round_trip > target { capacity } else { capacity.max(self.window) };
         self.window = window.clamp(MIN_WINDOW, MAX_WINDOW);
     }
 

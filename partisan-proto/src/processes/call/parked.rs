@@ -38,12 +38,14 @@ impl<D: CallDriver> Calls<D> {
         self.fit_trace(peer, lane, &mut outgoing);
         let address = outgoing.address;
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
+        // A reply's size is checked when it is sent, so that its caller can get `AnswerTooLarge`.
         let bytes = match is_request {
             true => self.frame(peer, &outgoing, || self.0.now()).payload_frame_len(),
             false => 0,
         };
         match self.route(peer, lane, bytes) {
             Ok(route) if is_request => {
+                // The call may have ended while its request was parked.
                 let is_open =
                     self.0.table().open.get_mut(&address).map(|call| call.route = Some(route));
                 if is_open.is_some() {
@@ -97,6 +99,7 @@ impl<D: CallDriver> Calls<D> {
             drop(table);
             return self.0.on_parked(peer);
         }
+        // The peer's queue is at its limit: a request fails, and any other message is dropped.
         table.counters.overloaded += u64::from(is_request);
         table.counters.unsent += u64::from(!is_request);
         drop(table);

@@ -105,6 +105,7 @@ impl ServerQueue {
         let Some(overload) = self.overload(now) else { return true };
         // The 2 accounts for the request that the server is handling now, and for this one.
         let delay = overload.service_time().saturating_mul(overload.queued.saturating_add(2));
+        // Shed the request if its expected delay exceeds two thirds of its timeout.
         if let Some(timeout) = overload.missed.timeout_of(wait, now)
             && overload.queued > 0
             && !wait.may_be_system
@@ -155,6 +156,7 @@ impl ServerQueue {
         self.uncount(wait);
         let Some(now) = abandoned_at.filter(|_| wait.limit != Limit::Exempt) else { return };
         let is_queued = matches!(wait.stage, Stage::Queued | Stage::Counted | Stage::Postponed);
+        // Remember the request, so that the server skips it when it dequeues it.
         if is_queued && self.abandoned.len() < MAX_ABANDONED {
             self.abandoned.insert(request);
         }
@@ -175,6 +177,7 @@ impl ServerQueue {
         Serving { kind, begins_all, take }: Serving,
         atomic_counters: &AtomicCounters,
     ) -> Turn {
+        // A server that begins every request never sheds, so it needs no overload state.
         if begins_all {
             self.overload = None;
             self.withdrawals = Withdrawals::default();
@@ -184,6 +187,7 @@ impl ServerQueue {
         if is_abandoned && !is_exempt {
             return Turn::Skip;
         }
+        // The call is no longer open. If its caller has left, the handler has no time left.
         let Some(wait) = wait else { return Turn::Begin(is_abandoned.then_some(Duration::ZERO)) };
         self.uncount(wait);
         let delay = wait.age(now);
@@ -192,6 +196,7 @@ impl ServerQueue {
         if is_exempt {
             return Turn::Begin(left);
         }
+        // The request has expired in the queue.
         if let (Limit::Timeout(timeout), Some(Duration::ZERO)) = (wait.limit, left) {
             self.on_missed(now, MissedTimeout::expired(timeout));
             return Turn::Skip;

@@ -90,6 +90,7 @@ impl<D: CallDriver> Calls<D> {
                 let message = CallMessage::Reply(Err(failure));
                 self.send(route, Outgoing { address: reply_to, message, wait });
             }
+            // A duplicate is ignored. The other cases do not occur for a remote caller.
             _ => {}
         }
     }
@@ -115,17 +116,19 @@ impl<D: CallDriver> Calls<D> {
         let now = self.0.now();
         let mut table = self.0.table();
         let served = table.end(&reply_to);
-        if served
+        let is_caller_gone = served
             .as_ref()
-            .map_or_else(|| table.is_abandoned(&reply_to), |it| it.wait.has_expired(now))
-        {
+            .map_or_else(|| table.is_abandoned(&reply_to), |call| call.wait.has_expired(now));
+        if is_caller_gone {
             table.counters.unsent += 1;
             return;
         }
-        let (served, wait) = served.map_or((None, Wait::EXEMPT), |call| (call.route, call.wait));
-        table.counters.overloaded += u64::from(served.is_some() && is_overload(&result));
+        let (request_route, wait) =
+            served.map_or((None, Wait::EXEMPT), |call| (call.route, call.wait));
+        table.counters.overloaded += u64::from(request_route.is_some() && is_overload(&result));
         let route = connection.map(|connection| CallRoute { peer: reply_to.node, connection });
-        let route = route.or(served).map(|route| (route, table.backlog.has(route)));
+        // The flag says whether the route has a backlog, which the reply must not overtake.
+        let route = route.or(request_route).map(|route| (route, table.backlog.has(route)));
         drop(table);
         let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
@@ -181,6 +184,7 @@ impl<D: CallDriver> Calls<D> {
             let due = table.open.first_deadline().filter(|(at, _)| *at <= now);
             let Some((_, address)) = due else { return };
             let Some(call) = table.on_caller_gone(now, &address) else { return };
+            // A shed call stays in the table only to delay its error: see `CallTable::refuse`.
             let is_refused = call.wait.stage == Stage::Refused;
             table.counters.timeouts += u64::from(!is_refused);
             drop(table);
@@ -266,6 +270,7 @@ impl<D: CallDriver> Calls<D> {
         if node == address.node {
             let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
             return match self.find(to) {
+                // The node itself replies to this built-in function.
                 Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
                     let reply = ended::respond(&payload, |request| self.0.is_open(request));
                     self.0.complete(caller, address, Ok(reply));
@@ -397,6 +402,7 @@ impl<D: CallDriver> Calls<D> {
     ) -> Option<bool> {
         let mut table = self.0.table();
         let deadline = call.deadline;
+        // Load shedding needs the start time of the call. Read the clock outside the table's lock.
         if call.wait.since.is_none() && table.has_queues() {
             drop(table);
             call.wait.since = Some(self.0.now());
@@ -413,6 +419,7 @@ impl<D: CallDriver> Calls<D> {
             Err(Refused::Failed(Some(caller), error)) => {
                 self.0.complete(caller, address, Err(error));
             }
+            // The call was shed, and its caller gets the error at this deadline.
             Err(Refused::Later(deadline)) => self.0.on_deadline(deadline),
             Err(_) => {}
         }
@@ -436,20 +443,20 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Completes a call that this node has made. `by` is the route on which the reply arrived, or
-    /// `None` for a local reply.
+    /// Completes a call that this node has made. `reply_route` is the route on which the reply
+    /// arrived, or `None` for a local reply.
     #[inline]
     fn finish(
         &mut self,
         mut address: ReplyTo,
-        by: Option<CallRoute>,
+        reply_route: Option<CallRoute>,
         result: Result<Bytes, Failure>,
     ) {
         let mut table = self.0.table();
         let Some(call) = table.end_by_reply(&mut address) else { return };
-        table.counters.overloaded += u64::from(by.is_none() && is_overload(&result));
+        table.counters.overloaded += u64::from(reply_route.is_none() && is_overload(&result));
         drop(table);
-        self.complete(address, call, by, result.map_err(CallError::Failed));
+        self.complete(address, call, reply_route, result.map_err(CallError::Failed));
     }
 
     /// Fails a call without notifying the peer.
@@ -468,10 +475,10 @@ impl<D: CallDriver> Calls<D> {
         &mut self,
         address: ReplyTo,
         Ended { caller, route, .. }: Ended<D::Caller>,
-        by: Option<CallRoute>,
+        reply_route: Option<CallRoute>,
         outcome: Result<Bytes, CallError>,
     ) {
-        if let Some(route) = route.filter(|route| Some(*route) != by) {
+        if let Some(route) = route.filter(|route| Some(*route) != reply_route) {
             self.withdraw(route, address);
         }
         if let Some(caller) = caller {
@@ -522,7 +529,9 @@ impl<D: CallDriver> Calls<D> {
         if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
             let failure =
                 Outgoing::exempt(address, CallMessage::Reply(Err(Failure::AnswerTooLarge)));
-            sent = self.0.send(route, failure.to_frame(None, false));
+            let timeout = None;
+            let has_trace = false;
+            sent = self.0.send(route, failure.to_frame(timeout, has_trace));
         }
         match sent {
             Err(error) if is_temporary(&error) => return false,

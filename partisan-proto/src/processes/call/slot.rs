@@ -72,6 +72,8 @@ impl<C> CallSlot<C> {
             }
             Some(Deadline::At(_)) | None => None,
         };
+        // A slot stores no trace context, and only a relative, nonzero timeout. The table also
+        // handles a second call, and rejects a call of a process to itself.
         let needs_table = trace.is_some() || (deadline.is_some() && timeout_nanos.is_none());
         if needs_table || self.call.is_some() || request.owner == server {
             return Err(caller);

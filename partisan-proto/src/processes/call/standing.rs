@@ -42,12 +42,15 @@ impl StandingQueue {
         let target = target_delay(streak.timeout, service_time);
         // Allow gaps, because a mild overload refuses only one request for several that it serves.
         let max_gap = target.saturating_add(service_time.saturating_mul(4)).min(streak.timeout / 4);
+        // A streak restarts after a gap, or for a clearly longer timeout. Refusals with a clearly
+        // shorter timeout do not extend it.
         if now.since(streak.last_at) > max_gap.max(target)
             || is_clearly_longer(timeout, streak.timeout)
         {
             *streak = Streak { timeout, first_at: now, last_at: now };
         } else if !is_clearly_longer(streak.timeout, timeout) {
             streak.last_at = now;
+            // A streak that lasts for twice the target delay indicates a standing queue.
             let is_standing = now.since(streak.first_at) / 2 >= target;
             if is_standing && (self.trim_until <= now || self.trimmed_timeout <= streak.timeout) {
                 self.trimmed_timeout = streak.timeout;
@@ -75,6 +78,7 @@ impl StandingQueue {
         let is_late =
             delay.saturating_sub(jitter) > target_delay(self.trimmed_timeout, service_time);
         if !is_late {
+            // 5 is coprime to 8, so the jitter cycles through all eight values.
             self.jitter = (self.jitter + 5) % 8;
         }
         is_late

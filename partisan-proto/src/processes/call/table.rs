@@ -280,9 +280,10 @@ impl<C> CallTable<C> {
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
         }
-        if !((is_for_library || call.wait.is_of_library || self.route_admits(&call))
-            && self.admits(&mut call))
-        {
+        // The library's calls are exempt from shedding by the connection, but not by the server.
+        let is_admitted = (is_for_library || call.wait.is_of_library || self.route_admits(&call))
+            && self.admits(&mut call);
+        if !is_admitted {
             return Err(self.refuse(address, call));
         }
         self.insert(address, call);
@@ -334,6 +335,7 @@ impl<C> CallTable<C> {
             (true, _) if self.made >= max_asked => {
                 return Some(CallError::TooManyCalls { limit: max_asked });
             }
+            // An outgoing call counts toward `max_served` on the server's node, not here.
             (true, true) => return None,
             (true, false) => self.local,
             (false, _) => self.incoming.get(&node).copied().unwrap_or(0),
@@ -379,6 +381,8 @@ impl<C> CallTable<C> {
         let ended = self.remove(address, Some(now));
         match &ended {
             None => self.counters.unsent += u64::from(was_waiting),
+            // Remember that the remote caller has left, so that its reply is dropped. Two
+            // generations of entries bound the memory.
             Some(Ended { caller: None, .. }) => {
                 if self.abandoned[0].len() == ABANDONED_PER_GENERATION {
                     self.abandoned[1] = mem::take(&mut self.abandoned[0]);
@@ -387,6 +391,7 @@ impl<C> CallTable<C> {
             }
             Some(_) => {}
         }
+        // A message that was still in the backlog never reached the peer, so the route is cleared.
         ended.map(|call| Ended { route: call.route.filter(|_| !was_waiting), ..call })
     }
 
@@ -425,6 +430,7 @@ impl<C> CallTable<C> {
         if caller.is_some() {
             self.made -= 1;
             self.local -= usize::from(route.is_none());
+            // A request that is still in the backlog needs no withdrawal at the peer.
             route.take_if(|_| self.backlog.withdraw(address));
         } else if let Some(count) = self.incoming.get_mut(&address.node) {
             *count -= 1;
@@ -449,6 +455,7 @@ impl<C> CallTable<C> {
     /// Adds a message to the backlog. Returns `false` if it is dropped instead.
     pub(super) fn defer(&mut self, now: Instant, route: CallRoute, mut outgoing: Outgoing) -> bool {
         let load = self.backlog.load(route);
+        // Replies may queue up to twice `max_waiting_bytes`.
         let is_full = load.reply_bytes / 2 >= self.limits.max_waiting_bytes;
         match &outgoing.message {
             // Race: another thread has ended the call since it entered the table.
@@ -465,6 +472,7 @@ impl<C> CallTable<C> {
             }
             _ => {}
         }
+        // Load shedding is off, so the message must not expire in the backlog.
         if matches!(self.queues, Queues::Off) {
             outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
         }

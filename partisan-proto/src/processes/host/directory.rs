@@ -137,6 +137,7 @@ impl<M: Clone> Directory<M> {
     pub fn update(&mut self, name: &ProcessName, holder: Option<Serial>) {
         let name = name.as_str();
         match self.names.get(name) {
+            // A name without a process belongs to an application mailbox.
             Some((None, _)) => return,
             Some((Some(former), _)) => {
                 self.names_by_process.remove(&(*former, name.into()));

@@ -226,6 +226,7 @@ impl<D: EffectDriver> Dispatcher<D> {
     /// already sent it, with this result. The dispatcher performs any other effect.
     pub fn on_waited(&mut self, place: Place, result: Result<(), CommandError>) {
         self.on_held(place);
+        // Only the counting matters here. The result itself is handled below.
         _ = result.as_ref().inspect_err(|error| self.count_if_lost(error));
         let now = self.0.now();
         let Some(output) = self.0.output() else { return };
@@ -294,6 +295,7 @@ impl<D: EffectDriver> Dispatcher<D> {
         }
     }
 
+    /// Acts on the result of an effect's first attempt or of a retry.
     fn on_attempt(&mut self, tried: Tried, attempt: Attempt) {
         match (tried, attempt) {
             (tried, Attempt::Asked) => self.0.on_asked(Asked(tried)),

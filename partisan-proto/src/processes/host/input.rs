@@ -43,14 +43,19 @@ pub fn urgent_signal<'a>(
     let mut last = None;
     mailbox.into_iter().position(|entry| match entry {
         Queued::Work(from) => {
+            // Skip the set lookup for consecutive entries from the same node.
             if last.replace(from) != Some(from) {
                 senders.insert(from);
             }
             false
         }
         Queued::Signal(signal) => {
+            // A signal about an exit or a session must not overtake earlier messages from that
+            // node, unless the actor is waiting for this very signal.
             ended_on(signal).is_none_or(|node| !senders.contains(&node))
-                || signal.number().is_some_and(|it| caught(|| actor.awaits(it)).unwrap_or(true))
+                || signal
+                    .number()
+                    .is_some_and(|number| caught(|| actor.awaits(number)).unwrap_or(true))
         }
     })
 }

@@ -146,9 +146,11 @@ impl Output {
         whereis: impl Fn(&str) -> Option<Serial>,
     ) -> Option<Effect> {
         let Some(state) = &mut self.state else { return Some(effect) };
+        // The actor has already exited, so its later effects are dropped.
         if state.end.is_some() {
             return None;
         }
+        // The exit is deferred until the queued output has drained.
         if let Effect::End(reason) = effect {
             state.grace_until = (!reason.is_orderly()).then(|| now() + CRASH_GRACE);
             state.end = Some(reason);
@@ -199,20 +201,26 @@ impl Output {
         None
     }
 
+    /// Queues an effect. At a limit, terminates the actor or, for a library server, drops the
+    /// effect instead.
     fn enqueue(&mut self, now: Instant, queue: QueueId, effect: Effect) {
         let state = self.state.get_or_insert_default();
         if state.is_at_limit {
             return state.overflow();
         }
-        let total = state.queues.total;
-        if !self.is_service
-            || !(has_reached(state.queues.load(queue), MAX_SERVICE_QUEUE)
-                || has_reached(total, MAX_TOTAL))
-        {
+        // A library server is not paused or terminated for its queued effects, so it drops new
+        // ones instead. Its protocol repairs the loss.
+        let must_drop = self.is_service
+            && (has_reached(state.queues.load(queue), MAX_SERVICE_QUEUE)
+                || has_reached(state.queues.total, MAX_TOTAL));
+        if !must_drop {
+            // A new `state` counts positions from 0. Continue after those of the previous one,
+            // because the driver may still hold a `Place` from it.
             state.queues.last_position = state.queues.last_position.max(self.last_position);
             return state.queues.push(now, queue, effect);
         }
         let error = CommandError::QueueFull(queue.0);
+        // A dropped call fails at once, because it can never get a reply.
         if let Effect::Act(ProcessAct::Call { number, .. }) = effect {
             let result = Err(CallError::NotSent(error.clone()));
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
@@ -224,7 +232,7 @@ impl Output {
     /// unreachable peer is not reported. Errors that no retry could fix are reported.
     #[cold]
     pub fn on_refused(&mut self, error: CommandError) {
-        if matches!(
+        let is_unfixable = matches!(
             error,
             CommandError::PayloadTooLarge { .. }
                 | CommandError::BroadcastTooLarge { .. }
@@ -232,8 +240,9 @@ impl Output {
                 | CommandError::UnknownChannel(_)
                 | CommandError::ReservedChannel
                 | CommandError::UnknownHandler(_)
-        ) || (self.is_service && matches!(error, CommandError::Unreachable { .. }))
-        {
+        );
+        // `on_failed` notifies a library server of an unreachable peer with a signal.
+        if is_unfixable || (self.is_service && matches!(error, CommandError::Unreachable { .. })) {
             self.on_failed(error);
         }
     }
@@ -252,10 +261,12 @@ impl Output {
     /// Returns the next thing that the driver must do.
     pub fn poll(&mut self, now: Instant) -> Option<Due> {
         let state = self.state.as_mut()?;
+        // The grace period after a crash has expired: drop what is still queued.
         if state.grace_until.take_if(|until| *until <= now).is_some() {
             let lost = state.lost();
             state.drop_all(lost);
         }
+        // A call has timed out while it was still queued.
         if let Some((at, number, place)) = state.queues.first_deadline()
             && at <= now
         {
@@ -264,6 +275,7 @@ impl Output {
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
         }
         while let Some(due) = state.due.pop_front() {
+            // An actor that has exited receives no more signals.
             if state.end.is_none() || !matches!(due, Due::Signal(_)) {
                 return Some(due);
             }
@@ -271,6 +283,7 @@ impl Output {
         if let Some(place) = state.queues.heads.pop_front() {
             return Some(Due::Head(place));
         }
+        // The output has drained: free the state, and perform the deferred exit, if any.
         if state.queues.total.count == 0 && (state.self_sends.count == 0 || state.end.is_some()) {
             return self.take_state()?.end.map(Due::End);
         }

@@ -144,16 +144,19 @@ impl EffectQueues {
         local_node: NodeId,
     ) -> Option<QueueId> {
         let QueueId(node, receiver) = queue;
-        let processes = Receiver::Process(Serial(0));
-        let names = Receiver::Name(ReceiverId(0));
-        let has =
+        // The lowest receiver of each kind, as bounds for range queries.
+        let first_process = Receiver::Process(Serial(0));
+        let first_name = Receiver::Name(ReceiverId(0));
+        let has_queue_in =
             |from, to| self.loads.range(QueueId(node, from)..QueueId(node, to)).next().is_some();
+        // A remote name and a remote process ID may denote the same process. If the other kind
+        // has a queue, the effect joins the `All` queue, which waits for the node's other queues.
         let is_ambiguous = match receiver {
             _ if node == local_node || matches!(effect, Effect::Act(ProcessAct::Reply { .. })) => {
                 false
             }
-            Receiver::Process(_) => has(names, Receiver::All),
-            Receiver::Name(_) => has(processes, names),
+            Receiver::Process(_) => has_queue_in(first_name, Receiver::All),
+            Receiver::Name(_) => has_queue_in(first_process, first_name),
             _ => false,
         };
         let all = QueueId(node, Receiver::All);
@@ -168,6 +171,7 @@ impl EffectQueues {
     }
 
     pub(super) fn push(&mut self, now: Instant, queue: QueueId, mut effect: Effect) {
+        // Copy a small payload, so that it does not keep a larger shared buffer alive.
         if let Some(payload) = payload_of(&mut effect).filter(|it| it.len() < COPY_THRESHOLD) {
             if self.last_copy != *payload {
                 self.last_copy = Bytes::copy_from_slice(payload);
@@ -190,6 +194,7 @@ impl EffectQueues {
         let bytes = bytes_of(&effect);
         load.add(bytes);
         self.total.add(bytes);
+        // An `All` queue has no head until the node's other queues are empty: see `remove`.
         if load.count == 1 && queue.1 != Receiver::All {
             self.heads.push_back(place);
         }
@@ -215,6 +220,7 @@ impl EffectQueues {
         self.total.remove(bytes_of(&effect));
         let load = self.loads.entry(queue).or_default();
         load.remove(bytes_of(&effect));
+        // Find the queue that may have a new head. An emptied queue may unblock the `All` queue.
         let next = match load.count {
             0 => self.loads.remove(&queue).map(|_| QueueId(queue.0, Receiver::All)),
             _ => was_head.then_some(queue),

@@ -264,6 +264,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// may cancel a later input or terminate the actor.
     pub fn handle_run(&mut self, step: Step<'_>, mut next: impl FnMut() -> Option<Input>) {
         self.run(step, |actor, cx| {
+            // The mark is the number of effects so far.
             while cx.mark() == 0
                 && !actor.is_full()
                 && let Some(input) = next()
@@ -334,10 +335,12 @@ impl<A: Actor + ?Sized> Runner<A> {
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }
+        // `catch` takes an `FnMut`, so the `FnOnce` is moved out of an `Option`.
         let mut code = Some(code);
         let mut state = None;
         let outcome = catch(&mut || {
             code.take().into_iter().for_each(|code| code(actor, &mut cx));
+            // Called only so that a panic in `is_full` is handled like any other.
             _ = actor.is_full();
             state = Some((actor.is_waiting(), actor.backlog(), actor.running_handler()));
         });
@@ -347,6 +350,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
         }
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
+        // An actor that is finishing exits once no handler is running.
         if cx.is_finishing() && self.running_handler.is_none() {
             cx.end(ExitReason::Shutdown);
         }

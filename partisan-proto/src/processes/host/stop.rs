@@ -146,12 +146,14 @@ impl Stop {
         has_functions: bool,
         handler_of: impl Fn(Serial) -> Option<u64>,
     ) {
+        // Only the handlers that were running at the first call are awaited.
         let handlers = self.handlers.get_or_insert_with(|| {
             self.running
                 .iter()
                 .filter_map(|&process| Some((process, handler_of(process)?)))
                 .collect()
         });
+        // Remove completed handlers from the end, up to one that is still running.
         while handlers.pop_if(|(process, handler)| handler_of(*process) != Some(*handler)).is_some()
         {
         }
@@ -199,6 +201,7 @@ impl Stop {
                 return Some(StopStep::Ask(process));
             }
         }
+        // Kill the processes whose handlers have outlasted the grace period.
         if now >= self.began + self.grace
             && let Some((process, _)) = self.handlers.as_mut().and_then(Vec::pop)
         {
@@ -208,7 +211,7 @@ impl Stop {
         if let Some(process) = self.running.iter().next() {
             return is_late.then_some(StopStep::Kill(*process));
         }
-        let (phase, time) = match self.phase {
+        let (phase, timeout) = match self.phase {
             Phase::Processes if has_work => return None,
             Phase::InFlight | Phase::Processes => {
                 // Subtract the time spent waiting for work in flight, so that it does not extend
@@ -221,7 +224,7 @@ impl Stop {
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
         };
         self.phase = phase;
-        self.until = now + self.grace.min(time);
+        self.until = now + self.grace.min(timeout);
         for service in core::mem::take(&mut self.services).iter() {
             self.add(*service, Role::Service);
         }

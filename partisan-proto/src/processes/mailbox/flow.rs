@@ -127,6 +127,8 @@ impl Backpressure {
         flow: &mut impl SharedFlow,
     ) -> bool {
         let node = sender.node;
+        // An entry from an earlier session is replaced, and the new session is asked to pause
+        // again.
         let known =
             self.paused.iter_mut().find(|(paused, by)| (paused.node, *by) == (node, receiver));
         let before = known.map(|(known, _)| mem::replace(known, sender));

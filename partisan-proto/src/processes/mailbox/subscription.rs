@@ -119,14 +119,18 @@ impl Subscription {
         if self.is_closed() || !batch.is_valid_batch() {
             return;
         }
-        let mut more = Load::default();
-        batch.records(BatchCursor::default()).for_each(|(_, payload)| more.add(payload.len()));
-        if !self.admission.has_room_for(more) {
+        let mut batch_load = Load::default();
+        batch
+            .records(BatchCursor::default())
+            .for_each(|(_, payload)| batch_load.add(payload.len()));
+        if !self.admission.has_room_for(batch_load) {
             return batch.unbatch().for_each(|message| self.push(Arc::new(message), flow));
         }
         let Load { messages, bytes } = self.admission.load();
-        self.admission
-            .set_load(Load { messages: messages + more.messages, bytes: bytes + more.bytes }, flow);
+        self.admission.set_load(
+            Load { messages: messages + batch_load.messages, bytes: bytes + batch_load.bytes },
+            flow,
+        );
         self.messages.push_back(batch);
     }
 

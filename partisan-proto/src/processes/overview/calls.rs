@@ -99,6 +99,8 @@ impl<E: Display> CallStats<E> {
             entry.last_failure = now;
             return;
         }
+        // At the limit, the new key evicts the entry with the lowest weight and inherits that
+        // weight (the Space-Saving algorithm).
         let mut inherited = 0;
         let weights = self.failing.iter().map(|entry| entry.inherited + entry.failed);
         if self.failing.len() == MAX_TRACKED

@@ -73,6 +73,7 @@ impl Overview {
     /// If the bytes are not a valid overview.
     pub fn read(answer: &[u8]) -> Result<Self, postcard::Error> {
         let (mut overview, rest) = postcard::take_from_bytes::<Self>(answer)?;
+        // The sections after the overview are optional: a reply may end before each of them.
         if rest.is_empty() {
             return Ok(overview);
         }

@@ -226,6 +226,7 @@ impl Losses {
         let entry = self.by_topic.entry(topic.into()).or_insert((now, 0, 0));
         let (_, topic_missed, topic_gaps) = *entry;
         *entry = (now, topic_missed.saturating_add(missed), topic_gaps.saturating_add(gaps));
+        // Evict the topic whose last loss is the oldest.
         if self.by_topic.len() > MAX_LOSSES {
             let oldest = self.by_topic.iter().min_by_key(|(_, entry)| **entry);
             let oldest = oldest.map(|(name, _)| name.clone());

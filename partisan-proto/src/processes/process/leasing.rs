@@ -203,6 +203,8 @@ impl Leasing {
         let has_others = condition.voters.iter().any(|voter| *voter != cx.me.instance.node);
         let has_changed = server.condition.voters != condition.voters;
         server.condition = condition;
+        // The node needs sessions with remote voters. Open them on demand if that is enabled.
+        // Otherwise warn if the topology may not provide them: now, or after a time to join.
         if has_changed && has_others {
             if cx.config.on_demand.enabled {
                 cx.set_timer(Timer::WantSessions, Duration::ZERO);
@@ -247,6 +249,7 @@ impl Server {
     fn deliver(&mut self, cx: &mut Context<'_>) {
         let Some(number) = self.receiving else { return };
         let mut mail = Mail { messages: mem::take(&mut self.messages), ..Mail::default() };
+        // Only the first mail carries the node's name.
         mail.name = self.sessions.is_none().then(|| cx.me.spec.name().clone());
         if mem::take(&mut self.has_new_routes) {
             mail.routes = self.take_new_routes(cx);
@@ -264,16 +267,18 @@ impl Server {
     fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, VoterRoute)> {
         let peers =
             cx.routes.sessions().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
-        let now: Vec<_> = peers.map(|peer| (peer.instance, peer.epoch)).collect();
+        let current: Vec<_> = peers.map(|peer| (peer.instance, peer.epoch)).collect();
         let before = self.sessions.take().unwrap_or_default();
         // Both lists are sorted by node.
         let find = |list: &[(Instance, Epoch)], node| {
             list.binary_search_by_key(&node, |(it, _)| it.node).ok().map(|place| list[place])
         };
-        let begun = now.iter().filter(|it| find(&before, it.0.node) != Some(**it));
-        let ended = before.iter().filter(|it| find(&now, it.0.node).is_none());
-        let routes = begun.chain(ended).map(|(it, _)| (it.node, route(cx, it.node))).collect();
-        self.sessions = Some(now);
+        let opened =
+            current.iter().filter(|session| find(&before, session.0.node) != Some(**session));
+        let closed = before.iter().filter(|session| find(&current, session.0.node).is_none());
+        let routes =
+            opened.chain(closed).map(|(peer, _)| (peer.node, route(cx, peer.node))).collect();
+        self.sessions = Some(current);
         routes
     }
 }
@@ -328,6 +333,7 @@ impl Processes {
             }
             Err(_) => {}
         }
+        // The order was sent as a timer, so acknowledge it by firing that timer.
         if self.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
@@ -335,6 +341,7 @@ impl Processes {
     }
 
     fn receive_lease_mail(&mut self, cx: &mut Context<'_>, TimerId { owner, number }: TimerId) {
+        // A process that declares `receives_votes` replaces any other lease server.
         if self.declarations(owner).any(|service| service.receives_votes) {
             self.leasing.server.take_if(|server| server.process != owner);
         }

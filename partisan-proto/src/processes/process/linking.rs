@@ -25,9 +25,11 @@ impl Processes {
             if self.resolve(&TargetAt::Process(to)).is_none() {
                 return Some((other, ExitReason::NoProcess));
             }
-            let both = self.links.add(serial, other, limit)
+            // Add both directions. If the second exceeds the limit, `remove` rolls back the first
+            // and returns `true`, so that `is_linked` is `false`.
+            let is_linked = self.links.add(serial, other, limit)
                 && (self.links.add(other.serial, me, limit) || !self.links.remove(serial, other));
-            return (!both).then(|| (other, self.limits.on_reached(cx, Limit::Links)));
+            return (!is_linked).then(|| (other, self.limits.on_reached(cx, Limit::Links)));
         }
         if !self.links.add(serial, other, limit) {
             return Some((other, self.limits.on_reached(cx, Limit::Links)));
@@ -43,7 +45,7 @@ impl Processes {
     /// Handles the request of a peer's process to link itself to a local process.
     pub(super) fn on_link(&mut self, cx: &mut Context<'_>, other: ProcessId, to: ProcessAt) {
         let at = TargetAt::Process(to);
-        let refused = match self.resolve(&at) {
+        let reason = match self.resolve(&at) {
             None => ExitReason::NoProcess,
             // Race: the peer sent this `Link` before it received our `Unlink`. Both ends stay
             // unlinked.
@@ -51,10 +53,9 @@ impl Processes {
             Some(serial) if self.links.add(serial, other, cx.config.processes.max_links) => return,
             Some(_) => self.limits.on_reached(cx, Limit::Links),
         };
-        let target = TargetAt::Process(ProcessAt { birth: other.birth, serial: other.serial });
+        // Refuse the link with an exit signal from the requested process.
         let from = to;
-        let to = target;
-        let reason = refused;
+        let to = TargetAt::Process(ProcessAt { birth: other.birth, serial: other.serial });
         let linked = true;
         let refusal = ProcessMessage::Exit { from, to, reason, linked };
         self.signal(cx, other.node, Lane::default(), refusal);

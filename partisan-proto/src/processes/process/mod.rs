@@ -239,12 +239,12 @@ impl Processes {
                 self.timers.cancel(cx, TimerId { owner: serial, number });
             }
             ProcessAct::SendAfter { number, after, target, payload } => {
-                let late = DelayedMessage { target, payload };
-                self.send_later(cx, transport, (serial, number), cx.now + after, late);
+                let delayed = DelayedMessage { target, payload };
+                self.send_later(cx, transport, (serial, number), cx.now + after, delayed);
             }
             ProcessAct::SendAt { number, at, target, payload } => {
-                let late = DelayedMessage { target, payload };
-                self.send_later(cx, transport, (serial, number), at.max(cx.now), late);
+                let delayed = DelayedMessage { target, payload };
+                self.send_later(cx, transport, (serial, number), at.max(cx.now), delayed);
             }
         }
     }
@@ -261,15 +261,16 @@ impl Processes {
         transport: &mut impl Transport,
         (owner, number): (Serial, u64),
         at: Instant,
-        late: DelayedMessage,
+        delayed: DelayedMessage,
     ) {
         let timer = TimerId { owner, number };
-        if Order::is_target(&late.target, cx.me.instance.node) {
-            return self.on_lease_order(cx, transport, timer, &late.payload);
+        // The lease server sends its orders to the node as timers with a reserved target.
+        if Order::is_target(&delayed.target, cx.me.instance.node) {
+            return self.on_lease_order(cx, transport, timer, &delayed.payload);
         }
-        let is_exempt = self.is_of_library(owner) || is_internal_timer(&late.payload);
+        let is_exempt = self.is_of_library(owner) || is_internal_timer(&delayed.payload);
         let limit = (!is_exempt).then_some(cx.config.processes.max_timers);
-        if !self.timers.set(cx, timer, at, late, limit) {
+        if !self.timers.set(cx, timer, at, delayed, limit) {
             self.kill_at_limit(cx, transport, owner, Limit::Timers);
         }
     }
@@ -349,16 +350,19 @@ impl Processes {
         reason: &ExitReason,
         linked: bool,
     ) -> Option<ExitReason> {
+        // Exit signals never terminate the node's own process.
         if serial == Serial::NODE {
             return None;
         }
         let process = self.table.get(&serial)?;
+        // As in Erlang, only an explicit `Kill` cannot be trapped; one from a link can.
         let kill = !linked && *reason == ExitReason::Kill;
         if process.trap_exit && !kill {
             let signal = Signal::Exit { from, reason: reason.clone() };
             cx.act(Action::Signal { process: serial, signal });
             return None;
         }
+        // A normal exit signal terminates only a process that has sent it to itself.
         if reason.is_normal() && (linked || from != self.id(cx, serial)) {
             return None;
         }
@@ -467,6 +471,7 @@ impl Processes {
             }
             ProcessMessage::Exit { from, to, reason, linked } => {
                 let Some(serial) = self.resolve(&to) else { return };
+                // Race: the local process unlinked while this exit signal was in flight.
                 let stale = linked
                     && (self.links.is_unlinking(serial, remote_id(from))
                         || !self.links.remove(serial, remote_id(from)));
@@ -474,6 +479,7 @@ impl Processes {
                     self.exit_signal(cx, transport, serial, remote_id(from), reason, linked);
                 }
             }
+            // `Calls` handles this.
             ProcessMessage::Abandon { .. } => {}
             ordering_message => self.on_ordering_message(cx, peer, &ordering_message),
         }
@@ -498,8 +504,8 @@ impl Processes {
         cx: &mut Context<'_>,
         timer: TimerId,
     ) -> Option<DelayedMessage> {
-        let late = self.timers.take(timer)?;
-        let DelayedMessage { target, payload } = late;
+        let delayed = self.timers.take(timer)?;
+        let DelayedMessage { target, payload } = delayed;
         let to_itself = matches!(&target, Target::Process(process)
             if *process == self.id(cx, timer.owner));
         if to_itself {

@@ -31,9 +31,8 @@ impl Processes {
         let refused = if node == cx.me.instance.node {
             self.watch(cx, (node, monitor), &at, lane)
         } else {
-            let name = cx.config.channels.name(lane.channel).cloned();
+            let channel = cx.config.channels.name(lane.channel).cloned();
             let target = at;
-            let channel = name;
             let key = lane.key;
             let message = ProcessMessage::Monitor { monitor, target, channel, key };
             (!self.signal(cx, node, lane, message)).then_some(ExitReason::NoConnection)
@@ -143,12 +142,15 @@ impl Processes {
         }
         let message = ProcessMessage::Down { monitor, reason };
         match transport.transmit(cx, node, lane, Frame::Signal(Box::new(message.clone()))) {
+            // Fault injection for tests: the notice is not kept for retransmission.
             Ok(_) if Bug::ForgetsMonitorEarly.is_planted() => {}
+            // Keep the notice until the peer acknowledges it, because the lane may close.
             Ok(connection) => {
                 let ProcessMessage::Down { reason, .. } = message else { return };
                 self.watchers
                     .keep((node, monitor), DownNotice { reason, lane, sent: Some(connection) });
             }
+            // The lane cannot take the notice now, so keep it to send later.
             Err(error)
                 if matches!(error, CommandError::QueueFull(_)) || cx.routes.is_paused(node) =>
             {

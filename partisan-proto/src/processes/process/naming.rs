@@ -45,8 +45,8 @@ impl Processes {
     pub(super) fn alias(&mut self, cx: &Context<'_>, alias: MonitorId, until: AliasUntil) -> bool {
         let MonitorId { owner, number } = alias;
         let name = Alias { process: self.id(cx, owner), number }.name();
-        let full = self.names.len() >= cx.config.processes.max_names;
-        if full && !self.names.contains_key(&name) {
+        let is_at_limit = self.names.len() >= cx.config.processes.max_names;
+        if is_at_limit && !self.names.contains_key(&name) {
             return false;
         }
         if let Some(process) = self.table.get_mut(&owner) {

@@ -107,6 +107,8 @@ impl SignalOrder {
         let number = self.next();
         let detour = self.detours.get(&node);
         let repeated = || detour.into_iter().flat_map(|detour| &detour.signals);
+        // Tell the peer the oldest series that may still be retransmitted, so that it can drop the
+        // state of older ones.
         let others = self.sent.iter().filter(|((other, _), _)| *other == node);
         let numbers = others.map(|(_, series)| series.number);
         let numbers = numbers.chain(detour.map(|detour| detour.series.0));
@@ -201,6 +203,7 @@ impl Processes {
         // Messages without an ordering key are unordered across lanes. Signals must stay ordered,
         // so they default to key 0.
         let Some(lane) = cx.routes.keyed_lane(node, channel, key.unwrap_or(0)) else {
+            // The lane is not open, so the signal takes the detour over the membership channel.
             let settle = self.order.next();
             return self.send_detour(cx, node, (None, message), settle)
                 && send(cx, node, ProcessMessage::Settle { number: settle });
@@ -234,6 +237,8 @@ impl Processes {
             self.order.detours.insert(node, Detour { series, signals: VecDeque::new() });
         }
         let Some(detour) = self.order.detours.get_mut(&node) else { return false };
+        // A retransmission keeps its number. A new signal takes the next one of the detour's
+        // series.
         let (series, place) = sent.unwrap_or_else(|| {
             detour.series.1 += 1;
             detour.series
@@ -297,6 +302,8 @@ impl Processes {
             }
             _ => {}
         }
+        // Drop duplicates. A retransmitted signal was numbered by the preceding `Repeat`; any other
+        // signal takes the next sequence number of the connection's series.
         if let Some(is_new) = self.order.is_announced_new(node, Some(connection)) {
             if !is_new {
                 return;
@@ -326,6 +333,7 @@ impl Processes {
             ProcessMessage::Repeat { series, place } => {
                 self.order.announced.insert((node, None), (series, place));
             }
+            // A cumulative acknowledgment: drop the signals up to this sequence number.
             ProcessMessage::Handled { series, place } => {
                 let mut sent = self.order.sent.iter_mut();
                 let found = sent.find(|((to, _), sent)| *to == node && sent.number == series);

@@ -159,6 +159,7 @@ impl Processes {
     ) {
         match self.subscriptions.add(serial, filter, cx.config.processes.max_monitors) {
             Some(true) => {}
+            // The subscription exists already.
             Some(false) => return,
             None => return self.kill_at_limit(cx, transport, serial, Limit::Monitors),
         }
@@ -169,6 +170,7 @@ impl Processes {
         {
             self.leasing.warn(cx);
         }
+        // Tell a library subscriber about the topology.
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let has_changing_neighbors =
             manager.has_partial_view() && *manager != ManagerConfig::Custom;
@@ -182,6 +184,7 @@ impl Processes {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(update) });
             }
         }
+        // Record the peers that are already connected, and report them if the filter asks for that.
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {
             let Some(spec) = transport.spec(instance.node) else { continue };

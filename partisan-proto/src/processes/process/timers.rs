@@ -31,7 +31,7 @@ impl ProcessTimers {
         cx: &mut Context<'_>,
         timer: TimerId,
         at: Instant,
-        late: DelayedMessage,
+        delayed: DelayedMessage,
         limit: Option<usize>,
     ) -> bool {
         if self.waiting.contains_key(&timer) {
@@ -41,16 +41,16 @@ impl ProcessTimers {
             return false;
         }
         self.counted += usize::from(limit.is_some());
-        self.waiting.insert(timer, (late, limit.is_some()));
+        self.waiting.insert(timer, (delayed, limit.is_some()));
         cx.timers.set(Timer::Process(timer), at);
         true
     }
 
     /// Removes the message of a timer that is due.
     pub(super) fn take(&mut self, timer: TimerId) -> Option<DelayedMessage> {
-        let (late, is_counted) = self.waiting.remove(&timer)?;
+        let (delayed, is_counted) = self.waiting.remove(&timer)?;
         self.counted -= usize::from(is_counted);
-        Some(late)
+        Some(delayed)
     }
 
     /// Cancels a timer. Returns how long it had left.

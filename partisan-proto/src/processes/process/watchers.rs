@@ -94,17 +94,17 @@ impl Watchers {
         let range = (target, (NodeId::from_u64(0), first))..;
         let of_target = self.by_target.range(range).take_while(|(serial, _)| *serial == target);
         let watchers: Vec<Watcher> = of_target.map(|(_, watcher)| *watcher).collect();
-        let mut taken = Vec::with_capacity(watchers.len());
+        let mut removed = Vec::with_capacity(watchers.len());
         for watcher in watchers {
             self.by_target.remove(&(target, watcher));
             if let Some((_, lane, is_counted)) = self.monitors.remove(&watcher) {
                 if is_counted {
                     self.uncount(watcher.0);
                 }
-                taken.push((watcher, lane));
+                removed.push((watcher, lane));
             }
         }
-        taken
+        removed
     }
 
     /// Stores a notice until the watcher acknowledges it.
@@ -136,14 +136,14 @@ impl Watchers {
         let of_node = self.unacked.range(of(node));
         let found = of_node.filter(|(_, notice)| which(notice)).map(|(watcher, _)| *watcher);
         let found: Vec<Watcher> = found.collect();
-        let mut taken = Vec::with_capacity(found.len());
+        let mut removed = Vec::with_capacity(found.len());
         for watcher in found {
             if let Some(notice) = self.unacked.remove(&watcher) {
                 self.uncount(node);
-                taken.push((watcher, notice));
+                removed.push((watcher, notice));
             }
         }
-        taken
+        removed
     }
 
     /// Removes all monitors and notices of a node.

@@ -93,6 +93,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         let Some(shared) = &self.cx else { return ControlFlow::Continue(()) };
         let mut yields = 0;
         while let Some(handler) = &mut self.handler {
+            // Clear the flag, so that it shows only wakeups from this poll on.
             shared.wake_flag().take();
             let polled = handler.as_mut().poll(&mut Context::from_waker(shared.waker()));
             let has_acted = shared.perform(cx);
@@ -108,7 +109,9 @@ impl<S: AsyncServer> AsyncEngine<S> {
                         cx.end_handler();
                     }
                 }
+                // Poll again, because an action that was just performed may have unblocked it.
                 Poll::Pending if has_acted => {}
+                // The handler was woken during the poll, as by a yield.
                 Poll::Pending if yields < MAX_YIELDS && shared.wake_flag().take() => yields += 1,
                 Poll::Pending => return ControlFlow::Continue(()),
             }
@@ -199,6 +202,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         {
             return self.on_timer(cx, name, number);
         }
+        // The engine consumes a signal that it waits for, and returns any other.
         let info = match info {
             Info::Signal(signal) => match self.signal(cx, signal) {
                 Ok(flow) => return flow,

@@ -64,14 +64,16 @@ impl Timers {
 
     /// Handles the signal of a timer. Returns whether its handler must run.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> bool {
-        let Some((set, due)) = self.set.get_mut(name).filter(|(set, _)| *set == number) else {
+        // Ignore the signal of a timer that has since been canceled or set again.
+        let Some((current, due)) = self.set.get_mut(name).filter(|(current, _)| *current == number)
+        else {
             return false;
         };
         // Rearm the timer if it is early, because the wall clock may have been set back.
         if let Due::AtTimeOfDay(time) = *due
             && let Some(left) = time.checked_sub(cx.time_of_day()).filter(|left| !left.is_zero())
         {
-            *set = cx.send_after(left.max(MIN_WAIT), cx.me(), NAMED.write(&name));
+            *current = cx.send_after(left.max(MIN_WAIT), cx.me(), NAMED.write(&name));
             return false;
         }
         self.remove(name).is_some()

@@ -180,6 +180,7 @@ impl<B: Bus> EventEngine<B> {
             let Some(Installed { handler, .. }) = known else {
                 continue;
             };
+            // Record the running handler, so that a panic removes only this one.
             self.on_panic.handler = Some(key);
             let handled = match &round.notification {
                 Notification::Event(event) => handler.handle_event(event, cx),
@@ -211,6 +212,7 @@ impl<B: Bus> EventEngine<B> {
     ) -> Result<(Key, B::Answer, Handled), HandlerError> {
         let key = self.find(id)?;
         let position = self.position(key).ok_or(HandlerError::NotFound)?;
+        // Record the running handler, so that a panic removes only this one.
         self.on_panic.handler = Some(key);
         let (answer, handled) = self.handlers[position].handler.handle_call(query, cx);
         self.on_panic.handler = None;
@@ -249,9 +251,11 @@ impl<B: Bus> EventEngine<B> {
                 Answer::Deleted(removed.map(|removed| removed.unwrap_or_default().1))
             }
             Ask::Swap { handler, args, by, by_args, supervised } => {
+                // The new handler is added even if the old one is missing. It then inherits no
+                // state.
                 let key = self.find(&handler).ok();
-                let gone = key.and_then(|key| self.remove(cx, key, Leaving::Swapped(args)));
-                let made = self.make(&by, &by_args, gone.map(|(_, state)| state));
+                let removed = key.and_then(|key| self.remove(cx, key, Leaving::Swapped(args)));
+                let made = self.make(&by, &by_args, removed.map(|(_, state)| state));
                 Answer::Done(made.map(|handler| {
                     let owner = Self::monitor_owner(cx, supervised, caller);
                     self.add(0, by, handler, owner);

@@ -76,6 +76,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
     const KIND: &'static str = "gen_server";
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
+        // A preset first action (`enter_loop`) replaces `init`.
         if self.initial_next.is_some() {
             return ControlFlow::Continue(Some(Started::Running));
         }
@@ -102,6 +103,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
     ) -> Result<Flow, postcard::Error> {
         let (call, from) = match envelope::read(call) {
             Ok(call) => (call, Caller::new(reply_to)),
+            // The server may handle a call that does not decode as its call type.
             Err(_) if self.server.handle_other_call(call, reply_to, cx) => {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -109,6 +111,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         };
         self.cancel_timeout(cx);
         let next = match self.server.handle_call(call, from, cx) {
+            // This reply is deferred until the server terminates.
             CallResult::Reply(reply, next @ Next::Stop(_)) => {
                 self.final_reply = Some((from, reply));
                 next
@@ -133,6 +136,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         if let Info::Signal(Signal::Timer { number, payload }) = &info
             && envelope::is_timer(payload)
         {
+            // Ignore a timeout that was canceled or replaced.
             if self.timer != Some(*number) {
                 return ControlFlow::Continue(());
             }

@@ -77,7 +77,9 @@ impl<M: GenStatem> StatemEngine<M> {
         loop {
             let event = match self.queue.pop_front() {
                 Some(event) if event.claim(cx) => event,
+                // This call has expired or was shed.
                 Some(_) => continue,
+                // A zero timeout fires only when no event is queued.
                 None => match self.timeouts.next_zero() {
                     Some((timeout, content)) => Event::Timeout(timeout, content).into(),
                     None => return ControlFlow::Continue(()),
@@ -91,6 +93,7 @@ impl<M: GenStatem> StatemEngine<M> {
         let Some(state) = &self.state else {
             return ControlFlow::Continue(());
         };
+        // Any event cancels the event timeout.
         self.timeouts.cancel(cx, &Timeout::Event);
         let Transition { to, actions } = self.machine.handle_event(state, &queued.event, cx);
         let mut plan = Plan::new();
@@ -104,6 +107,7 @@ impl<M: GenStatem> StatemEngine<M> {
             To::Repeat => (None, true),
             To::Stop(reason) => return ControlFlow::Break(reason),
         };
+        // `To::Repeat` runs the enter callback again, but is not a state change.
         let changed = enter && next.is_some();
         self.transition_to(cx, next, enter, &mut plan)?;
         self.apply_plan(cx, Some(queued), changed, plan)
@@ -144,6 +148,7 @@ impl<M: GenStatem> StatemEngine<M> {
         if let Some(event) = event.filter(|_| plan.postpone) {
             self.postponed.push(cx, event, self.max_postponed);
         }
+        // A state change cancels the state timeout, and retries the postponed events.
         if changed {
             self.timeouts.cancel(cx, &Timeout::State);
             self.postponed.move_before(&mut self.queue);
@@ -181,6 +186,7 @@ impl<M: GenStatem> Plan<M> {
                 Action::Postpone(postpone) => self.postpone = postpone,
                 Action::NextEvent(event) => self.inserted.push(event),
                 action => {
+                    // The last action for each timeout wins.
                     self.timeouts.retain(|earlier| earlier.timeout() != action.timeout());
                     self.timeouts.push(action);
                 }

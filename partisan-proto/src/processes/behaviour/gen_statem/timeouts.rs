@@ -48,7 +48,7 @@ impl<T: Ord + Clone, C> Timeouts<T, C> {
         content: C,
     ) {
         self.cancel(cx, &timeout);
-        let number = match when {
+        let delay = match when {
             When::After(Duration::ZERO) => {
                 self.zero.push_back(timeout.clone());
                 None
@@ -57,7 +57,7 @@ impl<T: Ord + Clone, C> Timeouts<T, C> {
             When::At(at) => Some(at.since(cx.now())),
         };
         // A time in the past also gets a timer, so that it fires after the inputs in the mailbox.
-        let number = number.map(|after| cx.send_after(after, cx.me(), envelope::timer()));
+        let number = delay.map(|after| cx.send_after(after, cx.me(), envelope::timer()));
         if let Some(number) = number {
             self.numbers.insert(number, timeout.clone());
         }

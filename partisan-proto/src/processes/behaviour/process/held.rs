@@ -61,6 +61,7 @@ impl<E: Engine> Behaviour<E> {
         self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
         let mark = cx.mark();
         self.dispatch(cx, input);
+        // Drop the held signals of the timers, monitors and calls that the handler has canceled.
         for number in cx.revoked(mark) {
             self.held.retain(|input| !input.is_about(number));
         }

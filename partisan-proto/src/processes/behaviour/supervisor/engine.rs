@@ -138,10 +138,10 @@ impl SupervisorEngine {
         let make = match &spec.make {
             Make::Local(make) => make,
             Make::Remote(places) => {
-                let none =
+                let no_places =
                     ChildError::NoPlace("the list of places is empty; add at least one".into());
                 let places = places(args).into();
-                return self.start_remote(cx, key, places, none);
+                return self.start_remote(cx, key, places, no_places);
             }
         };
         let options = SpawnOptions {
@@ -202,6 +202,8 @@ impl SupervisorEngine {
             Some(Lost::Retry(after)) if matches!(error, ChildError::NoPlace(_)) => Some(after),
             _ => None,
         };
+        // A remote child that found no host is retried later, and does not fail the supervisor's
+        // own start.
         if purpose == Purpose::Beginning
             && let Some(after) = retry_after
         {
@@ -344,11 +346,16 @@ impl SupervisorEngine {
         else {
             return;
         };
-        let lost = reason == ExitReason::NoConnection && lost != Lost::Restart;
+        // Unless the policy is `Lost::Restart`, a lost connection does not count toward the
+        // restart intensity, which `restart` checks and `begin_restart` does not.
+        let is_uncounted = reason == ExitReason::NoConnection && lost != Lost::Restart;
         match restart {
-            Restart::Permanent | Restart::Transient if lost => return self.begin_restart(key),
+            Restart::Permanent | Restart::Transient if is_uncounted => {
+                return self.begin_restart(key);
+            }
             Restart::Permanent => return self.restart(cx, key),
             Restart::Transient if !reason.is_orderly() => return self.restart(cx, key),
+            // The specification is kept, so that the child can be restarted on request.
             Restart::Transient if !self.is_simple() => {}
             Restart::Transient | Restart::Temporary => self.children.remove(key),
         }
@@ -390,6 +397,7 @@ impl SupervisorEngine {
     }
 
     fn begin_restart(&mut self, key: Key) {
+        // The first child to restart. All later children restart with it.
         let first = match self.spec.strategy {
             Strategy::OneForOne | Strategy::SimpleOneForOne => {
                 return self.begin_change(Purpose::Restart, [Step::Start(key)]);
@@ -409,6 +417,8 @@ impl SupervisorEngine {
     /// Stops all children in reverse start order, and then exits. With `SimpleOneForOne`, all
     /// children are stopped concurrently.
     fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+        // Cover a start that is in progress: a local child is stopped with the others, and the host
+        // of a remote one is told to release it.
         match self.change.as_ref().map(|change| &change.awaited) {
             Some(Awaited::Start { key, process, .. }) => self.children.set_running(*key, *process),
             Some(Awaited::Place { key, call, place, .. }) => {
@@ -515,6 +525,7 @@ impl SupervisorEngine {
             Awaited::Place { key, call, place, left } if call == number => {
                 return self.on_place_reply(cx, (key, place, left), result);
             }
+            // This is not the awaited reply, so keep waiting.
             other => return change.awaited = other,
         };
         let error = match result {

@@ -147,6 +147,7 @@ impl SupervisorEngine {
             }
             Ok(Err(error)) => self.on_start_failed(cx, key, error),
             Err(error) => {
+                // The place may have started the child even though no reply arrived.
                 if matches!(error, CallError::Timeout | CallError::NoConnection) {
                     place.release(cx, key);
                 }

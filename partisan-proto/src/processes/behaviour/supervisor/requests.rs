@@ -16,6 +16,7 @@ impl SupervisorEngine {
         caller: Caller<Answer>,
         ask: Ask,
     ) {
+        // `None` means that the request has begun a change, which replies when it completes.
         let answer = match ask {
             Ask::WhichChildren => Some(Answer::Children(self.children.infos())),
             Ask::CountChildren => Some(Answer::Count(self.count())),

@@ -13,7 +13,7 @@ use crate::connections::tests::net::{Net, take_of};
 use crate::interface::{Event, ProcessAct, Servant, Server, Signal, Timer};
 use crate::processes::testing::{name, why};
 use crate::processes::tests::{WIDE, act, assert_clean, cluster, cluster_with, end, pid};
-use crate::types::{ExitReason, Incarnation, ProcessId, Target};
+use crate::types::{ConnectionId, ExitReason, Incarnation, ProcessId, Target};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -62,6 +62,14 @@ fn answers(net: &mut Net, index: usize) -> Vec<(u64, Result<Bytes, CallError>)> 
 
 fn failed(failure: Failure) -> Result<Bytes, CallError> {
     Err(CallError::Failed(failure))
+}
+
+/// The connection that node `from` uses for calls to node `to` on the default lane.
+fn default_lane_connection(net: &Net, from: usize, to: usize) -> ConnectionId {
+    let Lane { channel, key } = Lane::default();
+    let frame_len = 0;
+    let no_load = |_| 0;
+    net.node(from).routes().lane(net.id(to), channel, key, frame_len, no_load).unwrap()
 }
 
 #[test]
@@ -215,9 +223,9 @@ fn a_call_fails_when_its_connection_is_lost() {
         call_with(&mut net, 0, 2, server, None, lane);
         net.settle();
         let requests = served(&mut net, 1);
-        let plain = net.node(0).routes().lane(net.id(1), Lane::default().channel, None, 0, |_| 0);
-        let plain = (0, plain.unwrap());
-        net.lose(|a, b| !only_lane || a == plain || b == plain);
+        // The caller's end of the connection that carries call 1.
+        let caller_end = (0, default_lane_connection(&net, 0, 1));
+        net.lose(|a, b| !only_lane || a == caller_end || b == caller_end);
         net.settle();
         let lost = |number| (number, Err(CallError::NoConnection));
         match only_lane {
@@ -334,9 +342,7 @@ fn a_withdrawal_is_queued_while_its_lane_is_congested() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
-    let id = net.id(1);
-    let connection =
-        net.node(0).routes().lane(id, Lane::default().channel, None, 0, |_| 0).unwrap();
+    let connection = default_lane_connection(&net, 0, 1);
     net.handle(0, Event::Congested { connection });
     net.run_for(5 * SECOND);
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::Timeout))]);
@@ -350,9 +356,7 @@ fn a_withdrawal_is_queued_while_its_lane_is_congested() {
 fn calls_are_queued_in_fifo_order_while_their_lane_is_congested() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
-    let id = net.id(1);
-    let connection =
-        net.node(0).routes().lane(id, Lane::default().channel, None, 0, |_| 0).unwrap();
+    let connection = default_lane_connection(&net, 0, 1);
     net.handle(0, Event::Congested { connection });
     for number in [1, 2, 3] {
         call(&mut net, 0, number, server.clone());
@@ -382,14 +386,13 @@ fn a_reply_is_queued_while_its_connection_is_congested() {
     }
     net.settle();
     let requests = served(&mut net, 1);
-    let full: Vec<_> = net.node(1).connections().iter().map(|info| info.connection).collect();
-    for connection in full.iter().copied() {
+    let congested: Vec<_> = net.node(1).connections().iter().map(|info| info.connection).collect();
+    for connection in congested.iter().copied() {
         net.handle(1, Event::Congested { connection });
     }
     reply(&mut net, 1, requests[0].reply_to, "answer");
     // `ReplyBack`, for a driver that served the request itself, is queued in the same way.
-    let connection = net.node(1).routes().lane(net.id(0), Lane::default().channel, None, 0, |_| 0);
-    let connection = connection.unwrap();
+    let connection = default_lane_connection(&net, 1, 0);
     let reply_to = requests[1].reply_to;
     act(
         &mut net,
@@ -399,7 +402,7 @@ fn a_reply_is_queued_while_its_connection_is_congested() {
     );
     net.settle();
     assert_eq!(answers(&mut net, 0), []);
-    for connection in full {
+    for connection in congested {
         net.handle(1, Event::Drained { connection });
     }
     net.settle();
