@@ -437,20 +437,23 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
         let Some(input) = input else { return };
         let inputs = iter::once(input).chain(iter::from_fn(|| process.try_receive()));
         let changes = inputs.filter_map(|input| read_whole::<GroupChange>(input.payload()?).ok());
-        let mut last = OrderedMap::new();
-        last.extend(changes.map(|change| (change.process, change.joined)));
-        if !last.is_empty() {
+        // Keep only the latest change for each process: whether it joined or left.
+        let mut latest = OrderedMap::new();
+        latest.extend(changes.map(|change| (change.process, change.joined)));
+        if !latest.is_empty() {
             sender.send_modify(|present| {
-                let mut changed = last.keys().peekable();
+                // Remove every changed process by walking both sorted lists, then add the joiners.
+                let mut changed = latest.keys().peekable();
                 present.retain(|process| {
                     while changed.next_if(|changed| *changed < process).is_some() {}
                     changed.peek() != Some(&process)
                 });
-                present.extend(last.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
+                present.extend(latest.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
                 // The stable sort merges the two sorted runs in one pass.
                 present.sort();
             });
         }
+        // Throttle the updates of a large group, because each one takes linear time.
         let members = sender.borrow().len();
         if members > LARGE_GROUP {
             tokio::time::sleep(UPDATE_DELAY_PER_MEMBER * members as u32).await;

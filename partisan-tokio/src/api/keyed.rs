@@ -266,9 +266,11 @@ impl<P: Protocol> Keyed<P> {
             }
         };
         if node.driver.has_stopped() {
+            // Spend coop budget, so that a caller's retry loop still yields.
             node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
+        // Call the server directly if its location is cached. Otherwise go through the router.
         let locations = &locations.0[Locations::part_of(key)];
         let now = node.driver.clock();
         let create = |server| node.server::<P>(server);
@@ -283,6 +285,7 @@ impl<P: Protocol> Keyed<P> {
                 Err(error) => of_call(error)?,
             };
             let now = node.driver.clock();
+            // Either fails the call, or returns the time left for a retry through the router.
             timeout = locations.lock().on_call_failed(now, key, direct, error)?;
         }
         // Boxed to keep the futures of direct calls small.

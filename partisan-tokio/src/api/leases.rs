@@ -159,6 +159,7 @@ impl Node {
         let clocks = Arc::new(Mutex::new(Clocks::new(reading, self.driver.clock())));
         let client = client::Leases::new(&options, self.driver.own.number());
         let leases = Leases { node: self.clone(), client, clocks };
+        // Fails if the running server was started with different options.
         leases.ask(client::Leases::compare(options)).await?;
         Ok(leases)
     }
@@ -273,6 +274,7 @@ impl Lease {
         self.leases.node.budget.spend().await;
         let mut has_asked = false;
         while !self.is_valid() {
+            // Back off before every query but the first.
             if std::mem::replace(&mut has_asked, true) {
                 tokio::time::sleep(self.lease.refresh_pause()).await;
             }

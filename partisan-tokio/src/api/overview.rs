@@ -53,6 +53,7 @@ impl Node {
         let options = options.into();
         let ask =
             async |name| self.call_untraced(function(node, name)?, Bytes::new(), options).await;
+        // Fall back to the basic overview if the node does not offer the full one.
         let answer = match ask(FULL_OVERVIEW).await {
             Err(RequestError::Call(CallError::Failed(Failure::NoFunction))) => ask(OVERVIEW).await,
             answer => answer,

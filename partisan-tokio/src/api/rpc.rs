@@ -204,6 +204,7 @@ impl Node {
         let call = Call { request, server, payload, timeout, lane };
         let is_cast = true;
         let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, is_cast).await;
+        // A cast has an outcome only if it was rejected.
         match std::future::poll_fn(|task| cast.poll(task)).await {
             Some(Ok(Err(refusal))) => Err(refusal.into()),
             _ => Ok(()),

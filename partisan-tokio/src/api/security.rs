@@ -28,6 +28,7 @@ impl Node {
         if self.config().secret.is_none() {
             return Err(NodeError::NoSecret);
         }
+        // A problem that this check finds is only logged and reported. The rotation proceeds.
         let error = SecretVariables::default().check(Some(&secret), previous.as_ref());
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;

@@ -163,6 +163,7 @@ impl Node {
     ) -> Result<(), SendError> {
         let to = to.into().id();
         self.before_sending(options).await;
+        // The closure copies the payload out of the thread's buffer only if the send must wait.
         let attempted = self.serialized(message, |payload| {
             let payload = Payload::Borrowed(payload);
             match self.attempt(to, payload, options) {
@@ -307,6 +308,7 @@ impl Node {
             let sending = self.send_with_retries(to, payload.clone(), options);
             match tokio::time::timeout(deadline, sending).await {
                 Ok(result) => result,
+                // The deadline has passed. A last attempt either succeeds or yields the error.
                 Err(_) => self.try_send_bytes(to, &payload, options),
             }
         })
@@ -334,6 +336,8 @@ impl Node {
                 // Another node may be connected to the receiver.
                 Err(blocked) if blocked.may_relay(&payload, options) => {
                     match self.relay(to, payload.clone(), options).await {
+                        // Join the FIFO queue of senders blocked on this hop, and retry at its
+                        // head.
                         Err(SendError::Command(CommandError::QueueFull(hop)))
                             if queue_position.is_none() =>
                         {
@@ -347,6 +351,7 @@ impl Node {
                     }
                 }
                 Err(blocked) => {
+                    // This send is not relayed, so it gives up its place in the relay queue.
                     queue_position = None;
                     match blocked {
                         SendBlocked::Paused => self.driver.resumed(to, &header.destination).await,
@@ -418,6 +423,8 @@ impl Node {
         let published = self.driver.published.load_full();
         let ordering_key = None;
         let routes = &published.routes;
+        // Signals use the default lane if the session orders them with messages, and otherwise the
+        // membership connection. Wait for each that applies.
         if routes.orders_signals(node)
             && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, ordering_key, 0)
         {
@@ -436,6 +443,7 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendBlocked> {
         let result = self.driver.try_send(to, &options.envelope, payload);
+        // The message cannot be relayed, so request a session on demand for the retry.
         if let Err(blocked @ SendBlocked::NoSession) = &result
             && !blocked.may_relay(payload.bytes(), options)
         {

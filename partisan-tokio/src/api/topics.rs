@@ -330,8 +330,9 @@ impl PublicationGuard<'_> {
             }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
             let mut send = pin!(node.send_bytes_to(forwarder, payload.clone(), &options));
-            let taken = way;
-            while way == taken {
+            // Keep waiting on this send until the server chooses a different way.
+            let attempted_way = way;
+            while way == attempted_way {
                 way = match timeout(way.pause(), &mut send).await {
                     Ok(Err(SendError::Command(error))) => way.after(error)?,
                     Ok(result) => return result,
@@ -370,12 +371,14 @@ impl<T: DeserializeOwned> Stream for Subscriber<T> {
                     process.try_receive().map(|input| TopicEvent::read_unnamed(input.payload()?))
                 })
             });
+            // The outer `None` is a closed mailbox, and the inner one an input that is no event.
             match event.flatten() {
                 None | Some(Some(TopicEvent::Ended)) => self.process = None,
                 Some(Some(event)) => return Poll::Ready(Some(event)),
                 Some(None) => {}
             }
         }
+        // The subscription has ended. Spend coop budget, so that a polling loop still yields.
         ready!(coop::poll_proceed(cx)).made_progress();
         Poll::Ready(None)
     }

@@ -103,6 +103,8 @@ impl<T: Clone + Send + 'static> Events<T> {
         let events = stream::unfold(receiver, move |mut receiver| async move {
             let received = match &mut receiver {
                 Some(receiver) => receiver.recv().await,
+                // Without a receiver the stream is closed. Spend coop budget, so that a loop
+                // yields.
                 None => cooperative(ready(Err(RecvError::Closed))).await,
             };
             let event = match received {

@@ -35,6 +35,7 @@ impl EventLoop {
                 self.reservations.extend(room.map(Reservation::room));
                 let id = connection.id;
                 handled.add(connection, number);
+                // Drop a frame that was queued before its connection closed.
                 if self.connections.contains_key(&id) {
                     self.feed(Event::Received { connection: id, frame });
                 }

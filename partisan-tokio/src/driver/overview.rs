@@ -67,9 +67,10 @@ impl Overviews {
 
 impl Driver {
     pub(crate) async fn overview(&self) -> Overview {
-        let mut last = self.overviews.last.lock().await;
-        if last.1.is_some_and(|end| self.clock() < end) {
-            return last.0.clone();
+        let mut cache = self.overviews.last.lock().await;
+        // The cache holds the last overview and the time at which it expires.
+        if cache.1.is_some_and(|expires_at| self.clock() < expires_at) {
+            return cache.0.clone();
         }
         let mut overview = Overview::default();
         self.mailboxes.count_inbox(&mut overview.mailboxes);
@@ -83,13 +84,15 @@ impl Driver {
             self.overviews.keyed_stats(&keyed.kind).add_to(keyed);
         }
         overview.warnings.extend(self.overviews.secret_error.lock().clone());
+        // Cache a larger overview for longer, because it costs more to compute.
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
-        *last = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));
+        *cache = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));
         overview
     }
 
     async fn count_named(&self, all: &mut Mailboxes) {
         let mut after = String::new();
+        // Scan in chunks, and release the lock and yield in between. A short chunk is the last.
         loop {
             {
                 let directory = self.mailboxes.directory.read();

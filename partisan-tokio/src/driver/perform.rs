@@ -98,10 +98,12 @@ impl EventLoop {
         }
         match self.driver.enqueue_behind_calls(connection, Outgoing::Frame(frame), Admit::Always) {
             Ok(false) | Err(EnqueueError::Closed) => {}
+            // The queue's congestion has changed, which the core must learn.
             Ok(true) => {
                 let room = connection.queue.report();
                 self.feedback.extend(room.map(|room| Event::Room { connection: id, room }));
             }
+            // Only a control frame can be rejected here: the peer is not reading, so disconnect.
             Err(EnqueueError::Full) => {
                 let reason = CloseReason::Stalled;
                 self.driver.counters.stalled.fetch_add(1, Ordering::Relaxed);

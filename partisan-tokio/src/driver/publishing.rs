@@ -49,6 +49,7 @@ impl EventLoop {
             self.send_on_new_lanes(&before.routes, &changed);
         }
         let neighbors = || self.core.neighbors().iter().collect();
+        // Rebuild the member list, update only the changed members, or reuse it.
         let (members, neighbors) = match (members_changed, changed_members.is_empty()) {
             (true, _) => (Members::of(&self.core), neighbors()),
             (false, false) => (before.members.updated(&self.core, &changed_members), neighbors()),
@@ -105,6 +106,7 @@ impl EventLoop {
             let node = peer.instance.node;
             let max_frame = peer.max_frame;
             let session = routes.controls_flow(node).then_some(peer.epoch);
+            // Cache the name of a node that has a session but is not listed as a peer.
             if routes.peer(node).is_none() && self.handshaking.contains(&peer.anchor) {
                 self.core.peer(node).inspect(|info| self.driver.names.learn(info.spec.name()));
             }
@@ -127,6 +129,7 @@ impl EventLoop {
     fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId]) {
         let routes = self.core.routes();
         let mut resumed = Vec::new();
+        // Reopen the connections of peers whose session on demand has just become usable.
         if self.driver.config.on_demand.enabled {
             let has_opened = |node| before.awaits_session(node) && !routes.awaits_session(node);
             let opened = changed.iter().copied().filter(|node| has_opened(*node));

@@ -230,8 +230,9 @@ impl Published {
         key: Option<u64>,
         frame: usize,
     ) -> Result<&Arc<Connection>, CommandError> {
-        let (routes, known) = PICKER.get();
-        let mut picker = if routes == self.number { known } else { LanePicker::NEW };
+        // The thread's cached picker is valid only for the snapshot that it was used with.
+        let (snapshot_number, cached) = PICKER.get();
+        let mut picker = if snapshot_number == self.number { cached } else { LanePicker::NEW };
         let load = |lane| self.connections.get(lane).map_or(usize::MAX, |lane| lane.queue.load());
         let lane = picker.pick(&self.routes, to, channel, key, frame, load)?;
         if picker != LanePicker::NEW {

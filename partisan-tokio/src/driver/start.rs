@@ -48,6 +48,7 @@ pub(crate) async fn start(
     let Settings { name, listen, advertise, tags, state_dir, config, driver: limits, .. } =
         settings;
     let (encryption, tls) = tls::prepare(&machine, &name, &config, &limits.tls).await?.unzip();
+    // Claim the state file. Only a built-in manager records its name there.
     let file = state_dir.as_deref().map(|directory| store::file_of(directory, name.id()));
     let claim = match &file {
         Some(file) => {

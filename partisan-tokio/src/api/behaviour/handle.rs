@@ -141,13 +141,13 @@ impl<P: Protocol> ServerHandle<P> {
         method: Option<Method<P::Reply>>,
     ) -> Result<P::Reply, RequestError> {
         let (name, error_of) = method.map(|it| (it.name, it.error)).unzip();
-        let names = || match self.server.target() {
+        let kind_and_key = || match self.server.target() {
             Target::Name(_, name) => (name.as_str(), None),
-            // The path of the interface's trait.
+            // A method call is named after the interface's trait: its call type without the suffix.
             _ if name.is_some() => (type_name::<P::Call>().trim_end_matches("Call"), None),
             Target::Process(_) => (type_name::<P>(), None),
         };
-        if let Some(span) = self.node.driver.spans.of_client(names, name) {
+        if let Some(span) = self.node.driver.spans.of_client(kind_and_key, name) {
             return span
                 .run(self.call_untraced(call, options), RequestError::class, error_of)
                 .await;
@@ -164,6 +164,8 @@ impl<P: Protocol> ServerHandle<P> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let driver = &self.node.driver;
         let target = self.server.target();
+        // Slow path: the call must wait for queued operations, or fail because the node has
+        // stopped.
         if self.node.is_behind() || driver.own.is_gone() {
             return decoded(
                 call_in_order(&self.node, target, self.mailbox(), payload, options).await?,
@@ -230,6 +232,7 @@ impl<P: Protocol> ServerHandle<P> {
 
     async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
         let Lane { channel, key } = self.server.lane();
+        // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT
             && !self.node.is_behind()
             && let Some(mailbox) = self.mailbox()
@@ -261,6 +264,7 @@ impl<P: Protocol> ServerHandle<P> {
         let options = CallOptions { timeout: timeout.into(), ..self.options() };
         let request = SystemRequest::Stop(reason.clone());
         match self.system_with::<()>(request, options).await.map_err(StopError::from) {
+            // The server exited with the requested reason, so the stop succeeded.
             Err(StopError::Ended(why)) if why == reason => Ok(()),
             outcome => outcome,
         }

@@ -264,6 +264,7 @@ async fn start<E: Engine + 'static>(
     drop(guard);
     // Wait for the process to exit, because a retry would otherwise find its name still taken.
     node.monitor(process).await?.down().await;
+    // Here `Ok` means that the server declined to start.
     Err(started.map_or_else(Into::into, |_| ServerStartError::Ignored))
 }
 

@@ -100,10 +100,12 @@ impl Node {
             match self.command(Command::Broadcast(broadcast.clone())).await {
                 Ok(Answer::Broadcast(id)) => return Ok(id),
                 Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
+                // Join the FIFO queue of blocked senders, and retry once at its head.
                 Err(NodeError::Command(CommandError::QueueFull(_))) if queue_position.is_none() => {
                     let line = self.driver.line(Awaited::Broadcast(broadcast.handler));
                     queue_position = Some(line.lock_owned().await);
                 }
+                // Already at the head: wait for the node's state to change.
                 Err(NodeError::Command(CommandError::QueueFull(_))) => {
                     version.changed().await.map_err(|_| SendError::Stopped)?;
                 }

@@ -132,6 +132,7 @@ impl<L, R> RequestCollection<L, R> {
             return Poll::Ready(None);
         }
         self.woken.lock().waiting = Some(cx.waker().clone());
+        // Poll only the requests that were woken, and skip those that were removed since.
         loop {
             let Some(number) = self.woken.lock().requests.pop_first() else {
                 return Poll::Pending;

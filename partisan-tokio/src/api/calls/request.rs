@@ -73,6 +73,7 @@ impl<R> RequestHandle<R> {
         read: fn(Bytes) -> Result<R, RequestError>,
     ) -> Result<Self, RequestError> {
         node.budget.spend().await;
+        // Wait for queued operations, so that the call does not overtake them.
         if node.is_behind() {
             Box::pin(node.in_order()).await;
         }

@@ -70,20 +70,21 @@ impl Group {
         if let Backend::Fake(fake) = &self.pubsub.0 {
             return self.send_to_fake(fake, payload).await;
         }
-        let receipt_timeout = options.timeout().unwrap_or(OFFER_PATIENCE);
-        let mut receipts = self.attach().await?;
-        let mut fanout = Fanout::offer(&self.name, receipts.id(), payload);
-        self.fan_out(&mut fanout, &options.clone().deadline(receipt_timeout)).await?;
+        let ack_timeout = options.timeout().unwrap_or(OFFER_PATIENCE);
+        let mut ack_inbox = self.attach().await?;
+        let mut fanout = Fanout::offer(&self.name, ack_inbox.id(), payload);
+        self.fan_out(&mut fanout, &options.clone().deadline(ack_timeout)).await?;
         let receive = async {
             while fanout.awaits_receipts()
-                && let Some(input) = receipts.receive().await
+                && let Some(input) = ack_inbox.receive().await
             {
                 if let Input::Message(message) = input {
                     fanout.on_message(message.from, &message.payload);
                 }
             }
         };
-        _ = timeout(receipt_timeout.saturating_sub(began.elapsed()), receive).await;
+        // A timeout is not an error: the outcome reflects the acknowledgments received so far.
+        _ = timeout(ack_timeout.saturating_sub(began.elapsed()), receive).await;
         Ok(fanout.into_outcome())
     }
 
@@ -115,6 +116,7 @@ impl Group {
             let options = options.clone().with_destination(destination);
             match node.try_send_bytes(recipient.process.node, fanout.copy(&recipient), &options) {
                 Ok(()) => fanout.on_sent(&recipient, true),
+                // The queue is full, and the fanout skips this recipient instead of waiting.
                 Err(error) if error.is_full() && !fanout.on_full(&recipient) => {}
                 Err(_) => waiting.push(recipient),
             }
@@ -125,6 +127,7 @@ impl Group {
             // Boxed because this path is rare, and would enlarge the future of every send.
             let results = Box::pin(join_all(sends)).await;
             for (recipient, is_sent) in waiting.iter().zip(results) {
+                // `None` means that the recipient left the group, so there is nothing to record.
                 is_sent.into_iter().for_each(|is_sent| fanout.on_sent(recipient, is_sent));
             }
         }
@@ -142,6 +145,7 @@ impl Group {
         let node = self.pubsub.node().ok()?;
         let options = options.clone().relay();
         let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
+        // While the send is blocked, check periodically whether the recipient has left.
         while let Some(query) = fanout.recheck(to) {
             if let Ok(result) = timeout(RECHECK, &mut send).await {
                 return Some(result.is_ok());

@@ -194,6 +194,7 @@ pub(crate) fn actor_task(
             if let Some(reason) = poll_fn(|task| actor.poll(task)).await {
                 return reason;
             }
+            // The last step's effects need the event loop, which sends the actor back afterward.
             let Ok(back) = actor.visit_loop().await else { return ExitReason::Shutdown };
             actor = back;
         }
@@ -225,9 +226,11 @@ impl ActorTask {
             if self.process.state().is_gone() {
                 return Poll::Ready(Some(ExitReason::Shutdown));
             }
+            // Either the actor has exited (`Some`), or it must move to the event loop (`None`).
             if self.end.is_some() || self.needs_loop {
                 return Poll::Ready(self.end.take().map(|reason| *reason));
             }
+            // An exiting actor handles no more input. It only waits for its pending effects.
             if self.runner.output().is_ending() {
                 return Poll::Pending;
             }
@@ -247,6 +250,7 @@ impl ActorTask {
             self.step(|runner, step| runner.shut_down(step, task));
             return Poll::Ready(true);
         }
+        // Resume an actor that waits for a future, before receiving more input.
         if self.runner.is_waiting() && self.runner.actor().needs_resume(task) {
             self.step(|runner, step| runner.resume(step, task));
             if !self.effects.is_empty() || !self.runner.is_waiting() {
@@ -294,10 +298,10 @@ impl ActorTask {
     #[inline]
     fn step(&mut self, run: impl FnOnce(&mut Runner, Step<'_>)) {
         let Self { process, runner, effects, .. } = self;
-        let outside = IN_KEYED_SERVER.replace(runner.is_keyed_server().then(|| process.id()));
+        let previous = IN_KEYED_SERVER.replace(runner.is_keyed_server().then(|| process.id()));
         let backlog = runner.backlog();
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
-        IN_KEYED_SERVER.set(outside);
+        IN_KEYED_SERVER.set(previous);
         // Publish the running handler now, because an async handler may start in a step without
         // effects, after which the task sleeps.
         if effects.is_empty() {
@@ -366,6 +370,7 @@ impl ActorTask {
     fn perform_in(&mut self, event_loop: &mut EventLoop) {
         let operations = self.process.operations().clone();
         let effects = mem::take(&mut self.effects);
+        // Fence the fast path, so that no message overtakes the rest of this step's effects.
         let is_fenced = effects.len() > 1 && Scope::of(&effects) == Scope::Node;
         let fence = is_fenced.then(|| operations.fence());
         let mut dispatcher = self.dispatcher(Some(event_loop));
@@ -384,6 +389,7 @@ impl ActorTask {
                 return self.waits = None;
             }
             if self.runner.output().has_retries() {
+                // A retry from this task could overtake queued operations, so use the loop then.
                 match self.process.node().is_behind() {
                     true => self.needs_loop = true,
                     false => _ = self.dispatcher(None).retry(),
@@ -400,6 +406,8 @@ impl ActorTask {
                     self.dispatcher(None).on_held(place);
                 }
                 _ => {
+                    // No effect is ready. Arm the timer for the next deadline, and loop if it has
+                    // fired.
                     let Some(at) = self.runner.output().wake_at() else { return };
                     if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
                         let span = at.since(self.process.node().driver.clock());
@@ -452,7 +460,7 @@ fn with_step(
 /// The next of the process's prefetched inputs. `None` if there is none, or if the process has
 /// exited.
 fn next_input(process: &mut Process) -> Option<processes::Input> {
-    Some(match process.next_taken()? {
+    Some(match process.next_prefetched()? {
         Entry::Message(message) => processes::Input::Message {
             from: message.from,
             channel: message.channel,
@@ -461,6 +469,6 @@ fn next_input(process: &mut Process) -> Option<processes::Input> {
         Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
         Entry::Signal(signal) => processes::Input::Signal(*signal),
-        Entry::Run(..) => unreachable!("`next_taken` splits runs into single messages"),
+        Entry::Run(..) => unreachable!("`next_prefetched` splits runs into single messages"),
     })
 }

@@ -116,6 +116,7 @@ impl EffectDriver for Performer<'_> {
     fn act(&mut self, act: ProcessAct) {
         let process = &self.actor.process;
         if let ProcessAct::Reply { reply_to, result } = act {
+            // A reply needs no event loop.
             return process.node().driver.reply_now(reply_to, result);
         }
         if let ProcessAct::Call { number, .. } = act
@@ -131,6 +132,8 @@ impl EffectDriver for Performer<'_> {
             event_loop.act(process.id().serial, Box::new(act));
             return event_loop.perform_all();
         }
+        // Queue the operation without waiting. If that exceeds the queue's capacity, the actor
+        // visits the event loop before its next step, which applies backpressure.
         let room = process.operations().reserve_now(payload);
         self.actor.needs_loop |= room.is_overdrawn();
         _ = room.act(process.node().order.sender(), process.id().serial, act);
@@ -184,6 +187,7 @@ impl EffectDriver for Performer<'_> {
         let Some(effect) = self.actor.runner.output().get(place) else { return };
         let node = self.node().clone();
         let mut turn = wait_for_capacity(self.node(), place, effect);
+        // If the receiver pauses this send while it waits for the connection, report that once.
         if let (Effect::Send(send), Obstacle::Connection) = (effect, obstacle) {
             let to = send.to;
             let destination = send.destination.clone();
@@ -203,6 +207,7 @@ impl EffectDriver for Performer<'_> {
 /// sends it, so that it does not lose its place in the queue of waiting senders.
 fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
     let node = node.clone();
+    // Only errors from the core are reported. Others, such as `Stopped`, count as done.
     let done = move |result| match result {
         Err(SendError::Command(error)) => (place, Waited::Done(Err(error))),
         _ => (place, Waited::Done(Ok(()))),

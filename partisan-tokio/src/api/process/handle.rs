@@ -49,8 +49,8 @@ pub struct Process {
     node: Node,
     state: Arc<ProcessState>,
     /// Entries that were prefetched from the mailbox in one batch, and have not been received yet.
-    taken: VecDeque<Entry>,
-    /// Inputs that [`Process::receive_match`] skipped. They are older than those in `taken`.
+    prefetched: VecDeque<Entry>,
+    /// Inputs that [`Process::receive_match`] skipped. They are older than those in `prefetched`.
     skipped_inputs: VecDeque<Input>,
     /// Set for an attached process, which has no task of its own and exits when this is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
@@ -59,10 +59,17 @@ pub struct Process {
 
 impl Process {
     pub(crate) const fn new(node: Node, state: Arc<ProcessState>) -> Self {
-        let taken = VecDeque::new();
+        let prefetched = VecDeque::new();
         let begins_all = false;
         let serving = Serving::new(ServerKind::Process, begins_all);
-        Self { node, state, taken, skipped_inputs: VecDeque::new(), exit_notifier: None, serving }
+        Self {
+            node,
+            state,
+            prefetched,
+            skipped_inputs: VecDeque::new(),
+            exit_notifier: None,
+            serving,
+        }
     }
 
     /// Makes the process exit when this handle is dropped.
@@ -133,7 +140,7 @@ impl Process {
 
     /// The next input from the prefetched batch.
     fn next_input(&mut self) -> Option<Input> {
-        while let Some(entry) = self.next_taken() {
+        while let Some(entry) = self.next_prefetched() {
             let input = self.input_of(entry);
             if input.is_some() {
                 return input;
@@ -143,35 +150,36 @@ impl Process {
     }
 
     /// The next entry from the prefetched batch.
-    pub(crate) fn next_taken(&mut self) -> Option<Entry> {
-        self.state.mailbox.pop(&mut self.taken)
+    pub(crate) fn next_prefetched(&mut self) -> Option<Entry> {
+        self.state.mailbox.pop(&mut self.prefetched)
     }
 
     /// Reads the next publication in place, if the next entry is a run (consecutive publications).
     #[inline]
     pub(crate) fn read_event<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.state.mailbox.pop_event(&mut self.taken, |_, event, _| read(event))
+        self.state.mailbox.pop_event(&mut self.prefetched, |_, event, _| read(event))
     }
 
-    /// Waits until [`Process::next_taken`] has an entry. Returns `false` if no more can arrive.
+    /// Waits until [`Process::next_prefetched`] has an entry. Returns `false` if no more can
+    /// arrive.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
-        if self.taken.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
+        if self.prefetched.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
     }
 
     /// Like [`Process::poll_entry`], without registering a waker.
     pub(crate) fn has_entry(&mut self) -> bool {
-        if self.taken.is_empty() {
+        if self.prefetched.is_empty() {
             let waker = None;
-            self.state.mailbox.take(&mut self.taken, Load::default(), waker);
+            self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);
         }
-        !self.taken.is_empty()
+        !self.prefetched.is_empty()
     }
 
     /// Like [`Process::poll_entry`], but only for the urgent inputs that a busy actor still
     /// accepts.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
-        self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)
+        self.state.mailbox.poll_urgent(actor, &mut self.prefetched, cx)
     }
 
     /// Returns `None` for a request if this process has exited, because the call has already
@@ -184,7 +192,7 @@ impl Process {
                 Input::Request(Request::new(reply_to, payload, &self.node))
             }
             Entry::Signal(signal) => Input::Signal(*signal),
-            Entry::Run(..) => unreachable!("`next_taken` splits runs into single messages"),
+            Entry::Run(..) => unreachable!("`next_prefetched` splits runs into single messages"),
         })
     }
 
@@ -192,7 +200,7 @@ impl Process {
     pub fn try_receive(&mut self) -> Option<Input> {
         self.next_wanted().or_else(|| {
             let waker = None;
-            self.state.mailbox.take(&mut self.taken, Load::default(), waker);
+            self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);
             self.next_wanted()
         })
     }
@@ -201,6 +209,7 @@ impl Process {
     /// for later, and still count toward the mailbox's capacity. A full mailbox accepts no more
     /// messages, but still accepts every signal.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
+        // Search the inputs that were skipped earlier first, because they are older.
         let mut place = 0;
         while let Some(skipped) = self.skipped_inputs.range(place..).position(&mut wanted) {
             place += skipped;
@@ -231,7 +240,7 @@ impl Process {
         for payload in self.skipped_inputs.iter().filter_map(Input::payload) {
             held.add(payload.len());
         }
-        self.state.mailbox.poll_refill(&mut self.taken, held, cx)
+        self.state.mailbox.poll_refill(&mut self.prefetched, held, cx)
     }
 
     /// Discards the signal with this ID, even if it has arrived. Returns whether it was still due.
@@ -244,7 +253,7 @@ impl Process {
             _ => false,
         };
         self.skipped_inputs.retain(|input| !about(input));
-        self.taken.retain(|entry| !entry.is_signal(flushed));
+        self.prefetched.retain(|entry| !entry.is_signal(flushed));
         false
     }
 
@@ -317,6 +326,7 @@ impl Process {
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
         let number = self.act_with_signal(watch).await;
         if alias.is_some() {
+            // The guard cancels the monitor's signal if this future is dropped during the wait.
             let expected = ExpectedSignal { state: &self.state, number: Some(number) };
             self.confirm_alias(number).await;
             expected.keep();

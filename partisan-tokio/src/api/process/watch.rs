@@ -41,6 +41,7 @@ impl Monitor {
         if self.down.is_none() {
             let reason = match (&mut self.receiver).await {
                 Ok(Signal::Down { reason, .. }) => reason,
+                // No `Down` can arrive any more, as when the node has stopped.
                 _ => ExitReason::NoConnection,
             };
             self.down = Some(Down { target: self.target.clone(), reason });

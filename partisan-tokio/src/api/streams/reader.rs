@@ -1,8 +1,8 @@
 //! The receiving end of a stream, and the listener that accepts streams.
 //!
-//! An actor receives the stream's chunks (*pieces*) and passes them to the [`StreamReader`]. It
-//! acknowledges a piece with a *receipt* only after the reader has consumed it, so a slow reader
-//! applies backpressure to the sender.
+//! An actor receives the stream's chunks and passes them to the [`StreamReader`]. It acknowledges
+//! a chunk only after the reader has consumed it, so a slow reader applies backpressure to the
+//! sender. The core's API calls a chunk a *piece*, and its acknowledgment a [`Receipt`].
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -118,23 +118,30 @@ async fn receive(
     window: StreamWindow,
 ) -> Option<StreamReader> {
     // These channels can be unbounded, because the window limits what they hold.
-    let (to, pieces) = mpsc::unbounded_channel();
-    let (report, taken) = mpsc::unbounded_channel();
-    let receipts = VecDeque::new();
-    let receiver =
-        Receiver { opening, window, stream: None, to, taken, receipts, has_ended: false };
-    // No byte limit is needed, because each piece has a maximum size.
-    let options = SpawnOptions::default().mailbox(window.pieces(), usize::MAX);
+    let (to_reader, deliveries) = mpsc::unbounded_channel();
+    let (to_receiver, consumed_counts) = mpsc::unbounded_channel();
+    let receiver = Receiver {
+        opening,
+        window,
+        stream: None,
+        to_reader,
+        consumed_counts,
+        pending_acks: VecDeque::new(),
+        has_ended: false,
+    };
+    let max_chunks = window.pieces();
+    // No byte limit is needed, because each chunk has a maximum size.
+    let options = SpawnOptions::default().mailbox(max_chunks, usize::MAX);
     let Ok(process) = node.spawn_actor_with(options, receiver).await else {
         return refuse(node, opening, Failure::Overloaded).await;
     };
     let process = KillOnDrop::new(&node.driver, process);
     Some(StreamReader {
-        pieces,
+        deliveries,
         header,
         sender: opening.caller(),
-        piece: Bytes::new(),
-        taken: Consumed { report, pieces: 0, max: window.pieces().div_ceil(4) },
+        chunk: Bytes::new(),
+        consumed: Consumed { to_receiver, unreported: 0, batch_size: max_chunks.div_ceil(4) },
         has_ended: false,
         failure: None,
         process,
@@ -147,12 +154,12 @@ async fn receive(
 /// stream fails for the sender.
 #[derive(Debug)]
 pub struct StreamReader {
-    pieces: mpsc::UnboundedReceiver<Delivery>,
+    deliveries: mpsc::UnboundedReceiver<Delivery>,
     header: Bytes,
     sender: ProcessId,
-    /// The unread rest of the current piece.
-    piece: Bytes,
-    taken: Consumed,
+    /// The unread rest of the current chunk.
+    chunk: Bytes,
+    consumed: Consumed,
     has_ended: bool,
     failure: Option<StreamError>,
     /// Kills the receiving process when the reader is dropped.
@@ -162,27 +169,27 @@ pub struct StreamReader {
 /// What the receiving process passes to the reader.
 #[derive(Debug)]
 enum Delivery {
-    Piece(Bytes),
+    Chunk(Bytes),
     End,
     Failed(StreamError),
 }
 
-/// Counts the pieces that the reader has consumed but not yet reported to the receiving process.
+/// Counts the chunks that the reader has consumed but not yet reported to the receiving process.
 #[derive(Debug)]
 struct Consumed {
-    report: mpsc::UnboundedSender<usize>,
-    pieces: usize,
-    /// The batch size for reports while more pieces are queued: a quarter of the window. Batching
-    /// lets their receipts go out in one write.
-    max: usize,
+    to_receiver: mpsc::UnboundedSender<usize>,
+    unreported: usize,
+    /// The batch size for reports while more chunks are queued: a quarter of the window. Batching
+    /// lets their acknowledgments go out in one write.
+    batch_size: usize,
 }
 
 impl Consumed {
-    fn on_piece(&mut self, has_more: bool) {
-        self.pieces += 1;
-        if !has_more || self.pieces == self.max {
-            // This fails when the stream has failed. The reader learns that after the last piece.
-            _ = self.report.send(std::mem::take(&mut self.pieces));
+    fn on_chunk(&mut self, has_more: bool) {
+        self.unreported += 1;
+        if !has_more || self.unreported == self.batch_size {
+            // This fails when the stream has failed. The reader learns that after the last chunk.
+            _ = self.to_receiver.send(std::mem::take(&mut self.unreported));
         }
     }
 }
@@ -207,9 +214,9 @@ impl StreamReader {
     /// # Errors
     /// [`StreamError::Dropped`], [`StreamError::ConnectionLost`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
-        poll_fn(|cx| self.poll_piece(cx)).await?;
-        let piece = std::mem::take(&mut self.piece);
-        Ok((!piece.is_empty()).then_some(piece))
+        poll_fn(|cx| self.poll_chunk(cx)).await?;
+        let chunk = std::mem::take(&mut self.chunk);
+        Ok((!chunk.is_empty()).then_some(chunk))
     }
 
     /// Acknowledges to the sender that the whole stream was received successfully. The sender may
@@ -222,26 +229,30 @@ impl StreamReader {
         if !self.has_ended {
             return Err(StreamError::NotRead);
         }
-        // The end counts as a piece.
-        if self.taken.report.send(self.taken.pieces + 1).is_ok() {
+        // Add one for the end-of-stream marker, whose acknowledgment is the confirmation.
+        if self.consumed.to_receiver.send(self.consumed.unreported + 1).is_ok() {
             self.process.release();
             return Ok(());
         }
-        Err(match self.pieces.try_recv() {
+        // The receiving process has exited. If the stream failed, it queued the error first.
+        Err(match self.deliveries.try_recv() {
             Ok(Delivery::Failed(error)) => error,
             _ => StreamError::Node(NodeError::Stopped),
         })
     }
 
     /// Waits until there is something to read, or the stream has ended.
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         if self.has_ended || self.failure.is_some() {
+            // Spend coop budget, so that a loop that reads past the end still yields.
             ready!(coop::poll_proceed(cx)).made_progress();
-        } else if self.piece.is_empty() {
-            match ready!(self.pieces.poll_recv(cx)) {
-                Some(Delivery::Piece(piece)) => {
-                    self.piece = piece;
-                    self.taken.on_piece(!self.pieces.is_empty());
+        } else if self.chunk.is_empty() {
+            match ready!(self.deliveries.poll_recv(cx)) {
+                Some(Delivery::Chunk(chunk)) => {
+                    self.chunk = chunk;
+                    // Count the chunk as consumed, so that the sender gets an acknowledgment.
+                    let has_more = !self.deliveries.is_empty();
+                    self.consumed.on_chunk(has_more);
                 }
                 Some(Delivery::End) => self.has_ended = true,
                 Some(Delivery::Failed(error)) => self.failure = Some(error),
@@ -255,12 +266,12 @@ impl StreamReader {
 impl AsyncBufRead for StreamReader {
     fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
         let reader = self.get_mut();
-        ready!(reader.poll_piece(cx))?;
-        Poll::Ready(Ok(&reader.piece))
+        ready!(reader.poll_chunk(cx))?;
+        Poll::Ready(Ok(&reader.chunk))
     }
 
     fn consume(mut self: Pin<&mut Self>, amount: usize) {
-        self.piece.advance(amount);
+        self.chunk.advance(amount);
     }
 }
 
@@ -270,10 +281,10 @@ impl AsyncRead for StreamReader {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let ready = ready!(self.as_mut().poll_fill_buf(cx))?;
-        let fits = ready.len().min(into.remaining());
-        into.put_slice(&ready[..fits]);
-        self.consume(fits);
+        let available = ready!(self.as_mut().poll_fill_buf(cx))?;
+        let count = available.len().min(into.remaining());
+        into.put_slice(&available[..count]);
+        self.consume(count);
         Poll::Ready(Ok(()))
     }
 }
@@ -284,12 +295,12 @@ struct Receiver {
     opening: ReplyTo,
     window: StreamWindow,
     stream: Option<IncomingStream>,
-    to: mpsc::UnboundedSender<Delivery>,
-    /// The reader's reports of how many more pieces it has consumed.
-    taken: mpsc::UnboundedReceiver<usize>,
-    /// The receipts for the pieces that the reader has not consumed yet, in order.
-    receipts: VecDeque<Receipt>,
-    /// Whether the end of the stream has arrived. If so, the last receipt acknowledges it.
+    to_reader: mpsc::UnboundedSender<Delivery>,
+    /// The reader's reports of how many more chunks it has consumed.
+    consumed_counts: mpsc::UnboundedReceiver<usize>,
+    /// The acknowledgments for the chunks that the reader has not consumed yet, in order.
+    pending_acks: VecDeque<Receipt>,
+    /// Whether the end of the stream has arrived. If so, the last acknowledgment is for it.
     has_ended: bool,
 }
 
@@ -301,12 +312,12 @@ impl Actor for Receiver {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: processes::Input) {
         let arrival = self.stream.as_mut().and_then(|stream| stream.handle(cx, &input));
         let delivery = match arrival {
-            Some(Arrival::Piece(bytes, receipt)) => {
-                self.receipts.push_back(receipt);
-                Delivery::Piece(bytes)
+            Some(Arrival::Piece(bytes, ack)) => {
+                self.pending_acks.push_back(ack);
+                Delivery::Chunk(bytes)
             }
-            Some(Arrival::End(receipt)) => {
-                self.receipts.push_back(receipt);
+            Some(Arrival::End(ack)) => {
+                self.pending_acks.push_back(ack);
                 self.has_ended = true;
                 Delivery::End
             }
@@ -320,30 +331,32 @@ impl Actor for Receiver {
             Some(Arrival::Refused) | None => return,
         };
         // This fails only if the reader was dropped, which also kills this process.
-        _ = self.to.send(delivery);
+        _ = self.to_reader.send(delivery);
     }
 
     fn describe(&self) -> Description {
         Description::library()
     }
 
-    /// Only a sender that ignores the window can reach this limit. The end counts as a piece.
+    /// Only a sender that ignores the window can reach this limit. The end counts as a chunk.
     fn is_full(&self) -> bool {
-        self.receipts.len() > self.window.pieces()
+        self.pending_acks.len() > self.window.pieces()
     }
 
     fn is_waiting(&self) -> bool {
-        !self.receipts.is_empty()
+        !self.pending_acks.is_empty()
     }
 
+    /// Acknowledges the chunks that the reader has consumed, and exits after the last one.
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         while self.is_waiting()
-            && let Poll::Ready(taken) = self.taken.poll_recv(task)
+            && let Poll::Ready(report) = self.consumed_counts.poll_recv(task)
         {
-            let Some(pieces) = taken else { return cx.end(ExitReason::Killed) };
-            self.receipts.drain(..pieces).for_each(|receipt| receipt.give(cx));
+            // A closed channel means that the reader was dropped.
+            let Some(count) = report else { return cx.end(ExitReason::Killed) };
+            self.pending_acks.drain(..count).for_each(|ack| ack.give(cx));
         }
-        if self.has_ended && self.receipts.is_empty() {
+        if self.has_ended && self.pending_acks.is_empty() {
             cx.end(ExitReason::Normal);
         }
     }

@@ -1,6 +1,6 @@
 //! The sending end of a stream.
 //!
-//! The [`StreamWriter`] collects bytes into chunks (*pieces*), and passes them through a bounded
+//! The [`StreamWriter`] collects bytes into chunks ([`Piece`]), and passes them through a bounded
 //! channel to an actor, which sends them as the receiver's window allows.
 
 use std::future::poll_fn;
@@ -28,9 +28,9 @@ use crate::api::calls::CallOptions;
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
 
-/// The capacity of the channel to the sending process. Queuing several pieces amortizes task
+/// The capacity of the channel to the sending process. Queuing several chunks amortizes task
 /// switches and system calls.
-const MAX_QUEUED_PIECES: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 
 type Outcome = Result<(), StreamError>;
 
@@ -40,9 +40,9 @@ type Outcome = Result<(), StreamError>;
 /// fails for its reader.
 #[derive(Debug)]
 pub struct StreamWriter {
-    pieces: PollSender<Piece>,
+    chunks: PollSender<Piece>,
     /// The bytes that are not sent yet.
-    piece: Piece,
+    chunk: Piece,
     pool: PiecePool,
     /// Whether the end-of-stream marker has been sent.
     has_ended: bool,
@@ -108,7 +108,7 @@ impl Node {
     ) -> Result<StreamWriter, StreamError> {
         let header = write_whole(header).map_err(StreamError::Header)?;
         let CallOptions { timeout, lane } = options.into();
-        let (pieces, source) = mpsc::channel(MAX_QUEUED_PIECES);
+        let (chunks, source) = mpsc::channel(MAX_QUEUED_CHUNKS);
         let (opened, is_open) = oneshot::channel();
         let (outcome_sender, mut outcome_receiver) = oneshot::channel();
         let opening = Opening { to: to.into(), header, lane, timeout, opened };
@@ -123,8 +123,8 @@ impl Node {
         let process = KillOnDrop::new(&self.driver, self.spawn_actor(sender).await?);
         let window = is_open.await.map_err(|_| failure(&mut outcome_receiver))?;
         Ok(StreamWriter {
-            pieces: PollSender::new(pieces),
-            piece: Piece::default(),
+            chunks: PollSender::new(chunks),
+            chunk: Piece::default(),
             pool: PiecePool::new(window),
             has_ended: false,
             outcome_receiver,
@@ -155,32 +155,33 @@ impl StreamWriter {
     }
 
     fn poll_finish(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
-        if !self.piece.is_empty() {
+        if !self.chunk.is_empty() {
             ready!(self.poll_send(cx))?;
         }
         if !self.has_ended {
+            // The chunk is empty now, so this sends the end-of-stream marker.
             ready!(self.poll_send(cx))?;
             self.has_ended = true;
         }
         if self.outcome.is_none() {
-            let outcome_receiver = ready!(Pin::new(&mut self.outcome_receiver).poll(cx));
-            self.outcome =
-                Some(outcome_receiver.unwrap_or(Err(StreamError::Node(NodeError::Stopped))));
+            let received = ready!(Pin::new(&mut self.outcome_receiver).poll(cx));
+            self.outcome = Some(received.unwrap_or(Err(StreamError::Node(NodeError::Stopped))));
         }
         Poll::Ready(self.outcome.clone().unwrap_or(Ok(())))
     }
 
-    /// Passes the current piece to the sending process. An empty piece marks the end of the stream.
+    /// Passes the current chunk to the sending process. An empty chunk marks the end of the stream.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
-        let failure_known = self.outcome.clone().and_then(Result::err);
-        if let Some(error) = failure_known.or_else(|| self.has_ended.then_some(StreamError::Ended))
-        {
+        let known_error = self.outcome.clone().and_then(Result::err);
+        if let Some(error) = known_error.or_else(|| self.has_ended.then_some(StreamError::Ended)) {
+            // Spend coop budget, so that a loop that ignores the error still yields.
             ready!(coop::poll_proceed(cx)).made_progress();
             return Poll::Ready(Err(error));
         }
-        let room = ready!(self.pieces.poll_reserve(cx));
-        let piece = self.pool.take(&mut self.piece);
-        let sent = room.and_then(|()| self.pieces.send_item(piece));
+        let reserved = ready!(self.chunks.poll_reserve(cx));
+        let chunk = self.pool.take(&mut self.chunk);
+        let sent = reserved.and_then(|()| self.chunks.send_item(chunk));
+        // The channel closes when the sending process exits. Cache the error that it left.
         Poll::Ready(sent.map_err(|_| {
             let error = failure(&mut self.outcome_receiver);
             self.outcome = Some(Err(error.clone()));
@@ -195,17 +196,18 @@ impl AsyncWrite for StreamWriter {
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let added = self.piece.add(data);
+        let added = self.chunk.add(data);
         if added > 0 || data.is_empty() {
             return Poll::Ready(Ok(added));
         }
+        // The current chunk is full: send it, and start the next one.
         ready!(self.poll_send(cx))?;
-        Poll::Ready(Ok(self.piece.add(data)))
+        Poll::Ready(Ok(self.chunk.add(data)))
     }
 
     /// Sends the buffered bytes, without waiting for them to arrive.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.piece.is_empty() {
+        match self.chunk.is_empty() {
             true => ready!(coop::poll_proceed(cx)).made_progress(),
             false => ready!(self.poll_send(cx))?,
         }
@@ -232,7 +234,7 @@ struct Opening {
 #[derive(Debug)]
 struct Sender {
     opening: Option<Opening>,
-    /// Receives the window size, in pieces, once the stream is accepted.
+    /// Receives the window size, in chunks, once the stream is accepted.
     opened: Option<oneshot::Sender<usize>>,
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
@@ -269,12 +271,14 @@ impl Actor for Sender {
         };
         match stream.handle(cx, &signal) {
             Some(Progress::Continues) => {
+                // The first progress means that the receiver has accepted the stream.
                 if let Some(opened) = self.opened.take() {
                     let _ = opened.send(stream.room());
                 }
             }
             Some(Progress::Confirmed) => self.end(cx, Ok(())),
             Some(Progress::Failed(error)) => {
+                // `opened` is still set if the stream was never accepted.
                 let error = match self.opened.is_some() {
                     true => StreamError::NotAccepted(error),
                     false => StreamError::of_call(error),
@@ -296,13 +300,13 @@ impl Actor for Sender {
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         while self.is_waiting()
             && let Some(stream) = &mut self.stream
-            && let Poll::Ready(piece) = self.source.poll_recv(task)
+            && let Poll::Ready(chunk) = self.source.poll_recv(task)
         {
             // The writer was dropped without finishing the stream.
-            let Some(piece) = piece else { return cx.end(ExitReason::Killed) };
-            self.has_ended = piece.is_empty();
+            let Some(chunk) = chunk else { return cx.end(ExitReason::Killed) };
+            self.has_ended = chunk.is_empty();
             // This cannot fail, because `is_waiting` has checked that the window has capacity.
-            let _ = stream.send(cx, piece);
+            let _ = stream.send(cx, chunk);
         }
     }
 }

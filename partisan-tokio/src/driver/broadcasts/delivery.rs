@@ -61,6 +61,7 @@ impl EventLoop {
     pub(crate) fn deliver_broadcasts(&mut self) {
         let Some(first) = self.broadcasts.first() else { return };
         let Driver { subscriptions, mailboxes, .. } = &*self.driver;
+        // All buffered broadcasts have the same handler, so the first stands for all.
         let has_process = self.core.broadcast_deliveries(first).next().is_some();
         let mut unreceived = 0;
         for message in self.broadcasts.iter().take_while(|_| has_process) {
@@ -73,6 +74,7 @@ impl EventLoop {
         }
         let handler = first.target_handler();
         let count = self.broadcasts.iter().map(|message| message.message_count() as u64).sum();
+        // With neither a stream nor a process subscribed, every message is unreceived.
         if !subscriptions.deliver(handler, self.broadcasts.drain(..)) && !has_process {
             unreceived = count;
         }

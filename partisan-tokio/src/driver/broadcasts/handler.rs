@@ -379,6 +379,7 @@ async fn query_store(
             let merge = async {
                 if store.is_valid(&message) { Some(store.merge(message).await) } else { None }
             };
+            // The outer `None` is a panic or a timeout, and the inner one an invalid message.
             Response::Merge(match responder.run_guarded("merge", merge).await {
                 Some(Some(Ok(true))) => Merged::New,
                 Some(Some(Ok(false))) => Merged::Stale,

@@ -151,6 +151,7 @@ impl Stream for Broadcasts {
     type Item = Broadcast;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Broadcast>> {
+        // Spend coop budget once per batch of broadcasts, so that a busy stream still yields.
         if self.received == BROADCASTS_PER_BUDGET_UNIT {
             ready!(poll_proceed(cx)).made_progress();
             self.received = 0;
@@ -187,7 +188,7 @@ struct Queue {
     flow: Arc<NodeFlow>,
     state: Mutex<State>,
     /// Wakes the connections under backpressure when the subscriber has taken a broadcast.
-    taken: Notify,
+    capacity_freed: Notify,
 }
 
 #[derive(Debug)]
@@ -220,7 +221,7 @@ impl Queue {
         let has_blocked_sender = mem::take(&mut state.has_blocked_sender);
         drop(state);
         if has_blocked_sender {
-            self.taken.notify_waiters();
+            self.capacity_freed.notify_waiters();
         }
         Taken::Some(match next {
             Ok(message) => Broadcast::Message(ReceivedBroadcast(message)),
@@ -232,11 +233,11 @@ impl Queue {
     async fn admit(&self, lane: PeerLane) {
         loop {
             // Created before the check, so that a notification in between is not missed.
-            let taken = self.taken.notified();
+            let capacity_freed = self.capacity_freed.notified();
             if self.admits(lane) {
                 return;
             }
-            taken.await;
+            capacity_freed.await;
         }
     }
 
@@ -253,7 +254,7 @@ impl Queue {
         let reader = state.reader.take();
         drop(state);
         reader.into_iter().for_each(Waker::wake);
-        self.taken.notify_waiters();
+        self.capacity_freed.notify_waiters();
     }
 }
 
@@ -303,7 +304,7 @@ impl Subscriptions {
             handler,
             flow: Arc::clone(flow),
             state: Mutex::new(State { subscription, reader: None, has_blocked_sender: false }),
-            taken: Notify::new(),
+            capacity_freed: Notify::new(),
         });
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));

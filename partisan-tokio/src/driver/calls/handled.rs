@@ -141,6 +141,8 @@ impl CallMetrics {
     ) -> Option<Timing> {
         let stripe = &self.get(kind)?.stripes[stripe as usize % STRIPES];
         let count = stripe.calls.fetch_add(1, Relaxed);
+        // Time the first calls of each second. After that, time one call per `SAMPLE_INTERVAL`, and
+        // weight it accordingly.
         let weight = match count.saturating_sub(stripe.window_start_count.load(Relaxed)) {
             ..MAX_TIMED_PER_SECOND => 1,
             later if (later - MAX_TIMED_PER_SECOND + 1).is_multiple_of(SAMPLE_INTERVAL) => {
@@ -148,6 +150,7 @@ impl CallMetrics {
             }
             _ => return None,
         };
+        // Start a new sampling window every second.
         let began = now();
         if began.since(Instant::from_nanos(stripe.window_start_nanos.load(Relaxed)))
             >= Duration::from_secs(1)

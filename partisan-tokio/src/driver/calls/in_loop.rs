@@ -61,6 +61,7 @@ impl EventLoop {
             match ended {
                 Ended::Process(process, reason) => {
                     self.driver.spans.forget(process);
+                    // The process may have calls both in the main table and in its shard.
                     Calls(adapter()).on_process_ended(process, &reason);
                     let shard = self.driver.calls.of_exited_server(process);
                     Calls(adapter().on(shard)).on_process_ended(process, &reason);

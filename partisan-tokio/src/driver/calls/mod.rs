@@ -48,6 +48,7 @@ impl Driver {
         from: &Connection,
         frame: Frame,
     ) -> Option<Frame> {
+        // Built-in functions run in the event loop.
         if let Frame::Request { header, .. } = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {
@@ -72,6 +73,7 @@ impl Driver {
         outgoing: Outgoing<'_>,
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
+        // Usually no call is blocked on the lane, and the frame is queued directly.
         let peer = lane.queue.has_calls_waiting().then(|| lane.lane()).flatten();
         let Some((PeerLane { peer, .. }, frame)) =
             peer.and_then(|it| Some((it, outgoing.to_frame()?)))
@@ -83,6 +85,8 @@ impl Driver {
         if admit == Admit::IfRoom && lane.queue.is_full(share) {
             return Err(EnqueueError::Full);
         }
+        // Count the frame against the queue's limit while it waits. `follow` returns the frame if
+        // the calls were unblocked in the meantime, and it is then queued directly.
         lane.queue.update(|shares| shares.reserve(share, bytes));
         if Calls(CallAdapter::new(self))
             .follow(CallRoute { peer, connection: lane.id }, frame)
@@ -145,6 +149,8 @@ impl Driver {
         match shard.and_then(|shard| shard.slot_of(request)?.on_reply(request, &result)) {
             Some(task) => CallAdapter::new(self).complete(
                 task.into(),
+                // Complete a local call through its slot if it has one, and otherwise through the
+                // table.
                 reply_to,
                 result.map_err(CallError::Failed),
             ),

@@ -57,6 +57,7 @@ impl<'a> PendingCall<'a> {
         let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace);
         adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
+        // Try a slot first, which bypasses the call table. `Err` returns the caller for the table.
         let opened = match shard.allows_slots() {
             true => shard.open_slot(request, |slot| {
                 slot.open(request, server, &payload, deadline, trace, caller)
@@ -113,6 +114,7 @@ impl<'a> PendingCall<'a> {
             _ if is_cast => Calls(adapter()).cast(call, Caller::Task(caller)),
             _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
+        // Detach an accepted cast, so that dropping `pending` does not cancel it.
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
         let is_detached = is_cast && !driver.table_of(&address).table().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);

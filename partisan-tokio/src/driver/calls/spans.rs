@@ -125,6 +125,7 @@ impl Spans {
                 )
             };
         }
+        // Start a new trace instead of nesting the call under the node's long-lived span.
         match Span::current().metadata().is_some_and(is_of_node) {
             true => client_span!(parent: None,),
             false => client_span!(),

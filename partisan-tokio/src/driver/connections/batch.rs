@@ -60,8 +60,8 @@ pub(crate) struct Batch {
     shared: Vec<(usize, Bytes)>,
     /// The length of the shared payloads together, in bytes.
     shared_bytes: usize,
-    /// The progress of writing: the current piece, and how many bytes of it are written.
-    piece: usize,
+    /// The progress of writing: the current segment, and how many bytes of it are written.
+    segment: usize,
     offset: usize,
     written: usize,
     /// When `copied` last held more than [`MAX_IDLE_CAPACITY`] bytes.
@@ -90,6 +90,7 @@ impl Batch {
             return self.put_payload(Payload::Shared(payload));
         }
         if let Frame::Hello(hello) = frame {
+            // Keep a hello that offers TLS, because the writer must decide on the upgrade after it.
             self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
         }
         wire::encode(frame, &mut self.copied);
@@ -117,6 +118,7 @@ impl Batch {
             Payload::Shared(bytes) if bytes.len() >= MIN_SHARED_PAYLOAD => {
                 self.shared.push((self.copied.len(), bytes.clone()));
                 self.shared_bytes += bytes.len();
+                // Later records must not be coalesced into a frame that precedes this payload.
                 self.records = RecordFrame::default();
             }
             Payload::Shared(bytes) => self.copied.extend_from_slice(bytes),
@@ -161,15 +163,16 @@ impl Batch {
         self.shared.clear();
         self.shared_bytes = 0;
         self.frames = 0;
-        self.piece = 0;
+        self.segment = 0;
         self.offset = 0;
         self.written = 0;
         self.hello = None;
         self.records = RecordFrame::default();
     }
 
-    /// Returns a piece by index. Even pieces are sections of `copied`, odd ones shared payloads.
-    fn piece(&self, number: usize) -> &[u8] {
+    /// Returns a segment by index. Even segments are sections of `copied`, odd ones shared
+    /// payloads.
+    fn segment(&self, number: usize) -> &[u8] {
         let index = number / 2;
         if number % 2 == 1 {
             return &self.shared[index].1;
@@ -188,11 +191,12 @@ impl Batch {
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
         let mut used = 0;
         let mut offset = self.offset;
-        for number in self.piece..=2 * self.shared.len() {
-            let piece = &self.piece(number)[offset..];
+        // Copied and shared segments alternate, starting and ending with a copied one.
+        for number in self.segment..=2 * self.shared.len() {
+            let segment = &self.segment(number)[offset..];
             offset = 0;
-            if !piece.is_empty() {
-                slices[used] = IoSlice::new(piece);
+            if !segment.is_empty() {
+                slices[used] = IoSlice::new(segment);
                 used += 1;
                 if used == MAX_SLICES {
                     break;
@@ -206,13 +210,13 @@ impl Batch {
     pub(crate) fn advance(&mut self, mut count: usize) {
         self.written += count;
         while count > 0 {
-            let rest = self.piece(self.piece).len() - self.offset;
+            let rest = self.segment(self.segment).len() - self.offset;
             if count < rest {
                 self.offset += count;
                 return;
             }
             count -= rest;
-            self.piece += 1;
+            self.segment += 1;
             self.offset = 0;
         }
     }

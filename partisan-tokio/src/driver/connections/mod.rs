@@ -226,12 +226,13 @@ impl Connection {
     fn end(&self, next: Phase) {
         *self.gate.lock() = Gate::Closed;
         self.queue.close();
+        // Only the first request to close sets the phase.
         self.phase.send_if_modified(|phase| {
-            let ends = *phase == Phase::Running;
-            if ends {
+            let was_running = *phase == Phase::Running;
+            if was_running {
                 *phase = next;
             }
-            ends
+            was_running
         });
         self.progress.notify_waiters();
     }

@@ -187,6 +187,7 @@ impl Queue {
         let before = app.bytes();
         match frame {
             _ if *closed => return Err(EnqueueError::Closed),
+            // A sealed queue rejects messages as if it were closed, but still accepts other frames.
             _ if self.is_sealed.load(Ordering::Relaxed)
                 && matches!(share, Share::Messages | Share::Library)
                 && frame.has_payload() =>
@@ -209,6 +210,7 @@ impl Queue {
             }
         }
         if let added @ 1.. = app.bytes() - before {
+            // Account for the bytes if the frame went into the application batch.
             shares.on_queued(share, added);
             *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);
@@ -248,6 +250,8 @@ impl Queue {
         // that was never reported as full. They still need a wake-up when it drains.
         let has_changed = shares.has_report() || had_full_calls != shares.is_full(Share::Calls);
         let mut woken = Vec::new();
+        // Waiters are sorted by share, then by arrival. Wake those of each share in FIFO order
+        // until it is full, and then skip to the next share.
         let mut next = waiters.keys().next().copied();
         while let Some(position @ (share, _)) = next {
             let mut after = (share, u64::MAX);
@@ -358,6 +362,7 @@ impl Future for CapacityWait<'_> {
         let Self { queue, share, bytes, position } = &mut *self;
         let mut state = queue.state.lock();
         if let Some(position) = *position {
+            // Already queued. A missing entry means that this waiter has been woken.
             let Some((_, waker)) = state.waiters.get_mut(&(*share, position)) else {
                 return Poll::Ready(());
             };

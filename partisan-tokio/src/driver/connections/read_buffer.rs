@@ -30,7 +30,7 @@ pub(super) struct ReadBuffer {
     /// The last read filled the buffer, so the next one should ask for more.
     pub(super) filled: bool,
     /// The length of the last frame that spanned several reads, as an estimate for the next one.
-    length: usize,
+    expected_frame_len: usize,
     /// Used buffers of a busy connection, each reusable once all its messages are dropped. If they
     /// were freed, the allocator might return them to the OS, and the next read would page-fault.
     spares: Vec<BytesMut>,
@@ -51,15 +51,16 @@ impl ReadBuffer {
     /// `MAX_PREALLOCATION`), so that it is not copied while it arrives.
     pub(super) fn reserve_for_read(&mut self, missing: usize, chunk: usize, established: bool) {
         let buffered = self.bytes.len();
+        // Ask for at least a quarter chunk, or more for a partial frame or an expected long one.
         let mut wanted = chunk / 4;
         if buffered > 0 {
             let max = if established { buffered.max(MAX_PREALLOCATION) } else { buffered };
             wanted = wanted.max(missing.min(max));
-            self.length = buffered + missing;
-        } else if self.length <= 4 * chunk {
-            wanted = wanted.max(self.length);
+            self.expected_frame_len = buffered + missing;
+        } else if self.expected_frame_len <= 4 * chunk {
+            wanted = wanted.max(self.expected_frame_len);
         }
-        let is_long = established && (chunk / 4..=4 * chunk).contains(&self.length);
+        let is_long = established && (chunk / 4..=4 * chunk).contains(&self.expected_frame_len);
         // A short read is cheaper than moving the start of a long frame.
         let needed = if is_long && buffered > 0 { missing.min(wanted) } else { wanted };
         if self.bytes.capacity() - buffered >= needed {
@@ -69,11 +70,12 @@ impl ReadBuffer {
         if is_long {
             // Size the buffer so that equal-length frames, as in a stream, end where it ends.
             // Otherwise each buffer would end in a partial frame that must be copied to the next.
-            more = more.next_multiple_of(self.length.max(1)) + SLACK;
+            more = more.next_multiple_of(self.expected_frame_len.max(1)) + SLACK;
         }
         self.renew(more);
         self.size = self.size.max(self.bytes.capacity());
         if is_long {
+            // Cut off any excess capacity, so that reads stop at the planned size.
             drop(self.bytes.split_off(more));
         }
     }
@@ -85,7 +87,7 @@ impl ReadBuffer {
         // A short read that continues a long frame does not mean that the connection is idle.
         if count < MIN_BUSY_READ && !within_frame {
             self.spares.clear();
-            self.length = 0;
+            self.expected_frame_len = 0;
         }
     }
 
@@ -93,10 +95,14 @@ impl ReadBuffer {
     fn renew(&mut self, more: usize) {
         let buffered = self.bytes.len();
         if self.bytes.try_reclaim(more + ALIGNMENT) {
-            return if buffered == 0 && self.is_aligned {
-                align(&mut self.bytes)
-            };
+            // The current buffer is reusable. It can be realigned only while it is empty.
+            if buffered == 0 && self.is_aligned {
+                align(&mut self.bytes);
+            }
+            return;
         }
+        // Most of a long frame is already here, so grow this buffer instead of switching to a
+        // spare.
         if buffered > more {
             self.grown = true;
             return self.bytes.reserve(more);
@@ -114,6 +120,7 @@ impl ReadBuffer {
         next.extend_from_slice(&self.bytes);
         self.size = 0;
         let mut last = std::mem::replace(&mut self.bytes, next);
+        // Keep the old buffer as a spare, unless it has grown for a long frame.
         if !std::mem::take(&mut self.grown) {
             last.clear();
             if self.spares.len() == MAX_SPARES {

@@ -120,6 +120,7 @@ impl Reader {
                 return Ok(());
             }
             let established = connection.lane().is_some();
+            // Tell the core that the peer is alive, since it sees no fast-path or partial frames.
             if established && (self.has_unreported_traffic || !self.buffer.bytes.is_empty()) {
                 self.report_heard(connection, driver);
             }
@@ -232,6 +233,7 @@ impl Reader {
                 self.frames =
                     Frames::take_detached(&mut self.buffer.bytes, limit, self.buffer.size);
             }
+            // Forward runs of frames in bulk, unless interposers must see each frame.
             if !driver.interception.is_active() {
                 if let Some(run) = take_run(&mut self.frames) {
                     frames += run.count;
@@ -337,6 +339,7 @@ impl Reader {
             self.buffer_message(Arrived { destination, payload });
             return Ok(());
         }
+        // Deliver the buffered messages first, so that this frame does not overtake them.
         if (ReceiveOrder::is_ordered(&frame) || self.reads_ahead > 0) && !self.arrived.is_empty() {
             self.deliver(connection, driver).await?;
         }
@@ -345,6 +348,7 @@ impl Reader {
         let unhandled = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
         match unhandled {
             Some(frame) => self.pass_to_loop(connection, frame, driver).await,
+            // More frames follow this request, so yield now and then to let the servers reply.
             None if is_request && !self.frames.is_empty() => {
                 self.burst.pipeline.on_request(|| driver.clock()).await;
                 Ok(())
@@ -434,6 +438,7 @@ impl Reader {
         connection: &Connection,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
+        // Messages from several reads are grouped by forwarder before delivery.
         if std::mem::take(&mut self.reads_ahead) > 0 {
             sort_by_forwarder(self.arrived.make_contiguous());
         }
@@ -442,7 +447,7 @@ impl Reader {
                 |lane| driver.mailboxes.deliver(lane, &mut self.arrived, || driver.clock());
             match connection.while_open(deliver) {
                 Ok(Ok(())) => {}
-                Ok(Err(full)) => self.wait_for_capacity(&full).await,
+                Ok(Err(full_mailbox)) => self.wait_for_capacity(&full_mailbox).await,
                 Err(_) => return Err(CloseReason::Stopped),
             }
         }
@@ -450,20 +455,20 @@ impl Reader {
     }
 
     /// Waits for capacity in a full mailbox, at most until the deadline that [`Patience`] sets.
-    async fn wait_for_capacity(&mut self, full: &MailboxQueue) {
+    async fn wait_for_capacity(&mut self, mailbox: &MailboxQueue) {
         let Self { patience, started, timer, .. } = self;
         let now = || partisan_proto::Instant::ZERO + started.elapsed();
-        let Some(deadline) = full.update(|full, _| patience.begin(now(), full)) else {
+        let Some(deadline) = mailbox.update(|admission, _| patience.begin(now(), admission)) else {
             return;
         };
         let deadline = *started + Duration::from_nanos(deadline.as_nanos());
         let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);
         tokio::select! {
-            biased;
-            () = full.room() => {}
-            () = timer => full.update(|full, _| patience.expire(now(), full)),
-        }
+                    biased;
+        () = mailbox.room() => {}
+        () = timer => mailbox.update(|admission, _| patience.expire(now(), admission)),
+                }
     }
 }
 

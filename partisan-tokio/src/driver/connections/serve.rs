@@ -108,6 +108,8 @@ async fn run(
     };
     match end {
         StopCause::Requested(Phase::Flushing) => {
+            // Best effort: errors and the timeout are ignored, because the connection closes
+            // anyway.
             let flush = async {
                 if writer.flush(connection, &mut to).await.is_ok() {
                     let _ = to.shutdown().await;
@@ -150,13 +152,13 @@ async fn secure(
     (reader, writer): (&mut Reader, &mut Writer),
     driver: &Arc<Driver>,
 ) -> Result<Encrypted, Outcome> {
-    let theirs = reader.take_greeting().map_err(Outcome::Closed)?;
+    let peer_hello = reader.take_greeting().map_err(Outcome::Closed)?;
     // A node offers TLS only if it has `driver.tls`.
-    let (Some(tls), Some(ours)) = (&driver.tls, writer.hello.take()) else {
+    let (Some(tls), Some(local_hello)) = (&driver.tls, writer.hello.take()) else {
         return Err(Outcome::Closed(CloseReason::Tls(TlsError::Corrupt)));
     };
     let is_dialed = connection.id.is_dialled();
-    let greeting = Greeting::new(&ours, &theirs);
+    let greeting = Greeting::new(&local_hello, &peer_hello);
     let secured = async {
         match is_dialed {
             true => tls.connect(stream, Some(&greeting)).await,
@@ -172,8 +174,9 @@ async fn secure(
     let secured = LoopEvent::Secured { connection: connection.id, binding: session.binding };
     reader.renewals = certified::watch(connection, session, driver);
     driver.events.send(secured).await.map_err(|_| Outcome::OnRequest)?;
+    // The connector's reader withheld the peer's hello from the core until now.
     if is_dialed {
-        reader.resume(connection, theirs, driver).await.map_err(Outcome::Closed)?;
+        reader.resume(connection, peer_hello, driver).await.map_err(Outcome::Closed)?;
     }
     Ok(stream)
 }

@@ -92,6 +92,7 @@ impl Interception {
         outgoing: Outgoing<'_>,
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
+        // Check capacity once, up front. Whatever the interposers produce is then always admitted.
         if admit == Admit::IfRoom && connection.queue.is_full(outgoing.share()) {
             return Err(EnqueueError::Full);
         }
@@ -119,6 +120,7 @@ impl Interception {
             Outgoing::Encoded(..) => None,
         };
         let fate = self.fate(connection, Side::Sending, shown);
+        // Build an owned frame only if an interposer changes what happens to it.
         let touched = (fate != Fate::UNTOUCHED).then(|| outgoing.to_frame());
         let Some(frame) = touched.flatten() else {
             return connection.compress_and_enqueue(outgoing, Admit::Always);
@@ -156,6 +158,7 @@ impl Interception {
         max_frame: usize,
     ) -> Option<(Passage, Option<Delay>)> {
         let is_delayed = matches!(fate, Fate::Passes { delay, .. } if !delay.is_zero());
+        // A delay needs a permit, because the number of delayed frames is bounded.
         let permit =
             is_delayed.then(|| Arc::clone(&self.delays).try_acquire_owned().ok()).flatten();
         let passage = fate.apply(frame, max_frame, permit.is_some())?;

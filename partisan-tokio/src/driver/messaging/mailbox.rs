@@ -2,7 +2,7 @@
 //!
 //! The core's [`Admission`] decides what the queue accepts and which senders get backpressure. This
 //! module adds the storage, the lock and the wakers. To lock less often, the receiver takes all
-//! queued entries at once into a private batch (`taken`), and receives from that.
+//! queued entries at once into a private batch (`prefetched`), and receives from that.
 
 mod entry;
 mod flow;
@@ -74,7 +74,7 @@ pub struct Mailbox {
     name: Option<Box<str>>,
     registry: Weak<Mailboxes>,
     /// The current batch: entries taken from the shared queue but not yet received.
-    taken: VecDeque<Entry>,
+    prefetched: VecDeque<Entry>,
 }
 
 impl Mailbox {
@@ -83,19 +83,19 @@ impl Mailbox {
         name: Option<Box<str>>,
         registry: Weak<Mailboxes>,
     ) -> Self {
-        Self { queue, name, registry, taken: VecDeque::new() }
+        Self { queue, name, registry, prefetched: VecDeque::new() }
     }
 
     /// The next message. `None` once the node has stopped and all messages are received. Cancel
     /// safe: no message is lost.
     pub async fn recv(&mut self) -> Option<Message> {
         loop {
-            if let Some(message) = self.next_taken() {
+            if let Some(message) = self.next_prefetched() {
                 return Some(message);
             }
             let queue = &self.queue;
-            let taken = &mut self.taken;
-            if !poll_fn(|cx| queue.poll_refill(taken, Load::default(), cx)).await {
+            let prefetched = &mut self.prefetched;
+            if !poll_fn(|cx| queue.poll_refill(prefetched, Load::default(), cx)).await {
                 return None;
             }
         }
@@ -103,11 +103,11 @@ impl Mailbox {
 
     /// The next message, if one is queued.
     pub fn try_recv(&mut self) -> Option<Message> {
-        if self.taken.is_empty() {
+        if self.prefetched.is_empty() {
             let waker = None;
-            self.queue.take(&mut self.taken, Load::default(), waker);
+            self.queue.take(&mut self.prefetched, Load::default(), waker);
         }
-        self.next_taken()
+        self.next_prefetched()
     }
 
     /// Returns this mailbox, which is a [`Stream`] itself.
@@ -115,9 +115,9 @@ impl Mailbox {
         self
     }
 
-    fn next_taken(&mut self) -> Option<Message> {
+    fn next_prefetched(&mut self) -> Option<Message> {
         loop {
-            match self.queue.pop(&mut self.taken)? {
+            match self.queue.pop(&mut self.prefetched)? {
                 Entry::Message(message) => return Some(message),
                 // Only processes receive other entries.
                 Entry::Request(..) | Entry::Signal(_) | Entry::Run(..) => {}
@@ -128,7 +128,7 @@ impl Mailbox {
 
 impl Drop for Mailbox {
     fn drop(&mut self) {
-        self.queue.give_back(mem::take(&mut self.taken));
+        self.queue.give_back(mem::take(&mut self.prefetched));
         if let Some(registry) = self.registry.upgrade() {
             registry.unregister(&self.queue, self.name.as_deref());
         }
@@ -147,9 +147,9 @@ pub(crate) struct MailboxQueue {
     /// Set if the receiver is the forwarder of a topic.
     direct: OnceLock<Arc<dyn DirectDelivery>>,
     /// Approximately how many entries are left in the receiver's current batch.
-    taken: AtomicUsize,
+    prefetched: AtomicUsize,
     /// The additional publications in that batch: a run of `n` is one entry, and adds `n - 1` here.
-    taken_in_runs: AtomicUsize,
+    prefetched_in_runs: AtomicUsize,
     /// The [backlog](partisan_proto::processes::Actor::backlog) of the receiver.
     backlog: AtomicUsize,
 }
@@ -242,7 +242,7 @@ impl MailboxQueue {
             waiters: None,
             offerers: Vec::new(),
         });
-        let (label, direct, taken, taken_in_runs, backlog) = Default::default();
+        let (label, direct, prefetched, prefetched_in_runs, backlog) = Default::default();
         Self {
             owner,
             flow,
@@ -250,8 +250,8 @@ impl MailboxQueue {
             room: Notify::new(),
             label,
             direct,
-            taken,
-            taken_in_runs,
+            prefetched,
+            prefetched_in_runs,
             backlog,
         }
     }
@@ -386,48 +386,48 @@ impl MailboxQueue {
     #[inline]
     pub(crate) fn poll_refill(
         &self,
-        taken: &mut VecDeque<Entry>,
+        prefetched: &mut VecDeque<Entry>,
         held: Load,
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         // Yield cooperatively, so that a mailbox that is never empty cannot starve other tasks.
         let budget = ready!(coop::poll_proceed(cx));
-        let taken = self.take(taken, held, Some(cx.waker()));
-        if taken == Taken::Nothing {
+        let outcome = self.take(prefetched, held, Some(cx.waker()));
+        if outcome == Taken::Nothing {
             return Poll::Pending;
         }
         budget.made_progress();
-        Poll::Ready(taken == Taken::Some)
+        Poll::Ready(outcome == Taken::Some)
     }
 
-    /// Moves all entries into `taken`, which must be empty. If there are none, registers `receiver`
-    /// to be woken by the next one. `held` is the load of the inputs that the receiver has skipped,
-    /// which still count against the mailbox's limits.
+    /// Moves all entries into `prefetched`, which must be empty. If there are none, registers
+    /// `receiver` to be woken by the next one. `held` is the load of the inputs that the receiver
+    /// has skipped, which still count against the mailbox's limits.
     pub(crate) fn take(
         &self,
-        taken: &mut VecDeque<Entry>,
+        prefetched: &mut VecDeque<Entry>,
         held: Load,
         receiver: Option<&Waker>,
     ) -> Taken {
         let mut state = self.state.lock();
-        mem::swap(&mut state.entries, taken);
-        self.set_taken(taken.len());
-        self.taken_in_runs.store(mem::take(&mut state.in_runs), Ordering::Relaxed);
+        mem::swap(&mut state.entries, prefetched);
+        self.set_prefetched(prefetched.len());
+        self.prefetched_in_runs.store(mem::take(&mut state.in_runs), Ordering::Relaxed);
         state.waits_for_signal = false;
         let closed = state.admission.is_closed();
-        if taken.is_empty() && state.admission.load() == held && !closed {
+        if prefetched.is_empty() && state.admission.load() == held && !closed {
             // Nothing has changed since the receiver last took something.
             state.receiver = receiver.cloned();
             return Taken::Nothing;
         }
-        state.receiver = receiver.filter(|_| taken.is_empty()).cloned();
+        state.receiver = receiver.filter(|_| prefetched.is_empty()).cloned();
         state.admission.set_load(held, &mut &*self.flow);
         let releases_senders = state.releases_senders();
         drop(state);
         if releases_senders {
             self.on_room();
         }
-        match (taken.is_empty(), closed) {
+        match (prefetched.is_empty(), closed) {
             (false, _) => Taken::Some,
             (true, false) => Taken::Nothing,
             (true, true) => Taken::Closed,
@@ -439,13 +439,13 @@ impl MailboxQueue {
         self.state.lock().entries.retain(keep);
     }
 
-    fn give_back(&self, taken: VecDeque<Entry>) {
+    fn give_back(&self, prefetched: VecDeque<Entry>) {
         let mut state = self.state.lock();
-        self.set_taken(0);
+        self.set_prefetched(0);
         let mut load = state.admission.load();
-        taken.iter().filter_map(Entry::bytes).for_each(|bytes| load.add(bytes));
+        prefetched.iter().filter_map(Entry::bytes).for_each(|bytes| load.add(bytes));
         state.admission.set_load(load, &mut &*self.flow);
-        taken.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
+        prefetched.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
     }
 
     /// The number and size of the queued entries, excluding signals.

@@ -179,6 +179,7 @@ impl Mailboxes {
     ) -> Result<(), Arc<MailboxQueue>> {
         let now = LazyCell::new(now);
         while let Some(next) = arrived.front_mut() {
+            // Publications for a forwarder may go straight to the subscribers' mailboxes.
             if RecordFrame::courier(&next.destination, &next.payload).is_some()
                 && self.deliver_directly(*now, lane, next)
             {

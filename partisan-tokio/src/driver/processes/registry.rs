@@ -163,6 +163,7 @@ impl EventLoop {
         let supervisor = None;
         match start {
             Start::Task(task, reply) => {
+                // Do not register the process if the caller has stopped waiting.
                 let added = match reply.is_closed() {
                     true => Err(NodeError::Stopped),
                     false => self.add_process(&state, begin, supervisor),
@@ -179,6 +180,7 @@ impl EventLoop {
                     Ok(()) => self.feedback.extend(spawn.on_spawned(state.id)),
                     Err(error) => self.feedback.push(spawn.on_refused(&error)),
                 }
+                // A held process starts only when a signal from its spawner releases it.
                 match self.processes.entries.get_mut(&process).filter(|_| spawn.is_held()) {
                     Some(entry) => entry.held = Some(Box::new((task, spawn))),
                     None => self.run_process(process, task),
@@ -199,6 +201,7 @@ impl EventLoop {
         }
         let process = state.id.serial;
         let name = options.name.as_ref();
+        // The node's own process is not listed in the directory.
         if process != Serial::NODE {
             let mailbox = Arc::clone(&state.mailbox);
             let directory = &self.driver.mailboxes.directory;
@@ -267,9 +270,11 @@ impl EventLoop {
     }
 
     pub(crate) fn signal(&mut self, process: Serial, signal: Signal) {
+        // A signal may deactivate an alias, such as one that is tied to a monitor.
         let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
         alias.inspect(|alias| self.update_name(alias));
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
+        // A running process receives the signal. A held one is started or terminated by it.
         let Some((_, spawn)) = entry.held.as_deref() else {
             return entry.state.signal(signal);
         };

@@ -27,11 +27,13 @@ pub(crate) struct Stopping {
 impl EventLoop {
     /// Starts a graceful shutdown.
     pub(crate) fn stop(&mut self, reply: Reply) {
+        // A shutdown is already in progress, so this caller just waits for it too.
         if let Some(stopping) = &mut self.processes.stopping {
             return stopping.replies.push(reply);
         }
         self.driver.is_stopping.store(true, Ordering::Release);
         self.driver.readiness.lock().on_stop();
+        // Start the handover. Its reply is not needed, because `continue_stop` polls the core.
         self.command(Command::HandOver, oneshot::channel().0);
         self.processes.stopping = Some(Stopping {
             stop: None,
@@ -54,6 +56,7 @@ impl EventLoop {
         // Fence the fast path, so that one process cannot reach another before both are signaled.
         let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
         let _fence = operations.as_ref().map(OperationSender::fence);
+        // Begin to stop the processes only after the handover has finished.
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
             && !self.core.is_handing_over()
         {

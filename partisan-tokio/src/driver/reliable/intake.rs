@@ -68,6 +68,7 @@ impl Intake {
         if state.closed {
             return Err(SendError::Stopped);
         }
+        // The permits taken so far are used up, so this message needs another.
         if state.messages.len() == state.permits_taken * MESSAGES_PER_PERMIT {
             let Some(permit) = permit else { return Ok(None) };
             permit.forget();

@@ -49,6 +49,7 @@ impl EventLoop {
     fn spawn_for(&mut self, reply_to: ReplyTo, request: &SpawnRequest) -> Result<(), Failure> {
         let code = self.driver.functions.code(&request.spawnable, &request.argument)?;
         let spawn = RemoteSpawn::new(reply_to, request);
+        // The upgrade fails once all node handles are dropped, which shuts the node down.
         let Some(requests) = self.driver.requests.upgrade() else {
             self.feedback.push(spawn.on_refused(&CommandError::Stopping));
             return Ok(());

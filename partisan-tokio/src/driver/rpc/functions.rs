@@ -119,6 +119,7 @@ impl Functions {
         let (function, kind) = functions.get_mut(name).ok_or(Failure::NoFunction)?;
         let allows =
             if reply_to.node == driver.me { &self.allows_local } else { &self.allows_remote };
+        // Reserved (built-in) functions still run during shutdown, and have no call metrics.
         if !allows.load(Ordering::Acquire) && !name.is_reserved() {
             return Err(Failure::Overloaded);
         }
@@ -140,6 +141,8 @@ impl Functions {
         reply_to: ReplyTo,
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
+        // Take permits in proportion to the argument's size, and at least one, so that a single
+        // semaphore bounds both the number of running functions and their memory.
         let share =
             (payload.len() as u64).saturating_mul(self.max_permits).div_ceil(MAX_ARGUMENT_BYTES);
         let need = u32::try_from(share.min(self.max_permits).max(1)).unwrap_or(u32::MAX);

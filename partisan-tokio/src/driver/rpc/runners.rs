@@ -67,12 +67,14 @@ impl Runners {
     /// Passes a job to an idle worker, or spawns a new one.
     pub(crate) fn run(&self, job: Job) {
         let idle = self.idle.lock().pop();
+        // The job comes back if the idle worker has exited.
         let job = match idle {
             Some(task) => task.send(job).err(),
             None => Some(job),
         };
         if let Some(job) = job {
             let mut tasks = self.tasks.lock();
+            // Reap the workers that have exited.
             while tasks.try_join_next().is_some() {}
             let machine = job.driver.machine.clone();
             let task = run_jobs(job, Arc::clone(&self.idle)).instrument(self.span.0.clone());
@@ -114,11 +116,14 @@ impl Job {
     async fn run(self, sender: &Sender) {
         let Self { name, function, kind, payload, reply_to, driver, permit } = self;
         let serving = Serving::new(ServerKind::Function, false);
+        // Skip a request that is shed or no longer awaited.
         let (true, trace) = driver.begins(reply_to, Serial::NODE, serving) else { return };
+        // Blocks of consecutive requests share one stripe of the call counters.
         let stripe = reply_to.request.number / 64;
         let timing = kind.and_then(|kind| driver.handled.begin(kind, stripe, || driver.clock()));
         let mut span = Span::none();
         let running = catch_panic(async {
+            // Reserved functions have no kind, and are not traced.
             if kind.is_some() {
                 span = driver.spans.of_handler(|| (name.as_str(), None), trace);
                 span.record("rpc.method", name.as_str());

@@ -22,25 +22,27 @@ const STEP: usize = 16;
 impl MailboxQueue {
     /// Pops the next entry of the receiver's batch. A run is returned one message at a time.
     #[inline]
-    pub(crate) fn pop(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
-        match self.pop_event(taken, |from, event, memory| message(from, memory.slice_ref(event))) {
-            None => self.pop_entry(taken),
+    pub(crate) fn pop(&self, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
+        match self
+            .pop_event(prefetched, |from, event, memory| message(from, memory.slice_ref(event)))
+        {
+            None => self.pop_entry(prefetched),
             message => message,
         }
     }
 
     #[inline]
-    pub(super) fn pop_entry(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
-        let entry = taken.pop_front()?;
-        if taken.len() < STEP || taken.len().is_multiple_of(STEP) {
-            self.set_taken(taken.len());
+    pub(super) fn pop_entry(&self, prefetched: &mut VecDeque<Entry>) -> Option<Entry> {
+        let entry = prefetched.pop_front()?;
+        if prefetched.len() < STEP || prefetched.len().is_multiple_of(STEP) {
+            self.set_prefetched(prefetched.len());
         }
         Some(entry)
     }
 
     #[inline]
-    pub(super) fn set_taken(&self, entries: usize) {
-        self.taken.store(entries, Relaxed);
+    pub(super) fn set_prefetched(&self, entries: usize) {
+        self.prefetched.store(entries, Relaxed);
     }
 
     #[inline]
@@ -65,8 +67,8 @@ impl MailboxQueue {
         all: &mut Mailboxes,
     ) {
         let state = self.state.lock();
-        let taken = self.taken.load(Relaxed) + self.taken_in_runs.load(Relaxed);
-        let taken = taken.saturating_add(self.backlog.load(Relaxed));
-        all.add(receiver, &state.admission, taken, directory);
+        let prefetched = self.prefetched.load(Relaxed) + self.prefetched_in_runs.load(Relaxed);
+        let prefetched = prefetched.saturating_add(self.backlog.load(Relaxed));
+        all.add(receiver, &state.admission, prefetched, directory);
     }
 }

@@ -50,28 +50,30 @@ impl MailboxQueue {
         let Load { messages, bytes } = state.admission.load();
         let sum = Load { messages: messages + load.messages, bytes: bytes + load.bytes };
         state.admission.set_load(sum, &mut &*self.flow);
+        // The run is one entry, so `in_runs` counts only its additional messages.
         state.in_runs += load.messages - 1;
         state.append(Entry::Run(from, run));
         self.wake(state);
         true
     }
 
-    /// Pops the next publication, if the first entry of `taken` is a run. `read` gets the sender,
-    /// the publication, and the buffer that contains it.
+    /// Pops the next publication, if the first entry of `prefetched` is a run. `read` gets the
+    /// sender, the publication, and the buffer that contains it.
     #[inline]
     pub(crate) fn pop_event<T>(
         &self,
-        taken: &mut VecDeque<Entry>,
+        prefetched: &mut VecDeque<Entry>,
         read: impl FnOnce((NodeId, ChannelId), &[u8], &Bytes) -> T,
     ) -> Option<T> {
-        let Some(Entry::Run(from, run)) = taken.front_mut() else { return None };
+        let Some(Entry::Run(from, run)) = prefetched.front_mut() else { return None };
         // Update the counts before calling `read`, because it may panic.
         if run.load().messages > 1 {
             // A load and a store suffice, because only the receiver writes this counter.
-            self.taken_in_runs.store(self.taken_in_runs.load(Relaxed) - 1, Relaxed);
+            self.prefetched_in_runs.store(self.prefetched_in_runs.load(Relaxed) - 1, Relaxed);
             return run.next_event().map(|(event, memory)| read(*from, event, memory));
         }
-        let Entry::Run(from, mut run) = self.pop_entry(taken)? else { return None };
+        // This is the run's last publication, so remove the entry.
+        let Entry::Run(from, mut run) = self.pop_entry(prefetched)? else { return None };
         run.next_event().map(|(event, memory)| read(from, event, memory))
     }
 }

@@ -9,12 +9,12 @@ use partisan_proto::processes::host::{Queued, urgent_signal};
 use super::{Entry, MailboxQueue};
 
 impl MailboxQueue {
-    /// Waits for a signal that may overtake the work in `taken` and in the mailbox, and moves it to
-    /// the front of `taken`. Returns `false` if there is none and the mailbox is closed.
+    /// Waits for a signal that may overtake the work in `prefetched` and in the mailbox, and moves
+    /// it to the front of `prefetched`. Returns `false` if there is none and the mailbox is closed.
     pub(crate) fn poll_urgent(
         &self,
         actor: &dyn Actor,
-        taken: &mut VecDeque<Entry>,
+        prefetched: &mut VecDeque<Entry>,
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
@@ -22,7 +22,7 @@ impl MailboxQueue {
         // its mailbox may be long.
         let searched = if state.may_have_signal { usize::MAX } else { 0 };
         let mut has_signal = false;
-        let queued = taken.iter().chain(&state.entries).take(searched);
+        let queued = prefetched.iter().chain(&state.entries).take(searched);
         let queued = queued.inspect(|entry| has_signal |= matches!(entry, Entry::Signal(_)));
         let queued = queued.map(|entry| match entry {
             Entry::Message(message) => Queued::Work(message.from),
@@ -30,15 +30,16 @@ impl MailboxQueue {
             Entry::Run((from, _), _) => Queued::Work(*from),
             Entry::Signal(signal) => Queued::Signal(signal),
         });
+        // The position counts through `prefetched` first, and then through the shared queue.
         let signal = urgent_signal(actor, queued).and_then(|position| {
-            match position.checked_sub(taken.len()) {
+            match position.checked_sub(prefetched.len()) {
                 Some(position) => state.entries.remove(position),
-                None => taken.remove(position),
+                None => prefetched.remove(position),
             }
         });
         state.may_have_signal = has_signal;
         match signal {
-            Some(signal) => taken.push_front(signal),
+            Some(signal) => prefetched.push_front(signal),
             None if state.admission.is_closed() => return Poll::Ready(false),
             None => {
                 state.receiver = Some(cx.waker().clone());
@@ -82,9 +83,9 @@ mod tests {
         let mailbox = MailboxQueue::new(None, (9, 9), Arc::default());
         let actor = Arc::<Sleeper>::default();
         let waker = Waker::from(Arc::clone(&actor));
-        let mut taken = VecDeque::new();
+        let mut prefetched = VecDeque::new();
         let mut poll =
-            || mailbox.poll_urgent(&*actor, &mut taken, &mut Context::from_waker(&waker));
+            || mailbox.poll_urgent(&*actor, &mut prefetched, &mut Context::from_waker(&waker));
         assert_eq!(poll(), Poll::Pending);
         let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
         mailbox.push_local(lane, Bytes::new()).unwrap();
