@@ -18,45 +18,50 @@ const MAX_ATTEMPTS: usize = 4_096;
 /// Adjusts the keys and values of the variables, so that `T` accepts them on top of `base`.
 pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) {
     let Variables { settings, unknown, .. } = variables;
-    let all = settings.clone();
+    let all_settings = settings.clone();
     // A guess such as `timeout.unit` must not replace the value of `timeout`.
     let replaces_value = |setting: &mut Setting| {
         let parent = &setting.keys[..setting.keys.len() - 1];
-        let of_variable = all.iter().find(|other| other.keys == parent).map(|other| &other.value);
-        let value = of_variable.or_else(|| get(base, parent));
+        let variable_value =
+            all_settings.iter().find(|other| other.keys == parent).map(|other| &other.value);
+        let value = variable_value.or_else(|| get(base, parent));
         setting.shape.is_none() && value.is_some_and(|value| !value.is_table())
     };
     unknown.extend(settings.extract_if(.., replaces_value).map(|it| excerpt(&it.variable)));
     for setting in settings.iter_mut() {
-        align_with_base::<T>(setting, &all, base);
+        align_with_base::<T>(setting, &all_settings, base);
     }
     let mut attempts = 0;
     if let Some(found) = search::<T>(settings.clone(), 0, base, &mut attempts) {
         *settings = found;
     }
     // If the type accepts even a nonsense value for a key, it must be ignoring that key.
-    let whole = apply::<T>(settings, base);
-    let is_skipped = |setting: &mut Setting| {
-        let mut table = whole.clone();
-        put::<T>(&mut table, &setting.keys, 0, vec![Value::from(0), Table::new().into()].into());
+    let merged = apply::<T>(settings, base);
+    let is_ignored = |setting: &mut Setting| {
+        let mut table = merged.clone();
+        let nonsense = Value::Array(vec![Value::from(0), Table::new().into()]);
+        put::<T>(&mut table, &setting.keys, 0, nonsense);
         setting.shape.is_none() && error_of::<T>(&table).is_none()
     };
-    unknown.extend(settings.extract_if(.., is_skipped).map(|it| excerpt(&it.variable)));
+    unknown.extend(settings.extract_if(.., is_ignored).map(|it| excerpt(&it.variable)));
 }
 
 /// Matches a setting's keys to the spelling and nesting in `base`, so that it overrides that value.
 fn align_with_base<T: DeserializeOwned>(setting: &mut Setting, all: &[Setting], base: &Table) {
+    // Start at depth 1, because the first key is always `app`.
     for depth in 1.. {
         let Some(key) = setting.keys.get(depth).cloned() else { return };
         let Some(Value::Table(siblings)) = get(base, &setting.keys[..depth]) else { return };
         if siblings.contains_key(&key) {
             continue;
         }
-        let is_same = |other: &&String| is_alias::<T>(&setting.keys[..=depth], other, all, base);
-        let mut named = siblings.iter().filter(|_| depth + 1 == setting.keys.len());
-        if let Some(alias) = siblings.keys().find(is_same) {
+        let is_alias_of_key =
+            |other: &&String| is_alias::<T>(&setting.keys[..=depth], other, all, base);
+        // Only the last key can be respelled or split, as from `db_url` to `db-url` or `db.url`.
+        let mut split_candidates = siblings.iter().filter(|_| depth + 1 == setting.keys.len());
+        if let Some(alias) = siblings.keys().find(is_alias_of_key) {
             setting.keys[depth].clone_from(alias);
-        } else if let Some(moved) = named.find_map(|(name, value)| {
+        } else if let Some(moved) = split_candidates.find_map(|(name, value)| {
             moved_to(setting, name).filter(|it| value.is_table() || it.keys.len() == depth + 1)
         }) {
             *setting = moved;
@@ -76,17 +81,18 @@ fn is_alias<T: DeserializeOwned>(
         |table: &Table| error_of::<T>(table).is_some_and(|it| it.starts_with("duplicate field"));
     // Serde may report a missing field before a duplicate one, so first add the fields that
     // variables supply.
-    let mut whole = base.clone();
+    let mut completed = base.clone();
     for setting in all {
         if let Some(rest @ [_, ..]) = setting.keys.strip_prefix(keys) {
-            let mut extended = whole.clone();
+            let mut extended = completed.clone();
             put::<T>(&mut extended, &[&other[..], rest].concat(), 0, setting.value.clone());
             if !is_duplicate(&extended) {
-                whole = extended;
+                completed = extended;
             }
         }
     }
-    let mut values = [base, &whole].into_iter().filter_map(|table| get(table, &other));
+    let mut values = [base, &completed].into_iter().filter_map(|table| get(table, &other));
+    // The keys are aliases if setting both of them causes a "duplicate field" error.
     values.any(|value| {
         // An enum needs its tag from `base`, but other tables there may be incomplete.
         [Table::new(), base.clone()].into_iter().any(|mut table| {
@@ -112,6 +118,7 @@ fn search<T: DeserializeOwned>(
         return None;
     }
     let Some(error) = error_of::<T>(&apply::<T>(&settings, base)) else { return Some(settings) };
+    // A variable may hold the missing field under another spelling or nesting.
     if let Some(field) = error.strip_prefix("missing field `").and_then(|it| it.strip_suffix('`')) {
         let mut has_moved = false;
         for setting in &mut settings {
@@ -122,10 +129,13 @@ fn search<T: DeserializeOwned>(
         }
         return if has_moved { search::<T>(settings, 0, base, attempts) } else { Some(settings) };
     }
+    // An untagged enum does not say which value it rejects.
     let is_unattributed = error.contains("did not match any variant");
     if !is_unattributed && !error.starts_with("invalid type") {
+        // Parsing a value differently cannot fix any other error.
         return Some(settings);
     }
+    // Try the next interpretation of each value that may have caused the error.
     settings.iter().enumerate().find_map(|(index, setting)| {
         let is_suspect =
             if is_unattributed { index >= first } else { may_have_caused(&setting.value, &error) };

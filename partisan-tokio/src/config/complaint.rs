@@ -31,7 +31,7 @@ pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
 }
 
 fn characters(bytes: &[u8]) -> io::Result<String> {
-    let wide = |rest: &[u8], read: fn([u8; 2]) -> u16| {
+    let decode_utf16 = |rest: &[u8], read: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks::<2>();
         let text = char::decode_utf16(pairs.iter().copied().map(read)).collect::<Result<_, _>>();
         text.ok().filter(|_| odd.is_empty()).ok_or_else(|| {
@@ -39,13 +39,14 @@ fn characters(bytes: &[u8]) -> io::Result<String> {
         })
     };
     match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         // UTF-16 without a byte order mark is recognizable, because settings begin with an ASCII
         // character and UTF-8 text has no zero bytes.
-        [1..=255, 0, ..] => wide(bytes, u16::from_le_bytes),
-        [0, 1..=255, ..] => wide(bytes, u16::from_be_bytes),
+        [1..=255, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
+        [0, 1..=255, ..] => decode_utf16(bytes, u16::from_be_bytes),
         _ => {
+            // Skip the UTF-8 byte order mark.
             let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
             str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
                 let before = &bytes[..error.valid_up_to()];
@@ -69,18 +70,19 @@ pub(crate) fn format_error<T: DeserializeOwned>(
     let Some(span) = error.span().filter(|span| text.get(span.clone()).is_some()) else {
         return format!("{file}: {}", excerpt(message));
     };
-    let number = text[..span.start].matches('\n').count() + 1;
-    let line = text.lines().nth(number - 1).unwrap_or("");
+    let line_number = text[..span.start].matches('\n').count() + 1;
+    let line = text.lines().nth(line_number - 1).unwrap_or("");
     let parsed = DeTable::parse(text);
     let keys = match &parsed {
         Ok(table) => path(table.get_ref(), span.start).unwrap_or_default(),
-        Err(_) => keys_of_line(text, number),
+        Err(_) => keys_of_line(text, line_number),
     };
     // Strip any comment, because it may contain an old secret.
     let code = line.split('#').next().unwrap_or("").trim_end();
+    // A second `=` may belong to another setting, which could be a secret.
     let is_shown = is_safe_to_quote::<T>(&keys, code) && code.matches('=').count() == 1;
     let found = &text[span];
-    let what = match &parsed {
+    let advice = match &parsed {
         Ok(table) => describe_invalid_value::<T>(table.get_ref(), &keys, message, found),
         Err(_) => describe_syntax_error(
             message,
@@ -90,8 +92,9 @@ pub(crate) fn format_error<T: DeserializeOwned>(
     };
     let key = excerpt(&keys.join("."));
     let key = if key.is_empty() { key } else { format!(", `{key}`") };
-    let line = if is_shown { format!("\n  {number} | {}", excerpt(code)) } else { String::new() };
-    format!("{file}, line {number}{key}: {what}{line}")
+    let line =
+        if is_shown { format!("\n  {line_number} | {}", excerpt(code)) } else { String::new() };
+    format!("{file}, line {line_number}{key}: {advice}{line}")
 }
 
 /// Formats a parse error without a file and line, for settings that did not come from a file.
@@ -141,8 +144,8 @@ fn search(table: &DeTable<'_>, wanted: Wanted<'_>) -> Option<Vec<String>> {
             }),
             _ => None,
         };
-        let here = || wanted(key.span(), value.span()).then(Vec::new);
-        let mut keys = inner.or_else(here)?;
+        let match_here = || wanted(key.span(), value.span()).then(Vec::new);
+        let mut keys = inner.or_else(match_here)?;
         keys.insert(0, key.get_ref().to_string());
         Some(keys)
     })
@@ -169,6 +172,7 @@ fn describe_invalid_value<T: DeserializeOwned>(
     let is_shown = is_safe_to_quote::<T>(keys, found);
     let is_table = found.contains('\n') || found.starts_with('{');
     let found = if is_shown { excerpt(found) } else { HIDDEN.into() };
+    // Serde and toml report errors only as text, so recognize each kind by its message.
     if message.starts_with("wanted exactly 1 element") {
         let all = excerpt(&names_below(table, keys).join("` and `"));
         return format!("found `{all}`, of which only one is allowed; remove the others");
@@ -195,6 +199,7 @@ fn describe_invalid_value<T: DeserializeOwned>(
             let shown = if is_table || kind == "map" { "a table" } else { &found };
             format!("found {shown}; write {}", describe_type(expected))
         }
+        // The parser's own message may quote the secret.
         None if !is_shown && keys.iter().any(|key| key.contains("secret")) => {
             format!("found {HIDDEN}; write a text in quotes")
         }

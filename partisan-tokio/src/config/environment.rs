@@ -94,6 +94,8 @@ impl Variables {
                     let cause = literal::warning("it", unquoted(text).unwrap_or(text));
                     variable_error(name, &cause.unwrap_or(error))
                 })?,
+            // The type is unknown. Start with the first interpretation, and let `app::fit` try
+            // the others.
             None => {
                 alternatives.extend(toml_value(text));
                 alternatives.extend([text.into(), list_of_strings(text)]);
@@ -101,6 +103,7 @@ impl Variables {
                 alternatives.remove(0)
             }
         };
+        // Only text that is used as written can still contain stray quotes or references.
         let literal_text = if value == list_of_strings(text) { Some(text) } else { value.as_str() };
         self.warnings.extend(literal_text.and_then(|text| literal::warning(&excerpt(name), text)));
         self.settings.push(Setting { variable: name.into(), keys, value, alternatives, shape });
@@ -122,6 +125,7 @@ impl Variables {
     pub(crate) fn apply<T: DeserializeOwned>(self, table: &mut Table) {
         let is_set = |key| self.settings.iter().any(|it| it.keys == [CONFIG, key]);
         let secrets = ["secret", "previous_secret"].map(|key| (key, is_set(key)));
+        // `voters` overrides `single_node` from a lower layer, because the two conflict.
         if self.settings.iter().any(|it| it.keys == ["leases", "voters"])
             && let Some(Value::Table(leases)) = table.get_mut("leases")
         {
@@ -158,7 +162,7 @@ fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Pl
     if name.is_empty() {
         return Some((above.clone(), Some(found)));
     }
-    let mut below = |key: &str, rest: &str| {
+    let mut search_below = |key: &str, rest: &str| {
         above.push(key.to_owned());
         let found = search::<T>(above, rest);
         above.pop();
@@ -171,14 +175,19 @@ fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Pl
         Shape::Table(keys) | Shape::Choice(keys) => {
             let places = keys.iter().filter_map(|key| {
                 let rest = name.strip_prefix(&key.replace('-', "_").to_ascii_lowercase())?;
-                below(key, if rest.is_empty() { rest } else { rest.strip_prefix('_')? })
+                search_below(key, if rest.is_empty() { rest } else { rest.strip_prefix('_')? })
             });
             places.min_by_key(rank)
         }
+        // The user chooses the key, so any underscore may end it.
         Shape::Named => {
-            let ends = name.match_indices('_').map(|(at, _)| (&name[..at], &name[at + 1..]));
-            ends.chain([(name, "")]).filter_map(|(key, rest)| below(key, rest)).min_by_key(rank)
+            let splits = name.match_indices('_').map(|(at, _)| (&name[..at], &name[at + 1..]));
+            splits
+                .chain([(name, "")])
+                .filter_map(|(key, rest)| search_below(key, rest))
+                .min_by_key(rank)
         }
+        // The type hides its keys, so guess that the rest of the name is one key.
         Shape::Opaque if above[0] == APP => Some(([&above[..], &[name.into()]].concat(), None)),
         Shape::List | Shape::Text | Shape::Plain | Shape::Opaque => None,
     }
@@ -188,6 +197,7 @@ fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Pl
 fn parse<T: DeserializeOwned>(keys: &[String], shape: Shape, text: &str) -> Result<Value, String> {
     let value = match shape {
         Shape::Text => text.into(),
+        // A comma-separated list. Try its items as strings first, and then as TOML values.
         Shape::List if !text.starts_with('[') || starts_with_ipv6(text) => {
             let as_toml = || checked::<T>(keys, toml_value(&format!("[{text}]"))?).ok();
             return checked::<T>(keys, list_of_strings(text))
@@ -198,6 +208,7 @@ fn parse<T: DeserializeOwned>(keys: &[String], shape: Shape, text: &str) -> Resu
             return checked::<T>(keys, text.into())
                 .map_err(|error| format!("{error}, with quotes around each string; or write a,b"));
         }
+        // A bare word names an enum variant.
         Shape::Choice(_) if !text.starts_with('{') => text.into(),
         _ => toml_value(text).unwrap_or_else(|| text.into()),
     };

@@ -114,13 +114,14 @@ impl Keys {
         let leases = self.leases.map(|keys| keys.into_options(&name)).transpose()?;
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
-        let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
-        let of_secret =
+        let expand_path =
+            |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
+        let expand_secret_path =
             |path: Option<PathBuf>| path.as_deref().map(full_path_of_secret).transpose();
-        let state_dir = full(state_dir)?;
-        let control = full(self.control)?;
-        let secret_file = of_secret(self.secret_file)?;
-        let previous_secret_file = of_secret(self.previous_secret_file)?;
+        let state_dir = expand_path(state_dir)?;
+        let control = expand_path(self.control)?;
+        let secret_file = expand_secret_path(self.secret_file)?;
+        let previous_secret_file = expand_secret_path(self.previous_secret_file)?;
         let mut settings = Settings { name, listen, advertise, tags, state_dir, config, driver };
         if let Some(path) = &secret_file {
             settings = settings.secret_file(path)?;
@@ -215,6 +216,7 @@ impl SettingsFile {
         else {
             return Ok(path.to_owned());
         };
+        // `~user` is not supported, so anything but a lone `~` is an error.
         let home = std::env::home_dir().filter(|home| first == "~" && !home.as_os_str().is_empty());
         let home = home.ok_or_else(|| StartError::NoHome { path: path.to_owned() })?;
         Ok(home.join(path.iter().skip(1).collect::<PathBuf>()))

@@ -58,24 +58,27 @@ impl Layers {
     /// Reads everything but the `[app]` table. Also returns the table merged from the TOML
     /// documents and the variables. A `name` given here takes precedence over them.
     pub(crate) fn read(&self, name: Option<NodeName>) -> Result<(SettingsFile, Table), StartError> {
-        let (of_app, others): (Environment, Environment) =
+        let (app_variables, others): (Environment, Environment) =
             self.variables.iter().cloned().partition(is_app_variable);
         let mut variables = Variables::read::<Keys>(&others)?;
         let mut unknown = std::mem::take(&mut variables.unknown);
-        unknown.extend(Variables::names(&of_app));
+        // `take_app` has removed the variables that the application reads, so the rest are unknown.
+        unknown.extend(Variables::names(&app_variables));
         unknown.sort_unstable();
         let literals =
             [self.check_texts(), variables.warnings.clone(), self.app_warnings.clone()].concat();
-        let is_alone = self.base.is_none() && variables.is_empty();
+        let has_no_other_layer = self.base.is_none() && variables.is_empty();
         let (keys, written): (Keys, Table) = match &self.texts[..] {
             // Parse the text directly, because a `Table` cannot hold integers above `i64::MAX`.
-            [(file, text)] if is_alone => (parse(file, text)?, text.parse().unwrap_or_default()),
+            [(file, text)] if has_no_other_layer => {
+                (parse(file, text)?, text.parse().unwrap_or_default())
+            }
             _ => {
                 let written = self.combine::<Keys>(variables)?;
                 let base = self.base.as_ref().map(Table::try_from).transpose();
-                let mut all = base.map_err(serialization_error)?.unwrap_or_default();
-                merge::<Keys>(&mut all, written.clone(), &mut Vec::new());
-                (self.convert(&all, "the settings do not fit together")?, written)
+                let mut merged = base.map_err(serialization_error)?.unwrap_or_default();
+                merge::<Keys>(&mut merged, written.clone(), &mut Vec::new());
+                (self.convert(&merged, "the settings do not fit together")?, written)
             }
         };
         let nameless = || match &self.file {
@@ -93,6 +96,7 @@ impl Layers {
             }
             error => error,
         })?;
+        // Serialization skips these fields, so the merged table has lost them.
         let unapplied = &mut file.settings.driver.unapplied;
         unapplied.literals = literals;
         if let Some(base) = &self.base {
@@ -105,17 +109,18 @@ impl Layers {
 
     /// Reads the `[app]` table, and consumes the variables that apply to it. Unknown ones remain.
     pub(crate) fn take_app<A: DeserializeOwned>(&mut self) -> Result<(A, Table), StartError> {
-        let of_app = self.variables.iter().filter(|variable| is_app_variable(variable)).cloned();
-        let mut variables = Variables::read::<AppTable<A>>(&Vec::from_iter(of_app))?;
-        let mut all = self.combine::<AppTable<A>>(Variables::default())?;
-        all.retain(|key, _| key == APP);
-        app::fit::<AppTable<A>>(&mut variables, &all);
+        let app_variables =
+            self.variables.iter().filter(|variable| is_app_variable(variable)).cloned();
+        let mut variables = Variables::read::<AppTable<A>>(&Vec::from_iter(app_variables))?;
+        let mut merged = self.combine::<AppTable<A>>(Variables::default())?;
+        merged.retain(|key, _| key == APP);
+        app::fit::<AppTable<A>>(&mut variables, &merged);
         self.app_warnings = std::mem::take(&mut variables.warnings);
         let is_unknown =
             |name: &OsString| variables.unknown.contains(&excerpt(&name.to_string_lossy()));
         self.variables.retain(|variable| !is_app_variable(variable) || is_unknown(&variable.0));
-        variables.apply::<AppTable<A>>(&mut all);
-        let app = all.remove(APP);
+        variables.apply::<AppTable<A>>(&mut merged);
+        let app = merged.remove(APP);
         let table = if let Some(Value::Table(table)) = app { table } else { Table::new() };
         reject_unknown_keys::<AppTable<A>>(&table, &mut vec![APP.into()])?;
         let app_only = Table::from_iter([(APP.into(), table.clone().into())]);
@@ -150,11 +155,12 @@ impl Layers {
     fn combine<T: DeserializeOwned>(&self, variables: Variables) -> Result<Table, StartError> {
         let mut all = Table::new();
         for (file, text) in &self.texts {
-            let wrong = |error| settings_error(format_error::<T>(file, text, &error));
+            let to_error = |error| settings_error(format_error::<T>(file, text, &error));
+            // A missing key is not an error yet, because another layer may supply it.
             if let Some(error) = toml::from_str::<T>(text).err().filter(|it| !is_incomplete(it)) {
-                return Err(wrong(error));
+                return Err(to_error(error));
             }
-            merge::<T>(&mut all, text.parse().map_err(wrong)?, &mut Vec::new());
+            merge::<T>(&mut all, text.parse().map_err(to_error)?, &mut Vec::new());
         }
         variables.apply::<T>(&mut all);
         Ok(all)
@@ -165,6 +171,7 @@ impl Layers {
     fn convert<T: DeserializeOwned>(&self, all: &Table, what: &str) -> Result<T, StartError> {
         let combined = toml::to_string(all).map_err(serialization_error)?;
         toml::from_str(&combined).map_err(|error| {
+            // Prefer a document that gives the same error, because its message has a line number.
             let in_text = self.texts.iter().rev().find_map(|(file, text)| {
                 let same =
                     toml::from_str::<T>(text).err().filter(|it| it.message() == error.message());

@@ -40,20 +40,24 @@ impl LeaseKeys {
             )));
         }
         self.check().map_err(|text| settings_error(text.into()))?;
-        let with = |options: LeaseOptions, length| match length {
+        let with_length = |options: LeaseOptions, length| match length {
             Some(length) => options.length(length),
             None => options,
         };
         if self.single_node {
-            return Ok(with(LeaseOptions::single_node(node), self.length));
+            return Ok(with_length(LeaseOptions::single_node(node), self.length));
         }
-        let options = with(LeaseOptions::new(&self.voters), self.length);
+        let options = with_length(LeaseOptions::new(&self.voters), self.length);
         if !self.is_changing() {
             return Ok(options);
         }
+        // During a reconfiguration, an omitted `previous_` key means that its value is unchanged.
         let voters =
             if self.previous_voters.is_empty() { self.voters } else { self.previous_voters };
-        Ok(options.previous(with(LeaseOptions::new(&voters), self.previous_length.or(self.length))))
+        Ok(options.previous(with_length(
+            LeaseOptions::new(&voters),
+            self.previous_length.or(self.length),
+        )))
     }
 
     fn check(&self) -> Result<(), &'static str> {

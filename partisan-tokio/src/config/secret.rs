@@ -59,6 +59,7 @@ impl Settings {
     pub(crate) fn secret_error(&self) -> Option<String> {
         let variables = &self.driver.unapplied.secrets;
         match variables.empty {
+            // An empty variable is harmless if a secret or a CA comes from another source.
             Some(name) if !self.is_authenticating() => Some(format!(
                 "{name} is empty, so this node has no secret and anybody can join; {ADVICE}"
             )),

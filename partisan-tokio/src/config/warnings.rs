@@ -12,20 +12,21 @@ impl Settings {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let exposed = self.listen.iter().find(|address| !address.is_loopback());
-        let open = exposed.filter(|_| !self.is_authenticating()).map(|address| {
+        let unauthenticated = exposed.filter(|_| !self.is_authenticating()).map(|address| {
             format!(
                 "anybody who reaches {address} can join this cluster and control its nodes, and \
                  nothing is encrypted; run `partisan secret` and give all nodes that secret"
             )
         });
-        let is_short = self.driver.accept_backlog <= self.config.connections.max_pending;
-        let backlog = is_short.then_some(
+        let is_backlog_too_small =
+            self.driver.accept_backlog <= self.config.connections.max_pending;
+        let backlog = is_backlog_too_small.then_some(
             "`driver.accept_backlog` is not above `connections.max_pending`, so idle connections can \
              keep other nodes out; raise it",
         );
         self.secret_error()
             .into_iter()
-            .chain(open)
+            .chain(unauthenticated)
             .chain(self.tls_warning().into_iter().chain(backlog).map(Into::into))
             .chain(self.driver.unapplied.warnings())
             .collect()
@@ -33,8 +34,11 @@ impl Settings {
 
     fn tls_warning(&self) -> Option<&'static str> {
         let tls = &self.driver.tls;
+        // All of these warnings are about a configured certificate.
         tls.certificate.as_ref()?;
-        Some(match (tls.encryption, tls.authority.is_some(), self.config.secret.is_some()) {
+        let has_authority = tls.authority.is_some();
+        let has_secret = self.config.secret.is_some();
+        Some(match (tls.encryption, has_authority, has_secret) {
             (EncryptionMode::Off, true, _) => {
                 "`tls.authority` is not used, since `tls.encryption` is \"off\": no certificate is \
                  checked, and nothing is encrypted; remove `tls.encryption`"

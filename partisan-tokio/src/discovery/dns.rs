@@ -174,10 +174,10 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
     let targets: OrderedSet<(Name, u16)> =
         found.answers().iter().filter_map(target).take(MAX_FOUND).collect();
     // Most servers include the targets' addresses in the additional section.
-    let mut known: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
+    let mut glue: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
     for record in found.additionals() {
         if let Some(ip) = record.data.ip_addr() {
-            known.entry(&record.name).or_default().push(ip);
+            glue.entry(&record.name).or_default().push(ip);
         }
     }
     let mut addresses = OrderedSet::new();
@@ -185,11 +185,12 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
     let mut lookups = JoinSet::new();
     let mut last_error = None;
     let mut targets = targets.into_iter();
+    // Resolve the other targets, with at most `MAX_LOOKUPS` lookups in flight.
     loop {
         while lookups.len() < MAX_LOOKUPS
             && let Some((target, port)) = targets.next()
         {
-            if let Some(ips) = known.get(&target) {
+            if let Some(ips) = glue.get(&target) {
                 addresses.extend(ips.iter().map(|ip| SocketAddr::new(*ip, port)));
                 continue;
             }
@@ -203,10 +204,12 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
                 ttl = ttl.min(target_ttl);
             }
             Some(Ok(Err(error))) => last_error = Some(error),
+            // The lookup task has panicked or was canceled.
             Some(Err(_)) => {}
             None => break,
         }
     }
+    // A partial result is a success, so that one bad target does not hide the others.
     match last_error {
         Some(error) if addresses.is_empty() => Err(error),
         _ => Ok((addresses, ttl)),
@@ -224,7 +227,8 @@ fn server(address: SocketAddr) -> NameServerConfig {
         connection
     };
     let connections = vec![at(ConnectionConfig::udp()), at(ConnectionConfig::tcp())];
-    NameServerConfig::new(address.ip(), true, connections)
+    let trust_negative_responses = true;
+    NameServerConfig::new(address.ip(), trust_negative_responses, connections)
 }
 
 /// A readable message for a failed lookup.

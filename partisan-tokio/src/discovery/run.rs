@@ -139,6 +139,7 @@ impl Task {
                 _ => {}
             }
         }
+        // Stop waiting for the replies to joins that the policy has abandoned.
         self.replies.retain(|(id, _)| self.policy.is_joining(*id));
     }
 
@@ -200,6 +201,7 @@ fn poll_replies(
     for index in 0..replies.len() {
         let (_, receiver) = &mut replies[index];
         if let Poll::Ready(reply) = Pin::new(receiver).poll(cx) {
+            // A dropped sender means that the node is stopping.
             let reply = reply.unwrap_or(Err(CommandError::Stopping));
             let (join, _) = replies.remove(index);
             return Poll::Ready((join, reply));

@@ -53,7 +53,8 @@ pub fn spawn_blocking<T: Send + 'static>(
 ) -> JoinHandle<T> {
     let span = Span::current();
     let work = move || span.in_scope(work);
-    if SIMULATIONS.with(Arc::strong_count) == 1 {
+    let is_simulated = SIMULATIONS.with(Arc::strong_count) > 1;
+    if !is_simulated {
         return tokio::task::spawn_blocking(work);
     }
     let runtime = Handle::current();
@@ -62,5 +63,6 @@ pub fn spawn_blocking<T: Send + 'static>(
         let _context = runtime.enter();
         work()
     };
+    // `join` blocks the simulation's only thread, so no other task runs during the work.
     tokio::spawn(async { thread::spawn(work).join().unwrap_or_else(|panic| resume_unwind(panic)) })
 }

@@ -108,6 +108,7 @@ impl PriorityTasks {
             has_priority: AssertUnwindSafe(Box::new(has_priority)),
         });
         let mut tasks = self.tasks.lock();
+        // Remove finished tasks only when the vector would grow, which amortizes the cost.
         if tasks.len() == tasks.capacity() {
             tasks.retain(|task| task.strong_count() > 0);
         }
@@ -146,6 +147,7 @@ impl PriorityTasks {
                 let help = if delays.stall >= *max_stall.lock() {
                     Help::Nothing
                 } else if delays.events.min(woken_at.elapsed()) >= CHECK_INTERVAL {
+                    // The runtime lags. Wake the tasks at most once per check interval.
                     woken_at = Instant::now();
                     progress.probe();
                     Help::WakeAndPoll
@@ -183,9 +185,11 @@ impl Shared {
         }
         let lag = queueing.waiting_since?.elapsed();
         let is_stuck = lag >= CHECK_INTERVAL;
-        if !(is_stuck || help == Help::WakeAndPoll) || !(*self.has_priority)() {
+        let needs_help = is_stuck || help == Help::WakeAndPoll;
+        if !needs_help || !(*self.has_priority)() {
             return None;
         }
+        // `try_lock` fails if the runtime is polling the task right now.
         if help != Help::Nothing
             && queueing.is_woken
             && let Some(mut state) = self.state.try_lock()

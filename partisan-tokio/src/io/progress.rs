@@ -47,11 +47,13 @@ impl Progress {
         // An odd count means that the worker is parked. All workers must be parked, because one
         // that wakes up for a long task may leave no worker polling the timers and sockets.
         let is_idle = workers.all(|it| metrics.worker_park_unpark_count(it) % 2 == 1);
+        // A worker publishes its busy time when it polls timers and sockets.
         let has_polled = is_idle || busy != self.busy;
         let queued = metrics.global_queue_depth();
         if has_polled {
             self.polled_at = now;
         }
+        // A shorter global queue shows that a worker has dequeued a task.
         if has_polled || queued < self.queued {
             self.advanced_at = now;
         }

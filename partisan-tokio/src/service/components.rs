@@ -39,10 +39,10 @@ impl Components {
     /// Reconfigures the components from `old` to `new`, and returns a description of each change.
     /// If a change fails, the component and its settings in `old` stay as they were.
     pub(crate) async fn change(&mut self, host: &Host, old: &mut Plan, new: &Plan) -> Vec<String> {
-        let mut done = Vec::new();
+        let mut changes = Vec::new();
         if old.control != new.control {
             let opened = new.control.as_deref().map(|path| Control::open(path, host.clone()));
-            done.push(match opened.transpose() {
+            changes.push(match opened.transpose() {
                 Ok(control) => {
                     self.control = control;
                     old.control.clone_from(&new.control);
@@ -55,12 +55,12 @@ impl Components {
             });
         }
         if old.http != new.http {
-            done.push(self.change_http(&host.node, old, new).await);
+            changes.push(self.change_http(&host.node, old, new).await);
         }
         let before = &mut old.settings.driver.discovery;
         let after = &new.settings.driver.discovery;
         if *before != *after {
-            done.push(match discover(&host.node, after) {
+            changes.push(match discover(&host.node, after) {
                 Ok(discovery) => {
                     self.discovery = discovery;
                     before.clone_from(after);
@@ -69,7 +69,7 @@ impl Components {
                 Err(failure) => format!("discovery is unchanged: {failure}"),
             });
         }
-        done
+        changes
     }
 
     async fn change_http(&mut self, node: &Node, old: &mut Plan, new: &Plan) -> String {

@@ -58,6 +58,7 @@ impl Flags {
             let found = take_variable(variables, "PARTISAN_DISCOVER", providers)?;
             self.discover = found.unwrap_or_default();
         }
+        // Remove the variable even if the flag overrides it, so that it is not reported as unknown.
         take(variables, "PARTISAN_DISCOVER");
         // A secret flag overrides the settings' secret file, so that file must not be read. Setting
         // the secret's variable to a placeholder has that effect.
@@ -72,7 +73,8 @@ impl Flags {
 
     /// Overrides the settings with the flags.
     pub(super) fn apply(self, mut file: SettingsFile) -> Result<SettingsFile, ServiceError> {
-        let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
+        let expand_path =
+            |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
         let mut settings = file.settings;
         for (flag, path) in [("--state-dir", &self.state_dir), ("--control", &self.control)] {
             let warning = path.as_ref().and_then(|path| literal::warning(flag, path.to_str()?));
@@ -84,14 +86,15 @@ impl Flags {
         replace(&mut file.join, self.join);
         replace(&mut file.http_hosts, self.http_hosts);
         file.http = self.http.or(file.http);
-        file.control = full(self.control)?.or(file.control);
-        settings.state_dir = full(self.state_dir)?.or(settings.state_dir);
+        file.control = expand_path(self.control)?.or(file.control);
+        settings.state_dir = expand_path(self.state_dir)?.or(settings.state_dir);
         if !self.discover.is_empty() {
             discover(&mut settings.driver.discovery, &self.discover)?;
         }
         if let Some(cluster) = self.cluster {
             settings.config.cluster = cluster;
         }
+        // If the file configures the same manager, keep its settings instead of the defaults.
         if let Some(name) = self.manager
             && !is_configured(&settings.config.manager, name)
         {
@@ -104,8 +107,9 @@ impl Flags {
             settings =
                 settings.previous_secret_file(path).map_err(ServiceError::from_secret_file)?;
         }
-        file.secret_file = full(self.secret_file)?.or(file.secret_file);
-        file.previous_secret_file = full(self.previous_secret_file)?.or(file.previous_secret_file);
+        file.secret_file = expand_path(self.secret_file)?.or(file.secret_file);
+        file.previous_secret_file =
+            expand_path(self.previous_secret_file)?.or(file.previous_secret_file);
         Ok(SettingsFile { settings, ..file })
     }
 }

@@ -215,10 +215,12 @@ impl Service {
         work: impl IntoFuture<Output = Result<(), E>>,
     ) -> Result<(), E> {
         self.work.has_begun.cancel();
+        // Dropping this guard lets the node become ready.
         self.starting = None;
         self.spawn_status_reports();
         let outcome = tokio::select! {
             biased;
+            // The shutdown has given up on the work, which is dropped here.
             () = self.work.is_finished.cancelled() => Ok(()),
             outcome = work => outcome,
         };

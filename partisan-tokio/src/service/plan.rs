@@ -99,6 +99,7 @@ impl Plan {
             let warning = |key| format!("`{key}` is not used on a simulated machine");
             warnings.extend(keys.into_iter().flatten().map(warning));
         }
+        // The later warnings are also logged when the secrets are read or the node starts.
         let unlogged = warnings.len();
         let secrets = Vec::from_iter(file.secret_file.into_iter().chain(file.previous_secret_file));
         warnings.extend(secrets.iter().filter_map(|path| SettingsFile::secret_warning(path)));
@@ -139,6 +140,7 @@ fn validation_error(error: &StartError, variables: &Environment) -> ServiceError
     ServiceError::Settings(
         match variables
             .iter()
+            // A placeholder comes from a flag, not from a variable that the user has set.
             .any(|(name, value)| *name == *variable && value != SECRET_PLACEHOLDER)
         {
             true => format!("invalid settings: {error} (set by {variable})"),
@@ -155,6 +157,7 @@ fn check_role(settings: &Settings) -> Result<(), ServiceError> {
     };
     let server = client_server.server_tag.clone();
     let client = client_server.client_tag.clone();
+    // The node has both tags, or neither.
     if settings.tags.contains(&server) == settings.tags.contains(&client) {
         return Err(ServiceError::NoRole { server, client });
     }

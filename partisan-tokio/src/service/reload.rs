@@ -24,10 +24,11 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
             );
         }
     };
-    let mut done = Vec::new();
+    let mut notes = Vec::new();
     for address in new.join.iter().filter(|address| !plan.join.contains(address)) {
-        done.push(match host.node.join(Contact::at(address.clone())).await {
+        notes.push(match host.node.join(Contact::at(address.clone())).await {
             Ok(()) => format!("joining {address}"),
+            // All nodes may share one list of contacts, which then includes this node.
             Err(NodeError::Command(CommandError::SelfJoin)) => continue,
             Err(error) => format!("cannot join {address}: {error}"),
         });
@@ -35,12 +36,12 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     plan.join.clone_from(&new.join);
     if plan.stop_grace != new.stop_grace {
         plan.stop_grace = new.stop_grace;
-        done.push("new stop_grace".into());
+        notes.push("new stop_grace".into());
     }
-    done.extend(components.change(host, plan, &new).await);
-    done.extend(change_secret(&host.node, &mut plan.settings, &new.settings).await);
+    notes.extend(components.change(host, plan, &new).await);
+    notes.extend(change_secret(&host.node, &mut plan.settings, &new.settings).await);
     if plan.settings.tags != new.settings.tags && !has_roles(&new.settings) {
-        done.push(match host.node.set_tags(new.settings.tags.clone()) {
+        notes.push(match host.node.set_tags(new.settings.tags.clone()) {
             Ok(()) => "new tags".into(),
             Err(error) => format!("the tags are unchanged: {error}"),
         });
@@ -51,14 +52,14 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     changed.extend((plan.leases != new.leases).then(|| "leases".into()));
     differences(&plan.app, &new.app, "app.", &mut changed);
     if !changed.is_empty() {
-        done.push(format!("a restart is needed for {}", changed.join(", ")));
+        notes.push(format!("a restart is needed for {}", changed.join(", ")));
     }
-    done.extend(new.warnings.iter().filter(|new| !plan.warnings.contains(new)).cloned());
+    notes.extend(new.warnings.iter().filter(|new| !plan.warnings.contains(new)).cloned());
     plan.warnings = new.warnings;
-    if done.is_empty() {
-        done.push("nothing has changed".into());
+    if notes.is_empty() {
+        notes.push("nothing has changed".into());
     }
-    format!("SIGHUP: read {files} again; {}", done.join("; "))
+    format!("SIGHUP: read {files} again; {}", notes.join("; "))
 }
 
 /// Rotates the secret. Adding the first secret or removing the last one is skipped, because it

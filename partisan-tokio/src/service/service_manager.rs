@@ -90,6 +90,7 @@ impl Manager {
                 Err(error) => format!("STATUS=not ready: {}", harmless(&error.to_string())),
             };
             if Instant::now() < end {
+                // Extend systemd's start timeout, so that it does not kill the waiting node.
                 self.notify(&format!("{status}\nEXTEND_TIMEOUT_USEC={}", MAX_START.as_micros()));
             } else {
                 self.finish_startup(&status);

@@ -41,6 +41,7 @@ impl Task {
         host.stop.cancel();
         manager.stopping();
         let graceful_shutdown = async {
+            // Give the application's work `stop_grace` to finish, and then cancel it.
             let _ = timeout(plan.stop_grace, work.is_finished.cancelled()).await;
             work.is_finished.cancel();
             stop_node(&host).await;
@@ -48,6 +49,7 @@ impl Task {
         tokio::select! {
             biased;
             () = graceful_shutdown => {}
+            // A further signal aborts the node immediately.
             () = stop_signal(&mut signals) => {
                 work.is_finished.cancel();
                 host.node.abort().await;

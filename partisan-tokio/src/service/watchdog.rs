@@ -32,6 +32,7 @@ pub(super) async fn spawn(stop: CancellationToken, deadline: Duration) -> Result
             .and_then(|runtime| Ok((runtime.block_on(async { Signals::new() })?, runtime)));
         match prepared {
             Ok((signals, runtime)) => {
+                // Dropping the sender tells `spawn` that the setup has succeeded.
                 drop(failure);
                 runtime.block_on(guard(signals, stop, deadline));
             }
@@ -42,6 +43,7 @@ pub(super) async fn spawn(stop: CancellationToken, deadline: Duration) -> Result
         .name("partisan-exit".into())
         .spawn(run)
         .map_err(ServiceError::Signals)?;
+    // The thread sends only errors, so a closed channel means success.
     outcome.await.map_or(Ok(()), Err)
 }
 

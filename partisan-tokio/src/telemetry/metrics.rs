@@ -161,22 +161,26 @@ fn node(sample: &Sample) -> Vec<Metric> {
         ),
     ];
     if let Some(status) = &sample.status {
-        let (made, served) = status.calls;
+        let (outgoing, incoming) = status.calls;
         all.push(Metric::gauge("joins", "Joins in progress.", status.joins as f64));
-        all.push(Metric::gauge("calls_waiting", "Outgoing calls that await a reply.", made as f64));
+        all.push(Metric::gauge(
+            "calls_waiting",
+            "Outgoing calls that await a reply.",
+            outgoing as f64,
+        ));
         all.push(Metric::gauge(
             "requests_waiting",
             "Incoming requests that this node has not replied to yet.",
-            served as f64,
+            incoming as f64,
         ));
     }
     all
 }
 
 fn security(sample: &Sample) -> Vec<Metric> {
-    let open = sample.peers.iter().filter(|peer| peer.connected && !peer.encrypted).count();
+    let unencrypted = sample.peers.iter().filter(|peer| peer.connected && !peer.encrypted).count();
     let help = "Connected nodes whose connections are not encrypted.";
-    let mut all = vec![Metric::gauge("unencrypted_peers", help, open as f64)];
+    let mut all = vec![Metric::gauge("unencrypted_peers", help, unencrypted as f64)];
     if let Some(certificate) = &sample.certificate {
         all.push(Metric::gauge(
             "certificate_expiry_timestamp_seconds",

@@ -48,18 +48,20 @@ impl Node {
                 }
             }
         }
+        // A recorder accepts only samples, so record each bucket's increase since the last call.
         let mut recorded = self.driver.counters.recorded.lock();
         for Histogram { name, help, bounds, values } in histograms(&sample) {
             describe_histogram!(name, help);
             for (labels, counts, _) in values {
                 let histogram = histogram!(name, with_node(labels.clone()));
-                let before =
+                let recorded_counts =
                     recorded.entry((name, labels)).or_insert_with(|| vec![0; counts.len()]);
+                // The last bucket is unbounded, so it reuses the highest bound.
                 let bounds = bounds.iter().chain(bounds.last());
-                for ((bound, count), before) in bounds.zip(counts).zip(before) {
-                    let more = count.saturating_sub(*before);
-                    *before += more;
-                    histogram.record_many(bound.as_secs_f64(), more as usize);
+                for ((bound, count), recorded_count) in bounds.zip(counts).zip(recorded_counts) {
+                    let new_samples = count.saturating_sub(*recorded_count);
+                    *recorded_count += new_samples;
+                    histogram.record_many(bound.as_secs_f64(), new_samples as usize);
                 }
             }
         }

@@ -84,7 +84,9 @@ impl Sample {
         let (status, stopped) = match timeout(EVENT_LOOP_TIMEOUT, node.status(others.clone())).await
         {
             Ok(Ok(status)) => (Some(status), false),
+            // The event loop has exited.
             Ok(Err(_)) => (None, true),
+            // The event loop is running, but has not responded in time.
             Err(_) => (None, false),
         };
         let (mut traffic, queued) = driver.traffic.read();

@@ -27,32 +27,34 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
         })?;
     let socket = SettingsFile::full_path(&socket);
     let socket = socket.map_err(|error| Failure::usage(error.to_string()))?;
-    let ask = arguments.command;
-    let request = ask.request();
-    let wait = if let CtlCommand::Join { wait, .. } = ask { wait } else { Duration::ZERO };
-    let asking = async {
+    let command = arguments.command;
+    let request = command.request();
+    let wait = if let CtlCommand::Join { wait, .. } = command { wait } else { Duration::ZERO };
+    let exchange = async {
         let mut connection = Connection::open(&socket, &request).await?;
-        let answer = connection.next().await?;
-        Ok::<_, Failure>((connection, answer))
+        let raw_reply = connection.next().await?;
+        Ok::<_, Failure>((connection, raw_reply))
     };
-    let asked = tokio::time::timeout(wait + REPLY_TIMEOUT, asking).await;
-    let (connection, answer) = asked.map_err(|_| {
+    let outcome = tokio::time::timeout(wait + REPLY_TIMEOUT, exchange).await;
+    let (connection, raw_reply) = outcome.map_err(|_| {
         Failure::no_reply(format!(
             "the node at {} does not answer in time; is it stopped?",
             socket.display()
         ))
     })??;
-    let (mut answer, mut reply) = answer
+    let (mut raw_reply, mut reply) = raw_reply
         .ok_or_else(|| Failure::no_reply("the node closed the connection without replying"))?;
-    if ask.filter(&mut reply) || explain_unknown_command(&mut reply) {
-        answer = serde_json::to_string(&reply).unwrap_or(answer) + "\n";
+    // `--json` prints the raw line, so encode it again if the reply was changed here.
+    if command.filter(&mut reply) || explain_unknown_command(&mut reply) {
+        raw_reply = serde_json::to_string(&reply).unwrap_or(raw_reply) + "\n";
     }
-    let problem = problem(&reply, matches!(ask, CtlCommand::Health { ready: true }));
+    let needs_ready = matches!(command, CtlCommand::Health { ready: true });
+    let problem = problem(&reply, needs_ready);
     if request == Request::Monitor && problem.is_none() {
         return watch(connection, &reply, arguments.json).await;
     }
     if arguments.json {
-        print(&answer)?;
+        print(&raw_reply)?;
     } else if problem.is_none() {
         print(&render(&reply))?;
     }
@@ -74,12 +76,12 @@ fn problem(reply: &Reply, needs_ready: bool) -> Option<String> {
     match reply {
         Reply::Error(text) => Some(text.clone()),
         Reply::Health(health) => {
-            let (good, word) = match needs_ready {
+            let (is_passing, check_name) = match needs_ready {
                 true => (health.ready, "ready"),
                 false => (health.healthy, "healthy"),
             };
             let why = || health.problem.clone().unwrap_or_default();
-            (!good).then(|| format!("the node is not {word}: {}", why()))
+            (!is_passing).then(|| format!("the node is not {check_name}: {}", why()))
         }
         _ => None,
     }

@@ -31,8 +31,8 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let node = Node::start(settings(&arguments)?).await.map_err(|error| {
         let text = format!("the node cannot start: {error}");
-        let usage = matches!(error, StartError::Spec(_));
-        if usage { Failure::usage(text) } else { Failure::failed(text) }
+        let is_usage_error = matches!(error, StartError::Spec(_));
+        if is_usage_error { Failure::usage(text) } else { Failure::failed(text) }
     })?;
     let mailbox = node.register(&arguments.register).await;
     let mailbox = mailbox.map_err(|error| Failure::usage(error.to_string()))?;
@@ -130,6 +130,7 @@ async fn run_commands(
 ) {
     while let Some(line) = lines.recv().await {
         let Line::Text(text) = line else {
+            // The user has pressed Ctrl-C or Ctrl-D, or closed the terminal.
             return;
         };
         match text.trim() {
@@ -143,6 +144,7 @@ async fn run_commands(
             },
         }
     }
+    // The input pipe is closed. Never return, because that would stop the node.
     std::future::pending().await
 }
 

@@ -31,16 +31,18 @@ impl MemberFilter {
 
 /// Whether `text` matches a glob pattern, in which `*` matches any substring.
 fn matches_glob(pattern: &str, text: &str) -> bool {
-    let mut pieces = pattern.split('*');
-    let Some(mut rest) = text.strip_prefix(pieces.next().unwrap_or("")) else {
+    // The text must start with the first literal, end with the last, and contain the rest in order.
+    let mut literals = pattern.split('*');
+    let Some(mut rest) = text.strip_prefix(literals.next().unwrap_or("")) else {
         return false;
     };
-    let Some(last) = pieces.next_back() else {
+    let Some(last) = literals.next_back() else {
+        // The pattern has no `*`, so it must match exactly.
         return rest.is_empty();
     };
-    for piece in pieces {
-        let Some(at) = rest.find(piece) else { return false };
-        rest = &rest[at + piece.len()..];
+    for literal in literals {
+        let Some(at) = rest.find(literal) else { return false };
+        rest = &rest[at + literal.len()..];
     }
     rest.ends_with(last)
 }

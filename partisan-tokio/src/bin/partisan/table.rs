@@ -31,12 +31,12 @@ fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String
 
 fn connections(rows: &[ConnectionRow]) -> String {
     let row = |row: &ConnectionRow| {
-        let by = if row.dialled { "this node" } else { "the peer" };
+        let opened_by = if row.dialled { "this node" } else { "the peer" };
         let session = if row.on_demand { "on demand" } else { "overlay" };
         let peer = row.peer.clone();
         let channel = row.channel.clone();
         let lane = row.lane.to_string();
-        [peer, channel, lane, by.into(), yes_or_no(row.encrypted), session.into()]
+        [peer, channel, lane, opened_by.into(), yes_or_no(row.encrypted), session.into()]
     };
     table(["PEER", "CHANNEL", "LANE", "OPENED BY", "ENCRYPTED", "SESSION"], rows.iter().map(row))
 }
@@ -46,8 +46,8 @@ fn members(members: &[MemberRow]) -> String {
         ["NAME", "ADDRESSES", "INCARNATION", "STATE", "TAGS"],
         members.iter().map(|member| {
             let addresses = or_dash(Some(member.addresses.join(",")));
-            let cut = if member.partitions.is_empty() { "" } else { ", partitioned" };
-            let state = format!("{}{cut}", member.state.as_str());
+            let partition_note = if member.partitions.is_empty() { "" } else { ", partitioned" };
+            let state = format!("{}{partition_note}", member.state.as_str());
             let incarnation = member.incarnation.to_string();
             [member.name.clone(), addresses, incarnation, state, joined(&member.tags)]
         }),

@@ -58,6 +58,7 @@ impl Claim {
         loop {
             match try_lock(&path) {
                 Ok(Some(lock)) => return Ok(Self { lock: lock.into(), manager, disk }),
+                // Another node holds the lock, and has written its PID into the file.
                 Ok(None) if Instant::now() >= deadline => {
                     let process = fs::read_to_string(&path).ok();
                     let process = process.and_then(|text| text.trim().parse().ok());

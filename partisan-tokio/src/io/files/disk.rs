@@ -281,6 +281,7 @@ impl Files {
             content.synced = content.current.clone();
             return Ok(());
         }
+        // The path is not a file, so treat it as a directory and make its current entries durable.
         self.synced.retain(|name, _| !is_in(name, path));
         let names = self.names.iter().filter(|(name, _)| is_in(name, path));
         self.synced.extend(names.map(|(name, content)| (name.clone(), Arc::clone(content))));
@@ -295,6 +296,7 @@ impl Files {
         directories.sort_unstable();
         directories.dedup();
         for directory in directories {
+            // Syncing the directory now makes its changes survive.
             if self.random.chance(0.5) {
                 // This cannot fail: a directory is not a file.
                 let _ = self.sync(&directory);
@@ -313,7 +315,8 @@ impl Content {
     fn crash(&mut self, random: &mut Random) {
         let durable_len =
             if self.current.starts_with(&self.synced) { self.synced.len() } else { 0 };
-        if durable_len > 0 || self.synced.is_empty() || random.chance(0.5) {
+        let is_append_only = durable_len > 0 || self.synced.is_empty();
+        if is_append_only || random.chance(0.5) {
             self.current.truncate(durable_len + random.below(self.current.len() - durable_len + 1));
             self.synced = self.current.clone();
         } else {
@@ -324,8 +327,8 @@ impl Content {
 
 /// Whether `directory` is the parent of `file`. The empty path and `.` are equivalent.
 fn is_in(file: &Path, directory: &Path) -> bool {
-    let plain = |path: &Path| path.strip_prefix(".").unwrap_or(path).to_owned();
-    file.parent().is_some_and(|parent| plain(parent) == plain(directory))
+    let normalized = |path: &Path| path.strip_prefix(".").unwrap_or(path).to_owned();
+    file.parent().is_some_and(|parent| normalized(parent) == normalized(directory))
 }
 
 /// Reads a real file of at most `max_mib` MiB. The limit applies while reading, because a device

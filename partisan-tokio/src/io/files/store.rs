@@ -64,6 +64,7 @@ pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Loaded::default()),
         read => read.map_err(failed)?,
     };
+    // A usable membership returns early. Otherwise `suffix` goes into the file's new name.
     let (incarnation, error, suffix) = match Snapshot::decode(&bytes) {
         Ok(snapshot) => {
             let incarnation = snapshot.incarnation;
@@ -218,14 +219,16 @@ async fn write_latest(
     let mut backoff = MIN_BACKOFF;
     let mut needs_retry = false;
     loop {
-        let open = if needs_retry {
+        let has_sender = if needs_retry {
+            // Retry after the backoff, or sooner if there is a new value. A timeout (`Err`) means
+            // that the sender still exists.
             let changed = tokio::time::timeout(backoff, latest.changed()).await;
             changed.is_err() || matches!(changed, Ok(Ok(())))
         } else {
             latest.changed().await.is_ok()
         };
         // If the sender is gone and the last write failed, retry it once before returning.
-        if open || needs_retry {
+        if has_sender || needs_retry {
             let bytes = latest.borrow_and_update().clone();
             let target = file.clone();
             let guard = Arc::clone(&writing).lock_owned().await;
@@ -238,6 +241,7 @@ async fn write_latest(
                 if result.is_ok() {
                     claim.record_manager(&target, &bytes);
                 }
+                // Release the claim and the write lock only now, even if the task was aborted.
                 drop((claim, guard));
                 result
             };
@@ -257,7 +261,7 @@ async fn write_latest(
                 failures.last.lock().take();
             }
         }
-        if !open {
+        if !has_sender {
             return;
         }
     }

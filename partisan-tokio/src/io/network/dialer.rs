@@ -69,37 +69,41 @@ where
             Host::Name(_) => drop(lookups.spawn(timeout(LOOKUP_TIMEOUT, look_up(address.clone())))),
         }
     }
-    let mut next = Instant::now();
-    let mut last = OpenError::NoAddress;
+    let mut next_dial_at = Instant::now();
+    let mut last_error = OpenError::NoAddress;
     loop {
         tokio::select! {
             biased;
             Some(found) = lookups.join_next(), if !lookups.is_empty() => {
+                // A lookup that has panicked, timed out or failed counts as an empty result.
                 let mut found = found.ok().and_then(Result::ok).and_then(Result::ok).unwrap_or_default();
                 if found.is_empty() {
-                    last = OpenError::Unresolved;
+                    last_error = OpenError::Unresolved;
                 }
                 DIAL_HISTORY.lock().sort(&mut found);
                 found.into_iter().take(MAX_RECORDS).for_each(|target| pending.add(target));
             }
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
-                last = match ended {
+                last_error = match ended {
+                    // The results nest as: task join, then timeout, then connect.
                     Ok(Ok(Ok(stream))) => return Ok(stream),
                     Ok(Ok(Err(error))) => classify(&error),
                     Ok(Err(_)) => OpenError::TimedOut,
                     Err(_) => OpenError::System,
                 };
-                tracing::debug!(error = %last, "dial failed");
-                next = Instant::now();
+                tracing::debug!(error = %last_error, "dial failed");
+                // After a failure, dial the next target without waiting for the attempt delay.
+                next_dial_at = Instant::now();
             }
-            () = sleep_until(next), if !pending.targets.is_empty() => {
+            () = sleep_until(next_dial_at), if !pending.targets.is_empty() => {
                 if let Some(target) = pending.next() {
                     tracing::debug!(%target, "dialing");
                     dials.spawn(timeout(attempt_timeout, connect(target)));
                 }
-                next = Instant::now() + ATTEMPT_DELAY;
+                next_dial_at = Instant::now() + ATTEMPT_DELAY;
             }
-            else => return Err(last),
+            // No lookups, dials or targets remain.
+            else => return Err(last_error),
         }
     }
 }
@@ -143,8 +147,9 @@ impl PendingTargets {
 
     /// Takes the next target, alternating between IPv4 and IPv6 if possible.
     fn next(&mut self) -> Option<SocketAddr> {
-        let other = |target: &SocketAddr| self.last_v6.is_some_and(|v6| v6 != target.is_ipv6());
-        let index = self.targets.iter().position(other).unwrap_or(0);
+        let is_other_family =
+            |target: &SocketAddr| self.last_v6.is_some_and(|v6| v6 != target.is_ipv6());
+        let index = self.targets.iter().position(is_other_family).unwrap_or(0);
         let target = self.targets.remove(index)?;
         self.last_v6 = Some(target.is_ipv6());
         DIAL_HISTORY.lock().record(target);

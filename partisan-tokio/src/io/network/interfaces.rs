@@ -37,13 +37,17 @@ fn choose(local: &[LocalAddress], default: Option<&str>) -> Vec<IpAddr> {
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
     let all: Vec<&LocalAddress> = local.iter().filter(routable).collect();
-    let only =
+    let sole_interface =
         all.first().filter(|first| all.iter().all(|local| local.interface == first.interface));
-    let Some(chosen) = default.or_else(|| only.map(|local| &*local.interface)) else {
+    let Some(chosen) = default.or_else(|| sole_interface.map(|local| &*local.interface)) else {
         return Vec::new();
     };
-    let here = || all.iter().filter(|local| local.interface == chosen).map(|local| local.ip);
-    here().find(IpAddr::is_ipv4).into_iter().chain(here().find(IpAddr::is_ipv6)).collect()
+    let chosen_ips = || all.iter().filter(|local| local.interface == chosen).map(|local| local.ip);
+    chosen_ips()
+        .find(IpAddr::is_ipv4)
+        .into_iter()
+        .chain(chosen_ips().find(IpAddr::is_ipv6))
+        .collect()
 }
 
 #[cfg(unix)]

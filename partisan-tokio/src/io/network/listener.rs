@@ -29,14 +29,16 @@ pub(crate) async fn bind(
     }
     let all: Vec<SocketAddr> = groups.iter().flat_map(|(_, found)| found.clone()).collect();
     let mut listeners = Vec::new();
-    let mut done: Vec<SocketAddr> = Vec::new();
+    let mut bound_targets: Vec<SocketAddr> = Vec::new();
     for (address, mut found) in groups {
         // The records of a name may repeat an address that is also in the list.
-        found.retain(|target| address.port == 0 || !done.contains(target));
+        found.retain(|target| address.port == 0 || !bound_targets.contains(target));
         if found.is_empty() {
             continue;
         }
-        done.extend(&found);
+        bound_targets.extend(&found);
+        // The addresses that may share a port with this group. A port chosen by the operating
+        // system is shared only within the group.
         let others = if address.port == 0 { &found } else { &all };
         let bound = bind_group(&found, others, backlog);
         listeners.extend(bound.map_err(|error| match error.kind() {
@@ -57,35 +59,37 @@ fn bind_group(
     loop {
         tries += 1;
         let mut listeners: Vec<TcpListener> = Vec::new();
-        let mut refused = None;
+        let mut last_error = None;
         for target in targets {
             let mut target = *target;
-            let free_port = target.port() == 0;
-            if free_port && let Some(first) = listeners.first() {
+            let is_any_port = target.port() == 0;
+            // With port 0, the first bind chooses the port for all other targets.
+            if is_any_port && let Some(first) = listeners.first() {
                 target.set_port(first.local_addr()?.port());
             }
             // An IPv6 socket also occupies the IPv4 port, unless `IPV6_V6ONLY` is set.
-            let port = |other: &SocketAddr| other.port() == target.port() || free_port;
-            let only_v6 = others.iter().any(|other| other.is_ipv4() && port(other));
+            let shares_port = |other: &SocketAddr| other.port() == target.port() || is_any_port;
+            let only_v6 = others.iter().any(|other| other.is_ipv4() && shares_port(other));
             match bind_socket(target, only_v6, backlog) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                    refused = Some(error);
+                    last_error = Some(error);
                     listeners.clear();
                     break;
                 }
                 // A name may have records of other machines, or of an address family that is
                 // disabled.
-                Err(error) => refused = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        match refused {
+        match last_error {
             Some(error) if listeners.is_empty() => {
-                let again = targets.len() > 1
+                // A port that was free for the first target may be in use for another one.
+                let can_try_another_port = targets.len() > 1
                     && targets[0].port() == 0
                     && error.kind() == ErrorKind::AddrInUse
                     && tries < MAX_PORTS_TRIED;
-                if !again {
+                if !can_try_another_port {
                     return Err(error);
                 }
             }

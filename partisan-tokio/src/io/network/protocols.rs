@@ -59,6 +59,7 @@ pub(crate) async fn speaks_erlang(stream: &mut Stream, permit: &OwnedSemaphorePe
     let mut first = [0; 5];
     loop {
         match timeout(SILENCE_TIMEOUT, stream.peek(&mut first)).await {
+            // The peer is silent, so it is waiting for a greeting.
             Err(_) => return true,
             Ok(Ok(5)) => return first[4] == ERLANG_TERM || first[0] == TLS_HANDSHAKE,
             // `peek` returns the same bytes immediately until more arrive, so sleep to avoid

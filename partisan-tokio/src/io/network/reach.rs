@@ -48,6 +48,7 @@ async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
         }
     }
     if found.is_empty() || is_loopback_only {
+        // A socket on 0.0.0.0 accepts only IPv4, while one on [::] may accept both families.
         let is_ipv4_only = matches!(bound.host, Host::Ip(IpAddr::V4(_)));
         let local = interfaces::reachable().into_iter().filter(|ip| ip.is_ipv4() || !is_ipv4_only);
         found.extend(local.map(|ip| Address { host: Host::Ip(ip), port }));

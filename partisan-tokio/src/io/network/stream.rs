@@ -94,6 +94,7 @@ impl Listener {
         loop {
             match self.try_accept(tcp_timeout).await {
                 Ok(stream) => return stream,
+                // Log only the first error, so that a lasting failure does not flood the log.
                 Err(error) if errors.fetch_add(1, Ordering::Relaxed) == 0 => {
                     tracing::warn!(%error, "cannot accept connections; retrying with backoff");
                 }

@@ -397,10 +397,11 @@ impl SimulatedNetwork {
         let mut state = self.0.lock();
         let at = state.began.elapsed();
         (at, from, to, data).hash(&mut state.traffic);
-        let now = (at, state.traffic.finish());
+        let checkpoint = (at, state.traffic.finish());
+        // Keep one fingerprint per instant: the last one.
         match state.history.last_mut() {
-            Some(last) if last.0 == at => *last = now,
-            _ => state.history.push(now),
+            Some(last) if last.0 == at => *last = checkpoint,
+            _ => state.history.push(checkpoint),
         }
         state.emit_sent(direction, (from, to), data);
         let transfer = state.slow.get(&(from, to)).map_or(Duration::ZERO, |speed| {
@@ -454,6 +455,7 @@ impl SimulatedNetwork {
         host.name = Some(node.clone());
         let was_off = std::mem::take(&mut host.is_off);
         drop(state);
+        // After a power failure, the rebooted machine resets the connections that it has lost.
         for pipe in self.pipes().iter().filter(|_| was_off) {
             let mut pipe = pipe.lock();
             if pipe.is_lost && pipe.touches(ip) {
@@ -472,8 +474,8 @@ impl SimulatedNetwork {
         let hosts = state.hosts.iter().zip(0..).filter(|(host, _)| is_wanted(host));
         let candidates = hosts.map(|(_, number)| SocketAddr::new(ip(number), address.port));
         let listens = |at: &SocketAddr| state.listeners.contains_key(at);
-        let place = candidates.clone().find(listens).or_else(|| candidates.clone().next());
-        place.map(|place| vec![place]).ok_or_else(|| ErrorKind::NotFound.into())
+        let target = candidates.clone().find(listens).or_else(|| candidates.clone().next());
+        target.map(|target| vec![target]).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     /// Connects a node to an address.
@@ -483,6 +485,7 @@ impl SimulatedNetwork {
         to: SocketAddr,
     ) -> io::Result<SimulatedStream> {
         let here = self.0.lock().address(from);
+        // The two delays model the SYN and its response.
         sleep(self.delay()).await;
         while !self.is_reachable(here, to.ip()) {
             sleep(DIAL_RETRY_INTERVAL).await;
@@ -515,6 +518,7 @@ impl State {
     fn number(&mut self, node: NodeId) -> usize {
         let known = self.hosts.iter().position(|host| host.node == node);
         known.unwrap_or_else(|| {
+            // Derive the disk's seed from the node's ID, so that each disk loses different data.
             let mut seed = self.seed;
             seed[8..16].copy_from_slice(&node.as_u64().to_le_bytes());
             let disk = SimulatedDisk::new(&seed);

@@ -59,6 +59,7 @@ impl<F: Future> Future for Pausable<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let mut pauses = self.pauses.lock();
         if !pauses.applies_to(self.kind) {
+            // Record which task is running, so that observers can attribute its messages.
             let outer = pauses.running.replace(self.kind);
             drop(pauses);
             let polled = self.task.as_mut().poll(cx);
@@ -131,6 +132,7 @@ impl SimulatedNetwork {
         state.on_disturbance(node, Disturbance::Pause, pauses.of_machine > 0);
         state.on_disturbance(node, Disturbance::ReceiverPause, pauses.of_receivers > 0);
         let mut waiting = std::mem::take(&mut pauses.waiting);
+        // A Fisher-Yates shuffle.
         for last in (1..waiting.len()).rev() {
             waiting.swap(last, state.random.below(last + 1));
         }

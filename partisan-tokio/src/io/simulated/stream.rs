@@ -151,7 +151,9 @@ impl SimulatedStream {
         loop {
             match self.read(cx, into, access) {
                 Ok(read) => return Poll::Ready(read),
+                // Only a wake-up can bring new data.
                 Err(None) => return Poll::Pending,
+                // The next data is in flight, and arrives at this time.
                 Err(Some(at)) => {
                     let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep_until(at)));
                     if sleep.deadline() != at {
@@ -179,6 +181,7 @@ impl SimulatedStream {
         if self.network.is_cut(pipe.from, pipe.to) || self.network.is_paused(pipe.to) {
             return Err(None);
         }
+        // A sender that has lost power sends no FIN, so the reader sees no end of file.
         let has_ended = pipe.is_shut && !pipe.is_lost;
         match pipe.in_flight.front_mut() {
             None if has_ended => Ok(Ok(())),
@@ -220,13 +223,15 @@ impl AsyncWrite for SimulatedStream {
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
         let mut pipe = self.outgoing.lock();
+        // A receiver that has lost power sends no RST, so writes to it still succeed.
         if pipe.is_reset || pipe.is_shut || (pipe.is_closed && !pipe.is_lost) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
         let max_write =
             if self.network.is_slow((pipe.from, pipe.to)) { MAX_THROTTLED_WRITE } else { CAPACITY };
         let length = data.len().min(max_write).min(CAPACITY - pipe.bytes);
-        if (length == 0 && !data.is_empty()) || self.network.is_paused(pipe.from) {
+        let is_buffer_full = length == 0 && !data.is_empty();
+        if is_buffer_full || self.network.is_paused(pipe.from) {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }

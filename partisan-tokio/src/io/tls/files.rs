@@ -33,6 +33,7 @@ impl Files {
         let read = |setting, path: &Option<PathBuf>| Some(File::read(setting, path.as_ref()?));
         let certificate = read("certificate", &config.certificate)?;
         let mut key = read("key", &config.key)?;
+        // Redact a path that cannot be read, because it may be the key itself.
         if key.content.is_err() {
             key.path = path_of_secret(&key.path);
         }
@@ -45,6 +46,7 @@ impl Files {
     pub(super) fn unused(&self) -> Result<Vec<String>, StartError> {
         type IsWanted = fn(Kind) -> bool;
         let is_certificate: IsWanted = |kind| kind == Kind::Certificate;
+        // For each setting: its file, the kind of item that it uses, and how many of them.
         let settings: [(_, IsWanted, _); 4] = [
             (Some(&self.certificate), is_certificate, usize::MAX),
             (Some(&self.key), |kind| matches!(kind, Kind::Key(_)), 1),
@@ -64,6 +66,7 @@ impl Files {
                 }
             }
         }
+        // Do not warn about an item that another setting uses, as when both name one file.
         others.retain(|(_, item)| !used.contains(&item.der));
         Ok(others
             .iter()

@@ -68,6 +68,7 @@ impl Identity {
         unused.extend(unused_chain_warnings(&chain, &positions, &files.certificate, algorithms));
         let mut periods = chain.iter().map(|certificate| certificate.validity.clone());
         let Some(authority) = &files.authority else {
+            // Without a CA the node presents its certificate, but verifies none.
             let own = Arc::clone(&own);
             let validity = periods.next();
             let unused = bounded(unused);
@@ -78,7 +79,9 @@ impl Identity {
         };
         let (certificates, positions) = authority.certificates()?;
         let mut trust = trust(&certificates, authority, provider)?;
-        let end = check(&trust, KeyUsage::server_auth())
+        // A node both accepts and dials, so its certificate must be valid for both roles. The CRLs
+        // are not loaded yet, so a revocation does not fail this check.
+        let earliest_expiry = check(&trust, KeyUsage::server_auth())
             .and_then(|_| check(&trust, KeyUsage::client_auth()))
             .map_err(|error| {
                 files.certificate.unusable(explain_rejection(error, &own.cert, &certificates, name))
@@ -99,8 +102,9 @@ impl Identity {
                 unused.push(authority.warning(position, &text));
             }
         }
+        // Check again, now with the CRLs.
         let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
-        let validity = periods.find(|period| *period.end() == end);
+        let validity = periods.find(|period| *period.end() == earliest_expiry);
         let unused = bounded(unused);
         Ok(Self {
             own: Arc::clone(&own),
@@ -142,6 +146,7 @@ fn add_lists(
 ) -> Result<Vec<String>, StartError> {
     let (lists, positions) = file.revocation_lists()?;
     let problems: Vec<_> = lists.iter().map(|list| signers.problem(list)).collect();
+    // `revocation_lists` has failed if there are no CRLs, so index 0 exists.
     if let Some(first) = problems[0]
         && is_new
         && problems.iter().all(|problem| problem.is_some_and(CrlProblem::is_fatal))

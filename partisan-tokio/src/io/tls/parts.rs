@@ -60,6 +60,7 @@ pub(super) fn items(file: &[u8]) -> Result<Vec<Item>, Position> {
     let mut rest = file;
     let mut line = 1;
     while let [first, after_first @ ..] = rest {
+        // Consume one blank byte, DER value, PEM block or line of other text.
         let after = if is_blank(*first) {
             after_first
         } else if Signed::may_begin(rest) {
@@ -71,8 +72,10 @@ pub(super) fn items(file: &[u8]) -> Result<Vec<Item>, Position> {
             read_block(block, Position::Line(line), &mut items).ok_or(Position::Line(line))?
         } else {
             let end = rest.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(rest.len());
-            let continues = items.last().is_some_and(|last| last.kind == Kind::Unknown);
-            if !continues && !is_comment(&rest[..end]) {
+            // Report consecutive unrecognized lines as one item.
+            let continues_unknown_item =
+                items.last().is_some_and(|last| last.kind == Kind::Unknown);
+            if !continues_unknown_item && !is_comment(&rest[..end]) {
                 items.push(Item {
                     position: Position::Line(line),
                     kind: Kind::Unknown,
@@ -93,10 +96,12 @@ fn read_block<'a>(block: &'a [u8], position: Position, items: &mut Vec<Item>) ->
     let (mut body, rest) = until_dashes(rest)?;
     let rest = strip(rest, &[b"END ", &label[..], DASHES].concat())?;
     let mut add = |kind, der| items.push(Item { position, kind, der });
+    // PKCS #8 marks an encrypted key in its label, and legacy PEM in a `Proc-Type` header.
     if label.starts_with(b"ENCRYPTED") || contains(&body, b"4,ENCRYPTED") {
         add(Kind::EncryptedKey, Vec::new());
         return Some(rest);
     }
+    // Rebuild the block in canonical form, so that rustls can decode it.
     body.retain(|byte| !byte.is_ascii_whitespace());
     let pem = [b"-----BEGIN ", &label[..], b"-----\n", &body, b"\n-----END ", &label, DASHES];
     let decode = || <(SectionKind, Vec<u8>)>::from_pem_slice(&pem.concat()).ok();

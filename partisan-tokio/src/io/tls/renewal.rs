@@ -20,6 +20,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(100);
 pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
     let mut last_error = None;
     let mut reported = Vec::new();
+    // A node without certificate files has nothing to reload.
     while tls.files.lock().is_some() {
         let problems = tls.problems();
         for (_, text) in problems.iter().filter(|(problem, _)| !reported.contains(problem)) {
@@ -50,6 +51,7 @@ async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
         return Some(Ok(()));
     }
     sleep(SETTLE_TIME.min(tls.config.reload_interval)).await;
+    // A second read differs if the files are still being written.
     if read().await? != new {
         return None;
     }
@@ -69,6 +71,7 @@ impl Tls {
             Ok(())
         };
         adopt(new.clone()).inspect_err(|_| {
+            // Apply the first mix that works. The error is still returned, to be reported.
             let mut mixes = new.mixed_with(old).filter(|mix| mix != old && mix != new);
             _ = mixes.any(|mix| adopt(mix).is_ok());
         })

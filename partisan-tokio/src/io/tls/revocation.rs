@@ -28,9 +28,9 @@ pub(super) enum CrlProblem {
 impl Signers<'_> {
     /// Checks a CRL's signer and scope. Returns `None` if the whole CRL applies.
     pub(super) fn problem(&self, list: &RevocationList) -> Option<CrlProblem> {
-        let mut named = self.all().filter(|signer| signer.subject == list.issuer);
+        let mut candidates = self.all().filter(|signer| signer.subject == list.issuer);
         let is_its_root = |it: &Certificate<'_>| it.subject == list.issuer && it.is_root();
-        if named.any(|signer| list.signed().is_signed_by(signer.public_key, self.algorithms)) {
+        if candidates.any(|signer| list.signed().is_signed_by(signer.public_key, self.algorithms)) {
             list.is_indirect.then_some(CrlProblem::Indirect)
         } else if !list.signed().is_supported(self.algorithms) {
             Some(CrlProblem::Unsupported)
@@ -48,20 +48,23 @@ impl Signers<'_> {
         let issuers_of = |certificate: &&Certificate<'_>| -> Vec<usize> {
             (0..all.len()).filter(|at| all[*at].has_issued(certificate, self.algorithms)).collect()
         };
+        // Certificates are identified by their index in `all`.
         let issuers: Vec<_> = all.iter().map(issuers_of).collect();
         let is_listed = |at: usize| {
-            let by = |issuer: &usize| all[*issuer].public_key;
+            let key_of = |issuer: &usize| all[*issuer].public_key;
             let Certificate { issuer, serial, .. } = all[at];
-            let mut keys = issuers[at].iter().map(by);
+            let mut keys = issuers[at].iter().map(key_of);
             keys.any(|key| lists.iter().any(|it| it.revokes(issuer, serial, key, self.algorithms)))
         };
         let mut revoked: Vec<_> = (0..all.len()).map(is_listed).collect();
+        // Propagate until nothing changes: a certificate is revoked if all its issuers are.
         while let Some(orphan) = (0..all.len()).find(|at| {
             let issuers = &issuers[*at];
             !revoked[*at] && !issuers.is_empty() && issuers.iter().all(|issuer| revoked[*issuer])
         }) {
             revoked[orphan] = true;
         }
+        // Drop the results for the intermediates, which follow the authorities in `all`.
         revoked.truncate(self.authorities.len());
         revoked
     }

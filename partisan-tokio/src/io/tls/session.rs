@@ -119,6 +119,7 @@ impl Tls {
             binding: binding.map_err(io::Error::other)?,
             role,
             peer: greeting.map(|greeting| greeting.peer().clone()),
+            // A peer is assumed to support renewals if it has negotiated an ALPN protocol.
             supports_renewals: state.alpn_protocol().is_some(),
             identities: self.identities.subscribe(),
             own: Arc::clone(&identity.own),

@@ -90,6 +90,7 @@ fn expiry(validity: &RangeInclusive<u64>, now: u64) -> Option<(Problem, String)>
     }
     let halvings = (notice / left.max(MIN_NOTICE)).checked_ilog2().unwrap_or(0);
     let units = [(DAY, "days"), (60 * 60, "hours"), (60, "minutes")];
+    // Use the largest unit that gives a number of at least 2.
     let (unit, name) = units.into_iter().find(|(unit, _)| left >= 2 * unit).unwrap_or((1, "s"));
     let text = format!(
         "this node's certificate expires in {} {name}, and other nodes refuse it then; renew it",

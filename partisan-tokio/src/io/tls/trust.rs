@@ -86,11 +86,13 @@ impl Trust {
         }
         let used = path.intermediate_certificates().chain([&*certificate]);
         let ends = used.map(|used| Some(*Certificate::read(&used.der())?.validity.end()));
+        // `None` sorts first, so an unreadable certificate makes this fail.
         ends.min().flatten().ok_or(TlsError::BadCertificate)
     }
 
     /// Whether the path's trust anchor is revoked, or a certificate on it is in its issuer's CRL.
     fn revokes(&self, path: &VerifiedPath<'_>) -> bool {
+        // Pair each certificate with the key of its issuer, which is next on the path.
         let certificates = [&**path.end_entity()].into_iter();
         let keys = path.intermediate_certificates().map(|it| it.subject_public_key_info());
         let keys = keys.chain([spki_for_anchor(path.anchor())]);

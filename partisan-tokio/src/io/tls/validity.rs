@@ -72,6 +72,7 @@ impl Session {
         renewals: Option<watch::Receiver<Renewal>>,
         mut send: impl FnMut(RenewedCertificate),
     ) -> TlsError {
+        // Without a channel for renewals, use a closed one, which never reports a change.
         let mut renewals = renewals.unwrap_or_else(|| watch::channel(None).1);
         loop {
             let identity = Arc::clone(&self.identities.borrow_and_update());
@@ -82,6 +83,7 @@ impl Session {
             let renewal = renewals.borrow_and_update().clone();
             let expiry = match &identity.trust {
                 Some(trust) => self.check(trust, renewal.as_deref()),
+                // This node does not verify certificates, so the peer's never expires.
                 None => Ok(u64::MAX),
             };
             let expiry = match expiry {
@@ -104,6 +106,7 @@ impl Session {
         trust: &Trust,
         renewal: Option<&RenewedCertificate>,
     ) -> Result<u64, TlsError> {
+        // Verify the peer's role, which is the opposite of this node's.
         let usage = match self.role {
             Role::Connector => KeyUsage::server_auth(),
             Role::Acceptor => KeyUsage::client_auth(),
@@ -118,6 +121,7 @@ impl Session {
         };
         let expiry = check(&renewed);
         if expiry.is_err() {
+            // The renewal is not valid, so fall back to the previous certificate.
             return check(&self.chain).or(expiry);
         }
         self.chain = renewed;

@@ -98,9 +98,9 @@ impl<'a> Certificate<'a> {
     pub(super) fn read(der: &'a [u8]) -> Option<Self> {
         let (signed, _) = Signed::read(der)?;
         let mut fields = signed.fields()?;
-        fields.take(VERSION);
+        fields.take(VERSION); // Absent in version 1.
         let serial = fields.take(INTEGER)?;
-        fields.take(SEQUENCE)?;
+        fields.take(SEQUENCE)?; // Skips the signature algorithm.
         let issuer = fields.take(SEQUENCE)?;
         let mut times = Der(fields.take(SEQUENCE)?);
         let validity = times.time()?..=times.time()?;
@@ -133,14 +133,16 @@ impl<'a> Certificate<'a> {
     /// The name of the certificate's key type, if it is unsupported.
     pub(super) fn unsupported_key(&self) -> Option<&'static str> {
         let mut fields = Der(self.key_algorithm);
+        // Match the OIDs of the algorithm and, for an elliptic curve key, of its curve.
         Some(match (fields.take(IDENTIFIER)?, fields.take(IDENTIFIER)) {
+            // P-256, P-384 and Ed25519 are supported.
             (_, Some(b"\x2a\x86\x48\xce\x3d\x03\x01\x07" | b"\x2b\x81\x04\x00\x22"))
             | (b"\x2b\x65\x70", _) => return None,
             (_, Some(b"\x2b\x81\x04\x00\x23")) => "P-521",
             (_, Some(b"\x2b\x81\x04\x00\x0a")) => "secp256k1",
             (b"\x2b\x65\x71", _) => "Ed448",
             (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a", _) => "RSA that is restricted to PSS",
-            // The key is the modulus and about 15 more bytes.
+            // RSA. The key is the modulus and about 15 more bytes.
             (b"\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01", _) => match self.key.len() {
                 ..256 => "RSA of fewer than 2048 bits",
                 256..544 => return None,
@@ -170,10 +172,10 @@ impl RevocationList {
     pub(super) fn read(der: &[u8]) -> Option<Self> {
         let (signed, _) = Signed::read(der)?;
         let mut fields = signed.fields()?;
-        fields.take(INTEGER);
-        fields.take(SEQUENCE)?;
+        fields.take(INTEGER); // Skips the version, which is absent in version 1.
+        fields.take(SEQUENCE)?; // Skips the signature algorithm.
         let issuer = fields.take(SEQUENCE)?.to_vec();
-        fields.time()?;
+        fields.time()?; // Skips `thisUpdate`.
         let next_update = fields.time();
         let mut entries = Der(fields.take(SEQUENCE).unwrap_or(&[]));
         let mut serials = Vec::new();
@@ -222,6 +224,7 @@ impl<'a> Der<'a> {
     /// Takes the next value if it has this tag, and returns its content.
     fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (first, rest) = self.0.strip_prefix(&[tag])?.split_first()?;
+        // A length below 128 is one byte. Otherwise the low bits count the length bytes after it.
         let (length, rest) = match *first {
             short @ ..=0x7f => (usize::from(short), rest),
             long @ 0x81..=0x84 => {
@@ -244,12 +247,14 @@ impl<'a> Der<'a> {
 
     /// Takes the next value if it is a time, as Unix seconds. Times before 1970 become 0.
     fn time(&mut self) -> Option<u64> {
+        // The format is `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`.
         let text = self.take(UTC_TIME).or_else(|| self.take(GENERALIZED_TIME))?;
         let digits = text.strip_suffix(b"Z").filter(|text| text.iter().all(u8::is_ascii_digit))?;
         let (pairs, []) = digits.as_chunks() else { return None };
         let number = |[tens, ones]: &[u8; 2]| i64::from((tens - b'0') * 10 + (ones - b'0'));
         let (year, rest) = pairs.split_last_chunk::<5>()?;
         let year = match year {
+            // RFC 5280 maps two-digit years to the range from 1950 to 2049.
             [short] => number(short) + if number(short) < 50 { 2000 } else { 1900 },
             [century, short] => number(century) * 100 + number(short),
             _ => return None,
@@ -262,6 +267,7 @@ impl<'a> Der<'a> {
         // Count years from March, so that the leap day is the last day of the year.
         let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
         let leap_days = year / 4 - year / 100 + year / 400;
+        // `(153 * month + 2) / 5` counts the days before the month. 719,469 makes 1970-01-01 day 0.
         let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 719_469;
         Some(u64::try_from(((days * 24 + hour) * 60 + minute) * 60 + second).unwrap_or(0))
     }

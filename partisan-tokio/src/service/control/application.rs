@@ -33,6 +33,7 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
     let mut rows = Vec::new();
     let mut missing = Vec::new();
     for (id, reply) in replies {
+        // A node that has not replied is listed in `missing`, and contributes no rows.
         let kinds = reply.map_err(|error| missing.push(error)).unwrap_or_default().keyed;
         let kinds = kinds.into_iter().filter(|it| shard.is_none_or(|one| it.shards.contains(&one)));
         rows.extend(kinds.map(|keyed| ShardRow {
@@ -88,7 +89,7 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
     if kinds.iter().any(|keyed| keyed.details.is_none()) {
         return Err(format!("{name} runs 0.1.2, which cannot be drained; stop it instead"));
     }
-    let ask = async |kind: &str| {
+    let drain_kind = async |kind: &str| {
         let options = KeyedOptions::new(kind).map_err(|error| error.to_string())?;
         let is_done = match undo {
             true => node.undrain(of, &options, DRAIN_TIMEOUT).await.map(|()| true),
@@ -103,8 +104,9 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
             Err(error) => Err(format!("{name} does not answer: {error}")),
         }
     };
-    let asked: Vec<_> = kinds.iter().map(|keyed| ask(&keyed.kind)).collect();
-    join_all(asked).await.into_iter().collect::<Result<(), String>>()?;
+    let requests: Vec<_> = kinds.iter().map(|keyed| drain_kind(&keyed.kind)).collect();
+    join_all(requests).await.into_iter().collect::<Result<(), String>>()?;
+    // An overview lists at most `MAX_KINDS` kinds, so the node may have more.
     if kinds.len() == MAX_KINDS {
         return Err(format!("only {MAX_KINDS} kinds of {name} were asked; use `Node::drain`"));
     }

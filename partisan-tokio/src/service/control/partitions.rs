@@ -57,6 +57,7 @@ pub(super) async fn inject(
 ) -> Result<String, String> {
     let end = duration.map(|duration| Instant::now().checked_add(duration));
     let end = match end {
+        // The deadline overflows `Instant`.
         Some(None) => {
             return Err(
                 "the duration is too long; omit it for a partition without a time limit".into()
@@ -75,6 +76,7 @@ pub(super) async fn inject(
                 () = tokio::time::sleep_until(end.into()) => {}
                 () = node.stopped() => return,
             }
+            // The entry is gone if `resolve` or `heal_all` has already healed the partition.
             if heal_deadlines.lock().remove(&id).is_some() {
                 // The node may be stopping.
                 let _ = node.resolve_partition(id).await;

@@ -123,17 +123,19 @@ fn tags(node: &Node, set: &[String], remove: &[String]) -> Result<Vec<String>, S
     let mut tags = node.tags();
     for new in set {
         let new = Tag::new(new).map_err(|error| format!("`{new}` is not a valid tag: {error}"))?;
-        let same = key(new.as_str());
-        tags.retain(|tag| same.is_none() || key(tag.as_str()) != same);
+        let new_key = key(new.as_str());
+        tags.retain(|tag| new_key.is_none() || key(tag.as_str()) != new_key);
         tags.push(new);
     }
     for old in remove {
+        // `old` may be a whole tag, or only its key.
         let before = tags.len();
         tags.retain(|tag| tag.as_str() != old && key(tag.as_str()).as_ref() != Some(old));
         if tags.len() == before {
             return Err(format!("the node has no tag `{old}`; nothing has changed"));
         }
     }
+    // A request without changes only lists the tags.
     if !set.is_empty() || !remove.is_empty() {
         node.set_tags(tags).map_err(|error| error.to_string())?;
     }
@@ -171,14 +173,14 @@ async fn peers(node: &Node) -> Vec<PeerRow> {
         if id == node.id() {
             continue;
         }
-        let known = node.peer(id).await.ok().flatten();
-        let round_trip = known.as_ref().and_then(|info| info.round_trip);
-        let failure = known.as_ref().and_then(|info| info.last_failure);
+        let peer_info = node.peer(id).await.ok().flatten();
+        let round_trip = peer_info.as_ref().and_then(|info| info.round_trip);
+        let failure = peer_info.as_ref().and_then(|info| info.last_failure);
         rows.push(PeerRow {
             name: member.spec.name().to_string(),
             connected: node.is_connected(id),
             round_trip_us: round_trip.map(|span| span.as_micros() as u64),
-            failures: known.as_ref().map_or(0, |info| info.failures),
+            failures: peer_info.as_ref().map_or(0, |info| info.failures),
             last_failure: failure.map(|error| error.to_string()),
             encrypted: node.is_connected(id).then(|| node.is_encrypted(id)),
         });
@@ -218,10 +220,10 @@ async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String
         return Ok(format!("joining {address} in the background; `joins` shows the progress"));
     }
     let joined = node.sync_join(contact, Duration::from_millis(wait_ms)).await;
-    let through = joined.map_err(|error| error.to_string())?;
+    let contact_id = joined.map_err(|error| error.to_string())?;
     let members = node.members();
-    let name = members.iter().find(|member| member.spec.id() == through);
-    let name = name.map_or_else(|| through.to_string(), |m| m.spec.name().to_string());
+    let name = members.iter().find(|member| member.spec.id() == contact_id);
+    let name = name.map_or_else(|| contact_id.to_string(), |m| m.spec.name().to_string());
     Ok(format!("joined through {name}; {} members", members.len()))
 }
 
@@ -248,15 +250,17 @@ async fn send(
     let channel = channel.map_or(Ok(ChannelId::DEFAULT), |wanted| {
         let all: Vec<&str> = channels.iter().map(|(_, name, _)| name.as_str()).collect();
         let all = all.join(", ");
-        let none = || format!("channel `{wanted}` is not configured; the channels are {all}");
-        channels.id(wanted).ok_or_else(none)
+        let unknown_channel =
+            || format!("channel `{wanted}` is not configured; the channels are {all}");
+        channels.id(wanted).ok_or_else(unknown_channel)
     })?;
     let with_name = |error: String| replace_id_with_name(&error, &name);
+    // A monotonic channel may replace the message with a later one, so this only queues it.
     if channels.iter().any(|(id, _, options)| id == channel && options.monotonic) {
         let options = SendOptions::default().channel(channel);
         let sent = tokio::time::timeout(SEND_TIMEOUT, node.send(&name, text, &options)).await;
-        let late = || format!("the send to {name} timed out; see `connections` and try again");
-        sent.map_err(|_| late())?.map_err(|error| with_name(error.to_string()))?;
+        let timed_out = || format!("the send to {name} timed out; see `connections` and try again");
+        sent.map_err(|_| timed_out())?.map_err(|error| with_name(error.to_string()))?;
         return Ok(format!("queued for {name}; a later message on this channel may replace it"));
     }
     // Fail fast rather than wait for the timeout if the message has no route.
@@ -332,8 +336,8 @@ fn member(node: &Node, text: &str) -> Result<NodeName, String> {
     if let Some(name) = names().find(|name| name.as_str() == text) {
         return Ok(name.clone());
     }
-    let short = |name: &&NodeName| name.as_str().split('@').next() == Some(text);
-    let found: Vec<&NodeName> = names().filter(short).collect();
+    let has_short_name = |name: &&NodeName| name.as_str().split('@').next() == Some(text);
+    let found: Vec<&NodeName> = names().filter(has_short_name).collect();
     match found.as_slice() {
         [name] => Ok((*name).clone()),
         [] => Err(format!("no member is called `{text}`; see `members`")),

@@ -38,14 +38,14 @@ pub(super) async fn whereis(node: &Node, of: &NodeName, name: &str) -> Result<St
 }
 
 pub(super) async fn calls(node: &Node) -> Result<CallRow, String> {
-    let in_flight = node.calls_under_way().await.map_err(|error| error.to_string())?;
+    let (outgoing, incoming) = node.calls_under_way().await.map_err(|error| error.to_string())?;
     let counters = node.counters().protocol.calls;
     let by_kind = |count: fn(&CallCounters, ServerKind) -> u64| {
         ServerKind::ALL.iter().map(|kind| (kind.name().into(), count(&counters, *kind))).collect()
     };
     Ok(CallRow {
-        waiting: in_flight.0,
-        answering: in_flight.1,
+        waiting: outgoing,
+        answering: incoming,
         asked: counters.asked,
         served: counters.served,
         overloaded: counters.overloaded,

@@ -93,6 +93,7 @@ mod unix {
         }
         match connect(path) {
             Ok(()) => Err(ServiceError::ControlInUse { path: path.into() }),
+            // Nothing listens, so the socket is stale and can be replaced.
             Err(error)
                 if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) =>
             {
@@ -153,6 +154,7 @@ mod unix {
             if tokio::time::timeout(CLIENT_TIMEOUT, read).await?? == 0 {
                 return Ok(());
             }
+            // A line without a newline has exceeded the size limit, or the client has closed early.
             let is_complete = line.last() == Some(&b'\n');
             let mut stop = false;
             let reply = if is_complete {
@@ -181,6 +183,7 @@ mod unix {
                 host.stop.cancel();
             }
             if !is_complete {
+                // Close the connection, because the rest of the line would look like a request.
                 return Ok(());
             }
         }

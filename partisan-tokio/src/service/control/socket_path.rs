@@ -29,6 +29,7 @@ impl SocketPath {
         use std::os::fd::AsRawFd;
         let directory = File::open(directory)?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd())).join(name);
+        // Fail if even this path is too long, because of its file name.
         SocketAddr::from_pathname(&path)?;
         Ok(Self { path, _directory: Some(directory) })
     }

@@ -35,6 +35,7 @@ pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response
 }
 
 async fn serve(site: &Site, path: &str) -> Response<String> {
+    // The future is lazy, so only the routes that await it take a sample.
     let sample = Sample::take(&site.node);
     match path {
         "/" => page::page(),

@@ -169,6 +169,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             biased;
             () = site.node.stopped() => return,
             Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
+                // A task that was aborted by an eviction has already been removed.
                 if let Ok(id) = ended {
                     open.remove(&id);
                     pending.lock().remove(id);
@@ -194,6 +195,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             id
         });
         open.insert(id, task);
+        // The listener is at its limit, so evict the connection that `admit` has chosen.
         if let Some(overflow) = overflow {
             open.remove(&overflow.close).inspect(|task| task.abort());
             if overflow.is_news {

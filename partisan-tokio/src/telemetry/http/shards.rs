@@ -31,9 +31,10 @@ pub(super) struct Row {
 pub(super) async fn fetch(node: &Node) -> Vec<Row> {
     let mut routers: Vec<_> =
         node.overview().await.keyed.into_iter().flat_map(|keyed| keyed.routers).collect();
+    // `false` sorts first, so nodes with proposed shards are not cut off by the limit.
     routers.sort_by_key(|router| router.proposed == 0);
-    let mut seen = OrderedSet::new();
-    let nodes = routers.iter().map(|router| router.node).filter(|node| seen.insert(*node));
+    let mut unique = OrderedSet::new();
+    let nodes = routers.iter().map(|router| router.node).filter(|node| unique.insert(*node));
     let fetch = |id| async move { (id, node.overview_on(id, PEER_TIMEOUT).await) };
     let replies: Vec<_> = nodes.take(MAX_NODES).map(fetch).collect();
     let mut rows = Vec::new();

@@ -49,14 +49,15 @@ pub(crate) async fn receive_numbered(
     messages: u64,
 ) -> Result<u64, DemoError> {
     let expected = senders as u64 * KEYS * messages;
-    let mut next: OrderedMap<(NodeId, u64), u64> = OrderedMap::new();
+    // The next expected sequence number for each sender and ordering key.
+    let mut next_numbers: OrderedMap<(NodeId, u64), u64> = OrderedMap::new();
     for received in 0..expected {
         let message = tokio::time::timeout(STEP_TIMEOUT, inbox.recv()).await;
         let message = message
             .map_err(|_| DemoError(format!("{short_name} got {received} of {expected} messages")))?
             .ok_or_else(|| DemoError(format!("{short_name} has stopped")))?;
         let Numbered { key, number } = message.decode()?;
-        let wanted = next.entry((message.from, key)).or_default();
+        let wanted = next_numbers.entry((message.from, key)).or_default();
         if number != *wanted || message.channel != channel {
             return Err(DemoError(format!(
                 "{short_name} got message {number} of key {key}, not {wanted}"

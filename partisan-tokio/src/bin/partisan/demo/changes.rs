@@ -40,6 +40,7 @@ async fn wait_for_node_down(
 ) -> Result<Detection, DemoError> {
     let watch = async {
         let mut down = None;
+        // A node that is not leaving stays a member, so there is no `MemberLeft` to wait for.
         let mut left = !leaves;
         while down.is_none() || !left {
             match events.next().await {
@@ -57,8 +58,8 @@ async fn wait_for_node_down(
         }
         down
     };
-    let seen = tokio::time::timeout(STEP_TIMEOUT, watch).await.ok().flatten();
-    let (after, reason) = seen.ok_or_else(|| DemoError(format!("{by} did not notice")))?;
+    let detected = tokio::time::timeout(STEP_TIMEOUT, watch).await.ok().flatten();
+    let (after, reason) = detected.ok_or_else(|| DemoError(format!("{by} did not notice")))?;
     Ok(Detection { by, after, reason })
 }
 
@@ -69,9 +70,9 @@ fn spawn_watchers(
     start: Instant,
 ) -> JoinSet<Result<Detection, DemoError>> {
     let id = cluster.participant(gone).node.id();
-    let mut all = JoinSet::new();
+    let mut watchers = JoinSet::new();
     for participant in cluster.others(gone) {
-        all.spawn(wait_for_node_down(
+        watchers.spawn(wait_for_node_down(
             participant.short_name,
             participant.node.events(),
             id,
@@ -79,7 +80,7 @@ fn spawn_watchers(
             start,
         ));
     }
-    all
+    watchers
 }
 
 /// Kills a node: all its sockets are closed at once.
@@ -105,8 +106,8 @@ pub(crate) async fn kill(
     cluster.participant(victim).node.abort().await;
     cluster.participant_mut(victim).is_running = false;
     let mut count = 0;
-    while let Some(seen) = watching.join_next().await {
-        let Detection { by, after, reason } = seen??;
+    while let Some(detection) = watching.join_next().await {
+        let Detection { by, after, reason } = detection??;
         report.print_timed(&format!(
             "{NAME}{by}{NAME:#} noticed after {}: {reason}",
             format_duration(after)
@@ -114,6 +115,7 @@ pub(crate) async fn kill(
         count += 1;
     }
     let id = cluster.participant(victim).node.id();
+    // A crashed node must be disconnected, but still a member.
     for participant in cluster.running() {
         let view = participant.node.view();
         if view.is_connected(id) || !view.is_member(id) {
@@ -153,9 +155,9 @@ pub(crate) async fn restart(
         let _old = TcpListener::bind(&before.address);
         Node::start(cluster.participant(victim).settings.clone()).await?
     };
-    let new = address(&node);
+    let new_address = address(&node);
     report.print_timed(&format!(
-        "{NAME}{short_name}{NAME:#} listens at {new} now, no longer at {}",
+        "{NAME}{short_name}{NAME:#} listens at {new_address} now, no longer at {}",
         before.address
     ));
     let participant = cluster.participant_mut(victim);
@@ -168,7 +170,7 @@ pub(crate) async fn restart(
         format_duration(start.elapsed())
     ));
     let id = cluster.participant(victim).node.id();
-    let entry = (incarnation, new.clone());
+    let entry = (incarnation, new_address.clone());
     for other in cluster.others(victim) {
         // The session may begin a moment before the member's entry is updated.
         let waited =
@@ -178,9 +180,10 @@ pub(crate) async fn restart(
             DemoError(format!("{} has another entry for {short_name}", other.short_name))
         })?;
     }
-    if new == before.address || incarnation <= before.incarnation {
+    if new_address == before.address || incarnation <= before.incarnation {
         return Err(DemoError(format!(
-            "{short_name} has no new address or incarnation: {new}, incarnation {incarnation}"
+            "{short_name} has no new address or incarnation: {new_address}, \
+             incarnation {incarnation}"
         )));
     }
     report.print_plain(&format!("incarnation {} -> {incarnation}", before.incarnation));
@@ -222,8 +225,8 @@ pub(crate) async fn leave(
     let mut watching = spawn_watchers(cluster, leaver, leaves, start);
     node.leave().await?;
     let mut count = 0;
-    while let Some(seen) = watching.join_next().await {
-        let Detection { by, after, reason } = seen??;
+    while let Some(detection) = watching.join_next().await {
+        let Detection { by, after, reason } = detection??;
         report.print_timed(&format!(
             "{NAME}{by}{NAME:#} noticed after {}: {reason}",
             format_duration(after)

@@ -166,9 +166,9 @@ impl DemoCluster {
 /// How many other members the file contains; 0 if it does not exist.
 fn stored_others(file: &Path) -> usize {
     let stored = fs::read(file).ok().and_then(|bytes| Snapshot::decode(&bytes).ok());
-    let own = stored.as_ref().map(|snapshot| snapshot.name.id());
+    let local_id = stored.as_ref().map(|snapshot| snapshot.name.id());
     let entries = stored.iter().flat_map(|snapshot| &snapshot.entries);
-    entries.filter(|entry| Some(entry.node) != own && entry.presence.is_some()).count()
+    entries.filter(|entry| Some(entry.node) != local_id && entry.presence.is_some()).count()
 }
 
 fn is_full_mesh(view: &View, expected: &[NodeId]) -> bool {

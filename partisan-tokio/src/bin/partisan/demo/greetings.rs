@@ -29,12 +29,15 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
                 DemoError(format!("{} received nothing from {}", to.short_name, from.short_name))
             })?
             .ok_or_else(|| DemoError(format!("{} has stopped", to.short_name)))?;
-        let heard: String = message.decode()?;
-        if heard != text || message.from != from.node.id() {
-            return Err(DemoError(format!("{} received something else: {heard}", to.short_name)));
+        let received: String = message.decode()?;
+        if received != text || message.from != from.node.id() {
+            return Err(DemoError(format!(
+                "{} received something else: {received}",
+                to.short_name
+            )));
         }
         report.print_timed(&format!(
-            "{NAME}{}{NAME:#} -> {NAME}{}{NAME:#}  \"{heard}\"  {}",
+            "{NAME}{}{NAME:#} -> {NAME}{}{NAME:#}  \"{received}\"  {}",
             from.short_name,
             to.short_name,
             format_duration(start.elapsed())

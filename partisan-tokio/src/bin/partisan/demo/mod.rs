@@ -36,6 +36,7 @@ pub(crate) async fn run(arguments: DemoArguments) -> Result<(), Failure> {
         _ = tokio::signal::ctrl_c() => Err(DemoError("interrupted".into())),
     };
     report.summary(result.as_ref().err().map(|failure| failure.0.as_str()));
+    // The message is empty, because the summary has already printed the failure.
     result.map_err(|_| Failure::failed(""))
 }
 

@@ -50,9 +50,9 @@ impl Console {
         let editor = (terminal && !log.is_json()).then(|| prompt(name, &sender)).flatten();
         let has_editor = editor.is_some();
         // Write errors are ignored, because the node must keep running if its output is closed.
-        let plain =
+        let print_to_stdout =
             || -> Print { Box::new(|text| drop(std::io::stdout().write_all(text.as_bytes()))) };
-        let print = editor.unwrap_or_else(plain);
+        let print = editor.unwrap_or_else(print_to_stdout);
         let output = Output::new(print);
         log.print_to(output.clone());
         let console = Self {
@@ -133,6 +133,7 @@ fn prompt(name: &NodeName, lines: &mpsc::Sender<Line>) -> Option<Print> {
                     let _ = editor.add_history_entry(text.as_str());
                     Line::Text(text)
                 }
+                // A signal such as a window resize has interrupted the read.
                 Err(ReadlineError::Signal(_)) => continue,
                 // Reading from a closed terminal fails with an I/O error.
                 Err(_) => Line::Quit,
@@ -151,6 +152,7 @@ fn read_pipe(lines: &mpsc::Sender<Line>, console: &Console) -> Option<()> {
     let mut input = std::io::stdin().lock();
     loop {
         let mut line = Vec::new();
+        // Read one byte past the limit, to detect a line that is too long.
         let read = input.by_ref().take(MAX_LINE as u64 + 1).read_until(b'\n', &mut line).ok()?;
         if read == 0 {
             return None;

@@ -13,6 +13,7 @@ pub(crate) async fn print_events(node: Node, mut events: EventStream, console: C
         if let Some(event) = describe(&node, &event) {
             console.print_event(&format!("{} {}", event.mark, event.text));
         }
+        // Warn at most once, because every further remote peer would cause the same warning.
         if let NodeEvent::Notification(Notification::NodeUp { spec, .. }) = &event
             && !warned
             && let Some(text) = loopback_warning(&node.spec(), spec)

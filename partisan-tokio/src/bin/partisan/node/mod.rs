@@ -77,6 +77,7 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
         _ = service.run_with(work) => {}
         () = events::print_notices(&mut notices, &console) => {}
     }
+    // Print the notices that were still queued when the service stopped.
     while let Ok(text) = notices.try_recv() {
         console.print_timed(&text);
     }
@@ -115,9 +116,9 @@ async fn run_commands(host: &Host, console: &Console, mut lines: mpsc::Receiver<
             Ok(Entered::Quit) => return,
             Ok(Entered::Nothing) => {}
             Ok(Entered::Help(text)) => console.print(text.trim_end()),
-            Ok(Entered::CtlCommand(ask)) => {
-                run_command(host, console, &ask).await;
-                if matches!(ask, CtlCommand::Retire) {
+            Ok(Entered::CtlCommand(command)) => {
+                run_command(host, console, &command).await;
+                if matches!(command, CtlCommand::Retire) {
                     return;
                 }
             }
@@ -128,9 +129,9 @@ async fn run_commands(host: &Host, console: &Console, mut lines: mpsc::Receiver<
     std::future::pending().await
 }
 
-async fn run_command(host: &Host, console: &Console, ask: &CtlCommand) {
-    let mut reply = perform(host, ask.request()).await;
-    ask.filter(&mut reply);
+async fn run_command(host: &Host, console: &Console, command: &CtlCommand) {
+    let mut reply = perform(host, command.request()).await;
+    command.filter(&mut reply);
     match reply {
         Reply::Done(text) if text.is_empty() => {}
         Reply::Error(text) => console.error(&text),

@@ -30,6 +30,7 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
         ("quit" | "exit" | "shutdown", "") => return Ok(Entered::Quit),
         ("quit" | "exit", _) => return Err(format!("`{command}` takes nothing after it")),
         ("monitor", _) => return Err("the node prints its events here already".into()),
+        // clap adds its `help` subcommand only while parsing, so `find_subcommand` misses it.
         _ if command != "help" && Line::command().find_subcommand(command).is_none() => {
             return Err(format!("`{command}` is not a command; `help` lists them"));
         }
@@ -41,6 +42,7 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
             Ok(Entered::Help(error.to_string()))
         }
         Err(error) => {
+            // Keep only the first paragraph of clap's error, on one line, and drop its usage text.
             let text = error.to_string();
             let cause = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
             let cause: Vec<&str> = cause.split_whitespace().collect();
@@ -54,8 +56,10 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
 fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
     let mut words = vec![command];
     let mut text = rest;
-    let before_text = match command {
+    // How many words precede the free-form text. `usize::MAX` means that there is no such text.
+    let words_before_text = match command {
         "broadcast" => 0,
+        // The words are `NODE --channel NAME`, or only `NODE`.
         "send" if split_first_word(split_first_word(rest).1).0 == "--channel" => 3,
         "send" => 1,
         "join" if !rest.contains("--wait") => {
@@ -68,7 +72,7 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
         }
         _ => usize::MAX,
     };
-    for _ in 0..before_text {
+    for _ in 0..words_before_text {
         let (word, remainder) = split_first_word(text);
         if word.is_empty() {
             break;
@@ -77,6 +81,7 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
         text = remainder;
     }
     if !text.is_empty() {
+        // `--` keeps clap from reading a text that begins with a dash as a flag.
         words.extend(["--", text]);
     }
     words
@@ -95,6 +100,7 @@ fn help() -> String {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         let sentence = about.split(". ").next().unwrap_or_default();
         match command.get_name() {
+            // The prompt has no `monitor`, and lists `shutdown` as `quit`.
             "monitor" => {}
             "shutdown" => help += &format!("{:<12} {sentence}\n", "quit"),
             name => help += &format!("{name:<12} {sentence}\n"),
