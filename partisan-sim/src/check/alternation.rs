@@ -74,6 +74,7 @@ impl Up {
                 Err(format!("{channel:?} to {peer} is down, but was not up"))
             }
             Notification::ChannelUp { channel, .. } | Notification::ChannelDown { channel, .. } => {
+                // The arms above have ruled out a repeated state, so toggling the bit is correct.
                 self.channels ^= 1 << channel.0;
                 Ok(())
             }
@@ -103,6 +104,7 @@ impl Checker for Alternation {
                 report(text);
             }
         }
+        // Channels without a node are checked only after the whole step has been applied.
         for notification in notifications() {
             let peer = match notification {
                 Notification::NodeDown { instance, .. } => instance.node,

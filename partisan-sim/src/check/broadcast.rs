@@ -52,7 +52,7 @@ pub struct Ledger(Rc<RefCell<LedgerState>>);
 #[derive(Debug, Default)]
 struct LedgerState {
     /// The newest delivery for each message and node.
-    held: OrderedMap<MessageId, OrderedMap<usize, Received>>,
+    received: OrderedMap<MessageId, OrderedMap<usize, Received>>,
     /// The latest merge request, for each node and message.
     merges: OrderedMap<(usize, MessageId), Merge>,
     /// The message of each pending merge request, by node and query.
@@ -127,7 +127,7 @@ impl LedgerState {
         let instance = host.node().map_or(message.id.origin, Node::instance);
         self.handlers.entry(message.id).or_insert(message.handler);
         let Some(question) = question else {
-            let nodes = self.held.entry(message.id).or_default();
+            let nodes = self.received.entry(message.id).or_default();
             let before = nodes.insert(step.node, Received { start, instance, at: step.now });
             return before.is_none_or(|before| before.start != start).then_some(());
         };
@@ -148,6 +148,7 @@ impl LedgerState {
         if let Some(merge) = self.merges.get_mut(&(step.node, id))
             && merge.question == question
         {
+            // A failed merge may be retried at once, and any other must never be repeated.
             let retry_from = merge.retry_from.filter(|_| merged == Merged::Failed);
             merge.retry_from = retry_from.map(|timeout| timeout.min(step.now));
         }
@@ -166,6 +167,7 @@ impl LedgerState {
         if stored != message.stored || (is_for_store && !stored) {
             return Some(format!("{id} was delivered to the wrong handler, {}", message.handler));
         }
+        // Only the payloads of the simulator's own store have a known format.
         if stored && !is_for_store {
             return None;
         }
@@ -209,9 +211,11 @@ fn link_error(node: &Node) -> Option<String> {
         return Some(format!("has a link to {non_neighbor}, which is not a neighbor"));
     }
     let config = node.config();
-    let complete = !config.manager.is_full_mesh() || neighbors.len() <= config.broadcast.max_links;
+    // In a full mesh with more than `max_links` neighbors, not every neighbor needs a link.
+    let needs_all_links =
+        !config.manager.is_full_mesh() || neighbors.len() <= config.broadcast.max_links;
     let missing = neighbors.iter().find(|node| !distinct.contains(node));
-    missing.filter(|_| complete).map(|node| format!("has no link to its neighbor {node}"))
+    missing.filter(|_| needs_all_links).map(|node| format!("has no link to its neighbor {node}"))
 }
 
 /// The connected components of the overlay, each with its live nodes.
@@ -240,8 +244,8 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
         Some(Violation::new(kind, world.now(), Some(node), text))
     };
     for component in components(world) {
-        for (id, held) in &state.held {
-            let holder = component.iter().find(|node| is_held(world, **node, held.get(node)));
+        for (id, received) in &state.received {
+            let holder = component.iter().find(|node| is_held(world, **node, received.get(node)));
             let Some(holder) = holder else { continue };
             let handler = state.handlers.get(id).copied();
             let lacks = |node: &&usize| {
@@ -249,8 +253,11 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
                 let handles = handler.is_some_and(|handler| handles(world, **node, handler));
                 // A node that lost its state and whose clock went back may reuse an earlier
                 // incarnation. It then treats the messages of that incarnation as its own.
-                let own = world.hosts()[**node].node().is_some_and(|it| it.instance() == id.origin);
-                handles && !own && held.get(*node).is_none_or(|held| held.start != start)
+                let is_origin =
+                    world.hosts()[**node].node().is_some_and(|it| it.instance() == id.origin);
+                handles
+                    && !is_origin
+                    && received.get(*node).is_none_or(|received| received.start != start)
             };
             if let Some(node) = component.iter().find(lacks) {
                 return violation(*node, format!("lacks {id}, which node {holder} has"));
@@ -259,11 +266,11 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
         let first = component.first().copied().unwrap_or_default();
         let other = component.iter().find(|node| world.store(**node) != world.store(first));
         if let Some(node) = other.filter(|_| has_store(world, first)) {
-            let mine = world.store(*node);
-            let theirs = world.store(first);
+            let node_store = world.store(*node);
+            let first_store = world.store(first);
             return violation(
                 *node,
-                format!("stores {mine:?}, but node {first} stores {theirs:?}"),
+                format!("stores {node_store:?}, but node {first} stores {first_store:?}"),
             );
         }
     }
@@ -281,15 +288,15 @@ fn handles(world: &World, number: usize, handler: HandlerId) -> bool {
 }
 
 /// Whether a node will keep a message in its cache long enough to disseminate it.
-fn is_held(world: &World, number: usize, held: Option<&Received>) -> bool {
+fn is_held(world: &World, number: usize, received: Option<&Received>) -> bool {
     let host = &world.hosts()[number];
-    let Some((node, held)) = host.node().zip(held) else {
+    let Some((node, received)) = host.node().zip(received) else {
         return false;
     };
-    let age = world.now().since(held.at);
+    let age = world.now().since(received.at);
     let max_age = node.config().broadcast.cache.age;
-    held.start == host.starts()
-        && held.instance == node.instance()
+    received.start == host.starts()
+        && received.instance == node.instance()
         && age + MAX_DISSEMINATION_TIME < max_age
 }
 
@@ -338,8 +345,8 @@ fn leaked_state(world: &World, node: &Node) -> Option<String> {
         return Some(format!("{timer:?} is still set, for {at}"));
     }
     let roots = world.hosts().iter().map(|host| host.name().id());
-    let own = roots.into_iter().find(|root| node.broadcast_tree(*root).own);
-    own.map(|root| format!("still has a tree for {root}"))
+    let stale_root = roots.into_iter().find(|root| node.broadcast_tree(*root).own);
+    stale_root.map(|root| format!("still has a tree for {root}"))
 }
 
 /// Whether nodes replace neighbors by cheaper ones from time to time (X-BOT). The new neighbor
@@ -376,6 +383,7 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
     if let Some((a, b)) = links.iter().find(|(a, b)| !links.contains(&(*b, *a))) {
         return violation(*a, format!("is eager to node {b} for {root}, but not vice versa"));
     }
+    // A spanning tree of n nodes has n - 1 edges, and `links` holds each in both directions.
     if links.len() != 2 * (component.len() - 1) {
         let text =
             format!("{} nodes have {} eager links: {links:?}", component.len(), links.len() / 2);

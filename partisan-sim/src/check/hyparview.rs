@@ -67,9 +67,10 @@ fn view_error(node: &Node, config: &HyParViewConfig) -> Option<String> {
     if let Some(both) = views.active.iter().find(|node| views.passive.contains(node)) {
         return Some(format!("has {both} in both views"));
     }
-    let sizes = (views.active.len(), views.passive.len());
-    if sizes.0 > config.active_size || sizes.1 > config.passive_size {
-        return Some(format!("has views of {sizes:?}"));
+    let active_size = views.active.len();
+    let passive_size = views.passive.len();
+    if active_size > config.active_size || passive_size > config.passive_size {
+        return Some(format!("has views of ({active_size}, {passive_size})"));
     }
     let neighbors: Vec<NodeId> = node.neighbors().iter().map(|neighbor| neighbor.node).collect();
     if neighbors != views.active {
@@ -133,6 +134,7 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let mut found = parts(world);
     found.sort();
     if found != expected {
+        // List the components only if there are few of them.
         let text = match found.len() + expected.len() > 20 {
             true => format!("the overlay has {} connected components", found.len()),
             false => format!("the connected components are {found:?} instead of {expected:?}"),
@@ -222,6 +224,7 @@ fn invalid_neighbor(world: &World, node: &Node, active: &[usize]) -> Option<Stri
 /// not full. With X-BOT it also covers probing candidates and swapping neighbors.
 #[must_use]
 pub fn frames_at_rest(world: &World, seconds: u64) -> u64 {
+    // Allow 12 frames for each node's shuffle, once every 10 s.
     let walks = world.live().count() as u64 * (seconds / 10 + 1) * 12;
     let underfull = world.live().filter(|node| {
         let host = &world.hosts()[*node];

@@ -26,6 +26,7 @@ impl Checker for Keys {
             peers.any(|peer| peer.connections().any(|open| open == connection))
         };
         for action in step.actions {
+            // A key may move to another connection only if its previous one is no longer a lane.
             if let Action::Send { connection, frame: Frame::App { payload, .. } } = action
                 && let Some(stamp @ Stamp { to, channel, key: Some(key), .. }) =
                     Stamp::read(payload)

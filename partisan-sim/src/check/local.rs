@@ -42,7 +42,7 @@ impl Checker for Local {
 fn timer_of_closed(node: &Node, actions: &[Action]) -> Option<Timer> {
     actions.iter().find_map(|action| {
         let Action::Close { connection, .. } = *action else { return None };
-        let own = [Timer::KeepAlive(connection), Timer::EndHandshake(connection)];
-        node.timers().map(|(_, timer)| timer).find(|timer| own.contains(timer))
+        let connection_timers = [Timer::KeepAlive(connection), Timer::EndHandshake(connection)];
+        node.timers().map(|(_, timer)| timer).find(|timer| connection_timers.contains(timer))
     })
 }

@@ -24,9 +24,10 @@ pub fn members(world: &World, groups: &Groups) -> Option<Violation> {
         for node in group {
             let members = world.members(*node);
             if members != expected {
-                let more: Vec<_> = members.difference(&expected).collect();
-                let less: Vec<_> = expected.difference(&members).collect();
-                let text = format!("has the unexpected members {more:?} and lacks {less:?}");
+                let unexpected: Vec<_> = members.difference(&expected).collect();
+                let missing: Vec<_> = expected.difference(&members).collect();
+                let text =
+                    format!("has the unexpected members {unexpected:?} and lacks {missing:?}");
                 return Some(violation(world, ViolationKind::Membership, *node, text));
             }
         }
@@ -55,22 +56,27 @@ pub fn connections(world: &World, groups: &Groups) -> Option<Violation> {
 
 /// Checks that two nodes have the same session, with every lane open.
 pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), String> {
-    let here = live(world, node)?;
-    let there = live(world, peer)?;
-    let mine = here.routes().peer(there.instance().node);
-    let mine = mine.ok_or_else(|| format!("has no session with node {peer}"))?;
-    let theirs = there.routes().peer(here.instance().node);
-    let theirs = theirs.ok_or_else(|| format!("node {peer} has no session with it"))?;
-    if mine.epoch != theirs.epoch || mine.instance != there.instance() {
-        return Err(format!("its session with node {peer} is {mine:?}; there it is {theirs:?}"));
+    let local_node = live(world, node)?;
+    let remote_node = live(world, peer)?;
+    let local_session = local_node.routes().peer(remote_node.instance().node);
+    let local_session = local_session.ok_or_else(|| format!("has no session with node {peer}"))?;
+    let remote_session = remote_node.routes().peer(local_node.instance().node);
+    let remote_session =
+        remote_session.ok_or_else(|| format!("node {peer} has no session with it"))?;
+    if local_session.epoch != remote_session.epoch
+        || local_session.instance != remote_node.instance()
+    {
+        return Err(format!(
+            "its session with node {peer} is {local_session:?}; there it is {remote_session:?}"
+        ));
     }
-    if !mine.is_full() {
-        return Err(format!("lanes to node {peer} are missing: {:?}", mine.channels));
+    if !local_session.is_full() {
+        return Err(format!("lanes to node {peer} are missing: {:?}", local_session.channels));
     }
-    let theirs: BTreeSet<_> = theirs.connections().collect();
+    let remote_session: BTreeSet<_> = remote_session.connections().collect();
     for link in world.network().links(node).filter(|link| link.peer == peer) {
-        let alike = link.peer_id.is_some_and(|id| theirs.contains(&id));
-        if !alike {
+        let is_in_session = link.peer_id.is_some_and(|id| remote_session.contains(&id));
+        if !is_in_session {
             return Err(format!("{link:?} is not part of node {peer}'s session"));
         }
         if link.severed {
@@ -82,8 +88,8 @@ pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), Str
 
 /// Describes a connection that no session uses, or a route whose connection does not exist.
 pub(super) fn unused_connection(world: &World, node: usize) -> Option<String> {
-    let here = live(world, node).ok()?;
-    let sessions = here.routes().peers().chain(here.routes().on_demand());
+    let local_node = live(world, node).ok()?;
+    let sessions = local_node.routes().peers().chain(local_node.routes().on_demand());
     let used: BTreeSet<ConnectionId> = sessions.flat_map(|routes| routes.connections()).collect();
     let known: BTreeSet<ConnectionId> = world.network().links(node).map(|link| link.id).collect();
     // Pending dials are allowed, because a node periodically retries addresses that may be dead:
@@ -149,8 +155,8 @@ pub fn frames_at_rest(world: &World, seconds: u64) -> u64 {
     // both ends, which leaves a margin of 2x. Each node also pings the few peers that it monitors
     // closely every 3 s. Each gossip round (10 s) sends a digest to a few peers, and gets as many
     // replies.
-    let close = nodes * nodes.saturating_sub(1).min(8);
-    let pings = links as u64 * (seconds / 10 + 1) + close * (seconds / 3 + 1);
+    let monitored_peers = nodes * nodes.saturating_sub(1).min(8);
+    let pings = links as u64 * (seconds / 10 + 1) + monitored_peers * (seconds / 3 + 1);
     let gossip = nodes * (seconds / 10 + 1) * 8;
     let application = world.on_trial().map_or(0, |it| it.frames_at_rest(nodes, seconds));
     pings + gossip + broadcast::frames_at_rest(world, seconds) + application

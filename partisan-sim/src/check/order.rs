@@ -18,7 +18,7 @@ pub struct Order {
     /// The highest sequence number delivered so far, by stream and receiver.
     last: OrderedMap<(Stream, usize), u64>,
     /// The sequence numbers of all delivered messages.
-    seen: OrderedSet<u64>,
+    delivered: OrderedSet<u64>,
 }
 
 /// The sender, its start count, the channel and the ordering key.
@@ -37,7 +37,7 @@ impl Checker for Order {
             let mut report = |kind, text| {
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             };
-            if !self.seen.insert(stamp.number) {
+            if !self.delivered.insert(stamp.number) {
                 report(ViolationKind::Duplicate, format!("{stamp:?} arrived twice"));
                 continue;
             }
@@ -47,6 +47,7 @@ impl Checker for Order {
                 let text = format!("{stamp:?} arrived on {:?}", delivery.channel);
                 report(ViolationKind::Misdelivered, text);
             }
+            // Without an ordering key, FIFO order is guaranteed only on a single-lane channel.
             if stamp.key.is_none() && lanes != Some(1) {
                 continue;
             }

@@ -82,6 +82,7 @@ impl Stamp {
     /// Decodes a stamp; `None` if the bytes are not a valid stamp.
     #[must_use]
     pub fn read(mut bytes: &[u8]) -> Option<Self> {
+        // The checksum fills the last 8 bytes, and covers all bytes before them.
         let sum = checksum(bytes.get(..STAMP_LEN - 8)?);
         if bytes.len() != STAMP_LEN || bytes.get_u32() != MAGIC {
             return None;

@@ -42,6 +42,7 @@ impl Checker for Relays {
             let problem = match action {
                 Action::Deliver(delivery) => self.on_delivery(step.node, world, delivery),
                 Action::Send { connection, frame: Frame::Relayed { header, payload } } => {
+                    // A hop count of 1 marks the origin's own transmission.
                     if let (1, Some(stamp)) = (header.hops, Stamp::read(payload)) {
                         self.numbers.insert(header.id, stamp.number);
                     }
@@ -73,11 +74,11 @@ impl Relays {
                 .then(|| (ViolationKind::Misdelivered, text()));
         };
         let sender = world.hosts().get(stamp.from as usize).map(|host| host.name().id());
-        let right = stamp.to as usize == node
+        let is_correct = stamp.to as usize == node
             && sender == Some(delivery.from)
             && stamp.channel == delivery.channel
             && (stamp.relay || !delivery.relayed);
-        if !right {
+        if !is_correct {
             let text = format!("{stamp:?} is delivered as {delivery:?}");
             return Some((ViolationKind::Misdelivered, text));
         }
@@ -111,16 +112,19 @@ impl Relays {
             self.sources.entry((peer, header.id)).or_default().insert(node);
         }
         let sources = self.sources.get(&(node, header.id));
-        let only = sources.filter(|sources| sources.len() == 1).and_then(OrderedSet::first);
+        // A node must not return a message to its only source, nor flood it to its origin.
+        let only_source = sources.filter(|sources| sources.len() == 1).and_then(OrderedSet::first);
         let origin = world.number(header.id.origin);
-        if only.is_some() && only == peer.as_ref() || header.flooded && peer == origin {
+        if only_source.is_some() && only_source == peer.as_ref() || header.flooded && peer == origin
+        {
             let text = format!("sends {:?} back to {peer:?}", header.id);
             return Some((ViolationKind::Loop, text));
         }
         let max_hops = host.env.config.relay.ttl;
         let is_to_target = peer.is_some() && peer == world.number(header.target);
-        let last = is_to_target && header.ttl == 0 && header.hops == max_hops + 1;
-        if header.ttl + header.hops != max_hops && !last {
+        // Once the TTL is used up, one extra hop is allowed if it leads to the target.
+        let is_extra_hop = is_to_target && header.ttl == 0 && header.hops == max_hops + 1;
+        if header.ttl + header.hops != max_hops && !is_extra_hop {
             let text = format!("{header:?} does not add up to {max_hops} hops");
             return Some((ViolationKind::Loop, text));
         }
@@ -168,12 +172,12 @@ fn reply_mismatch(step: &Step<'_>, world: &World) -> Option<String> {
     let Happened::Command(command_ticket) = step.happened else {
         return None;
     };
-    let own = world.hosts().get(step.node).and_then(NodeHost::node)?.instance().node;
+    let local_node = world.hosts().get(step.node).and_then(NodeHost::node)?.instance().node;
     // Reliable messages are sent when they are due, independently of this command.
     let is_plain_message = |header: &RelayHeader| header.cargo == RelayedFrame::Message;
     let numbers = step.actions.iter().filter_map(|action| match action {
         Action::Send { frame: Frame::Relayed { header, .. }, .. }
-            if header.id.origin == own && is_plain_message(header) =>
+            if header.id.origin == local_node && is_plain_message(header) =>
         {
             Some(header.id.sequence)
         }

@@ -68,10 +68,14 @@ impl Checker for NoResurrection {
                 _ => {}
             }
         }
+        // An observer whose own incarnation has changed has rejoined, so it starts afresh.
         let node = world.hosts().get(observer).and_then(NodeHost::node);
-        let own = node.map(Node::instance).map(|instance| instance.incarnation);
-        if let Some(own) = own
-            && self.observers.insert(observer, own).is_some_and(|before| before != own)
+        let observer_incarnation = node.map(Node::instance).map(|instance| instance.incarnation);
+        if let Some(observer_incarnation) = observer_incarnation
+            && self
+                .observers
+                .insert(observer, observer_incarnation)
+                .is_some_and(|before| before != observer_incarnation)
         {
             self.reset_observer(observer);
         }

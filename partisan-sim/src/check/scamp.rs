@@ -28,15 +28,15 @@ pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
             }
         }
     }
-    let mut left: BTreeSet<usize> = world.live().collect();
+    let mut unvisited: BTreeSet<usize> = world.live().collect();
     let mut parts = Vec::new();
-    while let Some(first) = left.pop_first() {
+    while let Some(first) = unvisited.pop_first() {
         let mut component = BTreeSet::from([first]);
         let mut frontier = vec![first];
         while let Some(node) = frontier.pop() {
             for peer in links.get(&node).into_iter().flatten() {
                 if component.insert(*peer) {
-                    left.remove(peer);
+                    unvisited.remove(peer);
                     frontier.push(*peer);
                 }
             }
@@ -76,10 +76,10 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
             let text = format!("has the dead node {dead} in its view");
             return violation(ViolationKind::Membership, Some(node), text);
         }
-        let holding = world.live().filter(|other| views(world, *other).0.contains(&node));
-        let holding: BTreeSet<usize> = holding.collect();
-        if holding != in_view {
-            let text = format!("is in the views of {holding:?}; its in-view is {in_view:?}");
+        let listed_by = world.live().filter(|other| views(world, *other).0.contains(&node));
+        let listed_by: BTreeSet<usize> = listed_by.collect();
+        if listed_by != in_view {
+            let text = format!("is in the views of {listed_by:?}; its in-view is {in_view:?}");
             return violation(ViolationKind::Membership, Some(node), text);
         }
         let peers: Vec<usize> = view.union(&in_view).copied().collect();

@@ -11,7 +11,7 @@ use crate::world::{Happened, Step, World};
 #[derive(Debug, Default)]
 pub struct SendQueues {
     /// The connections with a full send queue, by node.
-    full: OrderedSet<(usize, ConnectionId)>,
+    congested: OrderedSet<(usize, ConnectionId)>,
 }
 
 impl SendQueues {
@@ -19,19 +19,19 @@ impl SendQueues {
     /// are exempt, because they must never be dropped.
     fn congested_send(&mut self, step: &Step<'_>) -> Option<ConnectionId> {
         match step.happened {
-            Happened::Congested(connection) => _ = self.full.insert((step.node, connection)),
+            Happened::Congested(connection) => _ = self.congested.insert((step.node, connection)),
             Happened::Drained(connection) | Happened::Closed(connection) => {
-                self.full.remove(&(step.node, connection));
+                self.congested.remove(&(step.node, connection));
             }
             _ => {}
         }
-        if self.full.is_empty() {
+        if self.congested.is_empty() {
             return None;
         }
         step.actions.iter().find_map(|action| match action {
             Action::Send { frame: Frame::Signal(_), .. } => None,
             Action::Send { connection, frame } if frame.has_payload() => {
-                self.full.contains(&(step.node, *connection)).then_some(*connection)
+                self.congested.contains(&(step.node, *connection)).then_some(*connection)
             }
             _ => None,
         })
@@ -47,6 +47,6 @@ impl Checker for SendQueues {
     }
 
     fn on_crash(&mut self, _: &World, node: usize) {
-        self.full.retain(|(of, _)| *of != node);
+        self.congested.retain(|(of, _)| *of != node);
     }
 }

@@ -50,18 +50,19 @@ fn of_node(
     servers: &BTreeSet<usize>,
     config: &ClientServerConfig,
 ) -> Option<(ViolationKind, String)> {
-    let server = servers.contains(&node);
-    let known: BTreeSet<usize> = match server {
+    let is_server = servers.contains(&node);
+    let expected_members: BTreeSet<usize> = match is_server {
         true => group.iter().copied().collect(),
         false => servers.iter().copied().chain([node]).collect(),
     };
     let members = world.members(node);
-    if members != known {
-        let text = format!("has the members {members:?} instead of {known:?}");
+    if members != expected_members {
+        let text = format!("has the members {members:?} instead of {expected_members:?}");
         return Some((ViolationKind::Membership, text));
     }
     let wanted = config.servers.min(servers.len());
-    let peers: BTreeSet<usize> = match server {
+    // A server's peers are all servers, and the clients that have chosen it.
+    let peers: BTreeSet<usize> = match is_server {
         true => {
             let clients = group
                 .iter()
@@ -71,7 +72,7 @@ fn of_node(
         }
         false => kept(world, node),
     };
-    if !server && (peers.len() < wanted || !peers.is_subset(servers)) {
+    if !is_server && (peers.len() < wanted || !peers.is_subset(servers)) {
         let text = format!("is connected to {peers:?}, but needs {wanted} of {servers:?}");
         return Some((ViolationKind::Connections, text));
     }

@@ -149,6 +149,7 @@ pub fn sum(world: &World, what: impl Fn(&BroadcastCounters) -> u64) -> u64 {
 /// number of hops and the time of the last delivery. No broadcast can be faster.
 #[must_use]
 pub fn flood(overlay: &Overlay, latency: &Latency, seed: u64, from: usize) -> (u8, Duration) {
+    // Dijkstra's algorithm, with a min-heap of (arrival time, hops, vertex).
     let mut best = vec![None; overlay.len()];
     let mut front = BinaryHeap::from([Reverse((Duration::ZERO, 0_u8, from))]);
     let mut last_hop = 0;

@@ -108,11 +108,12 @@ impl Overlay {
     /// Runs a breadth-first search from up to 64 sources, and counts the pairs at each distance.
     /// Returns the sum of the sources' eccentricities (distances to their farthest nodes).
     fn search(&self, sources: &[u32], pairs: &mut Vec<u64>) -> u64 {
-        let mut seen = vec![0_u64; self.len()];
+        // Each vertex has a bit mask, in which bit `i` stands for the search from source `i`.
+        let mut visited = vec![0_u64; self.len()];
         for (bit, source) in sources.iter().enumerate() {
-            seen[*source as usize] |= 1 << bit;
+            visited[*source as usize] |= 1 << bit;
         }
-        let mut frontier = seen.clone();
+        let mut frontier = visited.clone();
         let mut next = vec![0_u64; self.len()];
         let mut last_hops = 0;
         for hops in 0.. {
@@ -123,9 +124,9 @@ impl Overlay {
             }
             let mut found = 0_u64;
             let mut active = 0_u64;
-            for (next, seen) in next.iter_mut().zip(&mut seen) {
-                *next &= !*seen;
-                *seen |= *next;
+            for (next, visited) in next.iter_mut().zip(&mut visited) {
+                *next &= !*visited;
+                *visited |= *next;
                 found += u64::from(next.count_ones());
                 active |= *next;
             }
@@ -136,6 +137,7 @@ impl Overlay {
                 pairs.push(0);
             }
             pairs[hops] += found;
+            // Each search that reached a new vertex in this round gains one hop of eccentricity.
             last_hops += u64::from(active.count_ones());
             std::mem::swap(&mut frontier, &mut next);
             next.fill(0);

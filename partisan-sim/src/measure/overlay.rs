@@ -25,6 +25,7 @@ impl Overlay {
     #[must_use]
     pub fn of(world: &World) -> Self {
         let nodes: Vec<u32> = world.live().map(|node| node as u32).collect();
+        // The vertex of each node. Dead nodes keep `u32::MAX`, which is never read.
         let mut vertices = vec![u32::MAX; world.hosts().len()];
         for (vertex, node) in nodes.iter().enumerate() {
             vertices[*node as usize] = vertex as u32;
@@ -92,6 +93,7 @@ impl Overlay {
                 all.clone().flat_map(|a| all.clone().map(move |b| (a, b))),
             );
         }
+        // The configuration model: shuffle `degree` link ends per node, and pair them up.
         let mut stream = Stream::new(seed, Label::Graph, nodes as u64);
         let mut ends: Vec<u32> =
             (0..nodes as u32).flat_map(|node| std::iter::repeat_n(node, degree)).collect();
@@ -99,13 +101,14 @@ impl Overlay {
             ends.swap(i, stream.below(i + 1));
         }
         let mut lists: Vec<Vec<u32>> = vec![Vec::with_capacity(degree); nodes];
-        let mut left = Vec::new();
+        let mut rejected = Vec::new();
         for pair in ends.chunks_exact(2) {
             if !link(&mut lists, pair[0], pair[1]) {
-                left.push((pair[0], pair[1]));
+                rejected.push((pair[0], pair[1]));
             }
         }
-        for (a, b) in left {
+        // Repair the pairs that would have been self-loops or duplicate edges.
+        for (a, b) in rejected {
             swap_edges(&mut lists, a, b, &mut stream);
         }
         lists.iter_mut().for_each(|list| list.sort_unstable());

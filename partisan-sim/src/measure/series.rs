@@ -95,6 +95,7 @@ impl Recorder {
         let span = self.samples.last().map_or(0.0, |last| at - last.at);
         let sent = world.frames() - self.frames;
         sample.frames = sent as f64 / (span.max(1e-9) * overlay.len().max(1) as f64);
+        // There is no rate for the first sample, or if no time has passed.
         if span <= 0.0 {
             sample.frames = 0.0;
         }

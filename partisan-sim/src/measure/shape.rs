@@ -161,16 +161,17 @@ impl Overlay {
         let vertices = if steps <= MAX_STEPS {
             (0..graph.len() as u32).collect()
         } else {
+            // Sample enough vertices for about `MAX_STEPS` steps, with `steps` as the seed.
             graph.sample(steps as u64, graph.len() * MAX_STEPS / steps + 1)
         };
-        let mut near = vec![false; graph.len()];
+        let mut is_neighbor = vec![false; graph.len()];
         let mut sum = 0.0;
         for vertex in &vertices {
             let neighbors = graph.neighbors(*vertex as usize);
-            neighbors.iter().for_each(|other| near[*other as usize] = true);
+            neighbors.iter().for_each(|other| is_neighbor[*other as usize] = true);
             let ends = neighbors.iter().flat_map(|other| graph.neighbors(*other as usize));
-            let linked = ends.filter(|end| near[**end as usize]).count();
-            neighbors.iter().for_each(|other| near[*other as usize] = false);
+            let linked = ends.filter(|end| is_neighbor[**end as usize]).count();
+            neighbors.iter().for_each(|other| is_neighbor[*other as usize] = false);
             let pairs = neighbors.len() * neighbors.len().saturating_sub(1);
             sum += linked as f64 / pairs.max(1) as f64;
         }

@@ -53,6 +53,8 @@ impl ActiveFaults {
         let group = |node: u32| groups.get(node as usize).copied().unwrap_or(u8::MAX);
         let from = group(from);
         let to = group(to);
+        // `u8::MAX` marks a node in no group, which reaches all others. An asymmetric partition
+        // blocks only the packets from group 0.
         from != to && from != u8::MAX && to != u8::MAX && (*symmetric || from == 0)
     }
 
@@ -84,6 +86,7 @@ impl ActiveFaults {
         (now, busy_until): (Instant, Instant),
     ) -> Option<Instant> {
         let (bandwidth, sending) = self.narrow.get_mut(&(from, to))?;
+        // Count the other connections that are still transmitting, which may share the bandwidth.
         sending.retain(|_, until| *until > now);
         let others = sending.keys().filter(|other| **other != slot).count() as u64;
         let span: Duration = bandwidth.span(size, others + 1);

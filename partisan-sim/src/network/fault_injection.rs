@@ -200,6 +200,7 @@ impl Network {
             let link = LinkRef { slot: slot as u32, generation: entry.generation };
             for side in [Side::Dialler, Side::Listener] {
                 let entry = &mut self.links[slot];
+                // `releasing` prevents a second release event for the same direction.
                 if entry.is_held(side) && !entry.direction_mut(side).releasing {
                     entry.direction_mut(side).releasing = true;
                     let from = entry.end(side).node;

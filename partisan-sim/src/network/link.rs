@@ -176,6 +176,7 @@ impl Default for Direction {
             last_arrival: Instant::ZERO,
             sent: 0,
             arrived: 0,
+            // The connection is not cut, so no frame is lost.
             cut: u32::MAX,
             in_flight: 0,
             congested: false,

@@ -179,6 +179,7 @@ impl Network {
             }
             _ => return None,
         };
+        // Simulated hosts are in 10.0.0.0/8, with the host number in the low three bytes.
         let [10, a, b, c] = ip.octets() else {
             return None;
         };
@@ -189,16 +190,16 @@ impl Network {
 
     /// The connections of a node.
     pub fn links(&self, node: usize) -> impl Iterator<Item = LinkView> {
-        self.nodes[node].links.iter().map(|(slot, mine)| {
+        self.nodes[node].links.iter().map(|(slot, side)| {
             let link = &self.links[slot as usize];
-            let own = link.end(mine);
-            let other = link.end(mine.other());
-            let open = other.state == EndState::Open && own.state == EndState::Open;
+            let local_end = link.end(side);
+            let remote_end = link.end(side.other());
+            let open = remote_end.state == EndState::Open && local_end.state == EndState::Open;
             LinkView {
-                id: own.id,
-                peer: other.node as usize,
-                peer_id: open.then_some(other.id),
-                in_flight: link.directions[mine as usize].in_flight,
+                id: local_end.id,
+                peer: remote_end.node as usize,
+                peer_id: open.then_some(remote_end.id),
+                in_flight: link.directions[side as usize].in_flight,
                 severed: link.directions.iter().any(|direction| direction.close_lost),
             }
         })
@@ -215,8 +216,10 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let starts = u64::from(self.nodes[node].starts);
+        // The key seeds the connection's random choices, so it mixes start count, node and ID.
         let key = draw(starts << 32 | node as u64, Label::Latency, id.as_u64(), 0);
         let dialer = End { node: node as u32, id, state: EndState::Dialing };
+        // A placeholder, which `on_dial_arrival` replaces if a node accepts the dial.
         let no_listener =
             End { node: NO_NODE, id: ConnectionId::accepted(0), state: EndState::Closed };
         let dial = Dial { addresses, timeout, attempt: 0, began: now };
@@ -315,6 +318,7 @@ impl Network {
                 let span = self.sample_latency(link, from, to);
                 queue.push(now + span, Happening::Net(Signal::Knock(link)));
             }
+            // No node has this address, so nothing replies and the attempt times out.
             None => {
                 let error = OpenError::TimedOut;
                 queue.push(now + timeout, Happening::Net(Signal::NextAddress(link, error)));
@@ -338,6 +342,7 @@ impl Network {
         let address = dial.addresses.get(dial.attempt)?.clone();
         let (to, listens) = self.resolve(&address, key)?;
         let return_latency = self.sample_latency(link, to, from);
+        // A handshake needs both directions, and must complete within the dial's timeout.
         let is_lost = self.faults.blocks(from, to)
             || self.faults.blocks(to, from)
             || self.faults.is_black_hole(to)

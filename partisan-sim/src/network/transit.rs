@@ -72,12 +72,14 @@ impl Network {
         let capacity = self.options.capacity;
         let entry = &mut self.links[link.slot as usize];
         let mut transmitted_at = now;
+        // A slow link queues the frame behind earlier ones, for at most `MAX_QUEUEING_DELAY`.
         if let Some(speed) = speed {
             let transmit_time = Duration::from_nanos(u64::from(size) * 1_000_000_000 / speed);
             let busy_until = entry.busy_until_mut(side);
             *busy_until = ((*busy_until).max(now) + transmit_time).min(now + MAX_QUEUEING_DELAY);
             transmitted_at = *busy_until;
         }
+        // A bandwidth limit has no such cap, and reports progress while a long frame arrives.
         if self.faults.is_narrow(from, to) {
             let busy_until = entry.busy_until_mut(side);
             let idle_at = *busy_until;
@@ -136,14 +138,17 @@ impl Network {
         let receiver = entry.end(from.other()).node;
         let cut = entry.direction_mut(from).cut;
         let is_held = entry.is_held(from);
+        // The frame was sent past the point at which the connection was cut, so it is lost.
         if number >= cut {
             self.start_retransmission_timer(now, link, from, queue);
             return None;
         }
         let blocked = self.faults.blocks(sender, receiver);
+        // A frame also waits behind frames that are already held, to keep FIFO order.
         if blocked || is_held || self.faults.stalls(sender, receiver) {
             let entry = &mut self.links[link.slot as usize];
             entry.hold(from, Held::Frame { number, size, frame });
+            // A stall loses no packets, so only a partition can cause a retransmission timeout.
             if blocked {
                 self.start_retransmission_timer(now, link, from, queue);
             }
@@ -167,6 +172,7 @@ impl Network {
         let entry = self.link(link)?;
         let sender = entry.end(from).node;
         let receiver = entry.end(from.other()).node;
+        // `cut` is `u32::MAX` unless the connection has been cut.
         let is_stuck = entry.is_held(from) || entry.direction_mut(from).cut != u32::MAX;
         queue.push(now + PROGRESS_INTERVAL, Happening::Net(Signal::Part { link, from, until }));
         if is_stuck || self.faults.is_obstructed(sender, receiver) {
@@ -274,6 +280,7 @@ impl Network {
         let is_held = entry.is_held(side);
         let direction = entry.direction_mut(side);
         direction.timeout_armed = false;
+        // `cut` is `u32::MAX` unless the connection has been cut.
         let is_cut = direction.cut <= direction.sent && direction.cut != u32::MAX;
         let is_stuck =
             is_cut || is_receiver_closed || (is_held && self.faults.blocks(sender, receiver));
@@ -302,11 +309,11 @@ impl Network {
         }
         let entry = &mut self.links[link.slot as usize];
         let next = entry.next_held(from)?;
-        let more = entry.is_held(from);
+        let has_more = entry.is_held(from);
         let direction = entry.direction_mut(from);
-        direction.releasing = more;
+        direction.releasing = has_more;
         let cut = direction.cut;
-        if more {
+        if has_more {
             queue.push(now, Happening::Net(Signal::Release(link, from)));
         }
         match next {
@@ -360,6 +367,7 @@ impl Network {
         let direction = entry.direction_mut(side);
         let number = draw(seed, Label::PrefixLoss, key, side as u64);
         let in_flight = u64::from(direction.sent.saturating_sub(direction.arrived));
+        // With equal probability, all frames in flight arrive, none does, or a random prefix does.
         let delivered = match number % 3 {
             0 => in_flight,
             1 => 0,
@@ -380,6 +388,7 @@ impl Network {
         let entry = &self.links[link.slot as usize];
         let from = entry.end(side).node;
         let to = entry.end(side.other()).node;
+        // There is no one to notify if the other end is closed, or no node accepted the dial.
         if entry.end(side.other()).state == EndState::Closed || to == NO_NODE {
             return;
         }

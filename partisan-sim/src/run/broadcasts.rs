@@ -36,6 +36,7 @@ pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
         config.max_links = 4;
     }
     let mut options = store::options();
+    // In half of the runs with a multi-lane channel, both handlers broadcast on that channel.
     if super::has_bulk(scenario) && stream.one_in(2) {
         options.channel = ChannelName::new(super::BULK).expect("the name is valid");
         let default = BroadcastConfig::DEFAULT_HANDLER;

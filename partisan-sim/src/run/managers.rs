@@ -63,14 +63,15 @@ pub(super) fn servers(nodes: usize) -> usize {
 fn listed(scenario: &Scenario, number: usize) -> Vec<StaticPeer> {
     let others = (0..scenario.nodes).filter(|other| *other != number);
     let next = (number + 1) % scenario.nodes.max(1);
-    let few = scenario.nodes.max(12) as u64 / 4;
-    let drawn = |other: &usize| {
+    // Each other node is listed with probability 1 / `odds`, which gives about four at most.
+    let odds = scenario.nodes.max(12) as u64 / 4;
+    let is_listed = |other: &usize| {
         let pair = (number * scenario.nodes + other) as u64;
-        *other == next || draw(scenario.seed, Label::Bootstrap, 1, pair).is_multiple_of(few)
+        *other == next || draw(scenario.seed, Label::Bootstrap, 1, pair).is_multiple_of(odds)
     };
     let peer = |other| StaticPeer {
         name: format!("n{other}@sim").parse().expect("the name is valid"),
         addresses: vec![address(other)],
     };
-    others.filter(drawn).map(peer).collect()
+    others.filter(is_listed).map(peer).collect()
 }

@@ -236,8 +236,9 @@ impl Scenario {
         let config = self.config();
         let channels = config.channels.iter().count() as u8;
         let sends = Sends::new(self.seed, self.nodes, channels, self.span, self.load);
-        let drawn = Bootstrap::ALL[(crate::draw::mix(self.seed) % 4) as usize];
-        let bootstrap = self.bootstrap.unwrap_or(drawn);
+        let random_bootstrap = Bootstrap::ALL[(crate::draw::mix(self.seed) % 4) as usize];
+        let bootstrap = self.bootstrap.unwrap_or(random_bootstrap);
+        // Space the joins at most 100 ms apart, and fit them into the first quarter of the run.
         let pause = (self.span / 4 / self.nodes.max(1) as u32).min(Duration::from_millis(100));
         let mut faults = draw_faults(self.seed, self.nodes, self.span, &self.faults);
         let mut work = draw_work(self.seed, self.nodes, channels, self.span, self.load);
@@ -262,8 +263,8 @@ impl Scenario {
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
         let bulk = ChannelName::new(BULK).expect("the name is valid");
-        let several = has_bulk(self).then_some((bulk, ChannelOptions::lanes(3)));
-        let more = several.into_iter().chain(processes::channels(self));
+        let bulk_channel = has_bulk(self).then_some((bulk, ChannelOptions::lanes(3)));
+        let extra_channels = bulk_channel.into_iter().chain(processes::channels(self));
         let mut manager = self.manager.clone();
         if let ManagerConfig::HyParView(hyparview) = &mut manager
             && self.nodes > LARGE
@@ -284,7 +285,7 @@ impl Scenario {
         let secret = secret.then(|| Secret("a secret of simulated nodes".into()));
         let mut config = Config {
             secret,
-            channels: Channels::new(more).expect("two more channels are not too many"),
+            channels: Channels::new(extra_channels).expect("two more channels are not too many"),
             manager,
             broadcast: broadcasts::config(self),
             delivery: processes::delivery(self),
@@ -348,6 +349,7 @@ impl Scenario {
             name_nodes(self, &mut report, &world);
         }));
         if let Err(panic) = outcome {
+            // A panic's payload is a `String` if its message was formatted, and otherwise a `&str`.
             let text = panic
                 .downcast_ref::<String>()
                 .cloned()
@@ -414,6 +416,8 @@ impl Scenario {
             managers::add_node(self, &mut world, &config, number);
         }
         world.plan_work(std::mem::take(&mut plan.bootstrap));
+        // Sends are generated lazily to save memory, unless they must be merged with other work or
+        // filtered by their index in the plan.
         if plan.work.is_empty() && self.without_work.is_empty() {
             world.plan_in_order(sends);
         } else {
@@ -495,6 +499,7 @@ fn name_nodes(scenario: &Scenario, report: &mut Report, world: &World) {
     if let Some((trace, (count, _))) = world.trace.as_ref().zip(scenario.trace) {
         let lines =
             trace.report(count, scenario.faults_left().len() <= MAX_EXCERPTED_FAULTS, &names);
+        // Interventions that the trace already shows are not listed twice.
         report.trace.retain(|help| !lines.contains(help));
         let nodes: Vec<_> = (0..world.hosts().len()).map(|number| number.to_string()).collect();
         report.trace.extend(scenario.filter.unknown_node(&nodes));

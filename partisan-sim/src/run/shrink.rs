@@ -70,9 +70,11 @@ pub(crate) fn minimize(
     if items.is_empty() || fails(&[]) {
         return Vec::new();
     }
-    let mut pieces = 2;
+    // Split the items into chunks, and try to drop one chunk at a time. If none can be dropped,
+    // halve the chunk size.
+    let mut chunks = 2;
     while items.len() > 1 {
-        let size = items.len().div_ceil(pieces);
+        let size = items.len().div_ceil(chunks);
         let smaller = (0..items.len()).step_by(size).find_map(|start| {
             let end = (start + size).min(items.len());
             let rest: Vec<_> = [&items[..start], &items[end..]].concat();
@@ -81,10 +83,10 @@ pub(crate) fn minimize(
         match smaller {
             Some(rest) => {
                 items = rest;
-                pieces = pieces.saturating_sub(1).max(2);
+                chunks = chunks.saturating_sub(1).max(2);
             }
             None if size == 1 => break,
-            None => pieces = (pieces * 2).min(items.len()),
+            None => chunks = (chunks * 2).min(items.len()),
         }
     }
     items

@@ -109,6 +109,8 @@ fn graph(seed: u64, nodes: usize) -> Vec<Box<[u32]>> {
             peers[b].push(a as u32);
         }
     };
+    // Rounds 0 and 1 each link all nodes in a random cycle. Round 2 links them in random pairs,
+    // which leaves one node out if their number is odd.
     for round in 0..3 {
         for i in (1..nodes).rev() {
             order.swap(i, stream.below(i + 1));
@@ -143,6 +145,7 @@ impl FixedPeers {
         let spec = NodeSpec::new(name, addresses, &cx.config.channels, Vec::new());
         let spec = Arc::new(spec.expect("one address is within the limit"));
         let instance = Instance { node, incarnation: Incarnation(FIRST_MILLISECOND) };
+        // The node with the higher number waits for its peer to dial first.
         let patient = self.node > peer as usize;
         cx.change(Change::Keep { instance, spec, patient });
     }

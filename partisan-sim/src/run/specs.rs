@@ -29,21 +29,23 @@ pub(super) fn config(
     config: &Arc<Config>,
     number: usize,
 ) -> Arc<Config> {
+    // Stream 0 is the same for all nodes, so they agree on the choices for the whole cluster.
     let mut stream = Stream::new(scenario.seed, Label::Specs, 0);
     if !scenario.faults.contains(&FaultClass::Spec) || stream.one_in(4) {
         return config.clone();
     }
-    let silent = (!stream.one_in(3)).then(|| stream.below(scenario.nodes));
+    let unadvertised_node = (!stream.one_in(3)).then(|| stream.below(scenario.nodes));
     let mut stream = Stream::new(scenario.seed, Label::Specs, 1 + number as u64);
-    let server = matches!(scenario.manager, ManagerConfig::ClientServer(_))
+    let is_server = matches!(scenario.manager, ManagerConfig::ClientServer(_))
         && number < managers::servers(scenario.nodes);
-    if silent == Some(number) && !server {
+    if unadvertised_node == Some(number) && !is_server {
         let no_address = None;
         world.tell_addresses(number, no_address);
     } else {
         let count = stream.below(MAX_EXTRA_ADDRESSES + 1);
-        let more = (0..count).map(|_| unreachable_address(&mut stream, number)).collect();
-        world.tell_addresses(number, Some(more));
+        let extra_addresses =
+            (0..count).map(|_| unreachable_address(&mut stream, number)).collect();
+        world.tell_addresses(number, Some(extra_addresses));
     }
     let lanes = |(_, name, options): (_, &ChannelName, ChannelOptions)| {
         let parallelism = match name.as_str() {

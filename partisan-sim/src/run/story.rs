@@ -116,6 +116,7 @@ pub(crate) fn churn(
     times.sort_unstable();
     for at in times {
         let node = stream.below(nodes);
+        // A random node other than `node`.
         let contact = (node + 1 + stream.below(nodes - 1)) % nodes;
         let away = stream.span(Duration::from_secs(1), Duration::from_secs(5));
         let restart = Restart { keep_state: false, new_address: false };

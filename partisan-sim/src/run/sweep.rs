@@ -39,28 +39,28 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
     let began = time::Instant::now();
     let next = AtomicU64::new(seeds.start);
     let work = || {
-        let mut part = Swept::default();
+        let mut partial_result = Swept::default();
         while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| *seed < seeds.end) {
             let report = run(seed);
-            part.seeds += 1;
-            part.events += report.events;
+            partial_result.seeds += 1;
+            partial_result.events += report.events;
             if !report.violations.is_empty() {
-                part.failed.push((seed, report));
+                partial_result.failed.push((seed, report));
             } else if report.help().next().is_some() {
-                part.helped.push((seed, report));
+                partial_result.helped.push((seed, report));
             }
         }
-        part
+        partial_result
     };
     let mut swept = Swept::default();
     thread::scope(|scope| {
         let threads: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
         for thread in threads {
-            let part = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
-            swept.seeds += part.seeds;
-            swept.events += part.events;
-            swept.failed.extend(part.failed);
-            swept.helped.extend(part.helped);
+            let partial_result = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+            swept.seeds += partial_result.seeds;
+            swept.events += partial_result.events;
+            swept.failed.extend(partial_result.failed);
+            swept.helped.extend(partial_result.helped);
         }
     });
     swept.failed.sort_by_key(|(seed, _)| *seed);

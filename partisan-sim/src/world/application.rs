@@ -54,6 +54,8 @@ impl World {
 
     fn response_mode(&self, node: usize, id: QuestionId) -> (ResponseMode, Duration) {
         let random = |what| draw(self.options.seed, Label::Application, node as u64 + what, id.0);
+        // The offset `1 << 40` makes the delay independent of the outcome. Of 32 queries, on
+        // average one fails, one is ignored and one is slow.
         let delay = between(random(1 << 40), Duration::from_micros(1), MAX_RESPONSE_DELAY);
         match random(0) % 32 {
             _ if self.application_faults_disabled => (ResponseMode::Succeed, delay),
@@ -109,6 +111,7 @@ impl World {
                 self.send_to_store(number, delivery.from, &newer, MAX_RESPONSE_DELAY);
             }
             StoreMessage::Newer(exchange, newer) => {
+                // Merge the peer's newer entries. The exchange ends here, so nothing is sent back.
                 env.store.compare(&newer);
                 if let Some(id) = env.exchanges.remove(&exchange) {
                     let response = Response::ExchangeEnded(ExchangeResult::Done);

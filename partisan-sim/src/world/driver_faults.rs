@@ -90,10 +90,12 @@ impl World {
                 Action::Deliver(delivery) => delivery.destination == Destination::Inbox,
                 _ => false,
             };
+            // Hold back this step's inbox deliveries, and release those of the previous step.
             let (late, actions) = out.actions.drain(..).partition(is_late);
             out.actions = actions;
             out.actions.extend(driver_faults.late.insert(node, late).into_iter().flatten());
         }
+        // A crash in mid-step needs one action that is performed and one that is lost.
         if out.actions.len() < 2 {
             return None;
         }

@@ -138,8 +138,8 @@ impl Filter {
             None => (all.saturating_sub(count)..all).collect(),
         };
         let faults = (0..all).filter(|at| kinds[*at] == Kind::Fault);
-        for fault in faults.take(if has_excerpts && self.from.is_none() { MAX_EXCERPTS } else { 0 })
-        {
+        let max_excerpts = if has_excerpts && self.from.is_none() { MAX_EXCERPTS } else { 0 };
+        for fault in faults.take(max_excerpts) {
             let end = all.min(fault + 1 + AFTER);
             shown.extend(fault.saturating_sub(BEFORE)..end);
             let is_notable = |at: &usize| matches!(kinds[*at], Kind::Change | Kind::Note);

@@ -59,6 +59,7 @@ impl World {
             return Some(event);
         };
         let passage = self.apply_interposers(number, Side::Receiving, connection, frame)?;
+        // If an interposer duplicated the frame, handle all copies but the last one here.
         for _ in 1..passage.times {
             self.handle_event(number, Event::Received { connection, frame: passage.frame.clone() });
         }
@@ -75,6 +76,7 @@ impl World {
     ) -> Option<Passage> {
         let judged = self.consult_interposers(node, side, connection, &frame);
         let (fate, max_frame) = judged.unwrap_or((Fate::UNTOUCHED, usize::MAX));
+        // The limit is per node. The total is tested first, because it needs no search.
         let may_delay = self.delayed.len() < DELAYED_MESSAGES
             || self.delayed.values().filter(|other| other.node == node).count() < DELAYED_MESSAGES;
         let passage = fate.apply(frame, max_frame, may_delay)?;
@@ -106,6 +108,7 @@ impl World {
         let at = self.now;
         let peer = found.peer;
         let channel = found.channel;
+        // Only an outgoing frame is limited by the session's maximum frame size.
         let session = node.routes().session(peer).filter(|_| side == Side::Sending);
         let max_frame = session.map_or(usize::MAX, |session| session.max_frame as usize);
         Some((interposers.judge(&Passing { at, side, peer, channel, kind, payload }), max_frame))

@@ -443,11 +443,13 @@ impl World {
             return false;
         };
         if self.hosts.len() > MAX_CACHED_NODES {
+            // Prefetch again once the events that the last prefetch covered have been handled.
             self.prefetched = self.prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch());
         }
         self.events_this_instant = if at > self.now { 0 } else { self.events_this_instant + 1 };
         self.now = self.now.max(at);
         if self.events_this_instant > MAX_EVENTS_PER_INSTANT {
+            // Discard all pending events, so that the livelock ends.
             self.queue = Queue::default();
             let text = format!("{MAX_EVENTS_PER_INSTANT} events at one instant");
             self.report(Violation::new(ViolationKind::Livelock, self.now, None, text));
@@ -467,15 +469,16 @@ impl World {
     /// Cache misses dominate the run time of a large cluster, and a CPU serves many independent
     /// loads in the time of one.
     fn prefetch(&self) -> u32 {
+        // Events without a node keep `u32::MAX`, which the lookup in `hosts` skips.
         let mut nodes = [u32::MAX; PREFETCH_EVENTS];
         let mut count = 0;
         for (node, happening) in nodes.iter_mut().zip(self.queue.upcoming(PREFETCH_EVENTS)) {
             count += 1;
             match happening {
-                Happening::Wake { node: wakes, .. } => *node = *wakes,
+                Happening::Wake { node: target, .. } => *node = *target,
                 Happening::Net(signal) => *node = self.network.concerned(signal),
-                Happening::Application { node: acts, .. }
-                | Happening::Process { node: acts, .. } => *node = *acts,
+                Happening::Application { node: target, .. }
+                | Happening::Process { node: target, .. } => *node = *target,
                 Happening::Fault(_) | Happening::Work(_) | Happening::Interposed(_) => {}
             }
         }
@@ -486,6 +489,7 @@ impl World {
             read ^= node.timers().next().map_or(0, |(at, _)| at.as_nanos());
             read ^= u64::from(self.network.first_slot(number).unwrap_or(0));
         }
+        // Keep the compiler from optimizing the loads away.
         std::hint::black_box(read);
         count
     }
@@ -494,6 +498,7 @@ impl World {
         match happening {
             Happening::Wake { node, generation } => {
                 let host = &mut self.hosts[node as usize];
+                // An older generation means that the wake-up was rescheduled or the node crashed.
                 if host.wake_generation == generation {
                     host.wake = Instant::FAR_FUTURE;
                     self.deliver(node as usize, Event::Wake);

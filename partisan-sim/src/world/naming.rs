@@ -19,10 +19,10 @@ impl NodeNames {
     pub(crate) fn apply(&self, text: &str) -> String {
         let is_boundary = |letter: char| !letter.is_alphanumeric() && letter != '#';
         let mut named = String::with_capacity(text.len());
-        for piece in text.split_inclusive(is_boundary) {
-            let word = piece.trim_end_matches(is_boundary);
+        for chunk in text.split_inclusive(is_boundary) {
+            let word = chunk.trim_end_matches(is_boundary);
             named += self.0.get(word).map_or(word, String::as_str);
-            named += &piece[word.len()..];
+            named += &chunk[word.len()..];
         }
         named
     }

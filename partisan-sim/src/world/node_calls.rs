@@ -48,8 +48,9 @@ impl World {
         };
         let then: ReplyCallback = Box::new(move |world, result| then(world, read(result)));
         let Some((_, processes)) = self.processes_of(node) else { return };
-        let (number, first) = processes.register_call(then);
-        if first {
+        let (number, is_first_call) = processes.register_call(then);
+        // Before its first call, the node registers itself as the calling process.
+        if is_first_call {
             let options = SpawnOptions::default();
             self.command(node, Command::Spawn { process: Serial::NODE, options });
         }

@@ -51,6 +51,7 @@ impl World {
         let is_free = !name.is_reserved() && !self.spawnables.contains_key(&name);
         assert!(is_free, "the name {name} is reserved or in use");
         for processes in self.hosts.iter_mut().filter_map(|host| host.env.processes.as_mut()) {
+            // The result is ignored, because the name was checked above.
             _ = processes.host.register_spawnable(name.clone(), spawnable.clone());
         }
         self.spawnables.insert(name, spawnable);
@@ -120,6 +121,7 @@ impl World {
         let processes = host.env.processes.get_or_insert_with(|| {
             let mut processes = Box::new(Processes::new(self.now, node, self.mailbox));
             for (name, spawnable) in &self.spawnables {
+                // The result is ignored, because `World::register_spawnable` checked the name.
                 _ = processes.host.register_spawnable(name.clone(), spawnable.clone());
             }
             processes
@@ -163,6 +165,7 @@ impl World {
     pub(super) fn poll_host(&mut self, number: usize) {
         let host = &mut self.hosts[number];
         let Some(processes) = host.env.processes.as_mut().filter(|_| !host.paused) else { return };
+        // Handling an event polls the host again. The outer call's loop drains it instead.
         if std::mem::replace(&mut processes.is_polled, true) {
             return;
         }
@@ -180,6 +183,7 @@ impl World {
                 Some(HostEvent::Stopped) => _ = self.command(number, Command::Stop),
                 Some(_) => {}
                 None => {
+                    // The host is drained. Schedule its timer, unless an earlier poll is pending.
                     processes.is_polled = false;
                     if let Some(at) = processes.host.wake_at().filter(|at| *at < processes.wake) {
                         processes.wake = at;
@@ -196,6 +200,7 @@ impl World {
         processes.steps += 1;
         let turn = processes.steps;
         let random = |what| draw(self.options.seed, Label::Process, number as u64 + what, turn);
+        // The offset `1 << 40` makes the choice of a busy step independent of the delay.
         let max_delay = match self.has_fast_processes {
             true => MAX_FAST_STEP_DELAY,
             false if random(1 << 40).is_multiple_of(16) => MAX_BUSY_STEP_DELAY,
@@ -223,6 +228,7 @@ impl World {
     /// Runs one step of a process. [`Serial::NODE`] stands for a timer of the process host.
     pub(super) fn on_process_due(&mut self, number: usize, start_count: u32, serial: Serial) {
         let host = &mut self.hosts[number];
+        // Ignore a step that was scheduled before the node crashed or restarted.
         let (true, Some(node), Some(processes)) =
             (host.env.starts == start_count, &host.node, &mut host.env.processes)
         else {

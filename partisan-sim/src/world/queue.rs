@@ -123,6 +123,7 @@ impl<T> Queue<T> {
         if self.current.is_empty() && self.late.is_empty() {
             self.open_next();
         }
+        // The next event is the earlier of the heads of `current` and `late`.
         let first = self.current.last();
         let late = self.late.peek().map(|Reverse(key)| key);
         let is_late = late.is_some_and(|late| first.is_none_or(|first| late < first));
@@ -136,6 +137,7 @@ impl<T> Queue<T> {
             self.current.pop();
         }
         self.len -= 1;
+        // Return the slot to the free list.
         let slot = &mut self.slots[key.slot as usize];
         slot.next = self.free;
         self.free = key.slot;
@@ -177,6 +179,7 @@ impl<T> Queue<T> {
         };
         self.open = next;
         let index = next as usize % BUCKETS;
+        // Move the bucket's linked list to `current`, unless only the overflow heap has events.
         if near == Some(next) {
             let mut slot = std::mem::replace(&mut self.heads[index], NIL);
             self.occupied[index / 64] &= !(1 << (index % 64));
@@ -187,6 +190,7 @@ impl<T> Queue<T> {
             }
         }
         self.refill_wheel();
+        // Sort latest first, so that the next event can be popped from the end.
         self.current.sort_unstable_by(|a, b| b.cmp(a));
     }
 

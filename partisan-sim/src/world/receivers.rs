@@ -76,6 +76,7 @@ impl World {
         if is_for_inbox && self.handle_store_message(node, &delivery) {
             return;
         }
+        // The host has an open mailbox for a destination only while that receiver is paused.
         let mut paused = self.host(node).into_iter().flat_map(|host| host.opened());
         let is_paused = paused.any(|destination| *destination == delivery.destination);
         drop(paused);

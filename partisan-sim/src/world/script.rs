@@ -37,6 +37,7 @@ impl World {
         let host = &mut self.hosts[number];
         host.env.starts += 1;
         let snapshot = host.env.disk.as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
+        // The new incarnation follows the persisted one, or else comes from the wall clock.
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
         let env = &host.env;
         let channels = &env.config.channels;
@@ -91,6 +92,7 @@ impl World {
         host.has_processes = false;
         host.env.processes = None;
         host.wake = Instant::FAR_FUTURE;
+        // A new generation invalidates the wake-up that is already queued.
         host.wake_generation = host.wake_generation.wrapping_add(1);
         self.network.stop(self.now, node, death, &mut self.queue);
         if let Some(trace) = &mut self.trace {

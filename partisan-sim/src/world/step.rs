@@ -65,6 +65,7 @@ impl Happened {
         }
     }
 
+    /// The event's contribution to the hash of a run: a tag in the low 4 bits, and its ID above.
     fn code(self) -> u64 {
         match self {
             Self::Start => 0,
@@ -106,6 +107,7 @@ pub struct Step<'a> {
 
 /// An action's contribution to the hash of a run.
 fn code(action: &Action) -> u64 {
+    // The low 4 bits identify the kind of action, and the higher bits hold its details.
     match action {
         Action::Open { connection, .. } => 1 | connection.as_u64() << 4,
         Action::Send { connection, .. } => 2 | connection.as_u64() << 4,
@@ -297,6 +299,7 @@ impl World {
             },
         };
         let sent = self.network.send(self.now, number, connection, frame, size, &mut self.queue);
+        // A node that was paused may send before it has handled the connection's `Closed` event.
         let is_pending_close = |event: &Event| matches!(event, Event::Closed { connection: ended, .. } if *ended == connection);
         if !sent && !self.hosts[number].env.backlog.iter().any(is_pending_close) {
             let text = format!("sends on {connection:?}, which is not open");
@@ -307,16 +310,16 @@ impl World {
     fn codec_round_trip(
         &mut self,
         number: usize,
-        by: ConnectionId,
+        connection: ConnectionId,
         frame: Frame,
     ) -> Result<(Frame, u32), String> {
         self.buffer.clear();
         wire::encode(&frame, &mut self.buffer);
         let mut bytes = BytesMut::from(&self.buffer[..]);
-        if frame.payload_frame_len() >= COMPRESS_FROM && self.compresses(number, by) {
-            let mut shorter = Vec::new();
-            if wire::compress_frame(&self.buffer, &mut shorter) {
-                bytes = BytesMut::from(&shorter[..]);
+        if frame.payload_frame_len() >= COMPRESS_FROM && self.compresses(number, connection) {
+            let mut compressed = Vec::new();
+            if wire::compress_frame(&self.buffer, &mut compressed) {
+                bytes = BytesMut::from(&compressed[..]);
             }
         }
         let size = bytes.len() as u32;
@@ -329,23 +332,24 @@ impl World {
     }
 
     /// Whether a node compresses what it sends on a connection.
-    fn compresses(&self, number: usize, by: ConnectionId) -> bool {
+    fn compresses(&self, number: usize, connection: ConnectionId) -> bool {
         let host = &self.hosts[number];
         let channels = &host.env.config.channels;
-        let plain = |options: ChannelOptions| options.compression == Compression::None;
+        let is_uncompressed = |options: ChannelOptions| options.compression == Compression::None;
         let Some(node) = host.node.as_ref() else {
             return false;
         };
-        if channels.iter().all(|(_, _, options)| plain(options)) {
+        // Avoid the search for the connection if no channel uses compression.
+        if channels.iter().all(|(_, _, options)| is_uncompressed(options)) {
             return false;
         }
         let lanes = node.connections();
-        let lane = lanes.iter().find(|one| one.connection == by);
-        let agreed = |one: &ConnectionInfo| {
+        let lane = lanes.iter().find(|one| one.connection == connection);
+        let is_negotiated = |one: &ConnectionInfo| {
             let peer = node.routes().session(one.peer);
             peer.is_some_and(|peer| peer.compresses(channels, one.channel))
         };
-        lane.is_some_and(agreed)
+        lane.is_some_and(is_negotiated)
     }
 
     fn reschedule(&mut self, number: usize, wake_at: Option<(Instant, Timer)>) {

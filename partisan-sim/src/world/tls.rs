@@ -17,7 +17,8 @@ pub(super) fn encrypt(node: &mut Node) {
     let keys: Vec<StretchedKey> =
         config.secret.iter().chain(&config.previous_secret).map(key).collect();
     if !keys.is_empty() {
-        node.encrypt(Encryption::new(false, keys));
+        let is_required = false;
+        node.encrypt(Encryption::new(is_required, keys));
     }
 }
 

@@ -95,6 +95,7 @@ impl Trace {
         }
         if self.lines.len() >= self.max_lines {
             self.dropped += 1;
+            // Keep the oldest lines if the report shows the first events, and else the newest.
             if self.filter.as_ref().is_some_and(Filter::shows_first) {
                 return;
             }
@@ -106,6 +107,7 @@ impl Trace {
             Some(node) => _ = write!(line, "node {node:<3} "),
             None => line.push_str("         "),
         }
+        // Truncate long `Debug` output.
         line.extend(text(self).chars().take(243));
         self.lines.push_back((kind, line));
     }
@@ -206,6 +208,7 @@ fn show(frame: &Frame) -> String {
         }
         Frame::Request { header, payload } => {
             let mut header = header.clone();
+            // The timeout is encoded in the request ID. Strip it, to show the original ID.
             header.take_timeout();
             format!("Request({header:?}, {} bytes)", payload.len())
         }

@@ -72,8 +72,8 @@ impl Checker for Acknowledged {
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told
             && let Some(Said::Parcel(parcel)) = Said::read(&send.payload)
         {
-            let usual = world.hosts()[step.node].env.config.delivery.expire_after;
-            let expires = step.now + send.expires.unwrap_or(usual);
+            let default_expiry = world.hosts()[step.node].env.config.delivery.expire_after;
+            let expires = step.now + send.expires.unwrap_or(default_expiry);
             self.sent.insert((step.node, *ticket), (parcel, expires));
         }
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told

@@ -107,6 +107,7 @@ impl Outcomes {
             (Err(CallError::NoConnection), server) => {
                 remote && known.broke_since(step.node, server.node(), call.step)
             }
+            // A call fails as unsent in the step that made it, unless it waited for a session.
             (Err(CallError::NotSent(_)), _) => {
                 remote && (call.may_wait || call.step == known.step())
             }
@@ -117,6 +118,7 @@ impl Outcomes {
             (Err(CallError::Failed(Failure::NoProcess)), Server::Process(target)) => {
                 known.was_absent_since(target, call.step)
             }
+            // Either a lane shed the call, or the server's node was at its request limit.
             (Err(CallError::Failed(Failure::Overloaded)), server) => {
                 let caller = id(world, step.node);
                 let is_shed = call.timeout.is_some()

@@ -91,17 +91,18 @@ impl Causality {
         let missing = self.pending.iter().filter(|(_, other)| {
             other.label == sent.label && other.to == me && other.is_before(&sent)
         });
-        let (gone, missing_predecessors): (Vec<_>, Vec<_>) =
+        let (abandoned_predecessors, missing_predecessors): (Vec<_>, Vec<_>) =
             missing.partition(|(_, other)| other.is_abandoned(world));
         let missing_predecessors =
             missing_predecessors.into_iter().map(|(number, _)| *number).collect();
-        let gone = gone.len();
+        let abandoned_predecessors = abandoned_predecessors.len();
+        // Merge the message's vector clock into the receiver's.
         let clock = self.clocks.entry((sent.label, me)).or_default();
         for (by, known) in &sent.clock {
-            let mine = clock.entry(*by).or_default();
-            *mine = (*mine).max(*known);
+            let local_count = clock.entry(*by).or_default();
+            *local_count = (*local_count).max(*known);
         }
-        Some((missing_predecessors, gone))
+        Some((missing_predecessors, abandoned_predecessors))
     }
 
     /// How often a node has timed out on a predecessor since the last call of this method.
@@ -143,6 +144,7 @@ impl Checker for Causality {
             return;
         };
         let me = node.instance();
+        // Each delivery that skips an abandoned predecessor justifies one timeout.
         let mut justified = 0;
         let mut report = |text| {
             let kind = ViolationKind::Causality;
@@ -155,13 +157,13 @@ impl Checker for Causality {
                     let Some(Said::Parcel(parcel)) = Said::read(&delivery.payload) else {
                         continue;
                     };
-                    let Some((missing_predecessors, gone)) =
+                    let Some((missing_predecessors, abandoned_predecessors)) =
                         self.on_delivery(world, me, parcel.number)
                     else {
                         continue;
                     };
                     has_delivered = true;
-                    justified += u64::from(gone > 0);
+                    justified += u64::from(abandoned_predecessors > 0);
                     if !missing_predecessors.is_empty() {
                         report(format!("{parcel:?} is delivered before {missing_predecessors:?}"));
                     }
@@ -184,8 +186,8 @@ impl Checker for Causality {
     }
 
     fn on_crash(&mut self, world: &World, node: usize) {
-        let gone = id(world, node);
-        for sent in self.pending.values_mut().filter(|sent| sent.by.node == gone) {
+        let crashed = id(world, node);
+        for sent in self.pending.values_mut().filter(|sent| sent.by.node == crashed) {
             sent.abandoned = true;
         }
         self.tickets.retain(|(of, _), _| *of != node);

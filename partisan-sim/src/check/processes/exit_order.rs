@@ -140,8 +140,8 @@ impl ExitOrder {
         reason: &ExitReason,
     ) {
         let Some(exits) = self.exits.get_mut(&(from, node)) else { return };
-        let is_it = |exit: &Exit| exit.reason == *reason && exit.may_be_for(process);
-        if let Some(position) = exits.iter().position(is_it) {
+        let is_match = |exit: &Exit| exit.reason == *reason && exit.may_be_for(process);
+        if let Some(position) = exits.iter().position(is_match) {
             let after = exits.remove(position).sent.after;
             let last_exit = self.last_exit.entry((from, node)).or_default();
             *last_exit = after.max(*last_exit);
@@ -153,6 +153,7 @@ impl ExitOrder {
         let channels = &world.hosts()[node].env.config.channels;
         let options = channels.options(ChannelId::DEFAULT);
         let ordered = options.is_some_and(|options| options.parallelism == 1);
+        // Signals are ordered only with remote messages on a single-lane default channel.
         if note.road.channel != ChannelId::DEFAULT.0
             || !ordered
             || note.from.node == id(world, node)
@@ -168,23 +169,27 @@ impl ExitOrder {
         if !known.is_running(to) {
             return None;
         }
-        let before =
+        // A signal must take effect before this message if it was sent earlier and its session
+        // has not been lost since.
+        let must_precede =
             |sent: Sent| sent.after < note.number && !lost(world, &known, (note.from, to), sent);
         let exits = self.exits.get(&(note.from, node));
         let late = exits.into_iter().flatten().find(|exit| {
-            let ends = !exit.linked && exit.reason != ExitReason::Normal;
-            ends && exit.to == TargetAt::Process(at(to)) && before(exit.sent)
+            let is_fatal = !exit.linked && exit.reason != ExitReason::Normal;
+            is_fatal && exit.to == TargetAt::Process(at(to)) && must_precede(exit.sent)
         });
         if let Some(exit) = late {
             return Some(format!("{note:?} arrived before {exit:?}"));
         }
         let (links, sent) = *self.links.get(&(note.from, to))?;
         // A concurrent link or unlink from the other process may have overridden this one.
-        let undone = self.links.get(&(to, note.from)).is_some_and(|(other, _)| *other != links);
+        let is_overridden =
+            self.links.get(&(to, note.from)).is_some_and(|(other, _)| *other != links);
         let info = world.hosts()[node].node()?.process(to.serial)?;
-        let wrong = info.links.contains(&note.from) != links && !undone && before(sent);
+        let is_reordered =
+            info.links.contains(&note.from) != links && !is_overridden && must_precede(sent);
         let text = if links { "link" } else { "unlink" };
-        wrong.then(|| format!("{note:?} arrived before the {text} that was sent earlier"))
+        is_reordered.then(|| format!("{note:?} arrived before the {text} that was sent earlier"))
     }
 }
 

@@ -63,11 +63,14 @@ impl Fifo {
             let sender = sender.map(|peer| peer.instance.incarnation);
             let (last, from) =
                 self.newest.entry((note.from, note.to.clone(), note.road)).or_default();
+            // The newest message may be redelivered once the sender has a newer incarnation.
             let may_repeat = std::mem::replace(from, sender) < sender && *last == note.number;
             return out_of_order(last, note).filter(|_| !may_repeat);
         }
-        let one = config.channels.options(channel).map(|options| options.parallelism) == Some(1);
-        if note.road.key.is_none() && !one {
+        let is_single_lane =
+            config.channels.options(channel).map(|options| options.parallelism) == Some(1);
+        // Without an ordering key, several lanes may reorder messages, so check only duplicates.
+        if note.road.key.is_none() && !is_single_lane {
             let new = self.unordered.insert((note.from, note.number));
             let text = || (ViolationKind::Duplicate, format!("{note:?} arrived twice"));
             return (!new).then(text);

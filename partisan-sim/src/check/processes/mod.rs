@@ -81,7 +81,7 @@ pub(super) struct TruthState {
     names: Names,
     lanes: Lanes,
     /// The last step in which a node was at its limit of concurrently served requests.
-    full: OrderedMap<NodeId, u64>,
+    at_capacity: OrderedMap<NodeId, u64>,
     /// The (receiver, sender) pairs of all delivered exit signals.
     exit_signals: OrderedSet<(ProcessId, ProcessId)>,
 }
@@ -118,7 +118,7 @@ impl TruthState {
 
     /// Whether the target process, or any past holder of the target name, exited with this reason.
     pub(super) fn has_exited_with(&self, target: &Target, reason: &ExitReason) -> bool {
-        let ended = |life: &State| matches!(life, State::Ended(why) if why == reason);
+        let ended = |state: &State| matches!(state, State::Ended(why) if why == reason);
         match target {
             Target::Process(process) => self.states.get(process).is_some_and(ended),
             Target::Name(node, name) => {
@@ -168,7 +168,7 @@ impl TruthState {
 
     /// Whether a node was at its limit of served requests at some time since this step.
     pub(super) fn was_full_since(&self, node: NodeId, step: u64) -> bool {
-        self.full.get(&node).is_some_and(|full| *full >= step)
+        self.at_capacity.get(&node).is_some_and(|at_capacity| *at_capacity >= step)
     }
 
     /// Records the sessions on demand that a node lost in this step. It compares the routes with
@@ -180,6 +180,7 @@ impl TruthState {
         let (before, idle_before) =
             self.on_demand.insert(number, (sessions, idle)).unwrap_or_default();
         for (peer, anchor) in before {
+            // A session is lost if it is gone or was replaced, unless the node closed an idle one.
             if idle == idle_before && routes.session(peer).is_none_or(|it| it.anchor != anchor) {
                 self.lost.insert((number, peer), self.step);
             }
@@ -217,9 +218,10 @@ impl Checker for Truth {
             _ => {}
         }
         if let Some(node) = world.hosts()[step.node].node()
-            && node.calls().1 >= node.config().calls.max_served
+            && let (_, served_requests) = node.calls()
+            && served_requests >= node.config().calls.max_served
         {
-            known.full.insert(id(world, step.node), now);
+            known.at_capacity.insert(id(world, step.node), now);
         }
         if let Some(node) = world.hosts()[step.node].node()
             && node.config().on_demand.enabled
@@ -265,7 +267,7 @@ fn id(world: &World, node: usize) -> NodeId {
     world.hosts()[node].name().id()
 }
 
-/// The ID of the process with this serial number on a node, because the node's last start.
+/// The ID of the process with this serial number on a node, since the node's last start.
 fn local(world: &World, node: usize, serial: Serial) -> ProcessId {
     ProcessId { node: id(world, node), birth: world.hosts()[node].env.birth, serial }
 }

@@ -119,8 +119,10 @@ impl Monitors {
         let Reference::Process(process) = &note.to else { return };
         let channels = &world.hosts()[node].env.config.channels;
         let channel = ChannelId(note.road.channel);
-        let one = channels.options(channel).is_some_and(|options| options.parallelism == 1);
-        let ordered = (one || note.road.key.is_some()) && !channels.is_monotonic(channel);
+        let is_single_lane =
+            channels.options(channel).is_some_and(|options| options.parallelism == 1);
+        let ordered =
+            (is_single_lane || note.road.key.is_some()) && !channels.is_monotonic(channel);
         if !ordered || !self.truth.known().is_running(*process) {
             return;
         }
@@ -178,10 +180,11 @@ impl Watch {
     /// Whether the monitored session was really lost.
     fn lost(&self, world: &World, node: usize, known: &TruthState) -> bool {
         let peer = self.monitored.node();
-        let cut = !self.connected || known.lost_since(node, peer, self.since);
-        peer != id(world, node) && cut
+        let is_disconnected = !self.connected || known.lost_since(node, peer, self.since);
+        peer != id(world, node) && is_disconnected
     }
 
+    /// Whether the ground truth justifies a `Down` signal with this reason.
     fn allows(
         &self,
         world: &World,
@@ -190,9 +193,10 @@ impl Watch {
         target: &Target,
         reason: &ExitReason,
     ) -> bool {
-        let own = target.node() == id(world, node);
+        let is_local = target.node() == id(world, node);
         let dead = match target {
-            Target::Process(process) => self.dead || !own && !known.is_running(*process),
+            // A remote process may also have exited while the monitor request was in flight.
+            Target::Process(process) => self.dead || !is_local && !known.is_running(*process),
             Target::Name(..) => known.was_absent_since(target, self.since),
         };
         // Lanes are FIFO, so a process that received a later message was alive when the monitor
@@ -200,6 +204,7 @@ impl Watch {
         let followed = self.followed && !known.lost_since(node, target.node(), self.since);
         let is_absent = *reason == ExitReason::NoProcess && dead && !followed;
         let lost = *reason == ExitReason::NoConnection && self.lost(world, node, known);
+        // Only a monitor that was created before the exit can report the real exit reason.
         is_absent || lost || !self.dead && known.has_exited_with(target, reason)
     }
 }

@@ -29,6 +29,7 @@ impl NodeNews {
             ProcessAct::MonitorNodes(filter)
                 if self.truth.known().is_running(local(world, node, process)) =>
             {
+                // With `present`, the subscriber gets a `NodeUp` for each existing session.
                 let up = if filter.present { OrderedSet::new() } else { sessions(world, node) };
                 self.believed.entry((node, process)).or_insert(up);
             }
@@ -77,6 +78,7 @@ impl Checker for NodeNews {
                         Signal::NodeDown { instance, .. } => {
                             down.insert((*process, instance.node));
                         }
+                        // The `Down` signals for a node's processes must precede its `NodeDown`.
                         Signal::Down { target, reason: ExitReason::NoConnection, .. }
                             if down.contains(&(*process, target.node())) =>
                         {

@@ -30,12 +30,12 @@ impl Checker for References {
         else {
             return;
         };
-        let mine = match &whom {
+        let is_addressee = match &whom {
             Reference::Process(other) => *other == process,
             Reference::Name { node, .. } => *node == process.node,
             Reference::Request(_) => false,
         };
-        if !mine {
+        if !is_addressee {
             let text = format!("{process:?} got a message for {whom:?}");
             let kind = ViolationKind::Misdelivered;
             found.push(Violation::new(kind, world.now(), Some(node), text));

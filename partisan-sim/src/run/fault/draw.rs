@@ -79,6 +79,7 @@ pub fn draw_faults(
     classes: &[FaultClass],
 ) -> Vec<(Instant, Fault)> {
     let mut plan = Vec::new();
+    // `Spec` varies the configuration of nodes, so it has no faults to schedule.
     for class in classes.iter().filter(|class| **class != FaultClass::Spec) {
         // Each class has its own stream, so that leaving one out does not change the others.
         let mut stream = Stream::new(seed, Label::Faults, *class as u64);
@@ -97,6 +98,7 @@ pub fn draw_faults(
 
 fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
     let node = stream.below(nodes);
+    // A random node other than `node`.
     let other = (node + 1 + stream.below(nodes - 1)) % nodes;
     let span = stream.span(Duration::from_millis(10), Duration::from_secs(20));
     match class {
@@ -152,11 +154,12 @@ fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
 /// Generates a crash after which the node restarts with less state, or later, than peers expect.
 fn draw_return(stream: &mut Stream, class: FaultClass, node: usize, span: Duration) -> Fault {
     let death = [Death::Process, Death::Machine, Death::Drawn][stream.below(3)];
-    let keeps = stream.one_in(2);
+    let may_keep_state = stream.one_in(2);
     let by = stream.span(Duration::from_millis(1), Duration::from_secs(86_400));
+    // The clock jump goes forward in one of three cases, and otherwise backward.
     let clock = (class == FaultClass::Clock).then_some((stream.one_in(3), by));
     let keep_state = match class {
-        FaultClass::Clock => keeps,
+        FaultClass::Clock => may_keep_state,
         FaultClass::Absence => true,
         _ => false,
     };

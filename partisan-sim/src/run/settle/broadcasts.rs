@@ -95,10 +95,11 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
 /// Drops every proposal of an X-BOT exchange, until the returned value is dropped.
 fn suspend_exchanges(world: &mut World) -> Arc<()> {
     let guard = Arc::new(());
-    let held = Arc::downgrade(&guard);
+    // The world keeps the rule, so the rule checks whether the caller still holds the guard.
+    let weak_guard = Arc::downgrade(&guard);
     world.rule(move |sent| match sent.frame {
         Frame::Control(ControlMessage::HyParView(HyParViewMessage::Optimize(_)))
-            if held.strong_count() > 0 =>
+            if weak_guard.strong_count() > 0 =>
         {
             Verdict::Drop
         }

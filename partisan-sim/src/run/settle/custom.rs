@@ -151,6 +151,7 @@ impl Cluster {
             let nodes = cluster.iter().filter_map(|node| world.hosts()[*node].node());
             (self.overlay.check)(&nodes.collect::<Vec<_>>()).err()
         };
+        // The node that has left must also pass the check, as a cluster of its own.
         let text = check(&cluster_nodes).or_else(|| check(&[self.departed?]))?;
         Some(violation(ViolationKind::Views, text))
     }

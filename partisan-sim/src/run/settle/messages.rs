@@ -44,6 +44,7 @@ pub(super) fn end_partitions(world: &mut World) {
     world.run_for(PROPAGATION_TIMEOUT);
     let has_restarts = world.hosts().iter().any(|host| host.starts() > 1);
     let reached = reached(world, first);
+    // Check after the first round only where the resolution must have arrived.
     for node in &live {
         if !has_restarts && reached.contains(node) {
             check_no_partitions(world, *node);
@@ -102,6 +103,7 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     let arrived = world.deliveries(to)[before..].iter();
     let arrived = arrived.filter(|(_, delivery)| delivery.destination == Destination::Inbox);
     let arrived: Vec<&[u8]> = arrived.map(|(_, delivery)| &delivery.payload[..]).collect();
+    // The first message may be lost on a stale route.
     if arrived == texts || arrived == texts[1..] {
         return None;
     }

@@ -235,6 +235,7 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
     let mut groups = Vec::new();
     for leaves in [true, false] {
         if cluster_nodes.len() > 2 && stream.one_in(3) {
+            // Index 0 is skipped, because the contact must stay in the cluster.
             let gone = cluster_nodes.remove(1 + stream.below(cluster_nodes.len() - 1));
             match leaves {
                 true => world.leave(gone),

@@ -143,6 +143,7 @@ fn check_exit_signals(
         let is_signal_missing = !survivors.contains(one)
             && survivors.contains(other)
             && !(running.contains(other) && truth.heard_of_exit(*other, *one));
+        // It is also a violation if a process that was told to exit is still running.
         if is_signal_missing || running.contains(one) && !survivors.contains(one) {
             let text = format!("{other:?} was linked to {one:?} but got no exit signal");
             let node = world.number(other.node);

@@ -64,8 +64,10 @@ fn check_paused_inbox(
     let network = world.network();
     let round_trip = network.longest(from, to) + network.longest(to, from);
     let pace = MIN_SEND_INTERVAL.max(round_trip / MAX_IN_FLIGHT);
+    // One ordering key keeps all messages on one lane, so they must arrive in FIFO order.
+    let ordering_key = Some(0);
     for number in 0..MESSAGES {
-        world.send(from, to, ChannelId::DEFAULT, Some(0), number.to_be_bytes().to_vec());
+        world.send(from, to, ChannelId::DEFAULT, ordering_key, number.to_be_bytes().to_vec());
         world.run_for(pace);
     }
     let is_other_delivered = send_to_another(world, from, to)?;
@@ -74,6 +76,7 @@ fn check_paused_inbox(
     world.resume_receiver(to, &Destination::Inbox);
     world.run_for(Duration::from_secs(5));
     let arrived = world.deliveries(to)[before..].iter();
+    // The messages of this check are those with a 4-byte payload: their sequence number.
     let inbox = arrived.filter(|(_, delivery)| {
         delivery.destination == Destination::Inbox && delivery.payload.len() == 4
     });

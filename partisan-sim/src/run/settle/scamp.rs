@@ -55,6 +55,7 @@ fn rejoin(world: &mut World, departed: &[usize]) {
     };
     while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         let parts = scamp::parts(world);
+        // Take one remaining node from each component, and join the others to the first.
         let mut cluster_nodes = parts
             .iter()
             .filter_map(|component| component.iter().find(|node| !departed.contains(node)));

@@ -9,6 +9,7 @@ use crate::draw::Stream;
 /// Generates an operation for a cluster with `nodes` nodes and `channels` channels.
 pub(super) fn draw_operation(stream: &mut Stream, nodes: usize, channels: u8) -> Deed<Aim> {
     let pick = stream.below(64);
+    // The width of each range is the weight of its operation, out of 40.
     match stream.below(40) {
         0..=3 => Deed::Spawn {
             link: stream.one_in(2),

@@ -191,6 +191,7 @@ impl Work {
                 for _ in 0..count {
                     world.send_parcel((from, to), (channel, key), label, expires);
                 }
+                // Identical payloads test that distinct messages are not mistaken for duplicates.
                 if count > 2 && label.is_none() {
                     world.send_identical_pair((from, to), (channel, key), expires);
                 }
@@ -324,6 +325,7 @@ pub fn draw_work(
     }
     if load.application().is_some() {
         let mut stream = Stream::new(seed, Label::Work, 0);
+        // On average one user operation per node and second, and at most 100 per node.
         for _ in 0..nodes * (span.as_secs() as usize).clamp(1, 100) {
             let at = Instant::ZERO + stream.span(Duration::ZERO, span);
             plan.push((at, Work::Use { node: stream.below(nodes), dice: stream.next_u64() }));
@@ -333,6 +335,7 @@ pub fn draw_work(
         processes::draw_processes(&mut plan, seed, (nodes, channels), span);
     }
     let mut stream = Stream::new(seed, Label::Work, 1);
+    // Two of three runs also change the membership, up to about once every 5 s.
     if load.changes() && !stream.one_in(3) {
         for _ in 0..1 + stream.below(1 + (span.as_secs() / 5) as usize) {
             let at = Instant::ZERO + stream.span(Duration::ZERO, span);

@@ -113,6 +113,7 @@ impl World {
                 while seen_processes.len() > MAX_SEEN_PROCESSES {
                     seen_processes.pop_front();
                 }
+                // Choose among the exited processes too if the operation asks for it, or none runs.
                 let any = if *former || running.is_empty() {
                     &*seen_processes.make_contiguous()
                 } else {
@@ -138,17 +139,18 @@ impl World {
         let number = self.next_message();
         let life = self.hosts()[from].starts();
         let label = label_number;
-        let odd = key.filter(|key| label.is_none() && !key.is_multiple_of(2));
-        let order = odd.map(|key| (channel.0, key));
+        let odd_key = key.filter(|key| label.is_none() && !key.is_multiple_of(2));
+        let order = odd_key.map(|key| (channel.0, key));
         let parcel = Parcel { from: from as u32, life, to: to as u32, label, order, number };
         let payload = Said::Parcel(parcel).write();
         let to = self.hosts()[to].name().id();
         let destination = Destination::Inbox;
         let label = label_number.and_then(self::label);
+        // Half of the messages without a causal label may be relayed.
         let relay = label.is_none() && number.is_multiple_of(2);
         let ordered = order.is_some();
-        let twice = label.is_none() && number.is_multiple_of(3);
-        let id = twice.then_some(number.into());
+        let is_sent_twice = label.is_none() && number.is_multiple_of(3);
+        let id = is_sent_twice.then_some(number.into());
         let send = SendReliable {
             channel,
             key,
@@ -160,7 +162,7 @@ impl World {
             id,
             ..SendReliable::new(to, payload)
         };
-        if twice {
+        if is_sent_twice {
             self.command(from, Command::SendReliable(Box::new(send.clone())));
         }
         self.command(from, Command::SendReliable(Box::new(send)))
@@ -202,6 +204,7 @@ pub(super) fn draw_processes(
     for _ in 0..nodes * seconds * max / 2 {
         let at = Instant::ZERO + stream.span(Duration::ZERO, span);
         let (from, to) = draw_pair(&mut stream, nodes);
+        // Channel 0 is skipped, because it is the membership channel.
         let channel = ChannelId(1 + stream.below(usize::from(channels) - 1) as u8);
         let key = (!stream.one_in(3)).then(|| stream.below(4) as u64);
         let label = (!stream.one_in(3)).then(|| stream.below(LABELS.len()) as u8);

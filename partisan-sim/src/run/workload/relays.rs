@@ -23,11 +23,11 @@ pub fn draw_relays(
     if load == Load::None || nodes < 2 {
         return plan;
     }
-    let many = nodes * (span.as_secs() as usize).clamp(1, 100);
+    let full_count = nodes * (span.as_secs() as usize).clamp(1, 100);
     let count = match load {
-        Load::Relay => many,
-        _ if partial => many / 3,
-        _ => many / 12,
+        Load::Relay => full_count,
+        _ if partial => full_count / 3,
+        _ => full_count / 12,
     };
     let mut stream = Stream::new(seed, Label::Work, 2);
     for _ in 0..count {
@@ -35,6 +35,7 @@ pub fn draw_relays(
         plan.push((at, draw_relay(&mut stream, nodes, channels)));
     }
     let mut stream = Stream::new(seed, Label::Work, 3);
+    // One run in three gets one to three injected partitions, except with plain traffic.
     if load != Load::Traffic && stream.one_in(3) {
         for _ in 0..1 + stream.below(3) {
             plan.extend(draw_partition(&mut stream, nodes, span));

@@ -87,6 +87,8 @@ impl Worker {
 
     fn act(&mut self, cx: &mut ActorContext<'_>, deed: Deed<Reference>) {
         let target = |whom: &Reference| whom.target().ok();
+        // Link, unlink and exit signals are accompanied by a message on `SIGNAL_LANE`, so that the
+        // checkers can detect reordering. An operation with an invalid target is skipped.
         match deed {
             Deed::Spawn { link, watch, name, trap } => self.spawn(cx, link, watch, (name, trap)),
             Deed::End(ending) => cx.end(reason(cx.me(), ending)),
