@@ -154,6 +154,7 @@ impl Trial {
             }
             // The process belongs to an earlier incarnation of the node.
             Ok(GroupReply::NotHere) if !joins => {}
+            // The entry stays in `unacknowledged`, because the outcome is unknown.
             Err(_) => {}
             other => broken(world, node, format!("a join or leave got the reply {other:?}")),
         });
@@ -167,8 +168,8 @@ impl Trial {
         world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
             let Ok(GroupReply::Processes(found)) = reply else { return };
             let ledger = self.0.borrow();
-            let own = self.expected(world, &[node], &name);
-            let missing = own.into_iter().find(|process| {
+            let local_members = self.expected(world, &[node], &name);
+            let missing = local_members.into_iter().find(|process| {
                 !found.contains(process)
                     && !ledger.unacknowledged.contains(&(name.clone(), *process))
             });
@@ -200,6 +201,7 @@ impl Trial {
                 ask_all::<Watcher>(world, &process_name(WATCHER), &group.clone(), CALL_TIMEOUT);
             for component in broadcast::components(world) {
                 let expected = self.expected(world, &component, &group);
+                // A process whose last request has an unknown outcome may or may not be a member.
                 let unacknowledged = |process: &ProcessId| {
                     self.0.borrow().unacknowledged.contains(&(group.clone(), *process))
                 };

@@ -91,6 +91,7 @@ impl Application for Trial {
         let voters: Vec<usize> =
             voters(world.hosts().len()).iter().filter_map(|name| world.number(name.id())).collect();
         for node in world.live().collect::<Vec<_>>() {
+            // A node can acquire a lease only while it reaches a majority of the voters.
             let reachable = |world: &World| {
                 let up = |voter: &&usize| **voter == node || world.is_connected(node, **voter);
                 2 * voters.iter().filter(up).count() > voters.len()
@@ -171,6 +172,7 @@ impl Actor for Worker {
                 self.until = until;
                 self.work(cx);
             }
+            // The lease was not granted, or the call failed.
             Some(_) => cx.end(ExitReason::Normal),
             None if matches!(signal, Signal::Timer { .. }) => self.work(cx),
             None => {}

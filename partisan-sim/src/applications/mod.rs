@@ -113,6 +113,7 @@ pub fn agree<P: Protocol<Reply: PartialEq>>(
     let end = world.now() + within;
     while world.violations().is_empty() {
         let replies = ask_all::<P>(world, name, call, CALL_TIMEOUT);
+        // A missing reply counts as a difference.
         let differ = |component: &Vec<usize>| {
             let mut replies = component.iter().map(|node| replies.get(node));
             let first = replies.next().flatten();

@@ -79,8 +79,8 @@ impl StreamParams {
         StreamWindow::new(pieces * MAX_PIECE).expect("within the limits")
     }
 
-    /// The size of a piece in bytes, chosen so that the longest streams exceed their window.
-    fn piece(&self) -> u64 {
+    /// The size of a chunk in bytes, chosen so that the longest streams exceed their window.
+    fn chunk_size(&self) -> u64 {
         (40_000 / self.window().pieces() as u64).min(5_000)
     }
 }
@@ -104,11 +104,13 @@ impl Application for Trial {
     }
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        // Different digits of `random` select the receiver, the length and the receiver's speed.
         let to = random as usize % world.hosts().len();
         let random = random / 64;
         let id = world.hosts()[to].name().id();
         let length = [0, 1, 3_000, 60_000][random as usize % 4] + random / 4 % 1_000;
         let pause = Duration::from_millis([0, 0, 10, 500][random as usize / 16 % 4]);
+        // One sender in five exits halfway, without closing its stream.
         let exit_offset = (random / 64).is_multiple_of(5).then_some(length / 2);
         self.begin(world, (node, id), (length, pause), exit_offset);
     }
@@ -134,7 +136,10 @@ impl Trial {
                 return;
             }
             let id = world.hosts()[to].name().id();
-            let stream = self.begin(world, (from, id), (50_000, Duration::ZERO), None);
+            let length = 50_000;
+            let pause = Duration::ZERO;
+            let exit_offset = None;
+            let stream = self.begin(world, (from, id), (length, pause), exit_offset);
             self.await_completion(world);
             end = self.0.update(stream, |record| record.sent.clone());
             if end == Some(Progress::Confirmed) {
@@ -170,7 +175,8 @@ impl Trial {
     /// Waits until every live sender and receiver knows the outcome of its stream. Reports a
     /// violation on timeout, on corrupted data, or if an incomplete stream was confirmed.
     fn await_completion(&self, world: &mut World) {
-        let waits = |world: &World| {
+        // Finds a live process that does not know the outcome yet, and returns its node.
+        let find_pending = |world: &World| {
             let alive = |process: Option<ProcessId>| {
                 let process = process?;
                 let node = world.number(process.node)?;
@@ -185,7 +191,7 @@ impl Trial {
         // Let newly spawned processes start.
         world.run_for(Duration::from_secs(1));
         let end = world.now() + COMPLETION_TIMEOUT;
-        while let Some((node, text)) = waits(world) {
+        while let Some((node, text)) = find_pending(world) {
             if world.now() >= end {
                 let kind = ViolationKind::Undelivered;
                 return world.report(Violation::new(kind, world.now(), Some(node), text));
@@ -216,6 +222,7 @@ struct Sender {
 }
 
 impl Sender {
+    /// Sends chunks until the stream's window is full.
     fn fill(&mut self, cx: &mut ActorContext<'_>) {
         while let Some(stream) = &mut self.stream
             && stream.room() > 0
@@ -223,12 +230,12 @@ impl Sender {
             if self.exit_offset.is_some_and(|offset| self.sent >= offset) {
                 return cx.end(ExitReason::Normal);
             }
-            let end = self.params.length.min(self.sent + self.params.piece());
+            let end = self.params.length.min(self.sent + self.params.chunk_size());
             let data: Vec<u8> =
                 (self.sent..end).map(|offset| byte(self.params.stream, offset)).collect();
-            let mut piece = Piece::default();
-            self.sent += piece.add(&data) as u64;
-            if stream.send(cx, piece).is_err() {
+            let mut chunk = Piece::default();
+            self.sent += chunk.add(&data) as u64;
+            if stream.send(cx, chunk).is_err() {
                 return;
             }
         }
@@ -345,6 +352,7 @@ impl Actor for Receiver {
             None => return self.on_timer(cx, &input),
         };
         self.in_progress.push_back((receipt, is_last));
+        // Simulate processing time: `on_timer` acknowledges the chunk after the delay.
         cx.send_after(self.params.pause, cx.me(), Bytes::new());
     }
 }

@@ -35,6 +35,7 @@ pub(super) fn choices(state: &State, scope: &Scope, choices: &mut Vec<Choice>) -
     add_choices(state, scope, choices);
     let steps = choices.iter().filter(|choice| !matches!(choice, Choice::Fault(..))).count();
     if steps == 0 {
+        // Nothing can happen at the current time, so the earliest timers advance the clock.
         let next = next_timers(state, scope);
         choices.splice(..0, (0..next).map(Choice::Timer));
     }
@@ -109,6 +110,7 @@ fn arrivals<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> 
         let message = in_flight[*index];
         let mut earlier = earlier(state, *index, order);
         if order == Order::Any {
+            // Identical messages lead to the same state, so only the first is a choice.
             !earlier.any(|other| other == message)
         } else {
             earlier.next().is_none()
@@ -121,10 +123,12 @@ fn arrivals<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> 
 fn overtaking<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> + 'a {
     let order = scope.order;
     let can_overtake = move |index: &usize| {
-        let lane = state.in_flight[*index].0;
-        let mut any = false;
-        let is_first = earlier(state, *index, order).inspect(|_| any = true).all(|m| m.0 != lane);
-        is_first && any
+        let (lane, _) = state.in_flight[*index];
+        let mut has_earlier = false;
+        let is_first_on_lane = earlier(state, *index, order)
+            .inspect(|_| has_earlier = true)
+            .all(|(other_lane, _)| other_lane != lane);
+        is_first_on_lane && has_earlier
     };
     (0..state.in_flight.len()).filter(can_overtake)
 }
@@ -159,6 +163,7 @@ pub(super) fn perform<M: Machine>(
         Choice::Fault(Fault::Duplicate, index) => message(state.in_flight[index]),
         Choice::Fault(Fault::Loss, index) => {
             let (lane, lost) = state.in_flight.remove(index);
+            // Unless the protocol substitutes a message for the lost one, no node takes a step.
             let instead = steps.machine.instead_of(steps.messages.get(lost))?;
             Input::Message(lane.from(), steps.messages.intern(instead))
         }

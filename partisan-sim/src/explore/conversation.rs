@@ -33,8 +33,8 @@ pub struct Moment {
 impl Moment {
     /// Whether a timer fires and the node sends nothing. [`Conversation`] omits such steps.
     fn is_idle(&self) -> bool {
-        let own = self.message.as_ref().is_some_and(|(from, _)| *from == self.node);
-        own && self.fault.is_none() && self.sent.is_empty()
+        let is_timer = self.message.as_ref().is_some_and(|(from, _)| *from == self.node);
+        is_timer && self.fault.is_none() && self.sent.is_empty()
     }
 }
 
@@ -46,7 +46,9 @@ pub struct Conversation {
     pub wrong: String,
     /// The steps, from [`Scope::begin`] on.
     pub moments: Vec<Moment>,
+    /// The data for the space-time diagram.
     seen: Seen,
+    /// The number of nodes.
     nodes: usize,
 }
 
@@ -68,9 +70,9 @@ impl Conversation {
         for number in path {
             let choice = choice_at(&state, scope, *number);
             let message = message_of(&state, choice);
-            let taken = perform(&mut state, choice, &mut steps);
+            let node_and_effect = perform(&mut state, choice, &mut steps);
             if is_traced(&state) {
-                builder.record_step(&state, choice, message, taken, &steps);
+                builder.record_step(&state, choice, message, node_and_effect, &steps);
             }
         }
         let TraceBuilder { moments, seen, .. } = builder;
@@ -132,6 +134,7 @@ impl fmt::Display for Moment {
 #[derive(Default)]
 struct TraceBuilder {
     moments: Vec<Moment>,
+    /// The data for the space-time diagram.
     seen: Seen,
     /// The messages in flight, with their indexes in `seen.messages`.
     in_flight: OrderedMap<(Lane, u32), VecDeque<usize>>,
@@ -142,22 +145,35 @@ impl TraceBuilder {
         let in_flight = state.in_flight.iter().filter(|(lane, _)| lane.from() == node);
         let sent: Vec<_> = in_flight.copied().collect();
         let moment = Moment { at: Instant::ZERO, node, fault: None, message: None, sent: vec![] };
-        self.seen.lives.push((node, self.time(), false));
+        let is_crash = false;
+        self.record_start_or_crash(node, is_crash);
         self.push(moment, &sent, steps);
     }
 
+    /// Marks in the diagram that a node starts or crashes in the current step.
+    fn record_start_or_crash(&mut self, node: usize, is_crash: bool) {
+        let now = self.time();
+        self.seen.lives.push((node, now, is_crash));
+    }
+
+    /// Records a choice that has just been applied. `message` is the lane and the index of the
+    /// message that it concerns. `node_and_effect` is the result of [`perform`]: the node that took
+    /// a step and the index of its effect, or `None` if a message was lost without any step.
     fn record_step<M: Machine>(
         &mut self,
         state: &State,
         choice: Choice,
         message: Option<(Lane, u32)>,
-        taken: Option<(usize, u32)>,
+        node_and_effect: Option<(usize, u32)>,
         steps: &Steps<'_, M>,
     ) {
         let fault = if let Choice::Fault(fault, _) = choice { Some(fault) } else { None };
-        let node = taken.map(|(node, _)| node).or_else(|| message.map(|(lane, _)| lane.to()));
-        let node = node.unwrap_or_default();
+        // The loss of a message is attributed to its receiver.
+        let receiver = message.map(|(lane, _)| lane.to());
+        let node = node_and_effect.map(|(node, _)| node).or(receiver).unwrap_or_default();
         let now = self.time();
+        // End the message's arrow in the diagram. A lost message never arrives, and a duplicated
+        // one stays in flight.
         if let Some(message) = message
             && let Some(indexes) = self.in_flight.get_mut(&message)
             && let Some(index) = indexes.front().copied()
@@ -170,15 +186,18 @@ impl TraceBuilder {
             }
         }
         if let Some(Fault::Crash | Fault::Restart) = fault {
-            self.seen.lives.push((node, now, fault == Some(Fault::Crash)));
+            let is_crash = fault == Some(Fault::Crash);
+            self.record_start_or_crash(node, is_crash);
         }
         let received = message.map(|(lane, message)| (lane.from(), name(steps, message)));
         let at = Instant::from_nanos(state.now);
         let moment = Moment { at, node, fault, message: received, sent: Vec::new() };
-        let sent = taken.map(|(_, effect)| &steps.effect(effect).sent[..]).unwrap_or_default();
+        let sent =
+            node_and_effect.map(|(_, effect)| &steps.effect(effect).sent[..]).unwrap_or_default();
         self.push(moment, sent, steps);
     }
 
+    /// Appends a step to the trace, and starts an arrow for each message that it sends.
     fn push<M: Machine>(&mut self, moment: Moment, sent: &[(Lane, u32)], steps: &Steps<'_, M>) {
         let now = self.time();
         let names = sent.iter().map(|(lane, message)| (lane.to(), name(steps, *message))).collect();

@@ -30,6 +30,7 @@ pub(super) struct Independence {
 impl Independence {
     /// The approximate memory use of the cache, in bytes.
     pub(super) fn bytes(&self) -> usize {
+        // An entry takes 16 bytes with padding, and one control byte.
         self.known.capacity() * 17
     }
 
@@ -50,6 +51,7 @@ impl Independence {
             active |= 1 << node;
             can_step |= u32::from(!matches!(choice, Choice::Fault(..))) << node;
         }
+        // A candidate is a proper subset of the nodes with choices, and can step without a fault.
         let all = 1..1u32 << state.nodes.len();
         let mut sets: Vec<(usize, u32)> = all
             .filter(|set| set & !active == 0 && *set != active && set & can_step != 0)
@@ -70,13 +72,14 @@ impl Independence {
         steps: &mut Steps<'_, M>,
     ) -> bool {
         let mut others = state.clone();
-        let known = remove_inputs(&mut others, set);
+        let nonempty_queues = remove_inputs(&mut others, set);
+        // The result does not depend on the states of the set's nodes, so keep them out of the key.
         members(set).for_each(|node| others.nodes[node] = 0);
-        let key = others.hash() ^ crate::draw::mix(known ^ u64::from(set) << 56);
+        let key = others.hash() ^ crate::draw::mix(nonempty_queues ^ u64::from(set) << 56);
         if let Some(answer) = self.known.get(&key) {
             return *answer;
         }
-        let answer = !can_receive_from_new_sender(others, set, known, scope, steps);
+        let answer = !can_receive_from_new_sender(others, set, nonempty_queues, scope, steps);
         self.known.insert(key, answer);
         answer
     }
@@ -110,7 +113,7 @@ fn can_receive_from_new_sender<M: Machine>(
     scope: &Scope,
     steps: &mut Steps<'_, M>,
 ) -> bool {
-    let mut seen: HashSet<u64, FixedState> = HashSet::default();
+    let mut visited: HashSet<u64, FixedState> = HashSet::default();
     let mut stack = vec![others];
     let mut choices = Vec::new();
     while let Some(state) = stack.pop() {
@@ -121,11 +124,12 @@ fn can_receive_from_new_sender<M: Machine>(
             if remove_inputs(&mut next, set) & !known != 0 {
                 return true;
             }
-            if seen.insert(next.hash()) {
+            if visited.insert(next.hash()) {
                 stack.push(next);
             }
         }
-        if seen.len() > MAX_LOOKAHEAD_STATES {
+        if visited.len() > MAX_LOOKAHEAD_STATES {
+            // Assuming a dependency is safe, because it only makes the search explore more.
             return true;
         }
     }

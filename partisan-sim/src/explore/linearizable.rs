@@ -38,9 +38,11 @@ pub struct Operation {
 pub fn is_linearizable(history: &[Operation]) -> bool {
     assert!(history.len() <= MAX_OPERATIONS, "at most {MAX_OPERATIONS} operations");
     let answered = history.iter().enumerate().filter(|(_, one)| one.answered.is_some());
+    // Every completed operation must be linearized. The others may never have taken effect.
     let needed = answered.fold(0u64, |all, (index, _)| all | 1 << index);
+    // Each entry is the bit set of linearized operations, and the register's value after them.
     let mut stack = vec![(0u64, 0u64)];
-    let mut seen = HashSet::new();
+    let mut visited = HashSet::new();
     while let Some((done, value)) = stack.pop() {
         if done & needed == needed {
             return true;
@@ -57,7 +59,7 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
             };
             let is_late = first_answer.is_some_and(|first| first < operation.asked);
             let next = (done | 1 << index, after);
-            if !is_late && seen.insert(next) {
+            if !is_late && visited.insert(next) {
                 stack.push(next);
             }
         }

@@ -28,7 +28,7 @@ struct Search<'a, M: Machine> {
     scope: &'a Scope,
     steps: Steps<'a, M>,
     independence: Independence,
-    seen: HashSet<u64, FixedState>,
+    visited: HashSet<u64, FixedState>,
     origins: Vec<Origin>,
     /// The packed states that have not been expanded yet, with their indexes.
     frontier: VecDeque<(u32, Box<[u32]>)>,
@@ -52,7 +52,7 @@ pub fn explore<M: Machine>(machine: &M, scope: &Scope) -> Explored {
         scope,
         steps: Steps::new(machine, scope.order),
         independence: Independence::default(),
-        seen: HashSet::default(),
+        visited: HashSet::default(),
         origins: Vec::new(),
         frontier: VecDeque::new(),
         frontier_bytes: 0,
@@ -84,6 +84,7 @@ pub(super) fn initial_states<M: Machine>(
     let faults = if is_reduced(scope) {
         distributions(scope.faults, count)
     } else {
+        // All nodes share one budget, which is stored in the top four bits.
         vec![(scope.faults as u32) << (4 * MAX_NODES)]
     };
     (faults.into_iter().map(|faults| State { faults, ..state.clone() }).collect(), failure)
@@ -107,26 +108,28 @@ impl<M: Machine> Search<'_, M> {
         let mut last_of_level = first.len() as u32 - 1;
         while let Some((number, packed)) = self.frontier.pop_front() {
             self.frontier_bytes -= size_of_val(&*packed);
+            // The first state of a new breadth-first level: that whole level is enqueued by now.
             if number > last_of_level {
                 last_of_level = self.origins.len() as u32 - 1;
                 self.explored.depth += 1;
             }
             let state = State::unpack(&packed);
+            // A state in which only faults are enabled is final.
             if !choices(&state, self.scope, &mut possible)
                 && let Err(text) = self.steps.machine.check_end(&self.nodes(&state))
             {
                 return self.record_counterexample(number, text);
             }
-            let first = self.nodes_to_expand(&state, &possible);
+            let expanded_nodes = self.nodes_to_expand(&state, &possible);
             for (index, choice) in possible.iter().enumerate() {
-                if first >> choice.node(&state) & 1 == 0 {
+                if expanded_nodes >> choice.node(&state) & 1 == 0 {
                     continue;
                 }
                 let mut next = state.clone();
-                let taken = perform(&mut next, *choice, &mut self.steps);
+                let node_and_effect = perform(&mut next, *choice, &mut self.steps);
                 self.explored.transitions += 1;
-                let failure =
-                    taken.and_then(|(_, effect)| self.steps.effect(effect).failure.clone());
+                let failure = node_and_effect
+                    .and_then(|(_, effect)| self.steps.effect(effect).failure.clone());
                 if self.visit(&next, (number, index as u32), failure) {
                     return;
                 }
@@ -152,8 +155,9 @@ impl<M: Machine> Search<'_, M> {
 
     /// Checks a state and enqueues it if it is new. Returns whether it is a counterexample.
     fn visit(&mut self, state: &State, origin: Origin, failure: Option<String>) -> bool {
+        // A step that failed is a counterexample even if it leads to a state that was visited.
         let wrong = match failure {
-            None if !self.seen.insert(state.hash()) => return false,
+            None if !self.visited.insert(state.hash()) => return false,
             None => self.steps.machine.check(&self.nodes(state)).err(),
             failure => failure,
         };
@@ -188,6 +192,7 @@ impl<M: Machine> Search<'_, M> {
         self.origins.len() >= self.scope.max_states || self.bytes() >= self.scope.max_bytes
     }
 
+    /// Follows the origins from state `number` back to an initial state, and replays that run.
     fn record_counterexample(&mut self, number: u32, wrong: String) {
         let mut path = Vec::new();
         let mut at = number;

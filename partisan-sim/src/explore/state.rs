@@ -85,8 +85,8 @@ impl State {
     }
 
     pub(super) const fn spend_fault(&mut self, node: usize) {
-        let own = self.faults >> (4 * node) & 15 > 0;
-        self.faults -= 1 << (4 * if own { node } else { MAX_NODES });
+        let has_node_budget = self.faults >> (4 * node) & 15 > 0;
+        self.faults -= 1 << (4 * if has_node_budget { node } else { MAX_NODES });
     }
 
     /// Sets this node's own fault budget to zero.
@@ -109,6 +109,7 @@ impl State {
 
     /// Packs the state into a single compact allocation.
     pub(super) fn pack(&self) -> Box<[u32]> {
+        // The layout is a header of six words, then the nodes, the messages and the timers.
         let length = 6 + self.nodes.len() + 2 * self.in_flight.len() + 4 * self.timers.len();
         let mut packed = Vec::with_capacity(length);
         let (low, high) = split_words(self.now);
@@ -124,6 +125,7 @@ impl State {
     }
 
     pub(super) fn unpack(packed: &[u32]) -> Self {
+        // The header: the time (two words), `faults`, `up`, and the counts of nodes and messages.
         let (head, rest) = packed.split_at(6);
         let (nodes, rest) = rest.split_at(head[4] as usize);
         let (in_flight, timers) = rest.split_at(2 * head[5] as usize);

@@ -55,6 +55,7 @@ impl<'a, M: Machine> Steps<'a, M> {
 
     /// Applies one step of a node to `state`. Returns the index of its effect.
     pub(super) fn take(&mut self, state: &mut State, me: usize, input: Input) -> u32 {
+        // A node has no state before `Input::Start`, which ignores this value.
         let node = state.nodes.get(me).copied().unwrap_or_default();
         let key = (state.now, me, node, input);
         let number = self.memoized.get(&key).copied().unwrap_or_else(|| {
@@ -109,6 +110,7 @@ impl<'a, M: Machine> Steps<'a, M> {
         });
         let node = match panic::catch_unwind(step) {
             Ok(after) => self.nodes.intern(after),
+            // A panic counts as a violation, and leaves the node's state unchanged.
             Err(cause) => {
                 let text = cause.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| cause.downcast_ref::<&str>().copied());

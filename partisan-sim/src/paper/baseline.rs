@@ -83,6 +83,7 @@ pub fn at_rest(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.add(name, "reached by a flood, share", "1", all, shape.reach);
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "0", Some(Gate::AtMost(0.0)), violations);
+    // Distances start at one hop, so the histogram gets an empty bucket for zero.
     let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
     let ours = from(&shape.distances);
     let ideal = from(&distances.pairs);

@@ -200,6 +200,7 @@ pub fn churn(seed: u64, nodes: usize, percent: u8, minutes: u32, findings: &mut 
     let name = &format!("{percent} % of {nodes} replaced a minute, {minutes} minutes");
     let at_most = |value| Some(Gate::AtMost(value));
     let at_least = |value| Some(Gate::AtLeast(value));
+    // The peak in the second half of the run.
     let share = dead[dead.len() / 2..].iter().map(|point| point.1).fold(0.0, f64::max);
     findings.store_curve("dead", Curve { name: format!("{percent} %"), points: dead });
     bed.lab.run_for(REPAIR_TIME);
@@ -216,8 +217,8 @@ pub fn churn(seed: u64, nodes: usize, percent: u8, minutes: u32, findings: &mut 
     let measure = "links that lead back in the end, share";
     findings.add(name, measure, "–", at_least(1.0), shape.symmetric);
     findings.add(name, "components in the end", "–", at_most(1.0), shape.components as f64);
-    let full = shape.degrees.share_from(ACTIVE);
-    findings.add(name, "share with 5 active peers in the end", "–", None, full);
-    let found = bed.lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", at_most(0.0), found);
+    let full_view_share = shape.degrees.share_from(ACTIVE);
+    findings.add(name, "share with 5 active peers in the end", "–", None, full_view_share);
+    let violations = bed.lab.world.violations().len() as f64;
+    findings.add(name, "violations", "–", at_most(0.0), violations);
 }

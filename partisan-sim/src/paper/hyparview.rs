@@ -93,6 +93,7 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
     let (nodes, cycles) = options.scale((10_000, 50), (1_000, 20));
     let mut all = Vec::new();
     for seed in options.seeds() {
+        // The last argument is the percentage of nodes to kill, or 0 if the experiment ignores it.
         let mut plan =
             |what: &str, run: fn(&Subject, u64, usize, u32, usize, &mut Findings), arg| {
                 let run = move |findings: &mut Findings| {
@@ -156,14 +157,14 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     findings.add(name, "clustering coefficient", "0.00092", clustering, shape.clustering);
     findings.add(name, "average shortest path", "6.385", at_most(gates.path), shape.path);
     findings.add(name, "hops of a flood, mean", "9.0", at_most(gates.hops), shape.last_hop);
-    let full = shape.degrees.share_from(ACTIVE);
-    findings.add(name, "share with 5 active peers", "≈ 1", at_least(0.99), full);
+    let full_view_share = shape.degrees.share_from(ACTIVE);
+    findings.add(name, "share with 5 active peers", "≈ 1", at_least(0.99), full_view_share);
     findings.add(name, "fewest active peers", "–", at_least(4.0), shape.degrees.least() as f64);
     findings.add(name, "most active peers", "5", at_most(5.0), shape.degrees.most() as f64);
     findings.add(name, "links that lead back, share", "1", at_least(1.0), shape.symmetric);
     findings.add(name, "reached by a flood, share", "1", at_least(1.0), shape.reach);
-    let found = lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", at_most(0.0), found);
+    let violations = lab.world.violations().len() as f64;
+    findings.add(name, "violations", "–", at_most(0.0), violations);
     let bars = Bars {
         title: "Active views",
         axis: "neighbors",
@@ -173,6 +174,7 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     };
     findings.figure("the number of nodes by their number of neighbors (Figure 5)", bars.picture());
     let ideal = Shape::of(&Overlay::random(seed, nodes, ACTIVE), seed);
+    // Distances start at one hop, so the histogram gets an empty bucket for zero.
     let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
     let ours = from(&shape.distances);
     let ideal = from(&ideal.distances);
@@ -207,10 +209,10 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
     findings.add(name, "clustering after 10 cycles", "–", crowd, last.clustering);
     findings.add(name, "average shortest path after 10 cycles", "–", at_most(path), last.path);
     findings.add(name, "components after 10 cycles", "–", at_most(1.0), last.components as f64);
-    let full = last.degrees.share_from(ACTIVE);
-    findings.add(name, "share with 5 active peers", "–", None, full);
-    let found = lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", at_most(0.0), found);
+    let full_view_share = last.degrees.share_from(ACTIVE);
+    findings.add(name, "share with 5 active peers", "–", None, full_view_share);
+    let violations = lab.world.violations().len() as f64;
+    findings.add(name, "violations", "–", at_most(0.0), violations);
     let ideal = vec![(1.0, ideal.path), (10.0, ideal.path)];
     let curves = vec![
         Curve { name: "flash crowd".into(), points: paths },
@@ -266,9 +268,10 @@ pub fn failure(
     );
     findings.add(name, "reliability of the first message", "–", None, points[0].1);
     findings.add(name, "reliability of the last 100", "–", None, mean(&points[MESSAGES - 100..]));
-    let good = points.iter().rposition(|point| point.1 < required).map_or(0, |place| place + 1);
+    let messages_until_stable =
+        points.iter().rposition(|point| point.1 < required).map_or(0, |place| place + 1);
     let measure = "messages until it stays so high";
-    findings.add(name, measure, "almost at once", None, good as f64);
+    findings.add(name, measure, "almost at once", None, messages_until_stable as f64);
     let broadcasts = lab.broadcasts(BROADCASTS);
     let measure = "reliability of 10 broadcasts by the nodes";
     findings.add(name, measure, paper, Some(Gate::AtLeast(required)), broadcasts);
@@ -310,6 +313,7 @@ pub fn healing(
         points.push((f64::from(cycle), reached));
         if reached >= before {
             needed = needed.or(Some(cycle));
+            // The curve covers at least six cycles, even if reliability recovers earlier.
             if cycle >= 6 {
                 break;
             }
@@ -340,8 +344,8 @@ pub fn hygiene(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings
     let measure = format!("dead entries after {after} cycles, share");
     let last = points[points.len() - 1].1;
     findings.add(name, &measure, "–", Some(Gate::AtMost(gate)), last);
-    let found = lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", Some(Gate::AtMost(0.0)), found);
+    let violations = lab.world.violations().len() as f64;
+    findings.add(name, "violations", "–", Some(Gate::AtMost(0.0)), violations);
     let curves = vec![Curve { name: "dead".into(), points }];
     let title = "Dead entries of passive views after a failure";
     let chart = Chart { title, axis: "cycles", curves, range: (0.0, 1.0), marks: Vec::new() };

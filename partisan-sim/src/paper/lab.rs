@@ -106,6 +106,7 @@ impl Lab {
         let live: Vec<_> = self.world.live().collect();
         let mut order = live.clone();
         let count = live.len() * percent / 100;
+        // A partial Fisher-Yates shuffle moves `count` random nodes to the front.
         for i in 0..count {
             let other = i + self.stream.below(order.len() - i);
             order.swap(i, other);

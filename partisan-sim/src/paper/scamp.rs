@@ -67,8 +67,8 @@ pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut
     let paper = if copies == 4 { "≈ 0.74 by HyParView's authors" } else { "1" };
     // The first nodes cannot place their extra copies, which the formula ignores. So it is checked
     // only without extra copies.
-    let plain = (copies == 0 && nodes >= 1_000).then_some(near);
-    findings.add(name, "of the formula, share", paper, plain, all.mean() / formula);
+    let formula_gate = (copies == 0 && nodes >= 1_000).then_some(near);
+    findings.add(name, "of the formula, share", paper, formula_gate, all.mean() / formula);
     let measure = "of the formula with its beginning, share";
     let paper = format!("(c+1) (1 + ln n/2(c+1)) = {expected:.1}");
     findings.add(name, measure, &paper, Some(near), all.mean() / expected);

@@ -103,8 +103,9 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
         Storm::OneSlow => {
             let share = 1.0 - missed(&bed, SLOW) / messages as f64;
             findings.add(name, "delivered to the slow node, share", "–", None, share);
-            let silent = missed(&bed, SLOW) - bed.counters(SLOW).missed as f64;
-            findings.add(name, "missed there and not told of", "–", none, silent.abs());
+            // The node must report exactly as many missed messages as it failed to deliver.
+            let unreported = missed(&bed, SLOW) - bed.counters(SLOW).missed as f64;
+            findings.add(name, "missed there and not told of", "–", none, unreported.abs());
         }
         Storm::Stores => {
             let world = &bed.lab.world;

@@ -93,13 +93,19 @@ impl Pair {
         findings.add(name, "shortest paths, of those without", "≈ 1.14", at_most(growth), ratio);
         let components = optimized.components as f64;
         findings.add(name, "components", "1", at_most(1.0), components);
-        let full = optimized.degrees.share_from(ACTIVE);
-        findings.add(name, "share with 5 active peers", "as without", at_least(0.98), full);
+        let full_view_share = optimized.degrees.share_from(ACTIVE);
+        findings.add(
+            name,
+            "share with 5 active peers",
+            "as without",
+            at_least(0.98),
+            full_view_share,
+        );
         findings.add(name, "share with 5 without", "–", None, plain.degrees.share_from(ACTIVE));
         findings.add(name, "clustering", "≈ 0.08", None, optimized.clustering);
         findings.add(name, "clustering without", "–", None, plain.clustering);
-        let found = self.optimized.world.violations().len() as f64;
-        findings.add(name, "violations", "–", at_most(0.0), found);
+        let violations = self.optimized.world.violations().len() as f64;
+        findings.add(name, "violations", "–", at_most(0.0), violations);
     }
 }
 

@@ -67,6 +67,7 @@ impl Chart<'_> {
             values.fold(start, |(min, max), value| (min.min(value), max.max(value)))
         };
         let x = bounds(&mut points().map(|point| point.0), (f64::MAX, f64::MIN));
+        // Without any points the bounds are inverted, so use a default range.
         let x = if x.0 > x.1 { (0.0, 1.0) } else { x };
         let y = bounds(&mut points().map(|point| point.1), self.range);
         let levels = ticks(y.0, y.1, 4);
@@ -118,6 +119,7 @@ impl Chart<'_> {
             .filter_map(|(number, curve)| Some((frame.at(*curve.points.last()?).1, number)))
             .collect();
         names.sort_by(|a, b| a.0.total_cmp(&b.0));
+        // Push overlapping names down, then push them back up from the bottom edge.
         let mut free = TOP;
         for (at, _) in &mut names {
             *at = at.max(free);

@@ -82,6 +82,7 @@ impl Bars<'_> {
                 let at = y(scale(other, bar));
                 picture.line((left + width * 0.05, at), (left + width * 0.95, at), "curve s1");
             }
+            // Label at most 16 bars.
             if bar.is_multiple_of(bars.div_ceil(16)) {
                 let at = (left + width / 2.0, HEIGHT - BOTTOM + 16.0);
                 picture.text(at, "label middle", &lowest.to_string());

@@ -61,6 +61,7 @@ impl Layout {
         for round in 0..rounds {
             let heat = heat * (1.0 - round as f64 / rounds as f64).powi(2) + 0.001;
             let mut forces = repulsion(&points, ideal);
+            // Each link pulls its two ends together.
             for (from, to) in overlay.links() {
                 let dx = points[to].0 - points[from].0;
                 let dy = points[to].1 - points[from].1;
@@ -74,6 +75,7 @@ impl Layout {
                 force.0 -= COMPONENT_GRAVITY * center.0 / ideal;
                 force.1 -= COMPONENT_GRAVITY * center.1 / ideal;
             }
+            // Add gravity, and move each node along its force by at most `heat`.
             for (point, force) in points.iter_mut().zip(&forces) {
                 let x = force.0 - GRAVITY * point.0 / ideal;
                 let y = force.1 - GRAVITY * point.1 / ideal;
@@ -144,6 +146,7 @@ fn repulsion(points: &[(f64, f64)], ideal: f64) -> Vec<(f64, f64)> {
         for (number, cell) in grid.cells.iter().enumerate() {
             let near = (number % grid.side).abs_diff(column) <= 1
                 && (number / grid.side).abs_diff(row) <= 1;
+            // A distant cell acts as one mass at its center. Points in nearby cells act one by one.
             if !near && !cell.is_empty() {
                 let (x, y) = push(*point, grid.centers[number], cell.len() as f64);
                 force = (force.0 + x, force.1 + y);

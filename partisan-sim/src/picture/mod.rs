@@ -142,6 +142,7 @@ pub fn number(value: f64) -> String {
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
     let mut out = String::from(if value < 0.0 { "-" } else { "" });
     for (index, digit) in whole.chars().enumerate() {
+        // Separate thousands only in numbers with more than four digits.
         if index > 0 && (whole.len() - index).is_multiple_of(3) && whole.len() > 4 {
             out.push(',');
         }

@@ -58,6 +58,7 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
         if !overlay.has_link(to, from) {
             broken.append(line(point(from), point(to), "one-way"));
         } else if from < to {
+            // A symmetric link occurs in both directions, so draw it only once.
             links.append(line(point(from), point(to), "link"));
         }
     }

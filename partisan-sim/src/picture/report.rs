@@ -175,10 +175,10 @@ impl Recording {
         let percent = |share: f64| format!("{} %", number((share * 1e4).round() / 100.0));
         let good = |good: bool| if good { "good" } else { "bad" };
         let last = self.recorder.samples.iter().rev().take(10);
-        let rest =
+        let frame_rate =
             last.clone().map(|sample| sample.frames).sum::<f64>() / last.count().max(1) as f64;
-        let whole = shape.components == 1;
-        let pieces = if whole {
+        let is_connected = shape.components == 1;
+        let component_note = if is_connected {
             "no node is cut off".into()
         } else {
             percent(shape.largest) + " in the largest"
@@ -189,9 +189,9 @@ impl Recording {
         for (value, name, note, class) in [
             (
                 number(shape.components as f64),
-                if whole { "component" } else { "components" },
-                pieces,
-                good(whole),
+                if is_connected { "component" } else { "components" },
+                component_note,
+                good(is_connected),
             ),
             (number(shape.degrees.mean()), "neighbors, mean", degrees, ""),
             (number(shape.path), "average shortest path", random(ideal.path), ""),
@@ -210,7 +210,7 @@ impl Recording {
                 good(shape.symmetric >= 1.0),
             ),
             (
-                number((rest * 100.0).round() / 100.0),
+                number((frame_rate * 100.0).round() / 100.0),
                 "frames per node and second",
                 "towards the end".into(),
                 "",
@@ -421,6 +421,7 @@ impl Recording {
             return vec![Layout::fixed(points); snapshots.len()];
         }
         let mut layout = Layout::scattered(scenario.seed, scenario.nodes);
+        // Larger clusters get fewer rounds, which bounds the work for each snapshot.
         let rounds = (20_000 / scenario.nodes.max(1)).clamp(10, 60);
         let settle = |snapshot: &Snapshot| {
             layout.settle(&snapshot.overlay, rounds, 0.12);
@@ -431,6 +432,7 @@ impl Recording {
 
     fn scripts(&self) -> String {
         let stride = (self.recorder.snapshots.len() * self.scenario.nodes).div_ceil(MAX_POINTS);
+        // Thin out the snapshots, counting from the end so that the last one is always shown.
         let layouts = self.layouts();
         let last = layouts.len() - 1;
         let shown =
@@ -506,8 +508,9 @@ impl Probe {
             world.broadcast(root, "a message to all");
             world.run_for(PROBE_INTERVAL);
             // Other nodes may broadcast too.
-            let mine = |stops: &Vec<Stop>| stops.first().is_some_and(|stop| stop.node == root);
-            stops = trail.take().into_values().find(mine).unwrap_or_default();
+            let is_from_root =
+                |stops: &Vec<Stop>| stops.first().is_some_and(|stop| stop.node == root);
+            stops = trail.take().into_values().find(is_from_root).unwrap_or_default();
             cost = payloads(world).saturating_sub(before);
         }
         let overlay = Overlay::of(world);

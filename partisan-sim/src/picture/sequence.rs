@@ -38,7 +38,7 @@ pub(crate) struct Row {
     pub(crate) time: String,
     pub(crate) text: String,
     pub(crate) shape: Shape,
-    pub(crate) tone: Tone,
+    pub(crate) category: Category,
     /// The condition of each node after the event.
     pub(crate) conditions: Vec<Condition>,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Shape {
 
 /// The category of an event, which determines its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tone {
+pub(crate) enum Category {
     Call,
     Reply,
     Message,
@@ -164,9 +164,9 @@ impl Sequence {
     /// Draws the stripe of a row, and the lines of the nodes from this event to the next.
     fn draw_background(&self, picture: &mut Picture, grid: &Grid, number: usize, row: &Row) {
         let y = grid.y(number as f64);
-        let stripe = match row.tone {
-            Tone::Failure => Some("failure"),
-            Tone::Error | Tone::Fault => Some("fault"),
+        let stripe = match row.category {
+            Category::Failure => Some("failure"),
+            Category::Error | Category::Fault => Some("fault"),
             _ => number.is_multiple_of(2).then_some("stripe"),
         };
         if let Some(class) = stripe {
@@ -182,7 +182,7 @@ impl Sequence {
 
 fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
     let y = grid.y(number);
-    let (stroke, fill) = row.tone.classes();
+    let (stroke, fill) = row.category.classes();
     let dot = |node, radius: f64| {
         let dot = Circle::new().set("cx", rounded(grid.x(node))).set("cy", rounded(y));
         dot.set("r", radius).set("class", fill)
@@ -198,6 +198,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
                     group = group.add(head(start, end, 9.0).set("class", fill));
                     continue;
                 }
+                // A copy that has not arrived is a dashed line that ends in a cross.
                 let x = grid.x(to) + (start.0 - grid.x(to)).signum() * grid.column / 4.0;
                 group = group.add(line(start, (x, y), &format!("flight lost {stroke}")));
                 for slope in [-4.0, 4.0] {
@@ -212,7 +213,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
             group = nodes.iter().fold(group, |group, node| group.add(dot(*node, 4.5)));
         }
     }
-    let weight = if row.tone == Tone::Failure { " strong" } else { "" };
+    let weight = if row.category == Category::Failure { " strong" } else { "" };
     let text =
         Text::new(truncate(&row.text, MAX_TEXT)).set("class", format!("code {fill}{weight}"));
     picture.add(group.add(text.set("x", rounded(grid.texts)).set("y", rounded(y + 4.0))));
@@ -234,7 +235,7 @@ fn draw_legend(picture: &mut Picture, y: f64) {
     }
 }
 
-impl Tone {
+impl Category {
     /// The classes for strokes and for areas.
     const fn classes(self) -> (&'static str, &'static str) {
         match self {

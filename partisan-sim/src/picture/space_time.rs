@@ -73,9 +73,11 @@ impl Checker for SpaceTime {
         self.now = step.now;
         match step.happened {
             Happened::Start if seen.messages.len() < self.max_messages => {
-                seen.lives.push((step.node, step.now, false));
+                let is_crash = false;
+                seen.lives.push((step.node, step.now, is_crash));
             }
             Happened::Received(connection) if !self.in_flight.is_empty() => {
+                // Connections are FIFO, so the oldest message from the peer's end has arrived.
                 let mut links = world.network().links(step.node);
                 let link = links.find(|link| link.id == connection);
                 let key = link.and_then(|link| Some((link.peer, link.peer_id?)));
@@ -105,7 +107,8 @@ impl Checker for SpaceTime {
     fn on_crash(&mut self, _: &World, node: usize) {
         let mut seen = self.seen.borrow_mut();
         if seen.messages.len() < self.max_messages {
-            seen.lives.push((node, self.now, true));
+            let is_crash = true;
+            seen.lives.push((node, self.now, is_crash));
         }
         // After a restart the node numbers its connections from 0 again.
         self.in_flight.retain(|(from, _), _| *from != node);
@@ -129,6 +132,7 @@ pub(crate) fn name(frame: &Frame) -> String {
             format!("Custom {}", String::from_utf8_lossy(&message.name))
         }
         Frame::Control(message) => {
+            // Take the names of the outer and the inner variant from the `Debug` output.
             let text = format!("{message:?}");
             let words = text.split(|character: char| !character.is_alphanumeric());
             let words: Vec<_> = words.filter(|word| !word.is_empty()).take(2).collect();
@@ -251,6 +255,7 @@ impl Axis {
         let gaps = || times.windows(2).map(|pair| pair[1] - pair[0]);
         let mut sorted: Vec<f64> = gaps().collect();
         sorted.sort_by(f64::total_cmp);
+        // No gap is drawn wider than four times the median gap.
         let longest = sorted.get(sorted.len() / 2).map_or(1.0, |median| median * 4.0);
         let mut at = 0.0;
         let mut places = vec![(0.0, 0.0)];

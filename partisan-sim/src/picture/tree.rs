@@ -113,8 +113,9 @@ impl Tree {
             let (Some(a), Some(b)) = (points[from], points[to]) else {
                 continue;
             };
-            let twice = overlay.has_link(to, from) && from > to;
-            if self.edge(from, to) == Edge::Lazy && !twice {
+            // A symmetric link occurs in both directions, so draw it only once.
+            let is_duplicate = overlay.has_link(to, from) && from > to;
+            if self.edge(from, to) == Edge::Lazy && !is_duplicate {
                 lazy.append(line(a, b, "lazy"));
             }
         }
@@ -176,6 +177,7 @@ impl Tree {
         for index in self.order() {
             branches[index] = match self.parents[index].map(|parent| parent as usize) {
                 Some(parent) if self.hops[parent] != Some(0) => branches[parent],
+                // This node starts a new branch. The source itself uses up no color.
                 _ => {
                     count += usize::from(self.hops[index] != Some(0));
                     (count + COLORS - 1) % COLORS
@@ -212,9 +214,10 @@ impl Tree {
             if let Some(parent) = self.parents[index] {
                 let (start, width, used) = &mut sectors[parent as usize];
                 let share = f64::from(leaves[index]) / f64::from(leaves[parent as usize].max(1));
-                let mine = (*start + *used, *width * share);
-                *used += mine.1;
-                sectors[index] = (mine.0, mine.1, 0.0);
+                let child_start = *start + *used;
+                let child_width = *width * share;
+                *used += child_width;
+                sectors[index] = (child_start, child_width, 0.0);
             }
             angles[index] = sectors[index].0 + sectors[index].1 / 2.0;
         }

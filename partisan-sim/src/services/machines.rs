@@ -201,6 +201,7 @@ impl Simulation {
             let failure = match running.await {
                 Ok(Err(error)) => (FailureKind::Error, format!("{name} ended: {error}")),
                 Err(error) if error.is_panic() => (FailureKind::Panic, name.to_string()),
+                // The program succeeded, or a crash or a kill aborted it.
                 _ => return,
             };
             // Sending fails only if the run has already finished.

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::Simulation;
 use super::report::MAX_TEXT;
-use crate::picture::sequence::{Tone, truncate};
+use crate::picture::sequence::{Category, truncate};
 
 impl Simulation {
     /// Adds a note to the report, at the current time. The text is formatted only when a failed
@@ -47,10 +47,11 @@ impl Simulation {
     }
 
     fn add_note(&self, node: Option<NodeId>, text: &dyn fmt::Display) {
-        if self.0.recorder.with(|_| ()).is_some() {
+        let is_recording = self.0.recorder.with(|_| ()).is_some();
+        if is_recording {
             // Format without holding the lock, because `Display` runs the test's code.
             let text = truncate(&format!("note: {text}"), MAX_TEXT);
-            self.0.recorder.with(|it| it.add_text(self.elapsed(), node, Tone::Note, text));
+            self.0.recorder.with(|it| it.add_text(self.elapsed(), node, Category::Note, text));
         }
     }
 

@@ -55,6 +55,7 @@ pub(super) fn listen<T>(
     run: impl FnOnce() -> T,
 ) -> (T, Vec<String>) {
     static HOOK: Once = Once::new();
+    // The panic hook is process-wide, so install it once and dispatch to the run's listener.
     HOOK.call_once(|| {
         let print = panic::take_hook();
         panic::set_hook(Box::new(move |panic| match current_listener() {

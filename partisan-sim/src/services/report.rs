@@ -10,7 +10,7 @@ use partisan_proto::NodeId;
 
 use super::recording::{Arrival, Event, EventKind, LinkChange, Links, Recording, SentFrame};
 use crate::picture::Picture;
-use crate::picture::sequence::{Condition, Row, Sequence, Shape, Tone, truncate};
+use crate::picture::sequence::{Category, Condition, Row, Sequence, Shape, truncate};
 use crate::world::filter::{self, Filter, Kind};
 use crate::world::naming::NodeNames;
 
@@ -105,7 +105,7 @@ struct Line<'a> {
     text: String,
     /// When the copies of a message arrive. Empty for other events.
     arrival: String,
-    tone: Tone,
+    category: Category,
 }
 
 impl fmt::Display for Failure {
@@ -137,8 +137,9 @@ impl<'a> ReportBuilder<'a> {
         let all = dropped + events.len();
         let shown = self.select(count, filter);
         let mut report = heading.join("\n") + "\n";
+        let is_tail = shown.first().is_some_and(|first| first.number + shown.len() == all);
         // Writing to a string does not fail.
-        if shown.first().is_none_or(|first| first.number + shown.len() != all) && all > 0 {
+        if !is_tail && all > 0 {
             _ = writeln!(report, "{} of {all} events:", shown.len());
         } else if shown.len() < all {
             _ = writeln!(report, "the last {} of {all} events:", shown.len());
@@ -207,32 +208,40 @@ impl<'a> ReportBuilder<'a> {
 
     fn line(&self, index: usize) -> Line<'a> {
         let event = &self.recording.events[index];
-        let (place, text, tone) = match &event.what {
+        let (place, text, category) = match &event.what {
             EventKind::Sent { from, content, copies } => {
                 let place = match copies[..] {
                     [(to, _)] if to == *from => from.to_string(),
                     [(to, _)] => format!("{from} -> {to}"),
                     _ => format!("{from} -> {} nodes", copies.len()),
                 };
-                (place, content.text(&self.recording.types), content.tone)
+                (place, content.text(&self.recording.types), content.category)
             }
-            EventKind::Happened { node, tone, text } => {
-                (node.map(|node| node.to_string()).unwrap_or_default(), text.clone(), *tone)
+            EventKind::Happened { node, category, text } => {
+                (node.map(|node| node.to_string()).unwrap_or_default(), text.clone(), *category)
             }
             EventKind::Links(change, links) => {
-                let (words, tone) = match change {
-                    LinkChange::Cut => ("links are cut", Tone::Fault),
-                    LinkChange::Healed => ("links are healed", Tone::Change),
-                    LinkChange::Slow => ("links are slow", Tone::Fault),
-                    LinkChange::Fast => ("links are fast again", Tone::Change),
-                    LinkChange::Reset => ("connections break", Tone::Fault),
+                let (description, category) = match change {
+                    LinkChange::Cut => ("links are cut", Category::Fault),
+                    LinkChange::Healed => ("links are healed", Category::Change),
+                    LinkChange::Slow => ("links are slow", Category::Fault),
+                    LinkChange::Fast => ("links are fast again", Category::Change),
+                    LinkChange::Reset => ("connections break", Category::Fault),
                 };
-                (String::new(), format!("{words}: {}", list(links, *change)), tone)
+                (String::new(), format!("{description}: {}", list(links, *change)), category)
             }
         };
         let [place, text, arrival] =
             [place, text, arrival_of(event)].map(|it| truncate(&self.clean(&it), MAX_TEXT));
-        Line { event, number: self.recording.dropped + index, gap: 0, place, text, arrival, tone }
+        Line {
+            event,
+            number: self.recording.dropped + index,
+            gap: 0,
+            place,
+            text,
+            arrival,
+            category,
+        }
     }
 
     fn sequence(&self, heading: Vec<String>, lines: &[Line<'_>], end: Duration) -> Sequence {
@@ -242,7 +251,7 @@ impl<'a> ReportBuilder<'a> {
         };
         let nodes: Vec<_> = self.recording.nodes.iter().filter(|it| is_shown(it.id())).collect();
         let column = |node| nodes.iter().position(|name| name.id() == node);
-        let row = |Line { event, text, tone, .. }: &Line<'_>| {
+        let row = |Line { event, text, category, .. }: &Line<'_>| {
             let shape = match &event.what {
                 EventKind::Sent { from, copies, .. } => {
                     let arrow = |(to, arrival): &(NodeId, Option<Arrival>)| {
@@ -256,13 +265,19 @@ impl<'a> ReportBuilder<'a> {
             let condition =
                 |node| event.conditions.get(&node).copied().unwrap_or(Condition::Healthy);
             let conditions = nodes.iter().map(|name| condition(name.id())).collect();
-            Row { time: seconds(event.at), text: text.clone(), shape, tone: *tone, conditions }
+            Row {
+                time: seconds(event.at),
+                text: text.clone(),
+                shape,
+                category: *category,
+                conditions,
+            }
         };
         let failure = Row {
             time: seconds(end),
             text: FAILURE_LINE.into(),
             shape: Shape::Dots(Vec::new()),
-            tone: Tone::Failure,
+            category: Category::Failure,
             conditions: Vec::new(),
         };
         let mut rows: Vec<Row> = Vec::new();
@@ -272,7 +287,7 @@ impl<'a> ReportBuilder<'a> {
                     time: String::new(),
                     text: filter::Row::gap(line.gap),
                     shape: Shape::Dots(Vec::new()),
-                    tone: Tone::Library,
+                    category: Category::Library,
                     conditions: rows.last().map(|row| row.conditions.clone()).unwrap_or_default(),
                 });
             }
@@ -326,15 +341,15 @@ fn row_of(Arrival { after, rank, .. }: Arrival, lines: &[Line<'_>]) -> f64 {
 
 fn kind_of(event: &Event) -> Kind {
     match &event.what {
-        EventKind::Sent { content, .. } => match content.tone {
-            Tone::Call => Kind::Call,
-            Tone::Reply | Tone::Error => Kind::Reply,
-            Tone::Library if content.is_ping() => Kind::Ping,
-            Tone::Library => Kind::Library,
+        EventKind::Sent { content, .. } => match content.category {
+            Category::Call => Kind::Call,
+            Category::Reply | Category::Error => Kind::Reply,
+            Category::Library if content.is_ping() => Kind::Ping,
+            Category::Library => Kind::Library,
             _ => Kind::Message,
         },
-        EventKind::Happened { tone: Tone::Note, .. } => Kind::Note,
-        EventKind::Happened { tone: Tone::Fault, .. } => Kind::Fault,
+        EventKind::Happened { category: Category::Note, .. } => Kind::Note,
+        EventKind::Happened { category: Category::Fault, .. } => Kind::Fault,
         EventKind::Happened { .. } | EventKind::Links(LinkChange::Healed | LinkChange::Fast, _) => {
             Kind::Change
         }
@@ -358,7 +373,9 @@ fn list(links: &Links, change: LinkChange) -> String {
         .iter()
         .position(|link| *link == (*to, *from))
     {
+        // The opposite direction came earlier, and its entry covers both.
         Some(back) if back < place => None,
+        // A reset always breaks both directions.
         None if change != LinkChange::Reset => Some(format!("{from} -> {to}")),
         _ => Some(format!("{from} <-> {to}")),
     };
@@ -374,10 +391,10 @@ fn printable(text: &str) -> String {
     // `escape_debug` would escape these too, although they are printable.
     let is_quoted = |character| matches!(character, '"' | '\'' | '\\');
     let mut printable = String::with_capacity(text.len());
-    for piece in text.split_inclusive(is_quoted) {
-        let plain = piece.trim_end_matches(is_quoted);
-        printable.extend(plain.escape_debug());
-        printable += &piece[plain.len()..];
+    for chunk in text.split_inclusive(is_quoted) {
+        let unquoted = chunk.trim_end_matches(is_quoted);
+        printable.extend(unquoted.escape_debug());
+        printable += &chunk[unquoted.len()..];
     }
     printable
 }

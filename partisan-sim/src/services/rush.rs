@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Simulation;
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 
 /// The maximum number of attempts of each caller during the spike.
 const MAX_ATTEMPTS: u32 = 3;
@@ -111,6 +111,7 @@ impl Rush {
 
     async fn call(self, end: Instant) -> Caller {
         let mut caller = Caller::default();
+        // The first attempt is always made. Retries stop when the spike ends.
         while caller.requests < MAX_ATTEMPTS && (caller.requests == 0 || Instant::now() < end) {
             caller.requests += 1;
             let began = Instant::now();
@@ -130,7 +131,9 @@ impl Rush {
         let interval = Duration::from_secs(2) / self.capacity;
         let interval = interval.max(Duration::from_millis(1));
         let mut probes = JoinSet::new();
+        // The send times of the probes that have succeeded since `recovered`.
         let mut answered = Vec::new();
+        // The time from which no probe has failed. Each failure moves it forward.
         let mut recovered = began;
         while began.elapsed() < RECOVERY_TIMEOUT {
             while let Some(probe) = probes.try_join_next() {
@@ -228,7 +231,7 @@ impl Simulation {
     #[doc(alias = "load spike")]
     pub async fn rush(&self, rush: &Rush, times: u32, span: Duration) -> RushReport {
         let text = rush.describe(times);
-        self.0.recorder.with(|it| it.add_text(self.elapsed(), None, Tone::Fault, text));
+        self.0.recorder.with(|it| it.add_text(self.elapsed(), None, Category::Fault, text));
         let end = Instant::now() + span;
         let frames = self.frames();
         let mut callers = rush.spawn_callers(times, end).await;

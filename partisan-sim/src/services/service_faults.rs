@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Simulation;
 use super::trouble::duration_suffix;
 use crate::draw::{Label, Stream};
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 
 /// Separates the random streams of these classes from those of `FaultClass`.
 const FIRST_STREAM: u64 = 1 << 32;
@@ -92,11 +92,13 @@ pub(super) fn plan_service_faults(
     let mut plan = Vec::new();
     for &class in classes {
         let mut stream = Stream::new(seed, Label::Faults, FIRST_STREAM + class as u64);
+        // Each class occurs in half of the runs, except for `Absence`, which occurs in all.
         if nodes == 0 || (class != ServiceFault::Absence && stream.one_in(2)) {
             continue;
         }
         let count = match class {
             ServiceFault::RollingRestart | ServiceFault::Absence => 1,
+            // At least one fault, and up to one more for every 15 seconds.
             _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
         };
         for _ in 0..count {
@@ -168,7 +170,7 @@ impl Planned {
             ServiceFault::Rush => {
                 let rushes: Vec<_> = simulation.0.rushes.all().values().cloned().collect();
                 let Some(rush) = rushes.get(self.random.below(rushes.len())) else { return };
-                let times = 2 << self.random.below(4);
+                let times = 2 << self.random.below(4); // 2, 4, 8 or 16 times the capacity
                 simulation.note_fault(class, &(rush.describe(times) + &duration_suffix(span)));
                 rush.spawn_callers(times, Instant::now() + span).await.detach_all();
             }
@@ -201,7 +203,7 @@ impl Simulation {
         let text = "fills links with bulk data, so other senders wait for room";
         self.0
             .recorder
-            .with(|it| it.add_text(self.elapsed(), Some(from), Tone::Fault, text.into()));
+            .with(|it| it.add_text(self.elapsed(), Some(from), Category::Fault, text.into()));
         let mut tasks = JoinSet::new();
         for &to in to {
             self.network().slow(from, to, Some(bytes_per_second));

@@ -234,6 +234,7 @@ impl Sweep {
         let next = AtomicU64::new(self.seeds.start);
         let first: Mutex<Option<Finding>> = Mutex::new(None);
         let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
+        // Skip a seed if no failure of it could rank before the best finding so far.
         let is_wanted = |seed| {
             self.seeds.contains(&seed)
                 && first().as_ref().is_none_or(|first| (false, seed) < first.rank())
@@ -309,30 +310,29 @@ where
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
-        let narrator = ReportBuilder::new(&run.recording);
+        let builder = ReportBuilder::new(&run.recording);
         let faults = run.simulation.0.faults.injected();
+        let selection = (self.sweep.lines, &self.sweep.filter);
+        let build_report = || builder.failure(seed, verdict, faults, selection);
         // Decoding runs application code, so capture its panics instead of printing them.
-        panics::listen(
-            None,
-            || (),
-            || narrator.failure(seed, verdict, faults, (self.sweep.lines, &self.sweep.filter)),
-        )
-        .0
+        let (failure, _panics) = panics::listen(None, || (), build_report);
+        failure
     }
 
     /// Shrinks the faults to a minimal set that still fails, and records a run with only those.
     fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = |only| self.run_once(seed, Mode { only, records: true, compares: false });
-        let whole = recorded(None);
+        let with_all_faults = recorded(None);
         let fails = |kept: &[usize]| {
             let mode = Mode { only: Some(kept.to_vec()), ..Mode::default() };
             self.run_once(seed, mode).verdict.is_some_and(|other| other.kind == verdict.kind)
         };
-        let all = (0..whole.simulation.0.faults.planned()).collect();
-        let last = recorded(Some(minimize(all, fails)));
-        let Some(of_last) = &last.verdict else { return whole };
-        *verdict = of_last.clone();
-        last
+        let all = (0..with_all_faults.simulation.0.faults.planned()).collect();
+        let shrunk = recorded(Some(minimize(all, fails)));
+        // Fall back to the original run if the shrunk one does not fail when it is replayed.
+        let Some(shrunk_verdict) = &shrunk.verdict else { return with_all_faults };
+        *verdict = shrunk_verdict.clone();
+        shrunk
     }
 
     /// Replays a nondeterministic seed, and adds the first diverging frame to the verdict. Returns
@@ -340,7 +340,7 @@ where
     fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
-        let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|own| own.kind == verdict.kind);
+        let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|it| it.kind == verdict.kind);
         let mut best = recorded();
         let mut difference = None;
         for _ in 0..MAX_REPLAYS {
@@ -350,12 +350,13 @@ where
             if !repeats(&best) && repeats(&other) {
                 best = other;
             }
+            // Stop once the divergence is located, and the failure, if any, is reproduced.
             if difference.is_some() && (!is_failure || repeats(&best)) {
                 break;
             }
         }
-        if let Some(own) = best.verdict.as_ref().filter(|_| repeats(&best)) {
-            *verdict = own.clone();
+        if let Some(replayed) = best.verdict.as_ref().filter(|_| repeats(&best)) {
+            *verdict = replayed.clone();
         }
         if is_failure {
             verdict.explanation += "\nThe failure may not repeat, because ";
@@ -401,6 +402,7 @@ where
         let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
         let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
         let verdict = outcome.map(|(kind, mut explanation)| {
+            // The last panic is the one that ended the run.
             if kind == FailureKind::Panic {
                 explanation = format!("{explanation} {}", panics.pop().unwrap_or_default());
             }

@@ -163,6 +163,7 @@ impl<S: AsyncServer> TestServer<S> {
             loop {
                 self.run(task);
                 let now = Instant::now();
+                // The server's state is available only while no handler is running.
                 let is_idle = self.solo.actor().engine().server().is_some();
                 if now >= end && is_idle {
                     return Poll::Ready(());
@@ -171,6 +172,7 @@ impl<S: AsyncServer> TestServer<S> {
                     now < end + HANDLER_TIMEOUT,
                     "the handlers of the server have not finished in an hour of virtual time; fake their real I/O, and leave pauses between timers"
                 );
+                // Sleep until the next timer, but no longer than the current deadline.
                 let limit = if now < end { end } else { end + HANDLER_TIMEOUT };
                 let timer = self.solo.next_timer().filter(|_| self.exit_reason().is_none());
                 let timer = timer.map(|due| now + due.since(self.solo.now()));
@@ -217,6 +219,7 @@ impl<S: AsyncServer> TestServer<S> {
             let passed = self.solo.now().since(partisan_proto::Instant::ZERO);
             self.solo.advance(self.started_at.elapsed().saturating_sub(passed));
             self.solo.resume(task);
+            // No other process exists, so calls fail and all other effects are dropped.
             for effect in self.solo.take_effects() {
                 if let Effect::Act(ProcessAct::Call { number, .. }) = effect {
                     let result = Err(CallError::Failed(Failure::NoProcess));

@@ -71,6 +71,7 @@ impl Faults {
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
         let mut record = self.record();
         let first = record.planned;
+        // Remember that the test has requested faults, even if none is injected.
         record.classes.get_or_insert_default();
         let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_FAULT_SET) } else { 1 };
         let mut service_faults = service_faults.to_vec();
@@ -83,6 +84,7 @@ impl Faults {
             for (at, fault) in plan_service_faults(seed, nodes, span, &service_faults) {
                 plan.push((at, Step::Run(fault)));
             }
+            // These classes affect the whole cluster, so only the first set of faults has them.
             service_faults.retain(|class| {
                 !matches!(class, ServiceFault::RollingRestart | ServiceFault::Rush)
             });

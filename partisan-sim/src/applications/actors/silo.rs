@@ -170,6 +170,7 @@ impl<G: Grain> Silo<G> {
         match self.attempts.get_mut(&slot) {
             Some(attempt) if attempt.waiting.len() < MAX_WAITING => attempt.waiting.push(job),
             Some(_) => job.caller.reply(cx, &SiloReply::Unavailable),
+            // A request that was already forwarded stays here, even if this node prefers another.
             None if home == me || job.hops > 0 => self.request_lease(cx, slot, vec![job]),
             None => forward(cx, home, job),
         }
@@ -276,6 +277,7 @@ impl<G: Grain> Silo<G> {
         if won {
             self.leases.insert(slot, started_at + self.options.lease);
         } else if !self.can_serve(slot, cx.now()) {
+            // A failed renewal keeps its votes, because the current lease still relies on them.
             self.release_votes(cx, slot, number);
         }
         for job in waiting {
@@ -292,15 +294,16 @@ impl<G: Grain> Silo<G> {
     /// Releases the votes of a failed attempt. Otherwise two silos with half of the votes each
     /// could livelock for as long as both receive requests.
     fn release_votes(&mut self, cx: &mut ActorContext<'_>, slot: Slot, attempt: u64) {
-        let mine = (cx.me(), attempt);
+        let me = cx.me();
+        let holder = (me, attempt);
         for voter in &self.options.voters {
-            if *voter == mine.0.node {
-                self.votes.iter_mut().for_each(|votes| votes.give_back(slot, mine));
+            if *voter == me.node {
+                self.votes.iter_mut().for_each(|votes| votes.give_back(slot, holder));
                 continue;
             }
             // If the message is lost, the vote expires with its lease.
             let silo = ServerRef::<Self>::named(*voter, server_name());
-            _ = silo.cast(cx, &SiloCast::GiveBack(slot, mine));
+            _ = silo.cast(cx, &SiloCast::GiveBack(slot, holder));
         }
     }
 

@@ -79,9 +79,10 @@ impl Application for Trial {
             Ok(SiloReply::Answer { activation, answer }) => {
                 let mut replies = self.0.borrow_mut();
                 replies.latest.insert((id.clone(), node), activation);
-                let new = replies.seen.insert((id.clone(), activation, answer.clone()));
+                let is_new = replies.seen.insert((id.clone(), activation, answer.clone()));
                 drop(replies);
-                if !new {
+                // The counter grows with each request, so an activation never repeats a reply.
+                if !is_new {
                     broken(
                         world,
                         node,
@@ -89,6 +90,7 @@ impl Application for Trial {
                     );
                 }
             }
+            // Under faults a request may be refused or time out.
             Ok(SiloReply::Unavailable) | Err(AnswerError::Call(_)) => {}
             other => broken(world, node, format!("a request to {id} got the reply {other:?}")),
         });
@@ -103,6 +105,7 @@ impl Application for Trial {
         // Wait until the leases of all stale activations have expired.
         world.run_for(LEASE * 2);
         for component in broadcast::components(world) {
+            // Availability is guaranteed only for a fully connected majority.
             if component.len() * 2 <= world.hosts().len() || !is_mesh(world, &component) {
                 continue;
             }

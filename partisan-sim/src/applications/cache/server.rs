@@ -132,6 +132,7 @@ async fn limiter(cx: &AsyncContext) -> Result<ServerRef<Limiter>, AnswerError> {
     let process = cx.with(|cx| cx.spawn(Box::new(ServerProcess::new(Limiter::default())))).await;
     let register = GroupCall::Register(name, process);
     match cx.call(&groups, &register, Some(CALL_TIMEOUT)).await? {
+        // Another cache registered its limiter first, so stop this one and use that.
         GroupReply::Taken(first) => {
             cx.act(move |cx| cx.exit(process, ExitReason::Shutdown));
             Ok(first.into())

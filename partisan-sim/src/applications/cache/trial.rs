@@ -94,6 +94,7 @@ impl Trial {
                 let mut replaced = self.replaced.borrow_mut();
                 replaced.entry((key, number)).or_insert(now);
             }
+            // Under faults a write may time out.
             Err(_) => {}
             other => broken(world, node, format!("writing got the reply {other:?}")),
         });
@@ -111,6 +112,7 @@ impl Trial {
                 Ok(CacheReply::Busy) | Err(_) => return,
                 other => return broken(world, node, format!("reading got the reply {other:?}")),
             };
+            // Written values start at 1, so 0 stands for a key without a value.
             let value: u64 = value.unwrap_or_default();
             // Two writes may be concurrent, so a value counts as replaced only once two later
             // writes have been acknowledged.

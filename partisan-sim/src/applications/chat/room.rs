@@ -253,6 +253,7 @@ impl Room {
                 for line in lines {
                     self.on_line(cx, line);
                 }
+                // Push the lines that the other replica lacks. Its reply ends the exchange.
                 let missing = self.missing_from(&remote);
                 if !missing.is_empty()
                     && self.call_replica(cx, (with, caller), &ChatCall::Take(missing))

@@ -58,9 +58,10 @@ impl Ledger {
                 None if shown.contains(&line.dot) => return Some("a line is shown twice".into()),
                 None => {}
             }
-            let mut above = Context::default();
-            shown.iter().for_each(|dot| above.add(*dot));
-            if !above.includes(&line.after) || !above.includes(&self.written[number]) {
+            let mut shown_before = Context::default();
+            shown.iter().for_each(|dot| shown_before.add(*dot));
+            if !shown_before.includes(&line.after) || !shown_before.includes(&self.written[number])
+            {
                 return Some("a line is shown before one that its author had seen".into());
             }
             shown.push(line.dot);
@@ -128,6 +129,7 @@ impl Trial {
             Ok(ChatReply::Said(dot)) => {
                 self.0.borrow_mut().dots.insert(dot, number);
             }
+            // Under faults a call may fail or time out.
             Err(AnswerError::Call(_)) => {}
             other => broken(world, node, format!("writing a line got the reply {other:?}")),
         });

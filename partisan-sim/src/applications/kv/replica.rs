@@ -212,6 +212,7 @@ impl Replica {
                     keys += digests.len();
                     out.leaves.push(Leaf { index, digests });
                 }
+                // The step is at its limit, so this leaf is left for the next exchange.
                 Differs::Leaf(_) => {}
             }
         }

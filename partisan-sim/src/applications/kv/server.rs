@@ -200,7 +200,8 @@ impl Kv {
         from: Caller<KvReply>,
         question: StoreQuestion,
     ) -> CallResult<Self> {
-        let knows = |kv: &Self, subject: &Subject| {
+        // Returns the key's object if this replica already has the subject's write.
+        let object_with_write = |kv: &Self, subject: &Subject| {
             kv.replica
                 .get(&subject.key)
                 .filter(|object| object.context().covers(&subject.dot))
@@ -209,12 +210,12 @@ impl Kv {
         let answer = match question {
             StoreQuestion::Merge { key, payload } => self.merge(cx, &key, &payload),
             StoreQuestion::IsStale { key } => match read_whole(&key) {
-                Ok(subject) if knows(self, &subject).is_none() => StoreAnswer::Missing,
+                Ok(subject) if object_with_write(self, &subject).is_none() => StoreAnswer::Missing,
                 _ => StoreAnswer::Stale,
             },
             StoreQuestion::Fetch { key } => {
                 let subject: Option<Subject> = read_whole(&key).ok();
-                let object = subject.and_then(|subject| knows(self, &subject));
+                let object = subject.and_then(|subject| object_with_write(self, &subject));
                 let update = object.map(|object| Update { object, confirm: None });
                 match update.map(|update| postcard::to_allocvec(&update)) {
                     Some(Ok(payload)) => StoreAnswer::Found(payload),
@@ -249,9 +250,9 @@ impl Kv {
         caller: Caller<KvReply>,
         peer: Instance,
     ) -> CallResult<Self> {
-        let with = ServerRef::named(peer.node, server_name());
+        let remote_replica = ServerRef::named(peer.node, server_name());
         let step = self.replica.begin();
-        match self.send_step(cx, (caller, with, 0), step) {
+        match self.send_step(cx, (caller, remote_replica, 0), step) {
             Some(answer) => CallResult::reply(answer),
             None => CallResult::later(),
         }
@@ -262,15 +263,15 @@ impl Kv {
     fn send_step(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (caller, with, steps): (Caller<KvReply>, ServerRef<Self>, u32),
+        (caller, remote_replica, steps): (Caller<KvReply>, ServerRef<Self>, u32),
         step: Step,
     ) -> Option<KvReply> {
         if step.is_empty() {
             return Some(KvReply::Store(StoreAnswer::Done));
         }
-        match with.call(cx, &KvCall::Step(step), Some(STEP_TIMEOUT)) {
+        match remote_replica.call(cx, &KvCall::Step(step), Some(STEP_TIMEOUT)) {
             Ok(pending) if steps < MAX_STEPS => {
-                self.exchanges.push(pending, (caller, with, steps + 1));
+                self.exchanges.push(pending, (caller, remote_replica, steps + 1));
                 None
             }
             _ => Some(KvReply::Store(StoreAnswer::Failed)),
@@ -279,13 +280,13 @@ impl Kv {
 
     /// Handles the reply of another replica, or the failure of the call.
     fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        let Some(((caller, with, steps), answer)) = self.exchanges.take(signal) else {
+        let Some(((caller, remote_replica, steps), answer)) = self.exchanges.take(signal) else {
             return;
         };
         let answer = match answer {
             Ok(KvReply::Step(theirs)) => {
                 let step = self.replica.step(theirs);
-                self.send_step(cx, (caller, with, steps), step)
+                self.send_step(cx, (caller, remote_replica, steps), step)
             }
             _ => Some(KvReply::Store(StoreAnswer::Failed)),
         };

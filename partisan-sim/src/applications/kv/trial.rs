@@ -108,8 +108,8 @@ impl Ledger {
         key: &Key,
         object: &Object,
     ) -> Option<String> {
-        let returned =
-            self.returned.entry((incarnation.0, incarnation.1, key.clone())).or_default();
+        let (node, starts) = incarnation;
+        let returned = self.returned.entry((node, starts, key.clone())).or_default();
         if !object.context().includes(returned) {
             return Some(format!("it has forgotten a part of {returned:?}"));
         }
@@ -123,6 +123,7 @@ impl Ledger {
                 return Some(format!("{dot:?} has changed from write {known} to write {number}"));
             }
         }
+        // Each write that the object's context covers must be present, deleted or replaced.
         let known = |(of, dot): &(Key, Dot)| of == key && object.context().covers(dot);
         for ((_, dot), number) in self.dots.iter().filter(|(write, _)| known(write)) {
             let is_present = object.values().contains_key(dot);
@@ -235,6 +236,7 @@ impl Trial {
             Ok(KvReply::Stored { dot, holders }) if holders.len() >= usize::from(copies) => {
                 self.0.borrow_mut().store(incarnation, number, dot, holders);
             }
+            // Under faults the other replicas may not acknowledge in time.
             Ok(KvReply::Refused(Refusal::TooFewCopies { .. })) if copies > 1 => {}
             // The node is paused, or the server has just started.
             Err(AnswerError::Call(_)) => {}

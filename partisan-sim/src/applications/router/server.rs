@@ -172,6 +172,7 @@ impl Router {
     fn send_to(&self, cx: &mut ActorContext<'_>, node: NodeId, cast: &RouterCast) {
         let key = match cast {
             RouterCast::Forward(event) => event.session.ordering_key(),
+            // All other messages share one lane, which keeps them in order.
             _ => 0,
         };
         let lane = Lane { channel: self.channel, key: Some(key) };

@@ -159,6 +159,7 @@ impl Host {
 
     pub(super) fn restart(&mut self, setup: &Setup, out: &mut Output<Packet>) {
         self.starts += 1;
+        // The snapshot that was persisted last becomes the one that this start loads.
         self.disk[0] = self.disk[1].clone();
         self.history = None;
         let running = self.create(setup, out.me(), out.now());
@@ -236,6 +237,7 @@ impl Host {
             Packet::Lost(link) => {
                 let End { link, id: connection, is_open, .. } = self.take_end(from, link)?;
                 out.send_on(link.number(), from, Packet::Broken(link));
+                // The peer's acceptance was lost, so the dial appears to time out.
                 if !is_open {
                     return Some(Event::OpenFailed { connection, error: OpenError::TimedOut });
                 }
@@ -277,6 +279,7 @@ impl Host {
         self.state_hash = state_hash(&running.node);
         self.record.update_views(&running.node, setup.nodes, out);
         let wake = running.outbox.wake_at.map(|(at, _)| at);
+        // Replace the pending wake-up timer with the one that the node now requests.
         if wake != self.wake {
             out.cancel(Packet::Wake);
             self.wake = wake;

@@ -165,6 +165,7 @@ impl Cluster {
         if out.me() > 0 && !matches!(self.manager, ManagerConfig::Static(_)) {
             out.after(Duration::ZERO, Packet::Do(Task::Join));
         }
+        // Only the first start schedules the workload. A later restart does not repeat it.
         if out.now().as_nanos() == 0 {
             for task in self.load.tasks(out.me(), self.nodes()) {
                 out.after(FORMED, Packet::Do(task));

@@ -93,6 +93,7 @@ impl<'a> FinalState<'a> {
 
     /// The nodes in `expected` that its lowest node can reach in the overlay, including itself.
     fn reached(&self, expected: u32) -> u32 {
+        // Start with the lowest set bit. One pass per node covers the longest possible path.
         let mut reached = expected & expected.wrapping_neg();
         for _ in &self.records {
             for (node, record) in self.records.iter().enumerate() {
@@ -153,6 +154,7 @@ fn has_required_connections(
             connected & !others == 0 && connected.count_ones() as usize >= wanted
         }
         ManagerConfig::ClientServer(_) => {
+            // A server needs all other servers, but its connection to the client is optional.
             connected & !others == 0 && connected | last == others | last
         }
         _ => connected == others,

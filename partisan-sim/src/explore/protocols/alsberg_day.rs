@@ -105,6 +105,7 @@ impl Machine for AlsbergDay {
                 node.history.push(Operation { asked, answered: now, access });
             }
             Message::Collaborate(value, is_retry) => {
+                // Only `Numbered` ignores stale writes. The values serve as version numbers.
                 if self.0 != Version::Numbered || value > node.value {
                     node.value = value;
                 }

@@ -94,6 +94,7 @@ impl Machine for ThreePhaseCommit {
                 out.send_all(PARTICIPANTS, Message::Abort);
             }
             Message::Timeout => {}
+            // The coordinator has already decided, so it ignores late replies.
             Message::Prepared | Message::PrecommitAck if node.answer.is_some() => {}
             Message::Prepared | Message::PrecommitAck => {
                 node.answers.insert(from);

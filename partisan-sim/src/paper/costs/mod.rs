@@ -155,6 +155,7 @@ impl Run {
     }
 
     fn measure_background(&mut self) {
+        // Discard the traffic that was counted so far.
         self.meter.take();
         self.lab.cycles(3);
         self.background = self.meter.take().times(1.0 / 3.0);
@@ -181,6 +182,7 @@ impl Run {
             ("k", FEW_SUBSCRIBERS),
             aim,
             |run| {
+                // The first publication opens the sessions, and its traffic is discarded.
                 run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
                 run.lab.run_for(PERIOD / 2);
                 run.meter.take();
@@ -200,9 +202,11 @@ impl Run {
         aim: impl Into<Option<u8>>,
         cause: impl FnOnce(&mut Self),
     ) {
+        // Discard the traffic that was counted before the event.
         self.meter.take();
         let began = self.lab.world.now();
         cause(self);
+        // Run to the end of a whole period, so that the background traffic can be subtracted.
         let mut periods = (self.lab.world.now().since(began).div_duration_f64(PERIOD) as u32) + 1;
         self.lab.run_for((began + PERIOD * periods).since(self.lab.world.now()));
         let mut traffic = self.meter.take();

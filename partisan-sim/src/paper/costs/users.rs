@@ -49,9 +49,9 @@ impl Users {
     }
 
     pub(super) fn set_value(&mut self, world: &mut World, node: usize, text: &str) {
-        let Some((process, own)) = self.all.get_mut(&node) else { return };
-        *own = value(text);
-        let join = MemberRequest::Join(group(), *process, own.clone()).into();
+        let Some((process, stored_value)) = self.all.get_mut(&node) else { return };
+        *stored_value = value(text);
+        let join = MemberRequest::Join(group(), *process, stored_value.clone()).into();
         world.ask(node, &GroupServer::members_on(process.node), &join, None, |_, _| {});
     }
 
@@ -72,23 +72,24 @@ impl Users {
         let values: OrderedMap<_, _> = self.all.values().cloned().collect();
         let values = Rc::new(MemberReply::Values(values.into_iter().collect()));
         let call = MemberRequest::Values(group()).into();
-        let right = Rc::new(Cell::new(0));
+        let correct_replies = Rc::new(Cell::new(0));
         for (node, (process, _)) in &self.all {
             let values = values.clone();
-            let right = right.clone();
+            let correct_replies = correct_replies.clone();
             world.ask(
                 *node,
                 &GroupServer::members_on(process.node),
                 &call,
                 None,
                 move |_, reply| {
-                    right.set(right.get() + usize::from(reply.as_ref() == Ok(&*values)));
+                    correct_replies
+                        .set(correct_replies.get() + usize::from(reply.as_ref() == Ok(&*values)));
                 },
             );
         }
         world.run_for(Duration::from_millis(10));
         let has_publications = self.arrived.swap(0, Relaxed) == std::mem::take(&mut self.expected);
-        has_publications && right.get() == self.all.len()
+        has_publications && correct_replies.get() == self.all.len()
     }
 }
 

@@ -12,7 +12,7 @@ use partisan_proto::wire::ServerAt;
 
 use super::processes::Receiver;
 use super::{Content, Recording};
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 
 /// The maximum number of pending calls to track. Beyond that, the older half is evicted.
 const MAX_PENDING: usize = 1 << 14;
@@ -43,7 +43,7 @@ impl PendingCalls {
         request: &[u8],
     ) -> Vec<Content> {
         let contents = server.contents(Payload::Request(request));
-        let is_library = contents.iter().all(|content| content.tone == Tone::Library);
+        let is_library = contents.iter().all(|content| content.category == Category::Library);
         let request = request[..request.len().min(MAX_REQUEST_BYTES)].to_vec();
         self.count += 1;
         self.open
@@ -66,9 +66,10 @@ impl PendingCalls {
         let content = match reply {
             Ok(reply) => return server.contents(Payload::Reply { request: &request, reply }),
             Err(Failure::Thrown(error)) => Content::refusal(error.as_bytes(), &server.name),
-            Err(failure) => {
-                Content::words(Tone::Error, format!("call {} fails: {failure}", server.name))
-            }
+            Err(failure) => Content::from_label(
+                Category::Error,
+                format!("call {} fails: {failure}", server.name),
+            ),
         };
         vec![content.mark_library_if(is_library)]
     }
@@ -99,6 +100,7 @@ impl Recording {
         let contents = match outcome {
             Ok(reply) if is_local => self.calls.on_reply(call, Ok(reply)),
             Err(CallError::Failed(failure)) if is_local => self.calls.on_reply(call, Err(failure)),
+            // A remote server's reply was already recorded from its frame.
             Ok(_) | Err(CallError::Failed(_)) => return,
             Err(error) => {
                 let (call, is_library) = match open {
@@ -109,7 +111,7 @@ impl Recording {
                     ),
                 };
                 vec![
-                    Content::words(Tone::Error, format!("{call} fails: {error}"))
+                    Content::from_label(Category::Error, format!("{call} fails: {error}"))
                         .mark_library_if(is_library),
                 ]
             }

@@ -61,6 +61,7 @@ impl Connections {
         direction.received += length;
         let count = direction.in_flight.partition_point(|(end, _)| *end <= direction.received);
         let arrived = direction.in_flight.drain(..count).map(|(_, copy)| copy).collect();
+        // An idle direction needs no state, unless it must stay marked as undecodable.
         if direction.received == direction.sent
             && direction.partial.is_empty()
             && !direction.is_undecodable

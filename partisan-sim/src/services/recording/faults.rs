@@ -8,7 +8,7 @@ use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_tokio::{Disturbance, NodeActivity};
 
 use super::{Event, EventKind, Recording};
-use crate::picture::sequence::{Condition, Tone};
+use crate::picture::sequence::{Category, Condition};
 
 /// Directed links, as (sender, receiver) pairs.
 pub(in crate::services) type Links = Vec<(NodeId, NodeId)>;
@@ -64,35 +64,37 @@ impl Recording {
                 self.processes.on_node_started(node, incarnation, config);
                 self.active_faults.down.remove(&node);
                 self.active_faults.update();
-                self.add_text(at, Some(node), Tone::Change, "starts".into());
+                self.add_text(at, Some(node), Category::Change, "starts".into());
             }
             NodeActivity::Stopped(incarnation) if self.processes.is_running(node, incarnation) => {
-                self.on_down(at, node, Tone::Change, "stops");
+                self.on_down(at, node, Category::Change, "stops");
             }
-            NodeActivity::LostPower => self.on_down(at, node, Tone::Fault, "loses its power"),
-            NodeActivity::Killed => self.on_down(at, node, Tone::Fault, "is killed"),
+            NodeActivity::LostPower => self.on_down(at, node, Category::Fault, "loses its power"),
+            NodeActivity::Killed => self.on_down(at, node, Category::Fault, "is killed"),
             NodeActivity::Reset(other) => self.add_link(at, LinkChange::Reset, (node, other)),
             NodeActivity::Disturbed(it) if self.active_faults.disturbances.insert((node, it)) => {
-                self.on_disturbance(at, node, it, true);
+                let is_active = true;
+                self.on_disturbance(at, node, it, is_active);
             }
             NodeActivity::Healed(it) if self.active_faults.disturbances.remove(&(node, it)) => {
-                self.on_disturbance(at, node, it, false);
+                let is_active = false;
+                self.on_disturbance(at, node, it, is_active);
             }
             _ => {}
         }
     }
 
-    fn on_down(&mut self, at: Duration, node: NodeId, tone: Tone, text: &str) {
+    fn on_down(&mut self, at: Duration, node: NodeId, category: Category, text: &str) {
         if self.active_faults.down.insert(node) {
             self.active_faults.update();
             self.processes.on_node_down(node);
-            self.add_text(at, Some(node), tone, text.into());
+            self.add_text(at, Some(node), category, text.into());
         }
     }
 
-    fn on_disturbance(&mut self, at: Duration, node: NodeId, what: Disturbance, is_on: bool) {
+    fn on_disturbance(&mut self, at: Duration, node: NodeId, what: Disturbance, is_active: bool) {
         self.active_faults.update();
-        let text = match (what, is_on) {
+        let text = match (what, is_active) {
             (Disturbance::Cut(to), true) => return self.add_link(at, LinkChange::Cut, (node, to)),
             (Disturbance::Cut(to), false) => {
                 return self.add_link(at, LinkChange::Healed, (node, to));
@@ -103,13 +105,19 @@ impl Recording {
             (Disturbance::Slow(to), false) => {
                 return self.add_link(at, LinkChange::Fast, (node, to));
             }
+            // A node that is down is not reported as pausing or resuming.
             _ if self.active_faults.is_down(node) => return,
             (Disturbance::ReceiverPause, true) => "does not read its mailboxes",
             (Disturbance::ReceiverPause, false) => "reads its mailboxes again",
             (_, true) => "pauses",
             (_, false) => "resumes",
         };
-        self.add_text(at, Some(node), if is_on { Tone::Fault } else { Tone::Change }, text.into());
+        self.add_text(
+            at,
+            Some(node),
+            if is_active { Category::Fault } else { Category::Change },
+            text.into(),
+        );
     }
 
     /// Records a link change. Simultaneous changes, as in a partition, merge into one event.

@@ -8,9 +8,11 @@ use partisan_proto::{NodeId, Serial};
 use super::processes::Receiver;
 use super::{Content, Recording};
 use crate::picture::frame_name;
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 
 impl Recording {
+    /// Returns what a report shows for a frame: one [`Content`] for each message in it. Frames of
+    /// the library's own protocols get [`Category::Library`], which is hidden by default.
     pub(super) fn read_frame(
         &mut self,
         (from, to): (NodeId, NodeId),
@@ -35,6 +37,8 @@ impl Recording {
             Frame::Request { header, payload } => {
                 let mut header = header.clone();
                 let mut payload = payload.clone();
+                // Both calls strip data in place: the trace context from the payload, and the
+                // timeout from the request ID, which must match the ID in the reply.
                 header.take_trace(&mut payload);
                 header.take_timeout();
                 let call = ReplyTo { node: from, birth: header.birth, request: header.request };
@@ -49,7 +53,7 @@ impl Recording {
                 message.unbatch().map(|message| self.read_broadcast(from, &message)).collect()
             }
             Frame::Signal(signal) => vec![self.read_signal((from, to), signal)],
-            _ => vec![Content::words(Tone::Library, frame_name(frame))],
+            _ => vec![Content::from_label(Category::Library, frame_name(frame))],
         }
     }
 
@@ -82,7 +86,7 @@ impl Recording {
 
     /// Reads a signal. An exit counts as application traffic if an application process receives it.
     fn read_signal(&self, (from, to): (NodeId, NodeId), signal: &ProcessMessage) -> Content {
-        let (receiver, words) = match signal {
+        let (receiver, description) = match signal {
             ProcessMessage::Down { monitor, reason } => {
                 (self.processes.of_serial(to, monitor.owner), format!("down: {reason}"))
             }
@@ -93,10 +97,12 @@ impl Recording {
                 };
                 (receiver, format!("exit of {}: {reason}", self.processes.at(from, *sender).name))
             }
-            _ => return Content::words(Tone::Library, format!("{signal:?}")),
+            _ => return Content::from_label(Category::Library, format!("{signal:?}")),
         };
-        let content =
-            Content::words(Tone::Message, format!("signal to {}: {words}", receiver.name));
+        let content = Content::from_label(
+            Category::Message,
+            format!("signal to {}: {description}", receiver.name),
+        );
         content.mark_library_if(receiver.description.is_library())
     }
 }

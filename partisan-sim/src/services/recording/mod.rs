@@ -31,7 +31,7 @@ use self::faults::ActiveFaults;
 pub(super) use self::faults::{LinkChange, Links};
 use self::processes::Processes;
 pub(super) use self::values::{Content, Types};
-use crate::picture::sequence::{Condition, Tone};
+use crate::picture::sequence::{Category, Condition};
 
 /// The maximum number of frames that are stored to compare two runs. Later ones are ignored.
 const MAX_COMPARED_FRAMES: usize = 1 << 19;
@@ -87,7 +87,7 @@ pub(super) enum EventKind {
     /// A message to one node, or to several at once. A node-local copy has no arrival.
     Sent { from: NodeId, content: Content, copies: Vec<(NodeId, Option<Arrival>)> },
     /// An event at a node, or in the test itself if `node` is `None`.
-    Happened { node: Option<NodeId>, tone: Tone, text: String },
+    Happened { node: Option<NodeId>, category: Category, text: String },
     /// Several links change in the same way.
     Links(LinkChange, Links),
 }
@@ -122,11 +122,11 @@ impl Recorder {
     /// Starts recording.
     pub(super) fn begin(&self, network: &SimulatedNetwork, scope: Scope) {
         *self.0.lock().unwrap_or_else(|lock| lock.into_inner()) = Some(Recording::new(scope));
-        let one = self.clone();
-        let other = self.clone();
-        network.observe(move |at, event| _ = one.with(|it| it.on_network(at, event)));
+        let for_network = self.clone();
+        let for_nodes = self.clone();
+        network.observe(move |at, event| _ = for_network.with(|it| it.on_network(at, event)));
         network.observe_nodes(move |at, node, activity| {
-            other.with(|it| it.on_activity(at, node, activity));
+            for_nodes.with(|it| it.on_activity(at, node, activity));
         });
     }
 
@@ -164,10 +164,10 @@ impl Recording {
         &mut self,
         at: Duration,
         node: Option<NodeId>,
-        tone: Tone,
+        category: Category,
         text: String,
     ) {
-        self.add(at, EventKind::Happened { node, tone, text });
+        self.add(at, EventKind::Happened { node, category, text });
     }
 
     /// Returns the first frame of each run at which the two diverge, or `None` for a run that has
@@ -223,6 +223,7 @@ impl Recording {
 
     fn on_arrival(&mut self, at: Duration, number: usize, to: NodeId) {
         let after = (self.dropped + self.events.len()).saturating_sub(1);
+        // The event that sent the message may already have been evicted.
         let event = number.checked_sub(self.dropped).and_then(|place| self.events.get_mut(place));
         if let Some(Event { what: EventKind::Sent { copies, .. }, .. }) = event
             && let Some((_, arrival)) = copies.iter_mut().find(|(node, _)| *node == to)
@@ -236,13 +237,13 @@ impl Recording {
         match activity {
             NodeActivity::Spawned(process, actor) => {
                 if let Some(text) = self.processes.on_spawned(process, actor) {
-                    self.add_text(at, Some(node), Tone::Change, text);
+                    self.add_text(at, Some(node), Category::Change, text);
                 }
             }
             NodeActivity::Named(name, holder) => self.processes.on_named(node, name, holder),
             NodeActivity::Ended(process, reason) => {
-                if let Some((tone, text)) = self.processes.on_exited(process, reason) {
-                    self.add_text(at, Some(node), tone, text);
+                if let Some((category, text)) = self.processes.on_exited(process, reason) {
+                    self.add_text(at, Some(node), category, text);
                 }
             }
             NodeActivity::Message { from, to, payload } if !self.active_faults.is_down(node) => {
@@ -250,6 +251,7 @@ impl Recording {
                     self.add_sent(at, (node, node), content);
                 }
             }
+            // A request from another node is recorded from its frame instead.
             NodeActivity::Request(request) if request.reply_to.node == node => {
                 self.on_local_request(at, request);
             }
@@ -265,7 +267,7 @@ impl Recording {
         (from, to): (NodeId, NodeId),
         content: Content,
     ) -> Option<usize> {
-        if content.tone == Tone::Library && !self.scope.has_library {
+        if content.category == Category::Library && !self.scope.has_library {
             return None;
         }
         let number = self.add_copy(at, (from, to), &content);

@@ -12,7 +12,7 @@ use partisan_proto::{
     Config, ExitReason, HandlerId, HandlerName, Incarnation, NodeId, ProcessId, ProcessName, Serial,
 };
 
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 use crate::services::service_faults::BULK_SINK;
 
 /// How many exited processes stay known, so that late messages to them can still be labeled.
@@ -102,7 +102,7 @@ impl Processes {
         &mut self,
         process: ProcessId,
         reason: &ExitReason,
-    ) -> Option<(Tone, String)> {
+    ) -> Option<(Category, String)> {
         if !self.is_running(process.node, process.birth) {
             return None;
         }
@@ -111,9 +111,9 @@ impl Processes {
             self.schedule_eviction(process);
         }
         match reason.is_orderly() {
-            true => description.start().map(|_| (Tone::Change, format!("{name} ends"))),
+            true => description.start().map(|_| (Category::Change, format!("{name} ends"))),
             false if description.is_library() => None,
-            false => Some((Tone::Error, format!("{name} ends: {reason}"))),
+            false => Some((Category::Error, format!("{name} ends: {reason}"))),
         }
     }
 

@@ -4,7 +4,7 @@ use std::panic::catch_unwind;
 
 use partisan_proto::processes::description::{Decoder, Meaning, MessageKind};
 
-use crate::picture::sequence::Tone;
+use crate::picture::sequence::Category;
 
 /// The maximum size of a value that is stored in full, in bytes. Longer ones are not decoded.
 const MAX_VALUE_BYTES: usize = 16 << 10;
@@ -14,9 +14,10 @@ const MAX_SHOWN_BYTES: usize = 32;
 /// The content of one message.
 #[derive(Debug)]
 pub(in crate::services) struct Content {
-    pub(in crate::services) tone: Tone,
+    /// The category of the message, which determines how reports filter and draw it.
+    pub(in crate::services) category: Category,
     /// The operation and its receiver, such as "cast to counter".
-    words: String,
+    label: String,
     value: Option<Value>,
     /// Additional detail, shown in parentheses after the value.
     remark: Option<String>,
@@ -41,19 +42,19 @@ impl Content {
     /// A value for the receiver with this name.
     pub(super) fn of(meaning: &Meaning<'_>, receiver: &str) -> Self {
         let Meaning { kind, value, decoder, .. } = *meaning;
-        let (verb, tone) = match kind {
-            MessageKind::Call => ("call", Tone::Call),
-            MessageKind::Reply => ("reply of", Tone::Reply),
-            MessageKind::Cast => ("cast to", Tone::Message),
-            MessageKind::Publication => ("publish to", Tone::Message),
-            MessageKind::Broadcast => ("broadcast to", Tone::Message),
-            _ => ("send to", Tone::Message),
+        let (verb, category) = match kind {
+            MessageKind::Call => ("call", Category::Call),
+            MessageKind::Reply => ("reply of", Category::Reply),
+            MessageKind::Cast => ("cast to", Category::Message),
+            MessageKind::Publication => ("publish to", Category::Message),
+            MessageKind::Broadcast => ("broadcast to", Category::Message),
+            _ => ("send to", Category::Message),
         };
         let receiver = meaning.subject.unwrap_or(receiver).to_owned();
         let stored_bytes =
             if value.len() > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
-        let content =
-            Self::words(tone, format!("{verb} {receiver}")).mark_library_if(meaning.is_library);
+        let content = Self::from_label(category, format!("{verb} {receiver}"))
+            .mark_library_if(meaning.is_library);
         let value =
             Value { kind, receiver, bytes: stored_bytes.to_vec(), length: value.len(), decoder };
         Self { value: Some(value), ..content }
@@ -62,16 +63,16 @@ impl Content {
     /// The error that a function returns for a call. It is decoded like a plain message.
     pub(super) fn refusal(error: &[u8], function: &str) -> Self {
         let content = Self::of(&Meaning::new(MessageKind::Message, error), function);
-        Self { tone: Tone::Reply, words: format!("error of {function}"), ..content }
+        Self { category: Category::Reply, label: format!("error of {function}"), ..content }
     }
 
-    /// A message without a value.
-    pub(super) const fn words(tone: Tone, words: String) -> Self {
-        Self { tone, words, value: None, remark: None }
+    /// A message that has only a label, and no value to decode.
+    pub(super) const fn from_label(category: Category, label: String) -> Self {
+        Self { category, label, value: None, remark: None }
     }
 
     pub(super) fn mark_library_if(self, is_library: bool) -> Self {
-        if is_library { Self { tone: Tone::Library, ..self } } else { self }
+        if is_library { Self { category: Category::Library, ..self } } else { self }
     }
 
     pub(super) fn with_remark(self, remark: Option<String>) -> Self {
@@ -79,7 +80,7 @@ impl Content {
     }
 
     pub(in crate::services) fn is_ping(&self) -> bool {
-        self.tone == Tone::Library && matches!(&*self.words, "Ping" | "Pong")
+        self.category == Category::Library && matches!(&*self.label, "Ping" | "Pong")
     }
 
     /// How many bytes of the value are stored.
@@ -89,16 +90,16 @@ impl Content {
 
     /// Whether both are the same application message. Calls and replies never match.
     pub(super) fn is_same_message(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|it| {
-            (it.tone, &it.words, &it.remark, it.value.as_ref().map(|it| (it.length, &it.bytes)))
+        let [this_key, other_key] = [self, other].map(|it| {
+            (it.category, &it.label, &it.remark, it.value.as_ref().map(|it| (it.length, &it.bytes)))
         });
-        self.tone == Tone::Message && own == others
+        self.category == Category::Message && this_key == other_key
     }
 
     /// Formats the content, decoding the value if its type is known. This runs application code.
     pub(in crate::services) fn text(&self, types: &Types) -> String {
         let none = Types::default();
-        let types = if self.tone == Tone::Library { &none } else { types };
+        let types = if self.category == Category::Library { &none } else { types };
         self.text_with(self.value.as_ref().and_then(|value| value.decoded(types)))
     }
 
@@ -111,7 +112,7 @@ impl Content {
         let value = decoded.or_else(|| self.value.as_ref().and_then(Value::undecoded));
         let value = value.map(|value| format!(": {value}")).unwrap_or_default();
         let remark = self.remark.as_ref().map(|remark| format!(" ({remark})")).unwrap_or_default();
-        format!("{}{value}{remark}", self.words)
+        format!("{}{value}{remark}", self.label)
     }
 }
 
@@ -129,6 +130,7 @@ impl Value {
         let shown =
             self.bytes.get(..self.length.min(MAX_SHOWN_BYTES)).filter(|shown| !shown.is_empty())?;
         let string = Decoder::of::<String>().decode(&self.bytes);
+        // Other types can decode as a string by chance, so reject very short or escaped results.
         if let Some(string) = string.filter(|string| self.length > 2 && !string.contains('\\')) {
             return Some(string);
         }
