@@ -100,8 +100,8 @@ fn the_only_new_message_of_a_batch_does_not_keep_the_batch_alive() {
     let mut net = batching(2, &[(0, 1)]);
     net.forge_message(0, 1, batch(handler("default"), 1, 99));
     let overlapping = batch(handler("default"), 1, 100);
-    let memory = overlapping.payload.as_ptr_range();
     net.forge_message(0, 1, overlapping.clone());
+    let memory = overlapping.payload.as_ptr_range();
     let (_, new) = net.peers[1].delivered.last().unwrap();
     assert_eq!(new.id.sequence, 100);
     assert!(!memory.contains(&new.key.as_ptr()) && !memory.contains(&new.payload.as_ptr()));
