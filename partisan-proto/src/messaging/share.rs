@@ -9,7 +9,7 @@ use crate::types::HandlerId;
 use crate::wire::{Destination, Frame, ProcessMessage};
 
 impl Share {
-    /// The share of a frame with a payload.
+    /// The traffic class of a frame with a payload.
     #[inline]
     #[must_use]
     pub fn of(frame: &Frame) -> Self {
@@ -19,8 +19,10 @@ impl Share {
             Frame::Reliable { .. } | Frame::Newest { .. } => Self::Acknowledged,
             Frame::Broadcast(message) => Self::of_broadcast(message.handler, message.hops),
             Frame::Relayed { header, payload } => match header.hops {
+                // Acknowledgments and the services' control traffic must not queue behind user data.
                 _ if header.cargo.acknowledges() => Self::Library,
                 _ if is_between_servers(&header.destination, payload) => Self::Library,
+                // On its first hop a message is this node's own. Later it is forwarded for another.
                 ..=1 => Self::Relayed,
                 _ => Self::Forwarded,
             },
@@ -32,14 +34,14 @@ impl Share {
         }
     }
 
-    /// The share of a plain message.
+    /// The traffic class of a plain message.
     #[inline]
     #[must_use]
     pub fn of_message(destination: &Destination, payload: &[u8]) -> Self {
         if is_between_servers(destination, payload) { Self::Library } else { Self::Messages }
     }
 
-    /// The share of a broadcast that arrives with this number of hops.
+    /// The traffic class of a broadcast that arrives with this number of hops.
     pub(crate) fn of_broadcast(handler: HandlerId, hops: u8) -> Self {
         match hops {
             _ if is_control_handler(handler) => Self::Library,

@@ -193,7 +193,7 @@ async fn a_large_node_counts_each_mailbox_once_and_briefly_caches_the_result() {
     let all = until(&node, |overview| overview.mailboxes.processes.full == 30).await.mailboxes;
     assert_eq!((all.named.mailboxes, all.processes.mailboxes), (MANY, MANY));
     assert_eq!(all.fullest.len(), MAX_ROWS);
-    // Ten rows with one label are one series.
+    // The ten fullest mailboxes have the same label, so the metric has a single series.
     let metrics = Exposition::parse(&node.metrics_text().await).unwrap();
     assert_eq!(metrics.value("partisan_behind_messages", &[]), 1.0);
 
