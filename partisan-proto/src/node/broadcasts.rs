@@ -11,7 +11,9 @@ use crate::wire::{BroadcastMessage, Frame};
 
 impl Node {
     /// Lets this node send, receive and deliver a burst of broadcasts as one
-    /// [batch](BroadcastMessage::is_batch). Call it before the first event.
+    /// [batch](BroadcastMessage::is_batch). Call it before the first event. To send batches, the
+    /// driver must fill the bursts that [`Node::broadcast_pace`] offers after 16 broadcasts in quick
+    /// succession, and pass them to [`Node::send_burst`].
     ///
     /// The driver then meets batches in [`Frame::Broadcast`] and in
     /// [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast). It can pass them unchanged to the
@@ -54,6 +56,9 @@ impl Node {
     }
 
     /// Broadcasts the messages that senders have added to a burst of [`Node::broadcast_pace`].
+    ///
+    /// Call it before any other command, frame or timer. Otherwise the messages may get other
+    /// identifiers than [`Burst::add`] returned.
     pub fn send_burst(&mut self, now: Instant, burst: Burst, out: &mut Outbox) {
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| parts.broadcast.send_burst(cx, burst));

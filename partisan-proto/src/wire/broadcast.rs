@@ -45,6 +45,7 @@ pub struct BroadcastMessage {
     /// Whether the application keeps the handler's messages in a store of its own.
     pub stored: bool,
     /// The handler that the message is for.
+    /// A batch has a reserved one: see [`BroadcastMessage::target_handler`].
     pub handler: HandlerId,
     /// The handler's key for the message; at most [`MAX_KEY`] bytes.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_key))]

@@ -328,15 +328,21 @@ impl Engine {
             if !is_eager && !is_announced(&run[0]) {
                 continue;
             }
-            let is_sent = is_eager && {
-                let onward = onward.for_peer(cx.routes, node);
-                self.push(cx, node, onward)
-            };
-            if !is_sent {
+            if !is_eager {
                 self.queue_ihaves(cx, node, announcement(&run[0]), message_count(run));
-            // The origin counts its pushed messages until the neighbor acknowledges them.
-            } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
-                link.unacknowledged += message_count(run) as u64;
+                continue;
+            }
+            // A message that exceeds the peer's frame limit must not hold back the rest of its run.
+            let max_frame = cx.routes.peer(node).map_or(0, |peer| peer.max_frame as usize);
+            let fits = |message: &Arc<BroadcastMessage>| message.frame_len() <= max_frame;
+            for part in onward.for_peer(cx.routes, node).chunk_by(|a, b| fits(a) == fits(b)) {
+                if !self.push(cx, node, part) {
+                    let first = Announcement { id: part[0].id, ..announcement(&run[0]) };
+                    self.queue_ihaves(cx, node, first, message_count(part));
+                } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
+                    // The origin counts its pushed messages until the neighbor acknowledges them.
+                    link.unacknowledged += message_count(part) as u64;
+                }
             }
         }
         self.forwarded_since_flush += message_count(run);

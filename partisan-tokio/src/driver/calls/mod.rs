@@ -145,12 +145,11 @@ impl Driver {
     #[inline]
     pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         let request = reply_to.request;
+        // Complete a local call through its slot if it has one, and otherwise through the table.
         let shard = self.calls.with_slot_of(&reply_to);
         match shard.and_then(|shard| shard.slot_of(request)?.on_reply(request, &result)) {
             Some(task) => CallAdapter::new(self).complete(
                 task.into(),
-                // Complete a local call through its slot if it has one, and otherwise through the
-                // table.
                 reply_to,
                 result.map_err(CallError::Failed),
             ),

@@ -72,6 +72,21 @@ fn only_a_peer_that_accepts_a_batch_gets_one() {
 }
 
 #[test]
+fn a_message_above_a_peers_frame_limit_does_not_hold_back_the_rest_of_its_run() {
+    let mut net = batching(3, &[(0, 1), (1, 2)]);
+    announce(&mut net, 2, true, MIN_FRAME_LIMIT);
+    let mut builder = BatchBuilder::default();
+    for len in [1, 2 * MIN_FRAME_LIMIT as usize, 1] {
+        builder.push(b"", &alloc::vec![0; len]);
+    }
+    let own = false;
+    net.forge_message(0, 1, builder.finish(message(7, 1).id, handler("default"), own));
+    // Too short for a repair by IHAVE and GRAFT.
+    net.advance(ms(15));
+    assert_eq!(delivered(&net, 2), [message(7, 1).id, message(7, 3).id]);
+}
+
+#[test]
 fn a_lost_batch_is_repaired_from_the_cache_of_another_neighbor() {
     let mut net = triangle();
     (0..3).for_each(|node| announce(&mut net, node, true, LARGE_FRAME));
