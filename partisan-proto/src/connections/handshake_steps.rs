@@ -487,7 +487,7 @@ impl Connections {
         if slot.is_membership() {
             let same = session.filter(|session| session.instance == theirs.instance());
             // An older epoch means that this dial raced with the current session. Otherwise the
-            // peer has lost that session and may replace it, unless it is closing by agreement.
+            // peer has lost that session and may replace it, unless this node has sent `Drained`.
             return match same.filter(|it| theirs.epoch < it.epoch || self.is_drained(slot.node)) {
                 Some(_) => Err(Abort::Refuse(Refusal::AlreadyConnected)),
                 None => Ok(()),

@@ -144,8 +144,8 @@ impl Connections {
         let instance = open.peer();
         if was_suspected && !self.is_outside_overlay(slot.node) {
             cx.notify(Notification::PeerTrusted { instance });
-            // The lane is busy with the peer's message, so report on the membership connection.
         }
+        // The report travels on the membership connection, so it names the lane.
         if let Some(channel) = cx.config.channels.name(slot.channel)
             && !slot.is_membership()
         {

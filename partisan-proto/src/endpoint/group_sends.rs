@@ -252,7 +252,7 @@ impl Endpoint {
 
     /// Returns `false` if the copy must wait. `is_behind` means that an earlier copy is pending.
     fn send_copy(&mut self, ticket: Ticket, recipient: &Recipient, is_behind: bool) -> bool {
-        // The send has already completed, so its copy is discarded.
+        // If the send has already completed, its copy is discarded.
         let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
             return true;
         };
@@ -264,7 +264,8 @@ impl Endpoint {
         let sent =
             if is_behind { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
         let Some(send) = self.group_sends.all.get_mut(&ticket) else { return true };
-        // After a retryable error the copy waits, except that an offer skips the recipient.
+        // After a retryable error the copy waits, except that an offer skips a recipient that is
+        // itself a member.
         if !matches!(sent, Err(CommandError::QueueFull(_) | CommandError::LaneDown(_))) {
             send.fanout.on_sent(recipient, sent.is_ok());
         } else if send.fanout.on_full(recipient) {

@@ -127,7 +127,7 @@ impl Endpoint {
     /// Starts a turn, and does a bounded amount of the pending work.
     fn begin_turn(&mut self) {
         self.has_freed_capacity = false;
-        // Group sends come from the application, so they get freed capacity before the paused actors.
+        // Group sends come from the application, so they get freed capacity before paused actors.
         self.poll_group_sends();
         self.resume_paused_calls();
         self.resume_actors();

@@ -19,7 +19,7 @@ impl Share {
             Frame::Reliable { .. } | Frame::Newest { .. } => Self::Acknowledged,
             Frame::Broadcast(message) => Self::of_broadcast(message.handler, message.hops),
             Frame::Relayed { header, payload } => match header.hops {
-                // Acknowledgments and the services' control traffic must not queue behind user data.
+                // Acknowledgments and control traffic of services must not queue behind user data.
                 _ if header.cargo.acknowledges() => Self::Library,
                 _ if is_between_servers(&header.destination, payload) => Self::Library,
                 // On its first hop a message is this node's own. Later it is forwarded for another.

@@ -12,8 +12,8 @@ use crate::wire::{BroadcastMessage, Frame};
 impl Node {
     /// Lets this node send, receive and deliver a burst of broadcasts as one
     /// [batch](BroadcastMessage::is_batch). Call it before the first event. To send batches, the
-    /// driver must fill the bursts that [`Node::broadcast_pace`] offers after 16 broadcasts in quick
-    /// succession, and pass them to [`Node::send_burst`].
+    /// driver must fill the bursts that [`Node::broadcast_pace`] offers after 16 broadcasts in
+    /// quick succession, and pass them to [`Node::send_burst`].
     ///
     /// The driver then meets batches in [`Frame::Broadcast`] and in
     /// [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast). It can pass them unchanged to the

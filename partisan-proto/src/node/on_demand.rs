@@ -193,7 +193,7 @@ impl Parts<'_> {
     /// as a timer.
     pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
         let processes = self.services.processes(cx);
-        // The report is sent as a timer, which fires immediately.
+        // Acknowledge the report by firing its timer immediately.
         if processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });

@@ -452,8 +452,8 @@ impl Parts<'_> {
             }
             Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
             Timer::Addresses => self.broadcast_address(cx),
-            // Without sessions on demand, this timer only checks that the voters are known.
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
+            // Without sessions on demand, this timer only checks that the voters are known.
             Timer::WantSessions => self.services.processes(cx).warn_if_voter_unknown(cx),
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),

@@ -158,8 +158,8 @@ impl Engine {
         announced.map_or(len, |id| (id.sequence - first.sequence) as usize)
     }
 
-    /// Handles one message, or consecutive messages that are all new and unannounced. `is_link` says
-    /// whether `from` is a neighbor in the broadcast tree, by an eager or a lazy link.
+    /// Handles one message, or consecutive messages that are all new and unannounced. `is_link`
+    /// says whether `from` is a neighbor in the broadcast tree, by an eager or a lazy link.
     fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let id = run[0].id;
         let me = cx.me.instance;

@@ -170,7 +170,6 @@ impl Tree {
 
     /// Makes a link lazy, except for the last eager one. Returns whether it is lazy now.
     pub(super) fn demote(&mut self, node: NodeId) -> bool {
-        // Never demote the only eager link.
         if self.is_eager(node) && self.eager_peers().nth(1).is_none() {
             return false;
         }

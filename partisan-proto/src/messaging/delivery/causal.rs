@@ -300,7 +300,6 @@ impl Causal {
     /// can happen because headers omit old messages, and those that a lost message subsumes.
     /// Dropping it is safe, because its sender retransmits it unless it has already failed.
     pub(super) fn next_overtaken(&mut self, cx: &Context<'_>, next: &Pending) -> Option<Pending> {
-        // Return early if the buffer is empty.
         self.waiting.front()?;
         let me = cx.me.instance;
         let follows_a_loss = expired(&next.header, me).any(|before| self.is_missing(before));

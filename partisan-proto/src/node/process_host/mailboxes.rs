@@ -201,7 +201,7 @@ impl ProcessHost {
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
         let Some(mailbox) = all.get_mut(&key) else { return };
         let bytes = entry.bytes();
-        // `add` rejects a message if the inbox is full and was never opened.
+        // `add` rejects a message if the inbox is full and was not opened within the grace period.
         if bytes.is_some_and(|bytes| !mailbox.admission.add(bytes, flow)) {
             self.counters.unopened += 1;
             return;
@@ -329,7 +329,7 @@ impl Mailboxes {
     pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
         let Offer { to, from, channel, payload, wake } = offer;
         let key = Key::Process(to);
-        // The receiver has exited, so drop the message. The sender has nothing to wait for.
+        // If the receiver has exited, drop the message, because the sender has nothing to wait for.
         let Some(mailbox) = self.all.get_mut(&key) else { return true };
         if !mailbox.admission.has_room() {
             if let Some(new) = wake {
@@ -378,7 +378,7 @@ impl Mailboxes {
         let is_grace_over = self.grace_until.take_if(|until| *until <= now).is_some();
         let Some(inbox) = self.all.get_mut(&Key::Inbox) else { return };
         inbox.admission.on_promises_kept(&mut self.flow);
-        // The application has not opened the inbox in time, so senders stop waiting for it.
+        // If the application has not opened the inbox in time, senders stop waiting for it.
         if is_grace_over {
             inbox.admission.abandon(&mut self.flow);
             self.woken.extend(inbox.senders.drain(..));

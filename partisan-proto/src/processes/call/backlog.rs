@@ -85,7 +85,7 @@ impl Queue {
         let count = match &outgoing.message {
             CallMessage::Request(to, _) => {
                 apply(&mut load.request_bytes, bytes);
-                // An application's function is no process, so it is not counted.
+                // `for_processes` omits requests to the application's functions.
                 (!matches!(to, ServerAt::Function(name) if !name.is_reserved()))
                     .then_some(&mut load.for_processes)
             }

@@ -187,7 +187,8 @@ impl ServerQueue {
         if is_abandoned && !is_exempt {
             return Turn::Skip;
         }
-        // The call is no longer open. If its caller has left, the handler has no time left.
+        // Without `wait`, the call is no longer open. If it was abandoned, its handler has no time
+        // left.
         let Some(wait) = wait else { return Turn::Begin(is_abandoned.then_some(Duration::ZERO)) };
         self.uncount(wait);
         let delay = wait.age(now);
