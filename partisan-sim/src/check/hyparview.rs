@@ -134,7 +134,6 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let mut found = parts(world);
     found.sort();
     if found != expected {
-        // List the components only if there are few of them.
         let text = match found.len() + expected.len() > 20 {
             true => format!("the overlay has {} connected components", found.len()),
             false => format!("the connected components are {found:?} instead of {expected:?}"),

@@ -35,7 +35,7 @@ pub(super) fn choices(state: &State, scope: &Scope, choices: &mut Vec<Choice>) -
     add_choices(state, scope, choices);
     let steps = choices.iter().filter(|choice| !matches!(choice, Choice::Fault(..))).count();
     if steps == 0 {
-        // Nothing can happen at the current time, so the earliest timers advance the clock.
+        // No step is enabled at the current time, so the earliest timers advance the clock.
         let next = next_timers(state, scope);
         choices.splice(..0, (0..next).map(Choice::Timer));
     }

@@ -48,7 +48,6 @@ pub struct Conversation {
     pub moments: Vec<Moment>,
     /// The data for the space-time diagram.
     seen: Seen,
-    /// The number of nodes.
     nodes: usize,
 }
 

@@ -432,9 +432,9 @@ impl Recording {
 
     fn scripts(&self) -> String {
         let stride = (self.recorder.snapshots.len() * self.scenario.nodes).div_ceil(MAX_POINTS);
-        // Thin out the snapshots, counting from the end so that the last one is always shown.
         let layouts = self.layouts();
         let last = layouts.len() - 1;
+        // Thin out the snapshots, counting from the end so that the last one is always shown.
         let shown =
             (0..layouts.len()).filter(|number| (last - number).is_multiple_of(stride.max(1)));
         let snapshots: Vec<_> = shown

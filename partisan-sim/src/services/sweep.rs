@@ -402,7 +402,6 @@ where
         let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
         let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
         let verdict = outcome.map(|(kind, mut explanation)| {
-            // The last panic is the one that ended the run.
             if kind == FailureKind::Panic {
                 explanation = format!("{explanation} {}", panics.pop().unwrap_or_default());
             }

@@ -54,9 +54,9 @@ impl World {
 
     fn response_mode(&self, node: usize, id: QuestionId) -> (ResponseMode, Duration) {
         let random = |what| draw(self.options.seed, Label::Application, node as u64 + what, id.0);
-        // The offset `1 << 40` makes the delay independent of the outcome. Of 32 queries, on
-        // average one fails, one is ignored and one is slow.
+        // The offset `1 << 40` makes the delay independent of the outcome.
         let delay = between(random(1 << 40), Duration::from_micros(1), MAX_RESPONSE_DELAY);
+        // Of 32 queries, on average one fails, one is ignored and one is slow.
         match random(0) % 32 {
             _ if self.application_faults_disabled => (ResponseMode::Succeed, delay),
             0 => (ResponseMode::Fail, delay),

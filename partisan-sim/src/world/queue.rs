@@ -137,7 +137,6 @@ impl<T> Queue<T> {
             self.current.pop();
         }
         self.len -= 1;
-        // Return the slot to the free list.
         let slot = &mut self.slots[key.slot as usize];
         slot.next = self.free;
         self.free = key.slot;
@@ -179,7 +178,8 @@ impl<T> Queue<T> {
         };
         self.open = next;
         let index = next as usize % BUCKETS;
-        // Move the bucket's linked list to `current`, unless only the overflow heap has events.
+        // Move the bucket's linked list to `current`, unless the bucket's events are all in the
+        // overflow heap.
         if near == Some(next) {
             let mut slot = std::mem::replace(&mut self.heads[index], NIL);
             self.occupied[index / 64] &= !(1 << (index % 64));

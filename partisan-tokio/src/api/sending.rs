@@ -423,8 +423,8 @@ impl Node {
         let published = self.driver.published.load_full();
         let ordering_key = None;
         let routes = &published.routes;
-        // Signals use the default lane if the session orders them with messages, and otherwise the
-        // membership connection. Wait for each that applies.
+        // Signals use the default lane if the session orders them with messages. The wait for the
+        // membership connection applies in either case.
         if routes.orders_signals(node)
             && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, ordering_key, 0)
         {

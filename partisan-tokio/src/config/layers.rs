@@ -96,9 +96,10 @@ impl Layers {
             }
             error => error,
         })?;
-        // Serialization skips these fields, so the merged table has lost them.
         let unapplied = &mut file.settings.driver.unapplied;
         unapplied.literals = literals;
+        // Serialization skips `unapplied` and `network`, so the merged table has lost their values
+        // from the base settings.
         if let Some(base) = &self.base {
             unapplied.secrets = base.driver.unapplied.secrets.clone();
         }

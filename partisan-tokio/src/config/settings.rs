@@ -132,7 +132,6 @@ impl Settings {
             reload_interval,
         } = driver.tls
         {
-            // The new TLS configuration names no files, so keep the earlier ones.
             driver.tls = TlsConfig { encryption, reload_interval, ..self.driver.tls };
         }
         driver.require_secret |= self.driver.require_secret;

@@ -49,7 +49,6 @@ impl EventLoop {
             self.send_on_new_lanes(&before.routes, &changed);
         }
         let neighbors = || self.core.neighbors().iter().collect();
-        // Rebuild the member list, update only the changed members, or reuse it.
         let (members, neighbors) = match (members_changed, changed_members.is_empty()) {
             (true, _) => (Members::of(&self.core), neighbors()),
             (false, false) => (before.members.updated(&self.core, &changed_members), neighbors()),

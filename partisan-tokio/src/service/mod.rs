@@ -220,7 +220,7 @@ impl Service {
         self.spawn_status_reports();
         let outcome = tokio::select! {
             biased;
-            // The shutdown has given up on the work, which is dropped here.
+            // The shutdown has stopped waiting for the work, which is dropped here.
             () = self.work.is_finished.cancelled() => Ok(()),
             outcome = work => outcome,
         };

@@ -277,7 +277,8 @@ impl<G: Grain> Silo<G> {
         if won {
             self.leases.insert(slot, started_at + self.options.lease);
         } else if !self.can_serve(slot, cx.now()) {
-            // A failed renewal keeps its votes, because the current lease still relies on them.
+            // Release the votes only without a valid lease, because a lease that failed to renew
+            // still relies on them.
             self.release_votes(cx, slot, number);
         }
         for job in waiting {

@@ -48,7 +48,7 @@ impl Driver {
         from: &Connection,
         frame: Frame,
     ) -> Option<Frame> {
-        // Built-in functions run in the event loop.
+        // The event loop dispatches the requests for reserved functions.
         if let Frame::Request { header, .. } = &frame
             && matches!(&header.to, ServerAt::Function(name) if name.is_reserved())
         {

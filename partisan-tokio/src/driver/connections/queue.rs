@@ -209,8 +209,8 @@ impl Queue {
                 }
             }
         }
+        // Account for the bytes if the frame went into the application batch.
         if let added @ 1.. = app.bytes() - before {
-            // Account for the bytes if the frame went into the application batch.
             shares.on_queued(share, added);
             *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);

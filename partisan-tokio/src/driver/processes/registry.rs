@@ -270,7 +270,7 @@ impl EventLoop {
     }
 
     pub(crate) fn signal(&mut self, process: Serial, signal: Signal) {
-        // A signal may deactivate an alias, such as one that is tied to a monitor.
+        // A `Down` signal may deactivate the alias that is tied to its monitor.
         let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
         alias.inspect(|alias| self.update_name(alias));
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };

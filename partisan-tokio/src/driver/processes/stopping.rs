@@ -56,7 +56,6 @@ impl EventLoop {
         // Fence the fast path, so that one process cannot reach another before both are signaled.
         let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
         let _fence = operations.as_ref().map(OperationSender::fence);
-        // Begin to stop the processes only after the handover has finished.
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
             && !self.core.is_handing_over()
         {

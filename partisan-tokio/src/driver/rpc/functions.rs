@@ -119,7 +119,7 @@ impl Functions {
         let (function, kind) = functions.get_mut(name).ok_or(Failure::NoFunction)?;
         let allows =
             if reply_to.node == driver.me { &self.allows_local } else { &self.allows_remote };
-        // Reserved (built-in) functions still run during shutdown, and have no call metrics.
+        // The library's reserved functions still run during shutdown, and have no call metrics.
         if !allows.load(Ordering::Acquire) && !name.is_reserved() {
             return Err(Failure::Overloaded);
         }
