@@ -344,16 +344,6 @@ fn round_cost(count: usize) -> (usize, usize) {
 const MAX_DIGEST_FRAME: usize = 5 + 2 + 5 + 10;
 
 #[test]
-#[ignore = "long tier"]
-fn a_steady_state_round_costs_one_digest_per_contacted_peer_at_any_size() {
-    for count in [10, 100] {
-        let (bytes, messages) = round_cost(count);
-        assert_eq!(messages, 3 * count);
-        assert!(bytes <= messages * MAX_DIGEST_FRAME, "{bytes} for {messages}");
-    }
-}
-
-#[test]
 fn a_round_of_one_node_among_a_thousand_costs_three_digests() {
     let mut machine = started();
     for port in 2..1_002 {
@@ -386,7 +376,9 @@ fn a_change_costs_only_the_changed_entry() {
 fn the_cost_of_a_round_does_not_grow_with_the_cluster() {
     let mut per_node = Vec::new();
     for count in [10, 30, 100] {
-        let (bytes, _) = round_cost(count);
+        let (bytes, messages) = round_cost(count);
+        assert_eq!(messages, 3 * count, "one digest for each contacted peer");
+        assert!(bytes <= messages * MAX_DIGEST_FRAME, "{bytes} for {messages}");
         let entry = entry_of(&spec_at("p100", 9_000), 1_700_000_000_000, 1_700_000_000_000);
         let state = count * postcard::to_allocvec(&entry).unwrap().len();
         let whole = state * (count - 1);
