@@ -628,7 +628,7 @@ impl From<Refusal> for Abort {
     }
 }
 
-/// Whether the sender of a hello belongs to this session. Its incarnation may be newer than at the
+/// Whether the sender of a hello belongs to the session. Its incarnation may be newer than at the
 /// start of the session, because a node raises it when others report a higher one.
 fn belongs_to_session(session: &super::Session, theirs: &Hello) -> bool {
     session.epoch == theirs.epoch && theirs.incarnation >= session.instance.incarnation

@@ -299,7 +299,7 @@ impl Connections {
                 cx.notify(Notification::FullyConnected { node });
                 cx.change(Change::FullyConnected { node });
             }
-            // Senders may be waiting for this session's lanes to open.
+            // Senders may be waiting for the session's lanes to open.
             if cx.routes.is_paused(node) {
                 cx.on_demand(interface::Step::Poll(node));
             }
@@ -422,7 +422,7 @@ impl Connections {
                 self.dial_later(cx, Slot::membership(node), failures + 1);
             }
             _ if session.is_connector => self.dial_without_backoff(cx, Slot::membership(node)),
-            // The peer dialed this session, so give it time to redial first.
+            // The peer dialed the session, so give it time to redial first.
             _ => cx.set_timer(Slot::membership(node).timer(), config.dial_grace),
         }
         if let Some(peer) = self.peers.get_mut(node) {

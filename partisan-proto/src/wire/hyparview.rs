@@ -79,7 +79,7 @@ pub struct NeighborRequest {
     /// The priority of the request.
     #[doc(alias = "priority")]
     pub wish: Priority,
-    /// How many DISCONNECTs the sender has received from the receiver in this session. If the
+    /// How many DISCONNECTs the sender has received from the receiver in the session. If the
     /// receiver has sent more, the request crossed a DISCONNECT in flight, and is ignored.
     pub seen: u32,
     /// The neighbor that the sender would evict, if its active view is full. If the receiver must

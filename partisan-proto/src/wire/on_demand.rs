@@ -48,7 +48,7 @@ pub(crate) const MAX_SOUGHT: usize = 256;
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum OnDemandMessage {
-    /// The sender's manager requests that this session join the overlay.
+    /// The sender's manager requests that the session join the overlay.
     #[doc(alias = "request")]
     Knock {
         /// See [`Confirm::known`](super::Confirm::known).
@@ -64,7 +64,7 @@ pub enum OnDemandMessage {
     Lanes,
     /// The sender has paused its senders, and proposes to end the session.
     Ending {
-        /// Counts the proposals of this session that have failed.
+        /// Counts the proposals of the session that have failed.
         round: u64,
         /// The number of lanes on which a marker follows.
         lanes: u16,

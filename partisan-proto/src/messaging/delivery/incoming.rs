@@ -113,7 +113,7 @@ struct Latest {
     number: u64,
     content_hash: u64,
     at: Instant,
-    /// Whether a message for the place has arrived in this session.
+    /// Whether a message for the place has arrived in the session.
     is_from_this_session: bool,
 }
 

@@ -41,7 +41,7 @@ struct Place {
     /// The sequence numbers in flight, each with its connection.
     unacknowledged: OrderedMap<u64, ConnectionId>,
     sent: Option<Instant>,
-    /// Whether the message was already renumbered in this session.
+    /// Whether the message was already renumbered for the current session.
     renumbered: bool,
 }
 

@@ -86,7 +86,7 @@ pub(super) struct Outgoing {
     relayed: usize,
     /// The number of consecutive retransmission timeouts, which is the backoff exponent.
     timeouts: u32,
-    /// Whether the messages were already renumbered in this session.
+    /// Whether the messages were already renumbered for the current session.
     renumbered: bool,
     pub(super) newest: Newest,
     /// When the last monotonic message was accepted for sending.
