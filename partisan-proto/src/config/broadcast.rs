@@ -62,30 +62,40 @@ pub struct BroadcastConfig {
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
     /// use all neighbors. At least 4. Default 16.
     pub max_links: usize,
-    /// The maximum number of announced but missing messages that a node tracks. It recovers further
-    /// ones by anti-entropy. Default 8,192.
+    /// The maximum number of missing messages that a node requests at a time. A quarter of it limits
+    /// the senders whose missing messages one neighbor may offer. Default 8,192.
     pub max_missing: usize,
     /// The maximum number of senders that the node tracks for duplicate detection. Each incarnation
     /// of a node counts as a sender. At the limit, the least recently active sender is evicted, and
     /// its old messages could be delivered again. Default 65,536.
     pub max_origins: usize,
-    /// The maximum number of gaps in the sequence numbers of one sender. At the limit, the node
-    /// stops waiting for the oldest gap. Default 256.
+    /// The maximum number of gaps in the sequence numbers of one sender that the node remembers
+    /// after it has reported them as lost. Messages in older gaps are dropped if they still arrive.
+    /// Default 256.
     pub max_gaps: usize,
-    /// The cache of messages for neighbors that lack them.
+    /// The rate, in bytes per second, that a neighbor with a backlog must receive for senders to wait
+    /// for it. A slower neighbor is skipped after a few seconds, until it has caught up, and may miss
+    /// broadcasts. With 0, senders wait for every neighbor that responds. With a rate that no link
+    /// reaches, each sender waits only for its fastest link. Default 250,000.
+    pub min_link_rate: u64,
+    /// How long senders wait for a full lossless subscriber, or for a store with a backlog, that
+    /// takes no message. It is then skipped until it takes one, and may miss broadcasts. With 0,
+    /// senders never wait for subscribers and stores. Default 5 s.
+    #[serde(with = "duration_text")]
+    pub stall_timeout: Duration,
+    /// The cache of messages for neighbors that lack them. Its size is also the flow control window
+    /// that the busy senders share.
     pub cache: CacheConfig,
     /// Periodic anti-entropy with neighbors.
     pub exchange: ExchangeConfig,
     /// How long the node waits for a handler to respond to a query. The time that a merge is queued
-    /// behind earlier merges does not count. A store that accepts no message for this long is
-    /// considered failing, and no longer applies backpressure to neighbors. Default 5 s.
+    /// behind earlier merges does not count. Default 5 s.
     #[doc(alias = "query_timeout")]
     #[serde(with = "duration_text")]
     pub question_timeout: Duration,
     /// The maximum number of pending queries to handlers. The stores share half of this limit for
-    /// merges, with at least one each. Further messages are queued per store, up to
-    /// [`CacheConfig::bytes`] or this many messages, whichever is more, and the node applies
-    /// backpressure to its neighbors. Default 1,024.
+    /// merges, with at least one each. Further messages are queued per store, and the node applies
+    /// backpressure to their senders. Default 1,024.
     pub max_questions: usize,
 }
 
@@ -131,7 +141,8 @@ pub enum OwnTrees {
     Always,
 }
 
-/// The cache of messages for neighbors that lack them. The oldest messages are evicted first.
+/// The cache of messages for neighbors that lack them. The oldest messages are evicted first, but
+/// each stays beyond these limits until the neighbors have acknowledged it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
@@ -197,6 +208,8 @@ impl Default for BroadcastConfig {
             max_missing: 8_192,
             max_origins: 65_536,
             max_gaps: 256,
+            min_link_rate: 250_000,
+            stall_timeout: Duration::from_secs(5),
             cache: CacheConfig::default(),
             exchange: ExchangeConfig::default(),
             question_timeout: Duration::from_secs(5),
@@ -232,6 +245,16 @@ impl Default for ExchangeConfig {
             deadline: Duration::from_secs(60),
             selection: ExchangeSelection::default(),
         }
+    }
+}
+
+impl CacheConfig {
+    /// The memory that each cached message takes at most besides its key and payload, in bytes.
+    pub(crate) const MESSAGE_OVERHEAD: u64 = 256;
+
+    /// The memory that a full cache takes, in bytes.
+    pub(crate) const fn memory(&self) -> u64 {
+        self.bytes as u64 + self.messages as u64 * Self::MESSAGE_OVERHEAD
     }
 }
 

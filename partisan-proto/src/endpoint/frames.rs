@@ -115,8 +115,8 @@ impl Endpoint {
         let sender = lane.map(|(peer, _)| Sender::of(self.node.routes(), peer));
         match arrival.zip(sender) {
             Some((Arrival::Broadcast(handler), sender)) => {
-                if let Some(queue) = self.subscriptions.get_mut(&handler)
-                    && !queue.admits(handler, sender, self.host.flow())
+                if let Some(queue) = self.subscriptions.get(&handler)
+                    && !queue.has_capacity(sender, self.host.flow())
                 {
                     return None;
                 }

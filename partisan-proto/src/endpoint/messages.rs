@@ -4,8 +4,8 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::{Endpoint, EndpointEvent};
-use crate::interface::{Answer, Broadcast, Command, Delivery, Send, SendReliable};
-use crate::messaging::broadcast::{Broadcasts, Pace};
+use crate::interface::{Answer, Broadcast, Command, Delivery, Send, SendReliable, SubscriberState};
+use crate::messaging::broadcast::Broadcasts;
 use crate::processes::host::NameRefused;
 use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::types::{CommandError, Duration, HandlerId, Instant, MessageId, Ticket};
@@ -22,8 +22,6 @@ pub(super) struct Senders {
     /// The routes version when the sender was blocked. The version changes when a receiver resumes
     /// or a lane opens.
     routes_version: u64,
-    /// Pacing has blocked a broadcast until a neighbor acknowledges earlier ones.
-    is_paced: bool,
     /// One bit per queue share: whether the application went first when it last freed capacity.
     app_went_first: u8,
     /// Blocked actors stay paused until the application has had a chance to send.
@@ -89,8 +87,8 @@ impl Endpoint {
     /// Sends a message to all nodes of the cluster: see [`Command::Broadcast`].
     ///
     /// # Errors
-    /// The same as for [`Endpoint::send`]. `QueueFull` is also returned when pacing makes a very
-    /// fast sender wait for a neighbor: see [`Pace`].
+    /// The same as for [`Endpoint::send`]. `QueueFull` means that a whole cache
+    /// (`broadcast.cache`) of earlier broadcasts has not reached all neighbors, or a local subscriber.
     pub fn broadcast(
         &mut self,
         now: Instant,
@@ -98,13 +96,6 @@ impl Endpoint {
     ) -> Result<MessageId, CommandError> {
         self.set_time(now);
         self.senders.has_sent = true;
-        if let Pace::Wait { node, .. } = self.node.broadcast_pace(self.now) {
-            let error = CommandError::QueueFull(node);
-            self.on_refused(&error);
-            self.senders.is_paced = true;
-            self.wake_senders();
-            return Err(error);
-        }
         match self.execute(Command::Broadcast(broadcast)) {
             Ok(Answer::Broadcast(id)) => Ok(id),
             Ok(_) => Err(CommandError::NotSupported("broadcasts")),
@@ -161,7 +152,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Takes the next broadcast of a subscription, or the count that a lossy one has dropped.
+    /// Takes the next broadcast of a subscription, or the number of those that it has missed.
     pub fn recv_broadcast(&mut self, handler: HandlerId) -> Option<Next> {
         let next = self.subscriptions.get_mut(&handler)?.pop(self.host.flow());
         next.inspect(|_| self.on_capacity_freed())
@@ -171,6 +162,12 @@ impl Endpoint {
     pub fn unsubscribe(&mut self, handler: HandlerId) {
         if let Some(mut queue) = self.subscriptions.remove(&handler) {
             queue.close(self.host.flow());
+            self.node.set_subscriber_state(
+                self.now,
+                handler,
+                SubscriberState::Ready,
+                &mut self.out,
+            );
             self.on_capacity_freed();
         }
     }
@@ -182,6 +179,30 @@ impl Endpoint {
         queue.push(message, self.host.flow());
         if was_empty {
             self.events.announce(EndpointEvent::Broadcasts(handler));
+        }
+        // The node is told once its current actions are performed.
+        self.has_full_subscriber |=
+            queue.state(self.now, &self.node.config().broadcast) != SubscriberState::Ready;
+    }
+
+    /// Tells a subscription of broadcasts that never reached this node.
+    pub(super) fn report_missed(&mut self, handler: HandlerId, count: u64) {
+        let Some(queue) = self.subscriptions.get_mut(&handler) else { return };
+        if queue.is_empty() {
+            self.events.announce(EndpointEvent::Broadcasts(handler));
+        }
+        queue.add_missed(count);
+    }
+
+    /// Tells the node which subscriptions hold senders back, while any is full.
+    pub(super) fn report_subscribers(&mut self) {
+        if !core::mem::take(&mut self.has_full_subscriber) {
+            return;
+        }
+        for (handler, queue) in self.subscriptions.iter_mut() {
+            let state = queue.state(self.now, &self.node.config().broadcast);
+            self.has_full_subscriber |= state != SubscriberState::Ready;
+            self.node.set_subscriber_state(self.now, *handler, state, &mut self.out);
         }
     }
 
@@ -230,20 +251,11 @@ impl Endpoint {
         );
         if is_retryable && self.senders.wake_at.is_none() {
             self.senders.routes_version = self.node.routes().version();
-            (self.senders.wake_at, self.senders.is_paced) =
-                (Some(self.now + RETRY_INTERVAL), false);
+            self.senders.wake_at = Some(self.now + RETRY_INTERVAL);
         }
     }
 
     pub(super) fn wake_senders(&mut self) {
-        if self.senders.is_paced {
-            let end = match self.node.broadcast_pace(self.now) {
-                Pace::Wait { until, .. } => until,
-                Pace::Single | Pace::Burst(_) => self.now,
-            };
-            self.senders.wake_at = self.senders.wake_at.map(|at| at.min(end));
-            self.senders.is_paced = end > self.now;
-        }
         let has_new_routes = self.senders.routes_version != self.node.routes().version();
         if self.senders.wake_at.take_if(|at| *at <= self.now || has_new_routes).is_some() {
             self.events.announce(EndpointEvent::Writable);

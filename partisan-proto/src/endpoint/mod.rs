@@ -120,7 +120,9 @@ use self::store::Store;
 use self::tls::Encryptor;
 use self::turn::Turns;
 use crate::config::{Encryption, Secret};
-use crate::interface::{Action, Answer, Command, Contact, Event, Outbox, QuestionId, Response};
+use crate::interface::{
+    Action, Answer, Command, Contact, Event, Notification, Outbox, QuestionId, Response,
+};
 use crate::membership::Manager;
 use crate::messaging::interposition::Side;
 use crate::node::process_host::{HostEvent, ProcessHost};
@@ -164,6 +166,8 @@ pub struct Endpoint {
     turns: Turns,
     /// The application has freed capacity at a receiver since the last turn.
     has_freed_capacity: bool,
+    /// Whether a subscription was full when the node was last told, or has become so since.
+    has_full_subscriber: bool,
 
     connections: OrderedMap<ConnectionId, Connection>,
     accepted: u64,
@@ -261,6 +265,7 @@ impl Endpoint {
             store,
             turns: Turns::new(options.waker),
             has_freed_capacity: false,
+            has_full_subscriber: false,
             connections: OrderedMap::new(),
             accepted: 0,
             deadlines: OrderedSet::new(),
@@ -483,7 +488,12 @@ impl Endpoint {
             let next = self.feedback.pop_front().map(HostEvent::Node);
             match next.or_else(|| self.host.poll(self.now, &self.node)) {
                 Some(event) => self.on_host_event(event),
-                None => return self.wake_senders(),
+                None => {
+                    self.report_subscribers();
+                    if self.out.actions.is_empty() {
+                        return self.wake_senders();
+                    }
+                }
             }
         }
     }
@@ -520,6 +530,10 @@ impl Endpoint {
             Action::Persist(state) => self.store_membership(state),
             Action::Ask { id, question } => {
                 self.events.offer(EndpointEvent::Question { id, question });
+            }
+            Action::Notify(Notification::BroadcastsWritable) => self.senders.on_room(),
+            Action::Notify(Notification::SubscribersMissed { handler, count }) => {
+                self.report_missed(handler, count);
             }
             Action::Notify(notification) => {
                 self.readiness.on_notification(&self.node, &notification);

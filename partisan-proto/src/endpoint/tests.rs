@@ -240,32 +240,39 @@ fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
 }
 
 #[test]
-fn a_fast_broadcaster_is_paced_and_loses_nothing() {
-    let mut net = cluster(3, |_, _| {});
+fn a_plain_loop_of_broadcasts_is_paced_by_a_slow_subscriber_and_loses_nothing() {
+    const PAYLOAD: usize = 64 << 10;
+    const CACHED: usize = 8;
+    let mut net = cluster(3, |_, options| {
+        options.config.broadcast.cache.bytes = CACHED * PAYLOAD;
+        options.config.broadcast.cache.messages = CACHED;
+    });
     let handler = HandlerId::of(&"default".parse().unwrap());
-    net[2].subscribe(handler, Subscription::lossless(Load::MAILBOX)).unwrap();
+    net[2]
+        .subscribe(handler, Subscription::lossless(Load { messages: 2, bytes: PAYLOAD }))
+        .unwrap();
     let mut ids = Vec::new();
-    let mut waits = 0;
-    while ids.len() < 4_000 {
-        let now = net.now();
-        let key = Bytes::new();
-        let payload = Bytes::new();
-        match net[0].broadcast(now, Broadcast { handler, key, payload }) {
-            Ok(id) => ids.push(id),
-            Err(error) => {
-                assert!(matches!(error, CommandError::QueueFull(_)));
-                net.run_for(Duration::ZERO);
-                assert!(net.events(0).contains(&EndpointEvent::Writable), "without a timer");
-                waits += 1;
+    let mut arrived = Vec::new();
+    let mut can_send = true;
+    while arrived.len() < 100 {
+        while can_send && ids.len() < 100 {
+            let now = net.now();
+            let payload = alloc::vec![7; PAYLOAD].into();
+            match net[0].broadcast(now, Broadcast { handler, key: Bytes::new(), payload }) {
+                Ok(id) => ids.push(id),
+                Err(CommandError::QueueFull(_)) if ids.len() >= CACHED => can_send = false,
+                Err(error) => panic!("{error} after {}", ids.len()),
             }
         }
+        net.run_for(SECOND / 10);
+        can_send |= net.events(0).contains(&EndpointEvent::Writable);
+        match net[2].recv_broadcast(handler) {
+            Some(Next::Message(message)) => arrived.push(message.id),
+            other => panic!("{other:?}"),
+        }
+        assert!(ids.len() - arrived.len() < 64, "the sender is paced");
     }
-    net.run_for(SECOND);
-    let arrived = from_fn(|| net[2].recv_broadcast(handler)).map(|next| match next {
-        Next::Message(message) => message.id,
-        Next::Missed(count) => panic!("{count} missed"),
-    });
-    assert!(waits == 2 && arrived.eq(ids), "{waits}");
+    assert_eq!(arrived, ids);
 }
 
 #[test]

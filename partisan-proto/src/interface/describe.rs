@@ -228,6 +228,21 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::BroadcastsMissed { origin, count } => {
                 write!(f, "missed {count} broadcasts of {}", self.name(origin.node))
             }
+            Notification::SubscribersMissed { handler, count } => {
+                write!(f, "the subscribers of handler {handler} missed up to {count} broadcasts")
+            }
+            Notification::BroadcastsWritable => f.write_str("broadcasts are accepted again"),
+            Notification::BroadcastsHeldBack { node } => write!(
+                f,
+                "broadcasts wait for {}, whose link, subscriber or store is slower than the sender",
+                self.name(*node)
+            ),
+            Notification::BroadcastReceiverSkipped { node } => write!(
+                f,
+                "broadcasts no longer wait for {}, which may miss some: its link is below \
+                 `broadcast.min_link_rate`, or it took nothing for `broadcast.stall_timeout`",
+                self.name(*node)
+            ),
             Notification::PartitionInjected { id } => {
                 write!(f, "partition {id}: nothing is sent to the neighbors until it is resolved")
             }

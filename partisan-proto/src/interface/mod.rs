@@ -58,5 +58,5 @@ pub(crate) use transport::Transport;
 pub use {
     context::Receivers,
     held::HeldSenders,
-    room::{Room, Share},
+    room::{Room, Share, SubscriberState},
 };

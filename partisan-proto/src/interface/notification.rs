@@ -124,22 +124,53 @@ pub enum Notification {
         /// The partition.
         id: PartitionId,
     },
-    /// This node missed broadcasts, and its peers have dropped them from their caches
-    /// ([`CacheConfig::age`](crate::config::CacheConfig::age)). The node is too slow for the rate
-    /// of broadcasts, or it was disconnected for too long.
+    /// This node missed broadcasts that no neighbor can supply any more. It was skipped because it
+    /// received too slowly ([`min_link_rate`](crate::config::BroadcastConfig::min_link_rate)), or it
+    /// was disconnected for too long. The report comes within seconds of being connected again.
     ///
-    /// A gap is detected only if a neighbor announces it, or a later message from the same sender
-    /// arrives. It may include messages that other nodes' stores rejected as invalid, or that an
-    /// anti-entropy exchange has since recovered.
+    /// The count may include messages that other nodes' stores rejected as invalid, or that still
+    /// arrive, for example when a network partition heals. It includes none from before this node
+    /// joined.
     ///
     /// This also reports messages that arrived but could not be stored, because the application's
-    /// store kept failing or its queue was full. With each report, the node starts an exchange for
-    /// its stores.
+    /// store kept failing or was skipped. With each report, the node starts an exchange for its
+    /// stores.
     BroadcastsMissed {
         /// The sender and its incarnation.
         origin: Instance,
         /// The number of missed messages.
         count: u64,
+    },
+    /// The subscribers of a handler have missed broadcasts. It follows
+    /// [`Notification::BroadcastsMissed`] for each handler that the sender has used since the start
+    /// of the gap. The tokio driver and `Endpoint` pass it to the subscribers instead of reporting it.
+    /// Another driver calls [`Subscription::add_missed`].
+    ///
+    /// [`Subscription::add_missed`]: crate::processes::mailbox::Subscription::add_missed
+    #[non_exhaustive]
+    SubscribersMissed {
+        /// The handler.
+        handler: HandlerId,
+        /// At most this many messages were missed. Some may have been for other handlers.
+        count: u64,
+    },
+    /// A broadcast that was refused with `QueueFull` can be retried. The tokio driver and `Endpoint`
+    /// wake their senders instead of reporting it.
+    BroadcastsWritable,
+    /// This node's broadcasts have been under backpressure for a second. It is reported at most once a
+    /// minute.
+    #[non_exhaustive]
+    BroadcastsHeldBack {
+        /// The node whose link, subscriber or store is the bottleneck. It need not be a neighbor, and
+        /// can be this node.
+        node: NodeId,
+    },
+    /// Broadcasts no longer wait for a slow receiver, which may miss some until it has caught up.
+    #[non_exhaustive]
+    BroadcastReceiverSkipped {
+        /// A neighbor that is stalled or receives too slowly, or this node if one of its subscribers
+        /// or stores takes no messages.
+        node: NodeId,
     },
     /// An anti-entropy exchange ended. Reported only for handlers that have their own store.
     ExchangeEnded {

@@ -284,6 +284,15 @@ pub enum Signal {
         /// All members that this node knows, including itself.
         members: Arc<[Member]>,
     },
+    /// The process has missed broadcasts that it subscribes to, because its mailbox was full or
+    /// because they never reached its node.
+    #[non_exhaustive]
+    BroadcastsMissed {
+        /// The handler.
+        handler: HandlerId,
+        /// At most this many messages were missed.
+        count: u64,
+    },
     /// A reachability update. Only built-in services receive it.
     #[doc(hidden)]
     Reach(ReachNews),
@@ -374,9 +383,30 @@ impl Signal {
             Self::Exit { .. }
             | Self::NodeUp { .. }
             | Self::NodeDown { .. }
+            | Self::BroadcastsMissed { .. }
             | Self::Reach(_)
             | Self::NotSpawned { .. } => None,
         }
+    }
+
+    /// Reports `count` missed broadcasts to a mailbox. `trailing` are the signals after its last
+    /// message, the newest first. Adds the count to one of them if possible, so that a process that
+    /// never reads has a bounded mailbox. Otherwise returns the signal that the driver must append.
+    #[doc(hidden)]
+    pub fn report_missed<'a>(
+        trailing: impl IntoIterator<Item = &'a mut Self>,
+        handler: HandlerId,
+        count: u64,
+    ) -> Option<Self> {
+        for signal in trailing {
+            if let Self::BroadcastsMissed { handler: of, count: earlier } = signal
+                && *of == handler
+            {
+                *earlier = earlier.saturating_add(count);
+                return None;
+            }
+        }
+        Some(Self::BroadcastsMissed { handler, count })
     }
 }
 

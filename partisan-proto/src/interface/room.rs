@@ -44,6 +44,31 @@ pub struct Room {
     pub(crate) share_kib: u16,
 }
 
+/// Whether the local receivers of a handler's broadcasts hold its senders back. For several
+/// subscriptions, the greatest state counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum SubscriberState {
+    /// It has capacity, or drops messages instead of applying backpressure.
+    #[default]
+    Ready,
+    /// It is full, but is skipped because it has taken nothing for
+    /// [`stall_timeout`](crate::config::BroadcastConfig::stall_timeout).
+    Stalled,
+    /// It is full, and senders wait for it.
+    Full,
+}
+
+impl SubscriberState {
+    pub(crate) const fn of(is_full: bool, is_stalled: bool) -> Self {
+        match (is_full, is_stalled) {
+            (false, _) => Self::Ready,
+            (true, true) => Self::Stalled,
+            (true, false) => Self::Full,
+        }
+    }
+}
+
 impl Room {
     /// The meaning of [`Event::Congested`](crate::Event::Congested).
     pub(crate) const NONE: Self = Self { full: u8::MAX, share_kib: 0 };

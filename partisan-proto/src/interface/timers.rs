@@ -84,8 +84,8 @@ pub enum Timer {
 pub enum BroadcastTimer {
     /// Send the batched announcements (Plumtree's `IHAVE`).
     Announce,
-    /// Request messages that were announced and did not arrive, and end the wait for a better
-    /// parent.
+    /// Request messages that were announced and did not arrive, end the wait for a better parent,
+    /// and do the periodic work of flow control.
     Graft,
     /// Send a heartbeat of the shared broadcast tree, or become its root if the heartbeats stopped.
     Heartbeat,

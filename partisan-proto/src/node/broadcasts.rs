@@ -1,15 +1,57 @@
-//! Batch processing of broadcasts. It is optional for a driver, but avoids most of the per-message
-//! overhead.
+//! What a driver can do for broadcasts beyond events: flow control for subscribers and senders, and batch
+//! processing, which avoids most of the per-message overhead. All of it is optional.
 
 use alloc::sync::Arc;
 
 use super::Node;
-use crate::interface::Outbox;
-use crate::messaging::broadcast::{Burst, Pace};
-use crate::types::{ConnectionId, Instant};
-use crate::wire::{BroadcastMessage, Frame};
+use crate::interface::{Outbox, SubscriberState};
+use crate::messaging::broadcast::{BroadcastFlow, Burst, Pace};
+use crate::types::{ConnectionId, HandlerId, Instant};
+use crate::wire::{BroadcastMessage, Frame, ProcessAt};
 
 impl Node {
+    /// Tells the node whether the local subscribers of a handler hold its senders back. Pass the greatest
+    /// [`Subscription::state`] of the handler, after pushing broadcasts and after each turn until all are
+    /// [ready](SubscriberState::Ready) again.
+    ///
+    /// [`Subscription::state`]: crate::processes::mailbox::Subscription::state
+    pub fn set_subscriber_state(
+        &mut self,
+        now: Instant,
+        handler: HandlerId,
+        state: SubscriberState,
+        out: &mut Outbox,
+    ) {
+        self.now = self.now.max(now);
+        self.run(out, None, |parts, cx| parts.broadcast.set_subscriber_state(cx, handler, state));
+        out.wake_at = self.timers.next();
+    }
+
+    /// Makes the node refuse broadcasts as soon as all its eager links have unsent ones, instead of
+    /// accepting a whole cache of them. That suits a driver whose senders can wait, because little is left
+    /// to send at a shutdown. Call it before the first event.
+    pub const fn let_broadcasts_wait(&mut self) {
+        self.broadcast.can_senders_wait = true;
+    }
+
+    /// Whether neighbors still need broadcasts from this node. A graceful shutdown waits for that, as for
+    /// [`Node::has_unsent_calls`].
+    #[must_use]
+    pub fn has_unsent_broadcasts(&self) -> bool {
+        self.broadcast.has_unsent(self.me.instance)
+    }
+
+    /// Which node holds this node's broadcasts back, and which ones it skips.
+    #[must_use]
+    pub fn broadcast_flow(&self) -> BroadcastFlow {
+        self.broadcast.flow(self.me.instance.node)
+    }
+
+    /// The processes that subscribe to a handler.
+    pub fn broadcast_subscribers(&self, handler: HandlerId) -> impl Iterator<Item = ProcessAt> {
+        self.services.get().into_iter().flat_map(move |parts| parts.processes.listeners(handler))
+    }
+
     /// Lets this node send, receive and deliver a burst of broadcasts as one
     /// [batch](BroadcastMessage::is_batch). Call it before the first event. To send batches, the
     /// driver must fill the bursts that [`Node::broadcast_pace`] offers after 16 broadcasts in

@@ -81,6 +81,7 @@ impl Parts<'_> {
     /// Handles [`Command::HandOver`].
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
         self.services.get_or_create(cx).departure.is_final = true;
+        self.broadcast.begin_shutdown(cx);
         self.begin_departure(cx);
         cx.reply(ticket, Ok(Answer::Done));
     }

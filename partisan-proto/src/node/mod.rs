@@ -343,7 +343,8 @@ impl Node {
 
     /// Returns the deliveries for an [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast):
     /// one for each process that subscribes to the message's handler, and for each message of a
-    /// batch. A process whose mailbox is full misses the message.
+    /// batch. A process whose mailbox is full misses the message, and gets
+    /// [`Signal::BroadcastsMissed`].
     pub fn broadcast_deliveries(
         &self,
         message: &BroadcastMessage,
@@ -351,12 +352,7 @@ impl Node {
         let from = message.id.origin.node;
         let handler = message.target_handler();
         let channel = self.broadcast.channel(handler);
-        let listeners = move || {
-            self.services
-                .get()
-                .into_iter()
-                .flat_map(move |parts| parts.processes.listeners(handler))
-        };
+        let listeners = move || self.broadcast_subscribers(handler);
         // Detached, because a nearly full mailbox may accept only one message of each batch.
         let messages = listeners().next().map(|_| message.unbatch_detached()).into_iter().flatten();
         messages.flat_map(move |BroadcastMessage { payload, .. }| {

@@ -115,6 +115,9 @@ impl Parts<'_> {
 
     fn on_room(&mut self, cx: &mut Context<'_>, connection: ConnectionId, room: Room) {
         self.broadcast.set_room(connection, room);
+        if let Some(node) = self.transport.connections.peer_of(connection) {
+            self.broadcast.on_drained(cx, node);
+        }
         if self.transport.connections.set_room(connection, room) {
             self.flush(cx, connection);
         }
@@ -238,6 +241,7 @@ impl Parts<'_> {
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
             ControlMessage::Flow(message) => {
                 if transport.connections.on_flow(cx, from.node, message) {
+                    self.broadcast.on_drained(cx, from.node);
                     self.on_drained(cx, from.node);
                 }
             }
@@ -246,6 +250,9 @@ impl Parts<'_> {
             }
             ControlMessage::OnDemand(message) => {
                 transport.connections.on_demand_message(cx, self.services, from.node, *message);
+            }
+            status if Broadcasts::is_status(cx.routes, from.node, &status) => {
+                self.broadcast.receive_status(cx, from.node, status);
             }
             // Drop a manager message that the peer sent before it learned that the session had left
             // the overlay.
@@ -351,6 +358,11 @@ impl Parts<'_> {
             if matches!(command, Command::Stop) {
                 self.calls(cx, |calls| calls.flush_followers());
             }
+        }
+        if !matches!(command, Command::Remove(node) if node != cx.me.instance.node)
+            && !matches!(command, Command::Join(_))
+        {
+            self.broadcast.send_all_unsent(cx);
         }
         match command {
             Command::Stop => cx.stop(ticket),

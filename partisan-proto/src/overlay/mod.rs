@@ -158,7 +158,7 @@ pub enum Output {
     /// The overlay no longer needs the link. You may close it once its messages have been sent.
     Disconnect(NodeName),
     /// A broadcast, delivered at most once to each node, including its sender. A node that is
-    /// partitioned or congested for longer than `broadcast.cache.age` misses it.
+    /// partitioned or clearly slow may miss it, and then gets [`Notification::BroadcastsMissed`].
     Deliver(Arc<BroadcastMessage>),
     /// A cluster event, such as [`Notification::NeighborUp`] or [`Notification::MemberJoined`].
     Notify(Notification),
@@ -249,8 +249,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
     /// Sends a message to all nodes, with the default handler: see [`Command::Broadcast`].
     ///
     /// # Errors
-    /// The message is too large, or the links to all neighbors are
-    /// [congested](Self::set_congested).
+    /// The message is too large. `QueueFull` means that a whole cache (`broadcast.cache`) of earlier
+    /// broadcasts has not reached all neighbors yet: retry at [`Notification::BroadcastsWritable`].
     pub fn broadcast(
         &mut self,
         now: Instant,
@@ -331,12 +331,14 @@ impl<M: Manager + ?Sized> Overlay<M> {
         }
     }
 
-    /// Marks a peer as congested, until you clear the flag or the session closes. Meanwhile,
-    /// Plumtree sends that peer only announcements, and the peer requests the broadcasts later or
-    /// from another neighbor. They stay cached for `broadcast.cache.age`, two minutes by default.
+    /// Marks a peer as congested, until you clear the flag or the session closes. Meanwhile, its
+    /// broadcasts wait in the cache, and it may request them from another neighbor. Clearing the flag
+    /// produces output. A peer that stays congested for seconds is skipped
+    /// ([`min_link_rate`](BroadcastConfig::min_link_rate)).
     pub fn set_congested(&mut self, peer: &NodeName, is_congested: bool) {
         if let Some(connection) = self.environment.routes.membership_connection(peer.id()) {
             self.broadcast.set_room(connection, if is_congested { Room::NONE } else { Room::ALL });
+            self.step(|parts, cx| parts.broadcast.on_drained(cx, peer.id()));
         }
     }
 

@@ -100,6 +100,10 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
             }
             Frame::Control(ControlMessage::Flow(message)) => {
                 self.connections.on_flow(cx, peer.node, message);
+                self.broadcast.on_drained(cx, peer.node);
+            }
+            Frame::Control(status) if Broadcasts::is_status(cx.routes, peer.node, &status) => {
+                self.broadcast.receive_status(cx, peer.node, status);
             }
             Frame::Control(message) => {
                 // The manager returns an error for a message that belongs to another manager.
@@ -140,10 +144,17 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                 specs.iter_mut().for_each(set_address);
                 return self.manager.command(cx, ticket, command);
             }
-            Command::Leave | Command::Remove(_) => {
+            Command::Remove(node) if *node != cx.me.instance.node => {
                 return self.manager.command(cx, ticket, command);
             }
-            Command::Stop => return cx.stop(ticket),
+            Command::Leave | Command::Remove(_) => {
+                self.broadcast.send_all_unsent(cx);
+                return self.manager.command(cx, ticket, command);
+            }
+            Command::Stop => {
+                self.broadcast.send_all_unsent(cx);
+                return cx.stop(ticket);
+            }
             Command::Disconnect(node) => {
                 self.connections.disconnect(cx, *node).map(|()| Answer::Done)
             }

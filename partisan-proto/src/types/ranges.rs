@@ -57,6 +57,38 @@ impl Ranges {
         self.ranges[index] = (first.min(begin), last);
     }
 
+    /// Removes all numbers in `first..=last`.
+    pub(crate) fn remove_range(&mut self, first: u64, last: u64) {
+        let index = self.search(first);
+        while let Some(&(begin, end)) = self.ranges.get(index).filter(|range| range.0 <= last) {
+            self.ranges.remove(index);
+            if last < end {
+                self.ranges.insert(index, (last + 1, end));
+            }
+            if begin < first {
+                self.ranges.insert(index, (begin, first - 1));
+                return self.remove_range(first, last);
+            }
+        }
+    }
+
+    /// Removes the lowest numbers as long as `other` has them. Returns the lowest that remains.
+    pub(crate) fn skip_all_in(&mut self, other: &Self) -> Option<u64> {
+        while let Some((first, last)) = self.ranges.front_mut() {
+            if let Some(missing) = other.missing(*first, *last).next() {
+                *first = missing;
+                return Some(missing);
+            }
+            self.ranges.pop_front();
+        }
+        None
+    }
+
+    /// The lowest number of the set that is at least `number`.
+    pub(crate) fn first_from(&self, number: u64) -> Option<u64> {
+        self.ranges.get(self.search(number)).map(|(first, _)| number.max(*first))
+    }
+
     /// The first and the last number of each range, ascending.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> {
         self.ranges.iter().copied()
@@ -65,6 +97,16 @@ impl Ranges {
     /// Removes the lowest range.
     pub(crate) fn pop_first(&mut self) -> Option<(u64, u64)> {
         self.ranges.pop_front()
+    }
+
+    /// Removes the highest range.
+    pub(crate) fn pop_last(&mut self) -> Option<(u64, u64)> {
+        self.ranges.pop_back()
+    }
+
+    /// Whether the set has no number.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
     }
 
     /// The number of ranges.
@@ -105,7 +147,8 @@ impl Ranges {
             let end = *end.min(&last);
             if begin > end { 0 } else { (end - begin).saturating_add(1) }
         };
-        let present = self.ranges.range(self.search(first)..).map(within);
+        let overlapping = self.ranges.range(self.search(first)..).take_while(|it| it.0 <= last);
+        let present = overlapping.map(within);
         (last - first).saturating_add(1) - present.fold(0, u64::saturating_add)
     }
 
@@ -178,6 +221,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn removing_a_range_leaves_all_other_numbers(
+            numbers in proptest::collection::btree_set(0..40u64, 0..30),
+            first in 0..45u64,
+            len in 0..45u64,
+        ) {
+            let mut ranges = set(numbers.clone());
+            ranges.remove_range(first, first + len);
+            prop_assert_eq!(ranges.first_from(first), numbers.range(first + len + 1..).next().copied());
+            let is_kept = |number: &u64| !(first..=first + len).contains(number);
+            prop_assert_eq!(ranges, set(numbers.into_iter().filter(is_kept)));
+        }
+
         #[test]
         fn missing_numbers_can_be_counted(
             numbers in proptest::collection::btree_set(0..40u64, 0..30),

@@ -44,6 +44,7 @@ mod on_demand;
 mod partition;
 mod plumtree;
 mod process;
+mod progress;
 mod refuse;
 mod relay;
 mod scamp;
@@ -110,6 +111,10 @@ pub use plumtree::{
     MAX_NOT_FOUND, PlumtreeMessage, Range, Subject, TreeId, Wanted,
 };
 pub use process::{FEATURE_ORDER, ProcessAt, ProcessMessage, TargetAt};
+pub use progress::FEATURE_BROADCAST_FLOW;
+pub(crate) use progress::{
+    FlowStatus, MAX_STATUS_ORIGINS, MAX_TRAFFIC_HANDLERS, Progress, StatusKind, Traffic,
+};
 pub use refuse::Refuse;
 #[deprecated(note = "renamed to `RelayedFrame`")]
 #[doc(hidden)]

@@ -274,6 +274,12 @@ impl World {
             Action::Ask { id, question } => self.on_question(number, id, &question),
             Action::Persist(bytes) => self.hosts[number].env.disk = Some(bytes),
             Action::Notify(notification) => {
+                if self.hosts[number].has_processes
+                    && let Notification::SubscribersMissed { .. } | Notification::BroadcastsWritable =
+                        notification
+                {
+                    self.give_to_host(number, Action::Notify(notification.clone()));
+                }
                 self.hosts[number].env.knew_members |=
                     matches!(notification, Notification::MemberJoined { .. });
                 if self.options.record {

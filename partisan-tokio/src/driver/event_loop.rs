@@ -25,8 +25,8 @@ use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
     Action, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError, ConfigError,
-    ConnectionId, Event, ExchangeInfo, Instance, Instant, JoinInfo, NodeId, OpenError, Outbox,
-    PeerInfo, QuestionId, Response, Ticket, Views,
+    ConnectionId, Event, ExchangeInfo, HandlerId, Instance, Instant, JoinInfo, NodeId, OpenError,
+    Outbox, PeerInfo, QuestionId, Response, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -184,12 +184,14 @@ pub(crate) struct EventLoop {
     pub(crate) routes_version: u64,
     /// Whether the routes have changed, so that new lanes may need their gates opened.
     pub(crate) has_gates_to_open: bool,
-    /// Whether the last published pace was a burst or a wait, as opposed to [`Pace::Single`].
+    /// Whether the last published pace was a burst.
     pub(crate) is_paced: bool,
     /// This turn's burst of broadcasts, until it is passed to the core.
     burst: Option<Burst>,
     /// Buffered broadcasts for one handler. They are delivered before any other kind of action.
     pub(crate) broadcasts: Vec<Arc<BroadcastMessage>>,
+    /// The handlers with a subscriber that was full when it was last checked.
+    pub(crate) full_handlers: OrderedSet<HandlerId>,
     /// Events that resulted from performing actions.
     pub(crate) feedback: Vec<Event>,
     /// The capacity and fences that this turn's operations and payloads hold until it ends.
@@ -230,6 +232,7 @@ impl EventLoop {
             is_paced: false,
             burst: None,
             broadcasts: Vec::new(),
+            full_handlers: OrderedSet::new(),
             feedback: Vec::new(),
             reservations: Vec::new(),
             ended: Vec::new(),
@@ -320,7 +323,8 @@ impl EventLoop {
     /// Handles one batch of work. Returns `true` if the node must abort.
     fn turn(&mut self, work: &mut Work) -> bool {
         let mut handled = HandledFrames::default();
-        for event in work.flow.drain(..) {
+        // A wake only asks for this turn. Timers must not fire before the burst is sent.
+        for event in work.flow.drain(..).filter(|event| !matches!(event, Event::Wake)) {
             self.feed(event);
         }
         for operation in work.operations.drain(..) {
@@ -411,7 +415,11 @@ impl EventLoop {
             // Open gates last, so that subscribers learn that a node is up before its first
             // message is delivered.
             self.establish();
-            if self.feedback.is_empty() && self.processes.requested.is_empty() {
+            self.report_subscribers();
+            if self.feedback.is_empty()
+                && self.processes.requested.is_empty()
+                && self.out.actions.is_empty()
+            {
                 return;
             }
             for spawn in std::mem::take(&mut self.processes.requested) {

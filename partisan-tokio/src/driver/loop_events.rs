@@ -71,7 +71,7 @@ impl EventLoop {
             LoopEvent::Room(connection) => {
                 let room = self.connections.get(&connection).and_then(|it| it.queue.report());
                 room.into_iter().for_each(|room| self.feed(Event::Room { connection, room }));
-                // Wake blocked senders of broadcasts and relayed messages, which may use any lane.
+                // Wake blocked senders of relayed messages, which may use any lane.
                 self.driver.version.send_modify(|version| *version += 1);
             }
         }

@@ -78,6 +78,13 @@ impl EventLoop {
             Action::Ask { id, question } => {
                 self.feedback.extend(self.driver.query_handlers.ask(id, question));
             }
+            // Blocked senders wait for a new version.
+            Action::Notify(Notification::BroadcastsWritable) => {
+                self.driver.version.send_modify(|version| *version += 1);
+            }
+            Action::Notify(Notification::SubscribersMissed { handler, count, .. }) => {
+                self.report_missed(handler, count);
+            }
             Action::Notify(notification) => {
                 self.log(&notification);
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
@@ -162,6 +169,7 @@ impl EventLoop {
             }
             Notification::Removed { .. }
             | Notification::BroadcastsMissed { .. }
+            | Notification::BroadcastReceiverSkipped { .. }
             | Notification::EncryptionFailed { .. }
             | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
@@ -171,6 +179,7 @@ impl EventLoop {
             | Notification::MessagesDropped { .. }
             | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{text}"),
             Notification::MemberJoined { .. }
+            | Notification::BroadcastsHeldBack { .. }
             | Notification::MemberLeft { .. }
             | Notification::MemberForgotten { .. }
             | Notification::NodeUp { .. }

@@ -78,6 +78,7 @@ pub(crate) async fn start(
     let mut out = Outbox::default();
     let mut core = partisan_proto::Node::start(Instant::ZERO, options, Arc::new(config), &mut out)?;
     core.enable_broadcast_batches();
+    core.let_broadcasts_wait();
     core.set_process_grace(limits.process_grace);
     if let Some(encryption) = encryption {
         core.encrypt(encryption);

@@ -2,6 +2,7 @@
 
 use partisan_proto::driver::readiness::{NotReady, Readiness};
 use partisan_proto::interface::LeaseStatus;
+use partisan_proto::messaging::broadcast::BroadcastFlow;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Instant, NodeId, PeerInfo};
 
@@ -19,6 +20,7 @@ pub(crate) struct Status {
     pub(crate) leases: Option<LeaseStatus>,
     /// Whether the node is still looking for its first peer.
     pub(crate) is_seeking: bool,
+    pub(crate) broadcasts: BroadcastFlow,
 }
 
 impl Status {
@@ -38,6 +40,7 @@ impl Status {
             company: readiness.check_company(core),
             leases: core.lease_status().cloned(),
             is_seeking: readiness.is_seeking(core),
+            broadcasts: core.broadcast_flow(),
         }
     }
 }

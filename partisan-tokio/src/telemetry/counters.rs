@@ -191,7 +191,7 @@ fn views(all: &Counters) -> [Counter; 12] {
     ]
 }
 
-fn broadcasts(all: &Counters) -> [Counter; 8] {
+fn broadcasts(all: &Counters) -> [Counter; 10] {
     let counters = &all.broadcast;
     [
         ("broadcasts_sent", "Messages that this node broadcast.", counters.sent),
@@ -205,6 +205,8 @@ fn broadcasts(all: &Counters) -> [Counter; 8] {
             counters.given_up,
         ),
         ("broadcasts_missed", "Broadcasts that will never arrive.", counters.missed),
+        ("broadcasts_refused", "Attempts to broadcast that met backpressure.", counters.refused),
+        ("broadcast_skips", "Times that broadcasts stopped waiting for a node.", counters.skipped),
         ("broadcasts_forged", "Broadcasts with a forged origin.", counters.forged),
     ]
 }

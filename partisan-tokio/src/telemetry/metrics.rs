@@ -69,6 +69,7 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     all.extend(security(sample));
     all.extend(channels(sample));
     all.extend(peers(sample, named));
+    all.extend(broadcasts(sample, named));
     all.extend(application::sums(overview));
     all.extend(requests(&sample.counters.protocol.calls));
     if !sample.handled.is_empty() {
@@ -234,6 +235,32 @@ fn channels(sample: &Sample) -> Vec<Metric> {
             t.received_bytes as f64
         }),
         metric(Kind::Counter, "received_frames", "Frames received.", |t| t.received_frames as f64),
+    ]
+}
+
+/// The gauges of flow control for broadcasts. Those that name a node have a series only while it applies.
+fn broadcasts(sample: &Sample, named: usize) -> [Metric; 3] {
+    let metric = |name, help, nodes: &[String]| {
+        let series = |node: &String| (vec![("peer", Cow::Owned(node.clone()))], 1.0);
+        Metric::new(Kind::Gauge, name, help, nodes.iter().take(named).map(series).collect())
+    };
+    let bytes = sample.status.as_ref().map_or(0, |status| status.broadcasts.unacknowledged_bytes);
+    [
+        metric(
+            "broadcasts_held_back_by",
+            "1 for the node that this node's broadcasts wait for.",
+            sample.broadcasts_held_back_by.as_slice(),
+        ),
+        metric(
+            "broadcast_receiver_skipped",
+            "1 for each node that is too slow for broadcasts to wait for it.",
+            &sample.broadcasts_skip,
+        ),
+        Metric::gauge(
+            "broadcast_unacknowledged_bytes",
+            "Memory of the broadcasts that neighbors have not acknowledged.",
+            bytes as f64,
+        ),
     ]
 }
 

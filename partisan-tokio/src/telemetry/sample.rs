@@ -34,6 +34,10 @@ pub(crate) struct Sample {
     pub(crate) channels: Vec<(String, ChannelTraffic)>,
     /// All other members and all connected nodes, sorted by name.
     pub(crate) peers: Vec<Peer>,
+    /// The name of the node that holds this node's broadcasts back.
+    pub(crate) broadcasts_held_back_by: Option<String>,
+    /// The names of the nodes for which broadcasts do not wait.
+    pub(crate) broadcasts_skip: Vec<String>,
     /// `None` if the event loop did not respond.
     pub(crate) status: Option<Status>,
     pub(crate) stopped: bool,
@@ -93,7 +97,15 @@ impl Sample {
         let channel = |(id, name): (ChannelId, &ChannelName)| {
             (name.to_string(), traffic.remove(&id).unwrap_or_default())
         };
+        let flow = status.as_ref().map(|status| status.broadcasts.clone()).unwrap_or_default();
+        let name = |id: NodeId| match driver.names.find(id) {
+            _ if id == node.id() => node.spec().name().to_string(),
+            Some(name) => name.to_string(),
+            None => format!("node {id}"),
+        };
         Self {
+            broadcasts_held_back_by: flow.held_back_by.map(name),
+            broadcasts_skip: flow.skipped.into_iter().map(name).collect(),
             channels: config.channels.iter().map(|(id, name, _)| (id, name)).map(channel).collect(),
             peers: peers(node, &view, others, status.as_ref(), &queued),
             counters: driver.counters(),

@@ -20,16 +20,6 @@ const MAX_SEARCHED: usize = 64;
 pub(super) struct Announcements {
     /// The first announcement of each run, and the length of the run.
     runs: Vec<(Announcement, usize)>,
-    /// How many of `runs` were already queued when the last [`Announcements::take`] returned.
-    older: usize,
-}
-
-/// Which announcements to send.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Age {
-    Any,
-    /// Only those that the previous call of [`Announcements::take`] left in the queue.
-    Older,
 }
 
 impl Announcements {
@@ -41,7 +31,7 @@ impl Announcements {
     /// Queues a run of `count` messages. If `max` runs are queued, drops the older half first.
     pub(super) fn add(&mut self, next: Announcement, count: usize, max: usize) {
         // Extend the last run if `next` continues it and neither of them has a subject.
-        if let Some((first, run_len)) = self.runs[self.older..].last_mut()
+        if let Some((first, run_len)) = self.runs.last_mut()
             && first.id.origin == next.id.origin
             && first.id.sequence.checked_add(*run_len as u64) == Some(next.id.sequence)
             && (first.hops, first.own) == (next.hops, next.own)
@@ -52,9 +42,7 @@ impl Announcements {
             return;
         }
         if self.runs.len() >= max {
-            let half = self.runs.len().div_ceil(2);
-            self.runs.drain(..half);
-            self.older = self.older.saturating_sub(half);
+            self.runs.drain(..self.runs.len().div_ceil(2));
         }
         self.runs.push((next, count));
     }
@@ -64,24 +52,19 @@ impl Announcements {
     pub(super) fn retract(&mut self, id: MessageId) {
         let mut recent = self.runs.iter_mut().enumerate().rev().take(MAX_SEARCHED);
         match recent.find(|(_, (first, _))| first.id == id) {
-            Some((index, (_, 1))) => {
-                self.runs.remove(index);
-                self.older -= usize::from(index < self.older);
-            }
+            Some((index, (_, 1))) => _ = self.runs.remove(index),
             Some((_, (first, count))) => (first.id, *count) = (id_after(id, 1), *count - 1),
             None => {}
         }
     }
 
-    /// Removes announcements, and passes them to `send` in as few frames as possible. Returns how
+    /// Removes all announcements, and passes them to `send` in as few frames as possible. Returns how
     /// many messages they announce.
-    pub(super) fn take(&mut self, age: Age, mut send: impl FnMut(PlumtreeMessage)) -> u64 {
-        let newer = self.runs.split_off(if age == Age::Any { self.len() } else { self.older });
-        self.older = newer.len();
+    pub(super) fn take(&mut self, mut send: impl FnMut(PlumtreeMessage)) -> u64 {
         let mut list = Vec::new();
         let mut ranges = Vec::new();
         let mut messages = 0;
-        for (first, count) in core::mem::replace(&mut self.runs, newer) {
+        for (first, count) in core::mem::take(&mut self.runs) {
             let MessageId { origin, sequence } = first.id;
             let last = id_after(first.id, count - 1);
             messages += count as u64;
@@ -118,10 +101,10 @@ mod tests {
     }
 
     /// Flushes the queue. Returns the sequence numbers in the IHAVEs, and the ranges.
-    fn take(all: &mut Announcements, age: Age) -> (Vec<u64>, Vec<(u64, u64)>) {
+    fn take(all: &mut Announcements) -> (Vec<u64>, Vec<(u64, u64)>) {
         let mut numbers = Vec::new();
         let mut ranges = Vec::new();
-        all.take(age, |message| match message {
+        all.take(|message| match message {
             PlumtreeMessage::IHave(list) => numbers.extend(list.iter().map(|it| it.id.sequence)),
             PlumtreeMessage::Holdings(holdings) => {
                 ranges.extend(holdings.ranges.iter().map(|range| (range.first, range.last)));
@@ -138,26 +121,23 @@ mod tests {
             .into_iter()
             .for_each(|(n, count)| all.add(of(n), count, 9));
         all.add(Announcement { hops: 2, ..of(110) }, 1, 9);
-        assert_eq!(take(&mut all, Age::Any), (vec![1, 2, 3, 109, 110], vec![(10, 109)]));
+        assert_eq!(take(&mut all), (vec![1, 2, 3, 109, 110], vec![(10, 109)]));
         assert_eq!(all.len(), 0);
     }
 
     #[test]
-    fn older_announcements_are_sent_without_those_that_came_later() {
+    fn a_retracted_announcement_is_not_sent() {
         let mut all = Announcements::default();
         all.add(of(1), 2, 9);
         all.add(of(5), 1, 9);
-        assert_eq!(take(&mut all, Age::Older).0, [0; 0]);
-        all.add(of(6), 2, 9);
         [5, 1].into_iter().for_each(|number| all.retract(of(number).id));
-        assert_eq!(take(&mut all, Age::Older).0, [2]);
-        assert_eq!(take(&mut all, Age::Older).0, [6, 7]);
+        assert_eq!(take(&mut all).0, [2]);
     }
 
     #[test]
     fn at_the_limit_the_older_half_is_dropped() {
         let mut all = Announcements::default();
         (1..=5).for_each(|number| all.add(of(2 * number), 1, 4));
-        assert_eq!(take(&mut all, Age::Any).0, [6, 8, 10]);
+        assert_eq!(take(&mut all).0, [6, 8, 10]);
     }
 }

@@ -21,9 +21,9 @@ use core::mem;
 
 use super::cache::detach_from_buffer;
 use crate::config::BroadcastConfig;
-use crate::interface::{Context, Merged, Question, QuestionId};
+use crate::interface::{Context, Merged, Question, QuestionId, SubscriberState};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, HandlerId, Instance, Instant, NodeId};
+use crate::types::{Duration, HandlerId, Instance, Instant};
 use crate::wire::BroadcastMessage;
 
 /// The overhead charged per message, in bytes, so that empty messages also fill the backlog.
@@ -43,8 +43,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Backlog {
     pub(super) handler: HandlerId,
-    /// The neighbors that were asked to announce this handler's messages instead of sending them.
-    pub(super) paused: Vec<NodeId>,
+    state: SubscriberState,
     /// The maximum number of queries in flight.
     window: usize,
     waiting: VecDeque<Pending>,
@@ -56,6 +55,7 @@ pub(super) struct Backlog {
     retries: OrderedMap<(Instant, u64), Pending>,
     /// The total size of the messages in `waiting` and `in_flight`.
     active_bytes: usize,
+    in_flight_bytes: usize,
     retry_bytes: usize,
     /// When the store last accepted a message, or a message arrived at an empty backlog.
     last_progress: Instant,
@@ -84,13 +84,14 @@ impl Backlog {
     pub(super) fn new(handler: HandlerId, window: usize, now: Instant) -> Self {
         Self {
             handler,
-            paused: Vec::new(),
+            state: SubscriberState::Ready,
             window,
             waiting: VecDeque::new(),
             in_flight: OrderedMap::new(),
             overdue: OrderedMap::new(),
             retries: OrderedMap::new(),
             active_bytes: 0,
+            in_flight_bytes: 0,
             retry_bytes: 0,
             last_progress: now,
             oldest_since: now,
@@ -108,22 +109,24 @@ impl Backlog {
         !self.in_flight.is_empty()
     }
 
-    /// Queues a received message. At capacity, the backlog first drops messages that await a retry,
-    /// and then the new message.
-    pub(super) fn push(&mut self, cx: &Context<'_>, serial: u64, message: Arc<BroadcastMessage>) {
-        let config = &cx.config.broadcast;
+    /// Queues a received message. A store that is waited for also has capacity for what its senders may
+    /// have in flight. Beyond its capacity, the backlog drops messages that await a retry, and then the
+    /// oldest.
+    pub(super) fn push(
+        &mut self,
+        cx: &Context<'_>,
+        serial: u64,
+        message: Arc<BroadcastMessage>,
+        max_in_flight: u64,
+    ) {
         if self.is_empty() {
             self.last_progress = cx.now;
         }
         let pending = Pending { serial, message, arrived: cx.now, failures: 0, is_settled: false };
-        let is_full = self.active_bytes + pending.bytes() > config.cache.bytes
-            && self.waiting.len() + self.in_flight.len() >= config.max_questions;
-        if is_full {
-            return self.record_missed(cx.now, pending.message.id.origin);
-        }
         self.active_bytes += pending.bytes();
         self.waiting.push_back(pending);
-        self.trim_retries(cx);
+        let capacity = cx.config.broadcast.cache.memory();
+        self.trim(cx, if self.is_stalled(cx) { capacity } else { capacity + max_in_flight });
     }
 
     /// Asks the store to merge as many messages as the window allows.
@@ -134,9 +137,11 @@ impl Backlog {
             self.waiting.push_back(pending);
         }
         while self.in_flight.len() < self.window
+            && self.in_flight_bytes <= cx.config.broadcast.cache.bytes / 4
             && let Some(pending) = self.waiting.pop_front()
         {
             let question = cx.ask(Question::Merge(pending.message.clone()));
+            self.in_flight_bytes += pending.bytes();
             self.in_flight.insert(question, (cx.now, pending));
         }
     }
@@ -153,6 +158,7 @@ impl Backlog {
         let serial = if let Some((_, pending)) = self.in_flight.remove(&question) {
             let serial = pending.serial;
             self.active_bytes -= pending.bytes();
+            self.in_flight_bytes -= pending.bytes();
             if !is_accepted {
                 self.retry_later(cx, pending);
             }
@@ -206,6 +212,7 @@ impl Backlog {
             }
             self.overdue.insert(question, pending.serial);
             self.active_bytes -= pending.bytes();
+            self.in_flight_bytes -= pending.bytes();
             self.oldest_since = cx.now;
             self.retry_later(cx, pending);
             count += 1;
@@ -239,15 +246,23 @@ impl Backlog {
         let backoff = (MIN_BACKOFF * (1 << (pending.failures - 1).min(8))).min(MAX_BACKOFF);
         self.retry_bytes += pending.bytes();
         self.retries.insert((cx.now + backoff, pending.serial), pending);
-        self.trim_retries(cx);
     }
 
-    fn trim_retries(&mut self, cx: &Context<'_>) {
-        while self.active_bytes + self.retry_bytes > cx.config.broadcast.cache.bytes
-            && let Some((_, pending)) = self.retries.pop_first()
-        {
-            self.retry_bytes -= pending.bytes();
-            self.record_missed(cx.now, pending.message.id.origin);
+    /// Drops messages that have no query in flight, until they fit into `capacity`. The newest stays.
+    fn trim(&mut self, cx: &Context<'_>, capacity: u64) {
+        while (self.active_bytes - self.in_flight_bytes + self.retry_bytes) as u64 > capacity {
+            let dropped = if let Some((_, pending)) = self.retries.pop_first() {
+                self.retry_bytes -= pending.bytes();
+                pending
+            } else if self.waiting.len() > 1
+                && let Some(pending) = self.waiting.pop_front()
+            {
+                self.active_bytes -= pending.bytes();
+                pending
+            } else {
+                return;
+            };
+            self.record_missed(cx.now, dropped.message.id.origin);
         }
     }
 
@@ -272,20 +287,22 @@ impl Backlog {
         cx.now >= self.last_progress + cx.config.broadcast.question_timeout
     }
 
-    /// Whether to apply backpressure to neighbors. A failing store never causes it, because this
-    /// node could then not forward the handler's messages either.
-    pub(super) fn should_pause(&self, cx: &Context<'_>) -> bool {
-        let is_congested = self.waiting.len() >= self.window
-            || self.active_bytes > cx.config.broadcast.cache.bytes / 4;
-        is_congested && !self.is_failing(cx)
+    /// Whether the store has accepted no message for `stall_timeout`.
+    fn is_stalled(&self, cx: &Context<'_>) -> bool {
+        cx.now >= self.last_progress + cx.config.broadcast.stall_timeout
     }
 
-    /// Whether to release the backpressure. The queries in flight keep the store busy until the
-    /// neighbors have resumed.
-    pub(super) fn should_resume(&self, cx: &Context<'_>) -> bool {
-        let has_capacity =
-            self.waiting.is_empty() && self.active_bytes <= cx.config.broadcast.cache.bytes / 8;
-        has_capacity || self.is_failing(cx)
+    /// Decides whether the store holds its senders back. It releases them while the queries in flight
+    /// still keep it busy.
+    pub(super) fn update_state(&mut self, cx: &Context<'_>) -> SubscriberState {
+        let capacity = cx.config.broadcast.cache.bytes;
+        let bytes = self.active_bytes + self.retry_bytes;
+        let is_full = match self.state {
+            SubscriberState::Ready => self.waiting.len() >= self.window || bytes > capacity / 4,
+            _ => !self.waiting.is_empty() || bytes > capacity / 8,
+        };
+        self.state = SubscriberState::of(is_full, self.is_stalled(cx));
+        self.state
     }
 
     fn record_missed(&mut self, now: Instant, origin: Instance) {
@@ -298,11 +315,12 @@ impl Backlog {
         self.report_at.take_if(|at| *at <= now).map(|_| mem::take(&mut self.missed))
     }
 
-    /// The next time at which a query times out, or a retry, a report or a resume is due.
+    /// The next time at which a query times out, the store stalls, or a retry or a report is due.
     pub(super) fn next_due(&self, config: &BroadcastConfig) -> Option<Instant> {
         let retry = self.retries.first_key_value().map(|((due, _), _)| *due);
-        let resume = self.paused.first().map(|_| self.last_progress + config.question_timeout);
-        [self.deadline(config), retry, resume, self.report_at].into_iter().flatten().min()
+        let is_full = self.state == SubscriberState::Full;
+        let stall = is_full.then(|| self.last_progress + config.stall_timeout);
+        [self.deadline(config), retry, stall, self.report_at].into_iter().flatten().min()
     }
 }
 
@@ -318,6 +336,6 @@ impl Pending {
 
 impl Hash for Backlog {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.waiting.len(), self.in_flight.len(), self.retries.len(), &self.paused).hash(state);
+        (self.waiting.len(), self.in_flight.len(), self.retries.len(), self.state).hash(state);
     }
 }

@@ -1,10 +1,17 @@
-//! The payload cache, from which a node serves its neighbors' GRAFT requests.
+//! The payload cache, from which a node serves requests and sends what had to wait.
 //!
 //! Small consecutive messages that arrive at the same time share one entry and one buffer, which
 //! avoids an allocation per message. They are also evicted together, so a full cache may be below
 //! its limits by up to one entry (see [`MAX_ENTRY_DIVISOR`]).
+//!
+//! An entry is *pinned* until the neighbors have acknowledged it. If its turn for eviction comes
+//! earlier, it is *retained*: it no longer counts toward the limits, and goes when it is released.
+//!
+//! Flow control measures messages by their *weight*, the memory that they take here. The *offset* of
+//! a message is the weight of all messages of its origin that were cached before it.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
@@ -13,8 +20,8 @@ use bytes::Bytes;
 use super::run::{Run, follows, id_after, last_id};
 use crate::config::CacheConfig;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Instant, MessageId, NodeId};
-use crate::wire::{BatchCursor, BroadcastMessage, Range};
+use crate::types::{HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::wire::{BatchBuilder, BatchCursor, BroadcastMessage, MAX_BATCH_MESSAGES, Range};
 
 /// Payloads below this size, in bytes, are copied before they are cached, because a slice would
 /// keep the whole read buffer alive.
@@ -22,16 +29,42 @@ const COPY_BELOW: usize = 16 << 10;
 /// An entry with several messages is limited to the cache's capacity divided by this, both in
 /// messages and in bytes.
 const MAX_ENTRY_DIVISOR: usize = 64;
+/// The memory that each further message of an entry takes besides its key and payload, in bytes.
+const SHARED_OVERHEAD: u64 = size_of::<[u64; 2]>() as u64;
+/// The maximum weight of several messages that are read at once. They fit into a batch.
+const MAX_READ: u64 = 48 << 10;
 
 /// A FIFO cache of messages, bounded by count, bytes and age.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     /// Keyed by the ID of each entry's first message. Entries do not overlap.
     entries: OrderedMap<MessageId, Entry>,
-    /// The entries in the order of arrival.
+    /// The entries in the order of arrival, except the retained ones.
     order: VecDeque<(Instant, MessageId)>,
+    /// The number and the size of the messages in `order`.
     messages: usize,
     bytes: usize,
+}
+
+/// The pinned messages of one origin.
+#[derive(Debug, Default, Hash)]
+pub(super) struct Pins {
+    /// The offset of the next message.
+    pub(super) end: u64,
+    pub(super) weight: u64,
+    /// No message up to this sequence number is pinned.
+    pub(super) released: u64,
+    /// The parts of `weight`, by handler.
+    handlers: Vec<(HandlerId, u64)>,
+}
+
+/// How and when a run has arrived.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    /// The neighbor that sent it first; `None` for messages that this node broadcast.
+    pub(super) via: Option<NodeId>,
+    pub(super) at: Instant,
+    pub(super) is_pinned: bool,
 }
 
 /// A run of messages, as they arrived.
@@ -44,6 +77,16 @@ struct Entry {
     ends: Vec<(usize, usize)>,
     /// The neighbor that sent them first; `None` for messages that this node broadcast.
     via: Option<NodeId>,
+    /// The offset of `first`.
+    offset: u64,
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Released,
+    Pinned,
+    Retained,
 }
 
 /// The key and the payload of a message.
@@ -62,11 +105,11 @@ impl Cache {
     pub(super) fn insert(
         &mut self,
         mut run: &Run,
-        via: Option<NodeId>,
-        now: Instant,
+        arrival: Arrival,
+        pins: &mut Pins,
         config: &CacheConfig,
     ) -> u64 {
-        self.expire(now, config);
+        self.expire(arrival.at, config);
         let last = last_id(run);
         if let [batch] = run
             && batch.is_batch()
@@ -75,17 +118,18 @@ impl Cache {
             // `{ cursor }` is a copy, so this peeks at the next message without advancing.
             while let Some(next) = batch.read_next(&mut { cursor }) {
                 let rest = Rest { next: &next, last, contents: batch.records(cursor) };
-                cursor = batch.skip(cursor, self.insert_some(rest, via, now, config));
+                cursor = batch.skip(cursor, self.insert_some(rest, arrival, pins, config));
             }
         } else {
             while let Some(next) = run.first() {
                 let contents = run.iter().map(|message| (&message.key[..], &message.payload[..]));
-                run = &run[self.insert_some(Rest { next, last, contents }, via, now, config)..];
+                run =
+                    &run[self.insert_some(Rest { next, last, contents }, arrival, pins, config)..];
             }
         }
         let before = self.messages;
         while self.messages > config.messages || self.bytes > config.bytes {
-            self.remove_oldest();
+            self.evict_oldest();
         }
         (before - self.messages) as u64
     }
@@ -94,38 +138,50 @@ impl Cache {
     fn insert_some<'a>(
         &mut self,
         rest: Rest<'a, impl Iterator<Item = Content<'a>> + Clone>,
-        via: Option<NodeId>,
-        now: Instant,
+        arrival: Arrival,
+        pins: &mut Pins,
         config: &CacheConfig,
     ) -> usize {
         let next = rest.next;
-        let appended = self.append(rest, via, now, config);
+        let state = if arrival.is_pinned { State::Pinned } else { State::Released };
+        let (appended, mut weight) = self.append(rest, arrival, state, config);
         // A message that was not appended starts a new entry, unless it is already cached.
         if appended == 0 && !self.contains(next.id) {
+            let entry = Entry::new(next, arrival.via, pins.end, state);
+            weight = entry.weight();
             self.messages += 1;
             self.bytes += size(next);
-            self.entries.insert(next.id, Entry::new(next, via));
-            self.order.push_back((now, next.id));
+            self.entries.insert(next.id, entry);
+            self.order.push_back((arrival.at, next.id));
+        }
+        pins.end += weight;
+        if arrival.is_pinned {
+            pins.weight += weight;
+            *pins.of_handler(next.handler) += weight;
         }
         appended.max(1)
     }
 
     /// Appends as much of `rest` as fits to the newest entry, if it continues that entry. Returns
-    /// how many messages were appended.
+    /// the number and the weight of the appended messages.
     fn append<'a>(
         &mut self,
         Rest { next, last, contents }: Rest<'a, impl Iterator<Item = Content<'a>> + Clone>,
-        via: Option<NodeId>,
-        now: Instant,
+        Arrival { via, at: now, .. }: Arrival,
+        state: State,
         config: &CacheConfig,
-    ) -> usize {
+    ) -> (usize, u64) {
         // Only an entry created at this instant may grow, because its messages expire together.
-        let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else { return 0 };
+        let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else {
+            return (0, 0);
+        };
         let is_cached = self.entries.range(next.id..=last).next().is_some();
         let is_continued = |entry: &&mut Entry| {
-            !is_cached && entry.via == via && follows(&entry.first, entry.len(), next)
+            !is_cached
+                && (entry.via, entry.state) == (via, state)
+                && follows(&entry.first, entry.len(), next)
         };
-        let Some(entry) = self.entries.get_mut(&newest).filter(is_continued) else { return 0 };
+        let Some(entry) = self.entries.get_mut(&newest).filter(is_continued) else { return (0, 0) };
         let capacity = (config.messages / MAX_ENTRY_DIVISOR).saturating_sub(entry.len());
         let mut count = 0;
         let mut bytes = 0;
@@ -144,46 +200,89 @@ impl Cache {
         contents.take(count).for_each(|content| entry.push(content));
         self.messages += count;
         self.bytes += bytes;
-        count
+        (count, bytes as u64 + count as u64 * SHARED_OVERHEAD)
     }
 
     /// Removes messages that have reached the age limit.
     pub(super) fn expire(&mut self, now: Instant, config: &CacheConfig) {
         while self.order.front().is_some_and(|(at, _)| now.since(*at) >= config.age) {
-            self.remove_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn remove_oldest(&mut self) {
-        if let Some((_, id)) = self.order.pop_front() {
-            self.remove(id);
-        }
-    }
-
-    fn remove(&mut self, first: MessageId) -> Option<Entry> {
-        let entry = self.entries.remove(&first)?;
+    fn evict_oldest(&mut self) {
+        let Some((_, id)) = self.order.pop_front() else { return };
+        let Some(entry) = self.entries.get_mut(&id) else { return };
         self.messages -= entry.len();
         self.bytes -= entry.bytes();
-        Some(entry)
+        match entry.state {
+            State::Pinned => entry.state = State::Retained,
+            State::Released | State::Retained => _ = self.entries.remove(&id),
+        }
     }
 
-    /// Removes and returns this node's own messages up to `last`, the oldest first.
-    pub(super) fn take_own(&mut self, last: MessageId) -> Vec<BroadcastMessage> {
+    /// Releases the entries of an origin whose messages are all at or below `last`.
+    pub(super) fn release(&mut self, last: MessageId, pins: &mut Pins) {
+        // The entry with the previous bound may have ended above it.
+        let from = MessageId { sequence: pins.released, ..last };
+        let from = self.find(from).map_or(from, |(entry, _)| entry.first.id);
+        pins.released = last.sequence;
+        let mut retained = Vec::new();
+        for (id, entry) in self.entries.range_mut(from..=last) {
+            if entry.state == State::Released || entry.range().last > last.sequence {
+                continue;
+            }
+            pins.weight -= entry.weight();
+            *pins.of_handler(entry.first.handler) -= entry.weight();
+            if core::mem::replace(&mut entry.state, State::Released) == State::Retained {
+                retained.push(*id);
+            }
+        }
+        retained.iter().for_each(|id| _ = self.entries.remove(id));
+        pins.handlers.retain(|(_, weight)| *weight > 0);
+    }
+
+    /// Whether an entry is beyond the limits, and only waits for its acknowledgment.
+    pub(super) fn has_retained(&self) -> bool {
+        self.entries.len() > self.order.len()
+    }
+
+    /// The weight of the pinned messages of an origin after `id`.
+    pub(super) fn pinned_after(&self, id: MessageId) -> u64 {
+        let later = self.entries.range(id..=MessageId { sequence: u64::MAX, ..id });
+        let pinned = later.filter(|(first, entry)| **first > id && entry.state != State::Released);
+        pinned.map(|(_, entry)| entry.weight()).sum()
+    }
+
+    /// The pins for an origin that has no pinned message. Its offsets continue those in the cache.
+    pub(super) fn pins_for(&self, origin: Instance) -> Pins {
+        let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
+        let last = self.entries.range(all).next_back();
+        Pins { end: last.map_or(0, |(_, entry)| entry.offset + entry.weight()), ..Pins::default() }
+    }
+
+    /// Removes and returns this node's own messages up to `last`, the oldest first. Releases the
+    /// later ones.
+    pub(super) fn take_own(&mut self, last: MessageId, pins: &mut Pins) -> Vec<BroadcastMessage> {
         let entries = self.entries.range(MessageId { sequence: 0, ..last }..=last);
         let ids: Vec<MessageId> = entries.map(|(id, _)| *id).collect();
-        let mut removed = Vec::new();
-        for id in &ids {
-            let Some(entry) = self.remove(*id) else { continue };
-            let mut messages = (0..entry.len()).map(|index| entry.get(index)).peekable();
-            removed.extend(core::iter::from_fn(|| messages.next_if(|message| message.id <= last)));
-            // The rest of the entry stays cached, at the same position in the eviction order.
-            let Some(first) = messages.next() else { continue };
-            let mut rest = Entry::new(&first, entry.via);
-            messages.for_each(|message| rest.push((&message.key, &message.payload)));
-            self.messages += rest.len();
-            self.bytes += rest.bytes();
-            self.entries.insert(first.id, rest);
-            self.order.iter_mut().filter(|(_, it)| it == id).for_each(|(_, it)| *it = first.id);
+        let messages = ids.iter().filter_map(|id| self.entries.get(id)).flat_map(Entry::messages);
+        let mut removed: Vec<_> = messages.collect();
+        let rest = removed.split_off(removed.partition_point(|message| message.id <= last));
+        self.release(MessageId { sequence: u64::MAX, ..last }, pins);
+        for entry in ids.iter().filter_map(|id| self.entries.remove(id)) {
+            self.messages -= entry.len();
+            self.bytes -= entry.bytes();
+        }
+        // The rest of the last entry stays cached, at the same position in the eviction order.
+        let position = self.order.iter_mut().find(|(_, id)| Some(id) == ids.last());
+        if let (Some((_, id)), [first, later @ ..]) = (position, &rest[..]) {
+            let mut entry = Entry::new(first, None, pins.end, State::Released);
+            later.iter().for_each(|message| entry.push((&message.key, &message.payload)));
+            self.messages += entry.len();
+            self.bytes += entry.bytes();
+            self.entries.insert(first.id, entry);
+            *id = first.id;
         }
         self.order.retain(|(_, id)| ids.binary_search(id).is_err());
         removed
@@ -201,24 +300,55 @@ impl Cache {
         self.find(id).is_some()
     }
 
+    /// The handler and the payload length of a cached message.
+    pub(super) fn describe(&self, id: MessageId) -> Option<(HandlerId, usize)> {
+        self.find(id).map(|(entry, index)| (entry.first.handler, entry.content(index).1.len()))
+    }
+
     /// Returns a cached message ready for forwarding, with its hop count incremented.
     pub(super) fn get(&self, id: MessageId) -> Option<BroadcastMessage> {
         let message = self.find(id).map(|(entry, index)| entry.get(index))?;
         Some(BroadcastMessage { hops: message.hops.saturating_add(1), ..message })
     }
 
-    /// How long messages currently stay in the cache. This can be less than the age limit when the
-    /// cache is full.
-    pub(super) fn retention(&self, now: Instant, config: &CacheConfig) -> Duration {
-        let oldest = self.order.front().filter(|_| self.is_full(config));
-        oldest.map_or(config.age, |(at, _)| now.since(*at).min(config.age))
+    /// The sequence number and the offset of the first cached message of an origin from `id` on.
+    pub(super) fn first_from(&self, id: MessageId) -> Option<(u64, u64)> {
+        if let Some((entry, index)) = self.find(id) {
+            return Some((id.sequence, entry.offset + entry.weight_before(index)));
+        }
+        let (first, entry) =
+            self.entries.range(id..=MessageId { sequence: u64::MAX, ..id }).next()?;
+        Some((first.sequence, entry.offset))
     }
 
-    /// Whether the cache lacks space for an average message, or for a shared entry of maximum size.
-    fn is_full(&self, config: &CacheConfig) -> bool {
-        let average_size = self.bytes / self.messages.max(1);
-        self.messages + config.messages / MAX_ENTRY_DIVISOR >= config.messages
-            || self.bytes + average_size.max(config.bytes / MAX_ENTRY_DIVISOR) > config.bytes
+    /// Reads a run that is ready for forwarding: the message `first`, and further ones of its entry
+    /// up to `last` and `max_weight`.
+    pub(super) fn read(
+        &self,
+        first: MessageId,
+        last: u64,
+        max_weight: u64,
+        may_batch: bool,
+    ) -> Vec<Arc<BroadcastMessage>> {
+        let Some((entry, start)) = self.find(first) else { return Vec::new() };
+        let limit = entry.weight_before(start) + max_weight.min(MAX_READ);
+        let fits = |index: &usize| {
+            id_after(entry.first.id, *index).sequence <= last
+                && entry.weight_before(index + 1) <= limit
+        };
+        let count =
+            1 + (start + 1..entry.len()).take(MAX_BATCH_MESSAGES - 1).take_while(fits).count();
+        let indexes = start..start + count;
+        let hops = entry.first.hops.saturating_add(1);
+        let onward = |message| Arc::new(BroadcastMessage { hops, ..message });
+        if count == 1 || !may_batch {
+            return indexes.map(|index| onward(entry.get(index))).collect();
+        }
+        let mut batch = BatchBuilder::default();
+        indexes
+            .map(|index| entry.content(index))
+            .for_each(|(key, payload)| batch.push(key, payload));
+        alloc::vec![onward(batch.finish(first, entry.first.handler, entry.first.own))]
     }
 
     /// The neighbor that first sent a cached message, or `Some(None)` if this node broadcast it.
@@ -245,12 +375,31 @@ impl Cache {
     }
 }
 
+impl Pins {
+    /// Whether a handler's messages may overtake those of the origin's heaviest handler. They may
+    /// while all other handlers together have less than a sixteenth of the pinned weight, so that
+    /// bulk data does not delay urgent messages.
+    pub(super) fn is_light(&self, handler: HandlerId) -> bool {
+        let heaviest = self.handlers.iter().max_by_key(|(_, weight)| *weight);
+        heaviest
+            .is_some_and(|(id, weight)| *id != handler && self.weight - weight < self.weight / 16)
+    }
+
+    fn of_handler(&mut self, handler: HandlerId) -> &mut u64 {
+        let index = self.handlers.iter().position(|(id, _)| *id == handler).unwrap_or_else(|| {
+            self.handlers.push((handler, 0));
+            self.handlers.len() - 1
+        });
+        &mut self.handlers[index].1
+    }
+}
+
 impl Entry {
-    fn new(message: &BroadcastMessage, via: Option<NodeId>) -> Self {
+    fn new(message: &BroadcastMessage, via: Option<NodeId>, offset: u64, state: State) -> Self {
         let key = detach_from_buffer(&message.key);
         let payload = detach_from_buffer(&message.payload);
         let first = BroadcastMessage { key, payload, ..*message };
-        Self { first, contents: Vec::new(), ends: Vec::new(), via }
+        Self { first, contents: Vec::new(), ends: Vec::new(), via, offset, state }
     }
 
     #[inline]
@@ -274,16 +423,41 @@ impl Entry {
         Range { origin, first, last: first + self.ends.len() as u64 }
     }
 
-    fn get(&self, index: usize) -> BroadcastMessage {
-        let Some(later) = index.checked_sub(1) else { return self.first.clone() };
+    fn weight(&self) -> u64 {
+        self.weight_before(self.len())
+    }
+
+    /// The weight of the first `count` messages.
+    fn weight_before(&self, count: usize) -> u64 {
+        let Some(later) = count.checked_sub(1) else { return 0 };
+        let bytes = size(&self.first) + later.checked_sub(1).map_or(0, |last| self.ends[last].1);
+        CacheConfig::MESSAGE_OVERHEAD + bytes as u64 + later as u64 * SHARED_OVERHEAD
+    }
+
+    fn content(&self, index: usize) -> Content<'_> {
+        let Some(later) = index.checked_sub(1) else {
+            return (&self.first.key, &self.first.payload);
+        };
         let start = later.checked_sub(1).map_or(0, |before| self.ends[before].1);
         let (key_end, end) = self.ends[later];
+        (&self.contents[start..key_end], &self.contents[key_end..end])
+    }
+
+    fn get(&self, index: usize) -> BroadcastMessage {
+        if index == 0 {
+            return self.first.clone();
+        }
+        let (key, payload) = self.content(index);
         BroadcastMessage {
             id: id_after(self.first.id, index),
-            key: Bytes::copy_from_slice(&self.contents[start..key_end]),
-            payload: Bytes::copy_from_slice(&self.contents[key_end..end]),
+            key: Bytes::copy_from_slice(key),
+            payload: Bytes::copy_from_slice(payload),
             ..self.first
         }
+    }
+
+    fn messages(&self) -> impl Iterator<Item = BroadcastMessage> {
+        (0..self.len()).map(|index| self.get(index))
     }
 }
 
@@ -298,7 +472,7 @@ pub(super) fn detach_from_buffer(bytes: &Bytes) -> Bytes {
 
 impl Hash for Cache {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.order, self.messages, self.bytes).hash(state);
+        (&self.order, self.entries.len(), self.messages, self.bytes).hash(state);
     }
 }
 
@@ -306,7 +480,7 @@ impl Hash for Cache {
 mod tests {
     use super::*;
     use crate::messaging::broadcast::tests::net;
-    use alloc::sync::Arc;
+    use crate::types::Duration;
     use alloc::vec;
 
     /// A run of one message.
@@ -321,6 +495,11 @@ mod tests {
         numbers.flat_map(|number| message(3, number, number as usize % 5)).collect()
     }
 
+    /// Caches a run of this node that needs no acknowledgment.
+    fn insert(cache: &mut Cache, run: &Run, at: Instant, config: &CacheConfig) -> u64 {
+        cache.insert(run, Arrival { via: None, at, is_pinned: false }, &mut Pins::default(), config)
+    }
+
     fn ranges(cache: &Cache) -> Vec<(u64, u64)> {
         cache.ranges().map(|range| (range.first, range.last)).collect()
     }
@@ -330,8 +509,8 @@ mod tests {
         let config = CacheConfig { messages: 640, ..CacheConfig::default() };
         let mut cache = Cache::default();
         let all = run(1..=645);
-        assert_eq!(cache.insert(&all[14..15], None, Instant::ZERO, &config), 0);
-        assert_eq!(cache.insert(&all[..640], None, Instant::ZERO, &config), 0);
+        assert_eq!(insert(&mut cache, &all[14..15], Instant::ZERO, &config), 0);
+        assert_eq!(insert(&mut cache, &all[..640], Instant::ZERO, &config), 0);
         assert_eq!((cache.messages, ranges(&cache)), (640, vec![(1, 640)]), "each once");
         assert!(cache.entries.len() < 80, "{}", cache.entries.len());
         for message in &all[..640] {
@@ -339,7 +518,7 @@ mod tests {
             assert_eq!(cache.get(message.id), Some(onward));
         }
         assert!(!cache.contains(all[640].id));
-        let evicted = cache.insert(&all[640..], None, Instant::ZERO, &config);
+        let evicted = insert(&mut cache, &all[640..], Instant::ZERO, &config);
         assert!((5..15).contains(&evicted) && cache.messages as u64 == 645 - evicted, "{evicted}");
     }
 
@@ -348,8 +527,13 @@ mod tests {
         let mut cache = Cache::default();
         let config = CacheConfig::default();
         let all = run(1..=10);
-        cache.insert(&all, None, Instant::ZERO, &config);
-        assert!(cache.take_own(all[3].id).iter().eq(all[..4].iter().map(|message| &**message)));
+        insert(&mut cache, &all, Instant::ZERO, &config);
+        assert!(
+            cache
+                .take_own(all[3].id, &mut Pins::default())
+                .iter()
+                .eq(all[..4].iter().map(|message| &**message))
+        );
         assert_eq!(ranges(&cache), [(5, 10)]);
         assert_eq!(cache.get(all[8].id).unwrap().payload, all[8].payload);
         cache.expire(Instant::ZERO + config.age, &config);
@@ -363,16 +547,16 @@ mod tests {
         let at = Instant::from_secs;
         let cached = |cache: &Cache| cache.entries.keys().map(|id| id.sequence).collect::<Vec<_>>();
         assert_eq!(
-            (1..=4).map(|n| cache.insert(&message(1, n, 10), None, at(n), &config)).sum::<u64>(),
+            (1..=4).map(|n| insert(&mut cache, &message(1, n, 10), at(n), &config)).sum::<u64>(),
             1
         );
         assert_eq!(cached(&cache), [2, 3, 4]);
-        assert_eq!(cache.insert(&message(1, 5, 85), None, at(5), &config), 2, "by bytes");
+        assert_eq!(insert(&mut cache, &message(1, 5, 85), at(5), &config), 2, "by bytes");
         assert_eq!((cached(&cache), cache.bytes), (vec![4, 5], 95));
         cache.expire(at(14), &config);
         assert_eq!(cached(&cache), [5]);
         assert_eq!(
-            cache.insert(&message(1, 6, 1_000), None, at(15), &config),
+            insert(&mut cache, &message(1, 6, 1_000), at(15), &config),
             1,
             "larger than the whole cache"
         );
@@ -380,16 +564,35 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_reports_its_actual_retention_time() {
-        let config = CacheConfig { messages: 3, ..CacheConfig::default() };
+    fn a_pinned_message_outlasts_the_limits_until_it_is_released() {
+        let config = CacheConfig { messages: 2, ..CacheConfig::default() };
         let mut cache = Cache::default();
-        for second in 0..6 {
-            let cached = cache.retention(Instant::from_secs(second), &config);
-            let full = Duration::from_secs(3);
-            assert_eq!(cached, if second < 3 { config.age } else { full });
-            cache.insert(&message(1, second, 10), None, Instant::from_secs(second), &config);
+        let mut pins = Pins::default();
+        let id = |sequence| net::message(1, sequence).id;
+        for sequence in 1..=5 {
+            let arrival = Arrival { via: None, at: Instant::from_secs(sequence), is_pinned: true };
+            cache.insert(&message(1, sequence, 10), arrival, &mut pins, &config);
         }
-        assert_eq!(cache.retention(Instant::from_secs(1_000), &config), config.age);
+        let weight = 10 + CacheConfig::MESSAGE_OVERHEAD;
+        assert_eq!((ranges(&cache), pins.weight), (vec![(1, 5)], 5 * weight));
+        assert_eq!(cache.first_from(id(3)), Some((3, 2 * weight)));
+        cache.release(id(2), &mut pins);
+        assert_eq!((ranges(&cache), cache.pinned_after(id(4))), (vec![(3, 5)], weight));
+        cache.release(id(5), &mut pins);
+        assert_eq!((ranges(&cache), pins.weight, cache.has_retained()), (vec![(4, 5)], 0, false));
+    }
+
+    #[test]
+    fn a_shared_entry_is_read_in_batches_up_to_a_weight() {
+        let mut cache = Cache::default();
+        let all = run(1..=20);
+        insert(&mut cache, &all, Instant::ZERO, &CacheConfig::default());
+        let onward =
+            |it: &Arc<BroadcastMessage>| BroadcastMessage { hops: 2, ..Clone::clone(&**it) };
+        let [batch] = &cache.read(all[2].id, 10, u64::MAX, true)[..] else { panic!() };
+        assert!(batch.is_valid_batch() && batch.unbatch().eq(all[2..10].iter().map(onward)));
+        assert_eq!(cache.read(all[2].id, 10, 3 * SHARED_OVERHEAD, false).len(), 2);
+        assert_eq!(cache.read(all[2].id, 10, 0, true).len(), 1);
     }
 
     #[test]
@@ -397,8 +600,8 @@ mod tests {
         let mut cache = Cache::default();
         let config = CacheConfig::default();
         for (node, n) in [(1, 1), (1, 2), (2, 3), (1, 4), (1, 3), (1, 9)] {
-            cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);
-            cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);
+            insert(&mut cache, &message(node, n, 1), Instant::ZERO, &config);
+            insert(&mut cache, &message(node, n, 1), Instant::ZERO, &config);
         }
         let ranges: Vec<_> =
             cache.ranges().map(|r| (r.origin.node.as_u64(), r.first, r.last)).collect();

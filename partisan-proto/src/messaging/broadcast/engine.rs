@@ -1,34 +1,30 @@
 //! A node's Plumtree state, and its handling of membership changes (NeighborUp, NeighborDown).
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::BroadcastCounters;
+use super::backpressure::Refusals;
 use super::cache::Cache;
 use super::delay::DelayEstimator;
 use super::exchange::Exchanges;
+use super::flow::Flows;
 use super::handlers::Handlers;
 use super::heartbeat::{RootState, Sender};
 use super::links::Links;
 use super::merging::Merges;
-use super::missing::{Missing, MissingMessage};
+use super::missing::{Missing, Recent};
 use super::parents::HeldHeartbeats;
 use super::questions::Questions;
 use super::seen::Seen;
 use super::sending::Streak;
 use super::tree::Tree;
-use crate::interface::{BroadcastTimer, Change, Context, Notification, Room, Timer};
+use crate::interface::{BroadcastTimer, Change, Context, Room, Timer};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    Bounded, ConnectionId, Duration, HandlerId, Incarnation, Instance, Instant, MessageId, NodeId,
-    Random,
+    Bounded, ConnectionId, Duration, Incarnation, Instance, Instant, MessageId, NodeId, Random,
 };
 use crate::wire::{BroadcastMessage, ControlMessage, Graft, PlumtreeMessage, TreeId};
-
-/// How many requested messages are remembered after they arrive, so that a second copy can reveal
-/// a spurious GRAFT.
-const MAX_RECENT: usize = 64;
 
 /// The Plumtree state of one node.
 #[derive(Debug)]
@@ -57,8 +53,19 @@ pub(super) struct Engine {
     /// Estimates of the delay from an IHAVE to the eager push of the same message. Index 0 is for
     /// the shared tree, and index 1 for per-sender trees.
     pub(super) eager_delays: [DelayEstimator; 2],
-    /// Messages that recently arrived in reply to a GRAFT, with their former entries in `missing`.
-    pub(super) recent: VecDeque<(MessageId, MissingMessage)>,
+    pub(super) recent: Recent,
+    pub(super) flows: Flows,
+    pub(super) refusals: Refusals,
+    /// Whether the driver lets senders wait, so that they can be refused before a cache is full.
+    pub(super) can_senders_wait: bool,
+    pub(super) is_shutting_down: bool,
+    /// When this incarnation got its first neighbor. Earlier broadcasts are not reported as lost.
+    pub(super) joined_at: Instant,
+    pub(super) next_tick_at: Option<Instant>,
+    /// When a link may get its next dose of unsent messages.
+    pub(super) next_dose_at: Option<Instant>,
+    /// The deadline to which [`BroadcastTimer::Graft`] is set.
+    next_due: Option<Instant>,
     /// The connections whose send queues are at capacity.
     pub(super) congested: Vec<(ConnectionId, Room)>,
     pub(super) questions: Questions,
@@ -66,11 +73,7 @@ pub(super) struct Engine {
     pub(super) exchanges: Exchanges,
     /// Whether the announcement timer is set.
     pub(super) is_ihave_timer_set: bool,
-    /// How many messages were forwarded since the IHAVE queues were last flushed.
-    pub(super) forwarded_since_flush: usize,
     pub(super) is_cleanup_scheduled: bool,
-    /// When this node last checked for permanently lost messages.
-    pub(super) last_loss_check: Instant,
     pub(super) counters: BroadcastCounters,
 }
 
@@ -79,6 +82,7 @@ impl Engine {
         cx: &Context<'_>,
         random: Random,
         congested: Vec<(ConnectionId, Room)>,
+        joined_at: Instant,
     ) -> Self {
         let config = &cx.config.broadcast;
         let mut links = Links::default();
@@ -104,14 +108,20 @@ impl Engine {
             has_control_traffic: false,
             missing: Missing::default(),
             eager_delays: [DelayEstimator::new(config.graft_timeout); 2],
-            recent: VecDeque::new(),
+            recent: Recent::default(),
+            flows: Flows::default(),
+            refusals: Refusals::default(),
+            can_senders_wait: false,
+            is_shutting_down: false,
+            joined_at,
+            next_tick_at: None,
+            next_dose_at: None,
+            next_due: None,
             congested,
             questions: Questions::default(),
             exchanges: Exchanges::default(),
             is_ihave_timer_set: false,
-            forwarded_since_flush: 0,
             is_cleanup_scheduled: false,
-            last_loss_check: cx.now,
             counters: BroadcastCounters::default(),
         }
     }
@@ -140,6 +150,41 @@ impl Engine {
 
     pub(super) fn set_timer(cx: &mut Context<'_>, timer: BroadcastTimer, after: Duration) {
         cx.set_timer(Timer::Broadcast(timer), after);
+    }
+
+    /// Ends the handling of an event: wakes senders that can retry, and sets the timer that missing
+    /// messages, held heartbeats and flow control share.
+    pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
+        self.wake_senders(cx);
+        if self.next_tick_at.is_none() && (self.flows.busy > 0 || self.cache.has_retained()) {
+            self.start_ticking(cx);
+        }
+        // The updates wait for the timer, so that one status covers all events of the driver's turn.
+        let updates = (!self.flows.changed.is_empty()).then_some(cx.now);
+        let of_trees = [self.missing.next_due(), self.held_heartbeats.next_due()];
+        let of_flows = [self.next_tick_at, self.next_dose_at, updates];
+        let due = of_trees.into_iter().chain(of_flows).flatten().min().map(|at| at.max(cx.now));
+        if core::mem::replace(&mut self.next_due, due) != due {
+            let timer = Timer::Broadcast(BroadcastTimer::Graft);
+            match due {
+                Some(due) => cx.timers.set(timer, due),
+                None => _ = cx.timers.cancel(timer),
+            }
+        }
+    }
+
+    /// Handles the timer that [`Engine::finish`] has set.
+    pub(super) fn on_due(&mut self, cx: &mut Context<'_>) {
+        self.next_due = None;
+        self.release_due(cx);
+        if self.next_dose_at.is_some_and(|at| at <= cx.now) {
+            self.send_next_doses(cx);
+        }
+        if self.next_tick_at.is_some_and(|at| at <= cx.now) {
+            self.on_tick(cx);
+        }
+        self.on_gaps_due(cx);
+        self.send_updates(cx);
     }
 
     /// The tree along which this node forwards a message.
@@ -211,9 +256,13 @@ impl Engine {
                     link.round_trip = Some(*span);
                 }
             }
+            Change::LaneOpened { node } => self.send_unsent(cx, *node),
             Change::LaneClosed { node, .. } => self.on_lane_closed(cx, *node),
             Change::PeerDown { instance, .. } => {
-                self.merges.on_peer_down(instance.node);
+                // A pause ends with its session.
+                for consumer in &mut self.flows.consumers {
+                    consumer.paused.retain(|node| *node != instance.node);
+                }
                 remove_closed(cx, &mut self.congested);
             }
             Change::Reborn { .. } => self.start_incarnation(cx),
@@ -224,8 +273,8 @@ impl Engine {
     /// Advertises the cache to `node`, because messages may have been lost when the lane closed. A
     /// neighbor without another link would otherwise learn of them only at the next exchange.
     fn on_lane_closed(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.missing.on_lane_closed(node, cx.now + cx.config.broadcast.max_graft_timeout);
-        self.set_graft_timer(cx);
+        self.on_replies_lost(cx, node);
+        self.requeue_in_flight(cx, node);
         if self.links.contains(node) && !self.cache.is_empty() {
             self.send_holdings(cx, node);
         }
@@ -235,6 +284,7 @@ impl Engine {
     }
 
     fn on_neighbor_up(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        self.joined_at = self.joined_at.min(cx.now);
         let me = cx.me.instance.node;
         let max_links = Links::max_links(cx.config);
         if self.links.wants(me, node, cx.neighbors, max_links) {
@@ -287,7 +337,7 @@ impl Engine {
         self.held_heartbeats.remove_peer(node);
         self.schedule_control_repair(cx);
         if self.links.remove(node) {
-            self.missing.retract_all(node, cx.now);
+            self.forget_offers(cx, node);
             for id in self.tree_ids() {
                 if self.tree_mut(id).is_some_and(|tree| tree.remove(node)) {
                     self.on_parent_lost(cx, id, node);
@@ -300,7 +350,7 @@ impl Engine {
         for node in self.links.choice(me, cx.neighbors, max_links) {
             self.add_link(cx, node);
         }
-        self.set_graft_timer(cx);
+        self.release_all_acknowledged(cx);
     }
 
     fn on_neighbor_swapped(&mut self, cx: &mut Context<'_>, gone: NodeId, node: NodeId) {
@@ -314,27 +364,33 @@ impl Engine {
         self.held_heartbeats.remove_peer(gone);
         self.links.remove(gone);
         self.links.insert(node);
-        self.missing.retract_all(gone, cx.now);
+        self.forget_offers(cx, gone);
         for id in self.tree_ids() {
             if let Some(tree) = self.tree_mut(id) {
                 tree.replace(gone, node);
             }
         }
         self.send_initial_state(cx, node);
-        self.set_graft_timer(cx);
+        self.release_all_acknowledged(cx);
     }
 
-    /// Sends a new link the heartbeats of the trees, the ranges of cached messages, and the highest
-    /// sequence number received from that neighbor.
+    /// Sends a new link the heartbeats of the trees, this node's progress, the ranges of cached
+    /// messages, and the highest sequence number received from that neighbor.
     fn send_initial_state(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if !self.is_idle(cx) {
             cx.change(Change::Measure { node });
         }
         self.send_all_heartbeats(cx, node);
+        self.send_initial_status(cx, node);
         if !self.cache.is_empty() {
             self.send_holdings(cx, node);
         }
         self.send_last_number(cx, node);
+        // The new link may be the first in a while, so it gets its full time to offer what is missing.
+        for origin in self.missing.origins() {
+            self.missing.get_or_insert(origin).unoffered = None;
+            self.missing.set_due_by(origin, cx.now);
+        }
     }
 
     /// Sends a GRAFT that requests no messages and only makes the link eager.
@@ -352,7 +408,14 @@ impl Engine {
         self.cache = Cache::default();
         self.missing = Missing::default();
         self.held_heartbeats = HeldHeartbeats::default();
-        self.recent.clear();
+        self.recent = Recent::default();
+        let Flows { new_bytes, consumers, .. } = core::mem::take(&mut self.flows);
+        self.flows = Flows { new_bytes, consumers, ..Flows::default() };
+        for link in self.links.iter_mut() {
+            link.offers = 0;
+            link.cursors.clear();
+        }
+        self.joined_at = if cx.neighbors.is_empty() { Instant::FAR_FUTURE } else { cx.now };
         self.own.clear();
         self.shared = Tree::flood(&self.links);
         let last_heartbeat_number = self.root_state.last_number;
@@ -374,14 +437,6 @@ impl Engine {
         }
     }
 
-    /// Remembers a requested message that has arrived.
-    pub(super) fn remember_recent(&mut self, id: MessageId, entry: MissingMessage) {
-        if self.recent.len() >= MAX_RECENT {
-            self.recent.pop_front();
-        }
-        self.recent.push_back((id, entry));
-    }
-
     pub(super) fn schedule_cleanup(&mut self, cx: &mut Context<'_>) {
         if !self.is_cleanup_scheduled {
             self.is_cleanup_scheduled = true;
@@ -391,7 +446,7 @@ impl Engine {
         }
     }
 
-    /// Expires old messages and unused trees, and reports messages that are permanently lost.
+    /// Expires old messages, unused trees and idle flows.
     pub(super) fn on_cleanup_timer(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.broadcast;
         self.is_cleanup_scheduled = false;
@@ -399,35 +454,14 @@ impl Engine {
         let now = cx.now;
         let idle_timeout = config.idle_timeout;
         self.own.retain(|_, tree| now.since(tree.used) < idle_timeout);
-        if now.since(self.last_loss_check) >= config.cache.age {
-            self.last_loss_check = now;
-            let missed = self.seen.detect_losses();
-            self.report_missed(cx, missed, None);
-        }
+        self.retire_flows(cx);
         self.expire_backlogs(cx);
         let is_active = !self.cache.is_empty() || !self.own.is_empty();
         if !is_active {
-            self.recent.clear();
+            self.recent = Recent::default();
         }
-        if is_active || self.seen.may_have_losses() || !self.merges.is_empty() {
+        if is_active || !self.flows.all.is_empty() || !self.merges.is_empty() {
             self.schedule_cleanup(cx);
-        }
-    }
-
-    /// Reports lost messages to the application, and starts anti-entropy for the affected store.
-    /// `handler` is `None` for messages that never arrived, which may belong to any store.
-    pub(super) fn report_missed(
-        &mut self,
-        cx: &mut Context<'_>,
-        missed: Vec<(Instance, u64)>,
-        handler: Option<HandlerId>,
-    ) {
-        if !missed.is_empty() {
-            self.repair_stores(cx, handler);
-        }
-        for (origin, count) in missed {
-            self.counters.missed = self.counters.missed.saturating_add(count);
-            cx.notify(Notification::BroadcastsMissed { origin, count });
         }
     }
 }
@@ -450,6 +484,6 @@ impl Hash for Engine {
         (&self.seen, &self.cache, &self.links, &self.missing).hash(state);
         (&self.shared, &self.own, &self.eager_delays, &self.congested).hash(state);
         (&self.root_state, &self.sender, &self.streak, &self.exchanges).hash(state);
-        self.merges.backlogs.hash(state);
+        (&self.merges.backlogs, &self.flows, &self.refusals, self.joined_at).hash(state);
     }
 }

@@ -9,13 +9,12 @@ use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::engine::Engine;
-use super::missing::IHaveEntry;
 use crate::config::ExchangeSelection;
 use crate::interface::{
     BroadcastTimer, Context, ExchangeId, ExchangeInfo, ExchangeOutcome, ExchangeResult,
     ExchangeSelector, Notification, Question, QuestionId,
 };
-use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, NodeId};
 use crate::wire::{ControlMessage, Holdings, MAX_HOLDINGS, PlumtreeMessage, Range};
 
 /// With [`ExchangeSelection::Optimized`], one exchange in this many is with any neighbor, not only
@@ -71,12 +70,11 @@ impl Engine {
         }
     }
 
-    /// Records that this node stopped requesting a missing message. An exchange may yet recover it.
-    pub(super) fn on_given_up(&mut self, cx: &mut Context<'_>) {
-        self.counters.given_up += 1;
+    /// Records that this node stopped waiting for missing messages. An exchange may yet recover them.
+    pub(super) fn on_given_up(&mut self, cx: &mut Context<'_>, count: u64) {
+        self.counters.given_up = self.counters.given_up.saturating_add(count);
         self.exchanges.given_up_until = Some(cx.now + cx.config.broadcast.cache.age);
         self.schedule_exchanges(cx);
-        self.schedule_cleanup(cx);
     }
 
     /// Sets the exchange timer if there are neighbors and something to exchange.
@@ -207,20 +205,12 @@ impl Engine {
             return;
         }
         let Holdings { answer, ranges } = holdings;
-        // Record the end of every range first, so that losses are detected even if the table of
-        // missing messages fills up below.
-        for range in ranges.iter() {
-            let last = MessageId { origin: range.origin, sequence: range.last };
-            let is_new = false;
-            self.await_arrival(cx, last, is_new);
-        }
-        for range in ranges {
-            self.check_own_number(cx, range.origin, range.last);
-            if !self.record_range(cx, from, range) {
-                break;
+        for Range { origin, first, last } in ranges {
+            self.check_own_number(cx, origin, last);
+            if self.record_offer(cx, from, origin, (first, last)).is_some() {
+                self.await_offered(cx, origin);
             }
         }
-        self.set_graft_timer(cx);
         // `answer` asks for this node's list. Without it, this is a reply and ends the exchange.
         if answer {
             self.send_holdings(cx, from);
@@ -229,28 +219,6 @@ impl Engine {
                 |running: &Running| running.handler.is_none() && running.peer == from;
             self.end_exchanges(cx, ExchangeOutcome::Done, is_cache_exchange_with_peer);
         }
-    }
-
-    /// Records that a neighbor has a range of messages. Returns `false` if the table of missing
-    /// messages could not hold them all.
-    ///
-    /// If the neighbor has sent an IHAVE for the last message, the range is a run, and that IHAVE
-    /// applies to all of it. Otherwise the messages are old, and requesting them changes no tree.
-    fn record_range(&mut self, cx: &Context<'_>, from: NodeId, range: Range) -> bool {
-        let Range { origin, first, last } = range;
-        let run = self.missing.ihave_from(MessageId { origin, sequence: last }, from);
-        // Without an IHAVE the hop count is unknown, so it gets the maximum.
-        let (hops, own, promote) =
-            run.map_or((u8::MAX, false, false), |run| (run.hops, run.own, run.promote));
-        // A range can span all sequence numbers, so examine at most `max_missing` messages.
-        let limit = cx.config.broadcast.max_missing;
-        let missing: Vec<_> = self.seen.missing(origin, (first, last)).take(limit).collect();
-        let ihave = |id| IHaveEntry { id, hops, own, promote, subject: None };
-        let is_recorded = missing.into_iter().all(|id| self.record_ihave(cx, from, ihave(id)));
-        if promote {
-            self.request_if_near_quota(cx, from);
-        }
-        is_recorded
     }
 
     /// Handles a handler's report that an exchange has ended.

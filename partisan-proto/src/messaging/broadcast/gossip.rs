@@ -7,15 +7,16 @@ use super::control::{
     STALE, has_reached, is_announced, is_control, is_direct, is_ephemeral, is_flooded,
 };
 use super::engine::Engine;
-use super::lazy::generation;
+use super::flow::{has_flow_control, is_origin};
+use super::requests::Expected;
 use super::reused_numbers::hash_content;
-use super::run::{Run, id_after, last_id, last_in_batch, message_count, run_len, unbatched};
+use super::run::{Run, last_id, last_in_batch, message_count, run_len, unbatched};
 use super::tree::Tree;
-use crate::interface::{Action, Change, Context, Room, Routes, Share};
-use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
+use crate::interface::{Action, Change, Context, Routes};
+use crate::types::{Bounded, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, FEATURE_BROADCAST_BATCHES, Frame,
-    PlumtreeMessage, Subject, TreeId,
+    Announcement, BroadcastMessage, ControlMessage, FEATURE_BROADCAST_BATCHES, PlumtreeMessage,
+    Subject, TreeId,
 };
 
 /// How many duplicates a grafted link may deliver before it is pruned. The same limit applies to
@@ -24,71 +25,38 @@ use crate::wire::{
 const MAX_DUPLICATES: u8 = 16;
 
 impl Engine {
-    /// Marks a message as seen. Returns whether it is new.
-    pub(super) fn mark_seen(&mut self, cx: &Context<'_>, id: MessageId) -> bool {
-        self.seen.insert(id, cx.now, &cx.config.broadcast, &mut self.counters)
-    }
-
-    /// Like [`Engine::mark_seen`], for a run. If the run has several messages, their sequence
-    /// numbers must be higher than any seen from that origin.
-    pub(super) fn mark_run_seen(&mut self, cx: &Context<'_>, run: &Run) -> bool {
-        let is_new = self.mark_seen(cx, run[0].id);
-        if message_count(run) > 1 {
-            self.seen.extend(run[0].id, last_id(run).sequence);
+    /// Marks the new messages from `first` to `last` as seen. `hash` is that of the last one.
+    pub(super) fn mark_seen(
+        &mut self,
+        cx: &mut Context<'_>,
+        first: MessageId,
+        last: u64,
+        hash: Option<u64>,
+    ) {
+        let config = &cx.config.broadcast;
+        let seen = self.seen.get_or_insert(first.origin, cx.now, config, &mut self.counters);
+        seen.insert((first.sequence, last), hash, cx.now);
+        let abandoned = seen.limit_gaps(config.max_gaps, &mut self.counters);
+        if abandoned > 0 {
+            self.report_missed(cx, alloc::vec![(first.origin, abandoned)], None);
         }
-        is_new
     }
 
-    /// Records that this node has broadcast, or received for the first time, a message of
-    /// `handler`.
-    pub(super) fn record_activity(&mut self, cx: &Context<'_>, handler: HandlerId) {
+    /// Records a run that this node has broadcast, or received for the first time.
+    pub(super) fn record_run(&mut self, cx: &mut Context<'_>, run: &Run, hash: Option<u64>) {
+        let first = run[0].id;
+        let last = last_id(run).sequence;
+        let handler = run[0].target_handler();
+        self.mark_seen(cx, first, last, hash);
         match is_control(handler) {
             true => self.has_control_traffic = true,
             false => self.last_active_at = Some(cx.now),
         }
-    }
-
-    /// Selects the lane to `node` for a message whose frame has `frame` bytes. All messages of one
-    /// origin use the same lane, which keeps them in FIFO order.
-    pub(super) fn lane(
-        &self,
-        routes: &Routes,
-        node: NodeId,
-        (id, handler): (MessageId, HandlerId),
-        hops: u8,
-        frame: usize,
-    ) -> Result<ConnectionId, CommandError> {
-        let channel = self.handlers.channel(handler);
-        let key = Some(id.origin.node.as_u64());
-        let lane = routes.lane(node, channel, key, frame, |_| 0)?;
-        let is_full = |(other, room): &(_, Room)| {
-            *other == lane && room.is_full(Share::of_broadcast(handler, hops))
-        };
-        match routes.is_handler_held(node, handler) || self.congested.iter().any(is_full) {
-            true => Err(CommandError::QueueFull(node)),
-            false => Ok(lane),
+        if !self.handlers.is_library(handler)
+            && let Some(seen) = self.seen.get_mut(first.origin)
+        {
+            seen.add_traffic(handler, (first.sequence, last), cx.now);
         }
-    }
-
-    /// Pushes the payloads of a run to a neighbor. Returns `false` if the lane is congested or not
-    /// open, or if the neighbor would reject the messages as forged.
-    pub(super) fn push(&mut self, cx: &mut Context<'_>, node: NodeId, run: &Run) -> bool {
-        let BroadcastMessage { id, hops, .. } = *run[0];
-        let handler = run[0].target_handler();
-        // The neighbor restarted with its clock set back, so its earlier messages have a higher
-        // incarnation than it has now. An IHAVE, sent instead, makes it raise its incarnation.
-        let origin = id.origin;
-        if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
-            return false;
-        }
-        let max_frame_len = run.iter().map(|message| message.frame_len()).max().unwrap_or_default();
-        let Ok(lane) = self.lane(cx.routes, node, (id, handler), hops, max_frame_len) else {
-            self.counters.held_back += message_count(run) as u64;
-            return false;
-        };
-        self.counters.payloads += message_count(run) as u64;
-        run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
-        true
     }
 
     /// Handles messages from a neighbor, or from another peer with a session.
@@ -96,20 +64,39 @@ impl Engine {
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
-        mut messages: &[Arc<BroadcastMessage>],
+        messages: &[Arc<BroadcastMessage>],
     ) {
         // Direct control broadcasts bypass the tree, so they do not make their sender a link.
         let is_link = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
+        let bytes = self.application_bytes(messages);
+        self.links.get_mut(from).into_iter().for_each(|link| link.arrived += bytes);
+        self.receive_runs(cx, from, messages, is_link);
+    }
+
+    /// The length of the frames that carry the applications' broadcasts.
+    fn application_bytes(&self, messages: &[Arc<BroadcastMessage>]) -> u64 {
+        let counted = messages.iter().filter(|it| !self.handlers.is_library(it.target_handler()));
+        counted.map(|message| message.frame_len() as u64).sum()
+    }
+
+    /// Handles messages in runs that are either all new or all duplicates.
+    fn receive_runs(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        mut messages: &[Arc<BroadcastMessage>],
+        is_link: bool,
+    ) {
         while let Some(first) = messages.first() {
-            // Group the leading new messages into one run. A batch is always handled by itself.
-            let len = match messages.len() > 1 && !first.is_batch() {
-                true => self.count_unknown(cx, first.id, || run_len(messages)).max(1),
-                false => 1,
-            };
+            // A batch is always handled by itself.
+            let len = if first.is_batch() { 1 } else { run_len(messages) };
             let (run, rest) = messages.split_at(len);
-            match first.is_batch() {
-                true => self.receive_batch(cx, from, first, is_link),
-                false => self.receive_run(cx, from, run, is_link),
+            if first.is_batch() {
+                self.receive_batch(cx, from, first, is_link);
+            } else if len == 1 || self.is_uniform(cx, run) {
+                self.receive_run(cx, from, run, is_link);
+            } else {
+                run.chunks(1).for_each(|one| self.receive_run(cx, from, one, is_link));
             }
             messages = rest;
         }
@@ -128,37 +115,27 @@ impl Engine {
             self.counters.forged += 1;
             return;
         }
-        let count = batch.message_count();
+        let run = core::slice::from_ref(batch);
         let has_store = self.handlers.get(handler).is_some_and(|handler| handler.has_store());
-        if cx.routes.has_broadcast_batches
-            && !has_store
-            && self.count_unknown(cx, batch.id, || count) == count
-        {
-            self.receive_run(cx, from, core::slice::from_ref(batch), is_link);
+        if cx.routes.has_broadcast_batches && !has_store && self.is_uniform(cx, run) {
+            self.receive_run(cx, from, run, is_link);
         } else {
             // Most of the messages may be duplicates, so the rest must not keep the batch alive.
-            self.receive(cx, from, &Vec::from_iter(batch.unbatch_detached().map(Arc::new)));
+            let messages = Vec::from_iter(batch.unbatch_detached().map(Arc::new));
+            self.receive_runs(cx, from, &messages, is_link);
         }
     }
 
-    /// Of `len` consecutive messages from `first` on, counts the leading ones that are new and that no
-    /// neighbor has announced. Only those can be handled together, because any other message has
-    /// individual state.
-    fn count_unknown(
-        &self,
-        cx: &Context<'_>,
-        first: MessageId,
-        len: impl FnOnce() -> usize,
-    ) -> usize {
-        if first.origin.node == cx.me.instance.node || !self.seen.is_ahead(first) {
-            return 0;
-        }
-        let len = len();
-        let announced = self.missing.first_within(first, id_after(first, len - 1));
-        announced.map_or(len, |id| (id.sequence - first.sequence) as usize)
+    /// Whether one decision holds for all messages of a run. Those that name this node as their origin,
+    /// or the number 0, are checked one by one.
+    fn is_uniform(&self, cx: &Context<'_>, run: &Run) -> bool {
+        let first = run[0].id;
+        first.origin.node != cx.me.instance.node
+            && first.sequence != 0
+            && self.seen.is_uniform(first, last_id(run).sequence)
     }
 
-    /// Handles one message, or consecutive messages that are all new and unannounced. `is_link`
+    /// Handles one message, or consecutive messages that are all new or all duplicates. `is_link`
     /// says whether `from` is a neighbor in the broadcast tree, by an eager or a lazy link.
     fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let id = run[0].id;
@@ -172,13 +149,12 @@ impl Engine {
             self.counters.forged += 1;
             return;
         }
-        // Acknowledge messages that come straight from their origin, for its flow control.
-        if is_link && cx.routes.peer(from).is_some_and(|peer| peer.instance == id.origin) {
-            Self::acknowledge(cx, run);
+        if is_link && is_origin(cx.routes, from, id.origin) && !has_flow_control(cx.routes, from) {
+            Self::acknowledge_by_ihave(cx, run);
         }
-        if id.origin == me || !self.mark_run_seen(cx, run) {
-            self.check_repeated(cx, from, &run[0]);
-            return self.on_duplicate(cx, from, &run[0], is_link);
+        if id.origin == me || self.seen.contains(id) {
+            self.check_repeated(cx, from, run);
+            return self.on_duplicate(cx, from, run, is_link);
         }
         self.on_new_run(cx, from, run, is_link);
     }
@@ -189,23 +165,21 @@ impl Engine {
         let last = last_in_batch(run);
         let last = last.as_ref().unwrap_or(&run[run.len() - 1]);
         self.counters.received += message_count(run) as u64;
-        self.record_activity(cx, last.handler);
-        self.seen.record_content_hash(last.id, hash_content(last));
+        self.flows.new_bytes += self.application_bytes(run);
+        self.record_run(cx, run, Some(hash_content(last)));
+        if !self.handlers.is_library(last.handler) {
+            self.expect_up_to(cx, from, last.id);
+        }
         // The sender is a next hop to the origin, if the origin is within the relay's hop limit.
         if is_control(last.handler) && last.hops < cx.config.relay.ttl {
             cx.change(Change::HeardOf { id: last.id, via: from });
         }
         self.remove_older_trees(message.id.origin);
         let tree = self.tree_of(message);
-        let entry = self.remove_missing(message.id);
-        let shortest = entry.as_ref().and_then(|entry| entry.shortest());
-        let is_from_anti_entropy =
-            entry.as_ref().is_some_and(|it| !it.promote && it.was_requested_from(from));
-        let mut holders = Vec::new();
-        if let Some(entry) = entry {
-            holders.extend(entry.announcers.iter().map(|announcer| announcer.node));
-            self.sample_delays(cx, from, message.id, entry);
-        }
+        let Expected { holders, shortest, is_from_anti_entropy } =
+            self.on_arrived(cx, from, message.id, last.id.sequence, message.own);
+        // The messages of a supplier say nothing about the tree.
+        let is_link = is_link && self.supplier(message.id.origin).is_none();
         if is_link {
             let me = cx.me.instance;
             let now = cx.now;
@@ -221,8 +195,8 @@ impl Engine {
                     tree.attach(from);
                 }
             }
-            if let Some(shortest) = shortest.filter(|_| is_shaped_by_messages) {
-                self.optimize(cx, tree, (from, message.hops), (shortest.node, shortest.hops));
+            if let Some((hops, node)) = shortest.filter(|_| is_shaped_by_messages) {
+                self.optimize(cx, tree, (from, message.hops), (node, hops));
             }
         }
         // An ephemeral message that comes from a cache is too late to deliver. Forward it anyway,
@@ -303,28 +277,28 @@ impl Engine {
         via: Option<NodeId>,
         known: &[NodeId],
     ) {
-        let config = &cx.config.broadcast;
-        self.counters.crowded_out += self.cache.insert(run, via, cx.now, &config.cache);
+        let offset = self.cache_run(cx, run, via);
         self.schedule_cleanup(cx);
         self.schedule_exchanges(cx);
         let tree = self.tree_of(&run[0]);
         let origin = run[0].id.origin;
-        // Skip the origin, unless it has restarted: its new incarnation lacks the message.
-        let origin_node = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
         let pushes_on_new_links =
             is_control(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
         let pushes_on_all_links = pushes_on_new_links && is_flooded(&run[0]);
         let mut onward = Onward { run, frames: None, singles: None };
         for index in 0..self.links.len() {
             let node = self.links.at(index);
-            let has_it = via == Some(node) || origin_node == Some(node) || known.contains(&node);
-            if has_it || has_reached(&run[0], node) {
+            let has_it = via == Some(node) || known.contains(&node) || has_reached(&run[0], node);
+            // Skip the origin, unless it has restarted: its new incarnation lacks the message.
+            if has_it || is_origin(cx.routes, node, origin) {
                 continue;
             }
             let is_eager = |tree: &Tree| {
                 tree.is_eager(node) || (pushes_on_new_links && tree.is_new_link(node))
             };
-            let is_eager = pushes_on_all_links || self.tree(tree).is_some_and(is_eager);
+            let cursor = offset.and_then(|_| self.links.get(node)?.cursors.get(&origin));
+            let is_eager = (cursor.and_then(|cursor| cursor.push))
+                .unwrap_or_else(|| pushes_on_all_links || self.tree(tree).is_some_and(is_eager));
             if !is_eager && !is_announced(&run[0]) {
                 continue;
             }
@@ -336,36 +310,34 @@ impl Engine {
             let max_frame = cx.routes.peer(node).map_or(0, |peer| peer.max_frame as usize);
             let fits = |message: &Arc<BroadcastMessage>| message.frame_len() <= max_frame;
             for part in onward.for_peer(cx.routes, node).chunk_by(|a, b| fits(a) == fits(b)) {
-                if !self.push(cx, node, part) {
+                let is_taken = match offset {
+                    Some(offset) => self.push_or_queue(cx, node, part, offset),
+                    None => self.push(cx, node, part).is_ok(),
+                };
+                if !is_taken {
+                    self.counters.held_back += message_count(part) as u64;
                     let first = Announcement { id: part[0].id, ..announcement(&run[0]) };
                     self.queue_ihaves(cx, node, first, message_count(part));
-                } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
-                    // The origin counts its pushed messages until the neighbor acknowledges them.
-                    link.unacknowledged += message_count(part) as u64;
                 }
             }
         }
-        self.forwarded_since_flush += message_count(run);
-        if self.forwarded_since_flush >= generation(&cx.config.broadcast) {
-            self.end_generation(cx);
-        }
+        self.release_acknowledged(cx, origin);
     }
 
-    /// Handles a message that has arrived before.
-    fn on_duplicate(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: NodeId,
-        message: &BroadcastMessage,
-        is_link: bool,
-    ) {
-        self.counters.duplicates += 1;
+    /// Handles a run that has arrived before.
+    fn on_duplicate(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
+        let message = &run[0];
+        self.counters.duplicates += message_count(run) as u64;
         self.sample_duplicate_delay(cx, from, message.id);
         let Some(link) = self.links.get_mut(from).filter(|_| is_link) else {
             return;
         };
         // The neighbor has the message, so a pending announcement to it is unnecessary.
         link.ihave_queue.retract(message.id);
+        // These were in flight when a supplier took over. Only a PRUNE stops an older node.
+        if self.supplier(message.id.origin).is_some() && has_flow_control(cx.routes, from) {
+            return;
+        }
         let tree = self.tree_of(message);
         if Self::is_shaped_by_messages(cx, tree) {
             self.prune(cx, from, tree, message.id);
@@ -421,8 +393,9 @@ impl Engine {
             // The message has left the cache.
             None => false,
         };
-        // If the link is already lazy at this end, a PRUNE is in flight to the other end.
-        if came_by_another_link && tree.demote(from) {
+        // If the link is already lazy at this end, a PRUNE is probably in flight, so back off.
+        let is_due = tree.is_eager(from) || tree.count_duplicate(from).is_power_of_two();
+        if came_by_another_link && is_due && tree.demote(from) {
             if tree.parent == Some(from) {
                 tree.parent = via.flatten();
             }
@@ -441,6 +414,7 @@ impl Engine {
             return;
         }
         self.release(cx, id);
+        self.drop_unsent(cx, from, id);
         let Some(tree) = self.tree_mut(id) else { return };
         if tree.is_eager(from) && !tree.demote(from) {
             // This is the node's only eager link, so it must remain eager at both ends.

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::control::is_control;
 use crate::config::{BroadcastConfig, Config, HandlerOptions, StoreConfig};
 use crate::interface::declaration;
 use crate::types::{ChannelId, HandlerId, HandlerName};
@@ -13,9 +14,6 @@ pub(super) struct Handler {
     pub(super) id: HandlerId,
     pub(super) channel: ChannelId,
     pub(super) options: HandlerOptions,
-    /// Whether each node sends only a few messages of this handler. They do not create a per-sender
-    /// tree, because its heartbeats would cost more than the messages.
-    pub(super) is_rare: bool,
 }
 
 impl Handler {
@@ -27,7 +25,11 @@ impl Handler {
 
 /// The configured and built-in handlers, sorted by identifier.
 #[derive(Debug)]
-pub(super) struct Handlers(Vec<Handler>);
+pub(super) struct Handlers {
+    all: Vec<Handler>,
+    /// The handlers of sessions on demand, even if this node only forwards their messages.
+    rare: Vec<HandlerId>,
+}
 
 impl Handlers {
     pub(super) fn new(config: &Config) -> Self {
@@ -43,17 +45,22 @@ impl Handlers {
                 // Validation makes sure that the channel exists. The default is a safe fallback.
                 let channel = config.channels.id(options.channel.as_str());
                 let channel = channel.unwrap_or(ChannelId::DEFAULT);
-                let is_rare = rare().any(|rare| rare == name.as_str());
-                Handler { id: HandlerId::of(name), channel, options: options.clone(), is_rare }
+                Handler { id: HandlerId::of(name), channel, options: options.clone() }
             })
             .collect();
         handlers.sort_by_key(|handler| handler.id);
-        Self(handlers)
+        Self { all: handlers, rare: rare().map(HandlerId::of_library).collect() }
+    }
+
+    /// Whether the library itself uses a handler. Each node sends only a few such messages. So they
+    /// never wait, and create no per-sender tree, whose heartbeats would cost more than they do.
+    pub(super) fn is_library(&self, id: HandlerId) -> bool {
+        is_control(id) || self.rare.contains(&id)
     }
 
     pub(super) fn get(&self, id: HandlerId) -> Option<&Handler> {
-        let index = self.0.binary_search_by_key(&id, |handler| handler.id).ok()?;
-        Some(&self.0[index])
+        let index = self.all.binary_search_by_key(&id, |handler| handler.id).ok()?;
+        Some(&self.all[index])
     }
 
     /// The channel for messages of a handler. Messages of handlers that this node lacks use the
@@ -64,6 +71,6 @@ impl Handlers {
 
     /// The handlers whose messages the application stores.
     pub(super) fn with_stores(&self) -> impl Iterator<Item = &Handler> {
-        self.0.iter().filter(|handler| handler.has_store())
+        self.all.iter().filter(|handler| handler.has_store())
     }
 }

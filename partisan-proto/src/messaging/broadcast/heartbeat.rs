@@ -75,8 +75,7 @@ impl Engine {
     pub(super) fn maintain_trees_after_send(&mut self, cx: &mut Context<'_>, handler: HandlerId) {
         self.ensure_root(cx);
         self.ensure_root_timer(cx);
-        // Messages of rarely used handlers do not count toward a per-sender tree.
-        if self.handlers.get(handler).is_some_and(|it| it.is_rare) {
+        if self.handlers.is_library(handler) {
             return;
         }
         let config = &cx.config.broadcast;

@@ -20,7 +20,8 @@ pub struct BroadcastCounters {
     /// of this counter over all nodes, divided by the deliveries at nodes other than the origin,
     /// minus one.
     pub payloads: u64,
-    /// Payloads that were announced instead of sent, because the lane was congested or not open.
+    /// Payloads that could not be sent at once, because the neighbor gave no credit, or its lane was
+    /// congested or not open.
     #[doc(alias = "deferred")]
     pub held_back: u64,
     /// Payloads that had arrived before.
@@ -66,6 +67,22 @@ pub struct BroadcastCounters {
     pub exchanges_done: u64,
     /// Exchanges that ended in any other way.
     pub exchanges_failed: u64,
+    /// Attempts to broadcast that met backpressure.
+    pub refused: u64,
+    /// How often a slow neighbor, subscriber or store was skipped.
+    pub skipped: u64,
+}
+
+/// The state of a node's flow control for broadcasts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BroadcastFlow {
+    /// The node whose link, subscriber or store currently holds this node's broadcasts back.
+    pub held_back_by: Option<NodeId>,
+    /// The neighbors that are skipped, and this node itself if one of its subscribers or stores is.
+    pub skipped: Vec<NodeId>,
+    /// The memory of the messages that this node keeps until its neighbors acknowledge them, in bytes.
+    pub unacknowledged_bytes: u64,
 }
 
 /// One node's view of the tree that carries a sender's messages.

@@ -15,9 +15,12 @@ use core::hash::{Hash, Hasher};
 
 use super::announcements::Announcements;
 use super::delay::DelayEstimator;
+use super::pushing::Cursor;
+use super::slow_links::Meter;
 use crate::config::Config;
 use crate::interface::Neighbors;
-use crate::types::{Duration, NodeId};
+use crate::types::ordered::OrderedMap;
+use crate::types::{Duration, Instance, Instant, NodeId};
 use crate::wire::StableHasher;
 
 /// The state of the link to one neighbor, shared by all trees.
@@ -31,17 +34,39 @@ pub(super) struct Link {
     pub(super) reply_delay: DelayEstimator,
     /// The IHAVEs queued for this neighbor.
     pub(super) ihave_queue: Announcements,
-    /// How many of the messages that it announced are missing here.
-    pub(super) missing: usize,
-    /// How many of this node's own broadcasts the neighbor has not acknowledged yet.
-    pub(super) unacknowledged: u64,
+    /// The number of origins of which it has offered missing messages.
+    pub(super) offers: usize,
+    /// The bytes of application broadcasts that have arrived from it.
+    pub(super) arrived: u64,
+    /// Its progress with each origin for which this node has a [`Flow`](super::flow::Flow).
+    pub(super) cursors: OrderedMap<Instance, Cursor>,
+    /// The origin that was served last from `cursors`, so that they take turns.
+    pub(super) last_served: Option<Instance>,
+    /// When more of the unsent messages may be sent, after a whole dose has been.
+    pub(super) next_dose_at: Option<Instant>,
+    /// Whether it receives fast enough to be waited for.
+    pub(super) meter: Meter,
 }
 
 impl Link {
     fn new(node: NodeId) -> Self {
-        let reply_delay = DelayEstimator::default();
-        let ihave_queue = Announcements::default();
-        Self { node, round_trip: None, reply_delay, ihave_queue, missing: 0, unacknowledged: 0 }
+        Self {
+            node,
+            round_trip: None,
+            reply_delay: DelayEstimator::default(),
+            ihave_queue: Announcements::default(),
+            offers: 0,
+            arrived: 0,
+            cursors: OrderedMap::new(),
+            last_served: None,
+            next_dose_at: None,
+            meter: Meter::default(),
+        }
+    }
+
+    /// Whether messages of this origin wait to be sent to the neighbor.
+    pub(super) fn has_unsent(&self, origin: Instance) -> bool {
+        self.cursors.get(&origin).is_some_and(|cursor| !cursor.unsent.is_empty())
     }
 }
 
@@ -81,6 +106,10 @@ impl Links {
 
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Link> {
         self.index(node).ok().map(|index| &mut self.0[index])
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Link> + Clone {
+        self.0.iter()
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
@@ -156,7 +185,7 @@ impl Hash for Links {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for link in &self.0 {
             (link.node, link.round_trip, link.reply_delay).hash(state);
-            (link.ihave_queue.len(), link.missing, link.unacknowledged).hash(state);
+            (link.ihave_queue.len(), link.offers, &link.cursors, &link.meter).hash(state);
         }
     }
 }

@@ -1,45 +1,43 @@
 //! Delivery to application stores: each message is either merged or reported as missed.
 //!
-//! Each store has a [`Backlog`]. While it is long, this node applies backpressure, as it does for a
-//! full subscription: neighbors send IHAVEs instead of the handler's payloads, and this node
-//! requests the payloads later.
+//! Each store has a [`Backlog`]. While it is long, the store withholds credit from its senders, as a
+//! full subscription does.
 //!
 //! A message is forwarded only after the store's first response, because invalid messages must not
-//! spread. To bound the delay for other nodes, it is forwarded anyway after `question_timeout`, or
-//! when more than `max_questions` messages are waiting.
+//! spread. To bound the delay for other nodes, it is forwarded anyway after `question_timeout`, when
+//! more than `max_questions` messages or a quarter of a cache wait, and while the store is skipped.
 //!
 //! # Slow and failing stores
 //!
-//! - Backpressure lasts until the store has worked off its backlog. Senders go on while any other
-//!   neighbor takes their broadcasts.
+//! - Backpressure lasts until the store has worked off its backlog.
 //! - If the store fails a merge, does not answer or is not registered yet, the node retries with a
 //!   backoff of 250 ms to 5 s, for about `cache.age`.
-//! - If the store takes no message for `question_timeout`, the node ends the backpressure, so that
-//!   the nodes behind it still get the broadcasts.
-//! - If the backlog holds `cache.bytes`, and at least `max_questions` messages, the node drops and
-//!   reports messages, first those whose merge has failed.
-//! - A node that was cut off for longer than `cache.age` notices its loss only with a later
-//!   broadcast of the same sender. Until then, only the periodic exchanges repair the store.
+//! - If the store takes no message for `stall_timeout`, it is skipped: the backpressure ends, and the
+//!   backlog keeps the newest messages that fit into a cache. The node drops and reports the others,
+//!   first those whose merge has failed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::{mem, slice};
+use core::slice;
 
 use super::backlog::Backlog;
 use super::engine::Engine;
 use super::handlers::Handlers;
 use crate::config::BroadcastConfig;
-use crate::interface::{Context, Merged, QuestionId};
-use crate::types::ordered::OrderedMap;
-use crate::types::{HandlerId, Instant, MessageId, NodeId};
-use crate::wire::{BroadcastMessage, ControlMessage, FlowMessage, ReceiverId};
+use crate::interface::{Context, Merged, QuestionId, SubscriberState};
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::wire::BroadcastMessage;
 
 /// The backlogs of all stores, and the messages that are not forwarded yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Merges {
     pub(super) backlogs: Vec<Backlog>,
     /// By serial number, which is also the order of their deadlines.
     unforwarded: OrderedMap<u64, Unforwarded>,
+    /// The identifiers of `unforwarded`, and the length of their frames.
+    unforwarded_ids: OrderedSet<MessageId>,
+    unforwarded_bytes: usize,
     last_serial: u64,
 }
 
@@ -60,7 +58,7 @@ impl Merges {
         let window = (cx.config.broadcast.max_questions / 2 / stores).max(1);
         let backlogs =
             handlers.with_stores().map(|it| Backlog::new(it.id, window, cx.now)).collect();
-        Self { backlogs, unforwarded: OrderedMap::new(), last_serial: 0 }
+        Self { backlogs, ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -77,15 +75,25 @@ impl Merges {
         self.backlogs.iter().filter_map(|backlog| backlog.next_due(config)).chain(forward).min()
     }
 
-    /// Removes a peer from the paused neighbors, because flow control state ends with the session.
-    pub(super) fn on_peer_down(&mut self, node: NodeId) {
-        self.backlogs.iter_mut().for_each(|backlog| backlog.paused.retain(|other| *other != node));
+    /// The first message of an origin that waits for its store's validation.
+    pub(super) fn first_unforwarded(&self, origin: Instance) -> Option<u64> {
+        let first = self.unforwarded_ids.range(MessageId { origin, sequence: 0 }..).next()?;
+        (first.origin == origin).then_some(first.sequence)
+    }
+
+    fn take_unforwarded(&mut self, serial: u64) -> Option<Unforwarded> {
+        let unforwarded = self.unforwarded.remove(&serial)?;
+        self.unforwarded_ids.remove(&unforwarded.message.id);
+        self.unforwarded_bytes -= unforwarded.message.frame_len();
+        Some(unforwarded)
     }
 
     /// Drops the messages that await forwarding, so that they do not reach a new cluster. The local
     /// stores still get them.
     pub(super) fn start_incarnation(&mut self) {
         self.unforwarded.clear();
+        self.unforwarded_ids.clear();
+        self.unforwarded_bytes = 0;
     }
 
     fn index(&self, handler: HandlerId) -> Option<usize> {
@@ -105,17 +113,14 @@ impl Engine {
         let Some(index) = self.merges.index(message.handler) else { return };
         self.merges.last_serial += 1;
         let serial = self.merges.last_serial;
-        let backlog = &mut self.merges.backlogs[index];
-        backlog.push(cx, serial, message.clone());
-        backlog.ask(cx);
-        // The store is falling behind, so apply backpressure to the neighbor that sent this.
-        if backlog.should_pause(cx) && !backlog.paused.contains(&via) {
-            let hold = FlowMessage::Hold(ReceiverId::of_handler(backlog.handler));
-            if cx.routes.controls_flow(via) && cx.send(via, ControlMessage::Flow(hold)) {
-                backlog.paused.push(via);
-            }
-        }
-        let deadline = cx.now + cx.config.broadcast.question_timeout;
+        let max_in_flight = self.flows.max_in_flight(cx.config);
+        self.merges.backlogs[index].push(cx, serial, message.clone(), max_in_flight);
+        let deadline = match self.drive_store(cx, index) {
+            SubscriberState::Stalled if !cx.config.broadcast.stall_timeout.is_zero() => cx.now,
+            _ => cx.now + cx.config.broadcast.question_timeout,
+        };
+        self.merges.unforwarded_ids.insert(message.id);
+        self.merges.unforwarded_bytes += message.frame_len();
         self.merges.unforwarded.insert(serial, Unforwarded { message, via, known, deadline });
         self.forward_overdue(cx);
         self.set_questions_timer(cx);
@@ -133,7 +138,7 @@ impl Engine {
             Merged::Invalid => self.counters.invalid += 1,
             Merged::Failed => self.counters.failed_questions += 1,
         }
-        let unforwarded = self.merges.unforwarded.remove(&serial);
+        let unforwarded = self.merges.take_unforwarded(serial);
         if let Some(unforwarded) = unforwarded.filter(|_| merged != Merged::Invalid) {
             self.forward(cx, &unforwarded);
         }
@@ -164,44 +169,25 @@ impl Engine {
         self.set_questions_timer(cx);
     }
 
-    /// Whether a missing message is for a store that has paused its neighbors. They would not reply
-    /// to a GRAFT.
-    pub(super) fn is_paused_for(&mut self, id: MessageId) -> bool {
-        let subject = self.missing.get_mut(id).and_then(|entry| entry.subject.as_ref());
-        let index = subject.and_then(|subject| self.merges.index(subject.handler));
-        index.is_some_and(|index| !self.merges.backlogs[index].paused.is_empty())
-    }
-
-    /// Sends a store its next merge queries. If it has caught up, resumes the paused neighbors and
-    /// requests the messages that they have announced in the meantime.
-    fn drive_store(&mut self, cx: &mut Context<'_>, index: usize) {
+    /// Sends a store its next merge queries, and updates its backpressure, which it returns.
+    fn drive_store(&mut self, cx: &mut Context<'_>, index: usize) -> SubscriberState {
         let backlog = &mut self.merges.backlogs[index];
         backlog.ask(cx);
-        if backlog.paused.is_empty() || !backlog.should_resume(cx) {
-            return;
-        }
+        let state = backlog.update_state(cx);
         let handler = backlog.handler;
-        for node in mem::take(&mut backlog.paused) {
-            let resume = FlowMessage::Resume(ReceiverId::of_handler(handler));
-            cx.send_in_session(node, ControlMessage::Flow(resume));
-            // Start a cache exchange, because IHAVEs beyond the neighbor's quota were dropped.
-            if self.links.contains(node) {
-                self.exchange_holdings(cx, node);
-            }
-        }
-        self.missing.make_due(cx.now, |_, entry| {
-            entry.subject.as_ref().is_some_and(|subject| subject.handler == handler)
-        });
-        self.set_graft_timer(cx);
+        self.set_consumer_state(cx, handler, state);
+        state
     }
 
     fn forward_overdue(&mut self, cx: &mut Context<'_>) {
-        while let Some((_, oldest)) = self.merges.unforwarded.first_key_value()
-            && (oldest.deadline <= cx.now
-                || self.merges.unforwarded.len() > cx.config.broadcast.max_questions)
-            && let Some((_, oldest)) = self.merges.unforwarded.pop_first()
-        {
-            self.forward(cx, &oldest);
+        let config = &cx.config.broadcast;
+        while let Some((&serial, oldest)) = self.merges.unforwarded.first_key_value() {
+            let count = self.merges.unforwarded.len();
+            let is_large = count > 1 && self.merges.unforwarded_bytes > config.cache.bytes / 4;
+            if oldest.deadline > cx.now && count <= config.max_questions && !is_large {
+                return;
+            }
+            self.merges.take_unforwarded(serial).inspect(|oldest| self.forward(cx, oldest));
         }
     }
 

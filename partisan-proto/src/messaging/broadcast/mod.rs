@@ -26,15 +26,13 @@
 //! - Heartbeats build the trees (`heartbeat.rs`). In the paper the first payloads do, so later
 //!   senders use a tree that was optimized for another node. Here a payload costs one copy per
 //!   node, with any number of senders. `broadcast.heartbeats = false` restores the paper's rule.
-//! - A slow node does not block a broadcast. A congested lane gets IHAVEs instead of payloads, and
-//!   the nodes behind it request the payloads over links that have capacity. Memory is bounded, so
-//!   a node that cannot keep up loses messages, and reports how many
-//!   ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
+//! - Flow control paces each origin by the slowest node (`flow.rs`), so a healthy cluster loses
+//!   nothing at any rate. A clearly slow node is skipped instead (`slow_links.rs`). It may lose
+//!   messages, and reports how many (`losses.rs`).
 //! - Each sender gives its messages sequence numbers, so a node detects duplicates even of messages
 //!   that have left its cache.
 //! - Consecutive messages of one sender form a *run*, which is processed, cached and announced as a
-//!   unit, and may travel as one frame (`run.rs`). Above 100,000 messages per second, a sender goes
-//!   only as fast as its neighbors acknowledge ([`Pace`]).
+//!   unit, and may travel as one frame (`run.rs`).
 //! - Delivery to an application's store has backpressure and retries (`merging.rs`).
 //! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).
 //!
@@ -43,30 +41,37 @@
 
 mod announcements;
 mod backlog;
+mod backpressure;
 mod cache;
 mod control;
 mod delay;
 mod engine;
 mod exchange;
+mod flow;
 mod gossip;
 mod handlers;
 mod heartbeat;
 mod info;
 mod lazy;
 mod links;
+mod losses;
 mod merging;
 mod missing;
 mod parents;
+mod pushing;
 mod questions;
+mod requests;
 mod reused_numbers;
 mod run;
 mod seen;
 mod sending;
+mod slow_links;
+mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tree;
 
-pub use info::{BroadcastCounters, BroadcastTree};
+pub use info::{BroadcastCounters, BroadcastFlow, BroadcastTree};
 
 #[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
@@ -77,19 +82,21 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use self::announcements::Age;
 use self::engine::{Engine, remove_closed};
 use self::handlers::Handlers;
 use crate::config::{Config, StoreConfig};
 use crate::interface::{
     Broadcast, BroadcastTimer, Change, Context, ExchangeInfo, ExchangeSelector, QuestionId,
-    Response, Room, Routes,
+    Response, Room, Routes, SubscriberState,
 };
 use crate::types::{
     ChannelId, CommandError, ConnectionId, HandlerId, Instance, Instant, MessageId, NodeId, Random,
     Seed,
 };
-use crate::wire::{BroadcastMessage, PlumtreeMessage, TreeId};
+use crate::wire::{
+    BroadcastMessage, ControlMessage, Custom, FEATURE_BROADCAST_FLOW, FlowStatus, PlumtreeMessage,
+    TreeId,
+};
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
 /// more than a random number generator.
@@ -99,13 +106,23 @@ pub(crate) struct Broadcasts {
     engine: Option<Box<Engine>>,
     /// The congested connections. The engine takes over this list when it is created.
     congested: Vec<(ConnectionId, Room)>,
+    /// When the node got its first neighbor. The engine takes this over too.
+    joined_at: Instant,
+    pub(crate) can_senders_wait: bool,
     stopped: bool,
 }
 
 impl Broadcasts {
     pub(crate) fn new(seed: &Seed) -> Self {
         let random = Random::fork(seed, "broadcast");
-        Self { random, engine: None, congested: Vec::new(), stopped: false }
+        Self {
+            random,
+            engine: None,
+            congested: Vec::new(),
+            joined_at: Instant::FAR_FUTURE,
+            can_senders_wait: false,
+            stopped: false,
+        }
     }
 
     /// Called when the node starts. Handlers that store their messages need exchanges even without
@@ -113,36 +130,47 @@ impl Broadcasts {
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         let mut handlers = cx.config.broadcast.handlers.values();
         if handlers.any(|options| options.store == StoreConfig::Application) {
-            self.engine(cx, None);
+            self.activate(cx, None);
         }
     }
 
-    /// Returns the engine, which it creates on first use. `by` is the neighbor whose message is
-    /// being handled, if any.
-    fn engine(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) -> Option<&mut Engine> {
-        if self.stopped {
-            return None;
-        }
-        if self.engine.is_none() {
+    /// Creates the engine on first use. `by` is the neighbor whose message is being handled, if any.
+    fn activate(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) {
+        if self.engine.is_none() && !self.stopped {
             let congested = core::mem::take(&mut self.congested);
-            let mut engine = Box::new(Engine::new(cx, self.random.clone(), congested));
+            let mut engine =
+                Box::new(Engine::new(cx, self.random.clone(), congested, self.joined_at));
+            engine.can_senders_wait = self.can_senders_wait;
             engine.activate(cx, by);
             self.engine = Some(engine);
         }
-        self.engine.as_deref_mut()
+    }
+
+    /// Lets the engine handle an event, unless it has never been needed or the node has stopped.
+    fn step<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        handle: impl FnOnce(&mut Engine, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let engine = self.engine.as_deref_mut().filter(|_| !self.stopped)?;
+        let result = handle(engine, cx);
+        engine.finish(cx);
+        Some(result)
     }
 
     /// Broadcasts a message of the application.
     ///
     /// # Errors
     /// [`CommandError`] `UnknownHandler`, `KeyTooLong`, `BroadcastTooLarge`, `PayloadTooLarge` or
-    /// `QueueFull` if no neighbor can take it.
+    /// `QueueFull` under backpressure.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context<'_>,
         broadcast: Broadcast,
     ) -> Result<MessageId, CommandError> {
-        self.engine(cx, None).ok_or(CommandError::Stopping)?.send(cx, broadcast)
+        self.activate(cx, None);
+        self.step(cx, |engine, cx| engine.send(cx, broadcast))
+            .unwrap_or(Err(CommandError::Stopping))
     }
 
     /// Returns whether the next broadcasts should be sent singly, in a burst, or after a wait.
@@ -159,9 +187,7 @@ impl Broadcasts {
 
     /// Broadcasts the messages of a burst.
     pub(crate) fn send_burst(&mut self, cx: &mut Context<'_>, burst: Burst) {
-        if let Some(engine) = self.engine(cx, None) {
-            engine.send_burst(cx, burst);
-        }
+        self.step(cx, |engine, cx| engine.send_burst(cx, burst));
     }
 
     /// Cancels exchanges for the application. Returns how many.
@@ -175,10 +201,14 @@ impl Broadcasts {
 
     /// Handles a state change that another component of the node has published.
     pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
-        // Without a running engine, track only shutdown and the congested connections.
+        // Without a running engine, track only the join, shutdown and the congested connections.
         let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) else {
             match change {
                 Change::Stopping => self.stopped = true,
+                Change::NeighborUp { .. } => self.joined_at = self.joined_at.min(cx.now),
+                Change::Reborn { .. } if cx.neighbors.is_empty() => {
+                    self.joined_at = Instant::FAR_FUTURE
+                }
                 Change::PeerDown { .. } => remove_closed(cx, &mut self.congested),
                 _ => {}
             }
@@ -189,6 +219,7 @@ impl Broadcasts {
             engine.stop(cx);
         } else {
             engine.on_change(cx, change);
+            engine.finish(cx);
         }
     }
 
@@ -199,11 +230,9 @@ impl Broadcasts {
         from: Instance,
         message: PlumtreeMessage,
     ) {
-        let Some(engine) = self.engine(cx, Some(from.node)) else {
-            return;
-        };
         let from = from.node;
-        match message {
+        self.activate(cx, Some(from));
+        self.step(cx, |engine, cx| match message {
             PlumtreeMessage::Heartbeats(list) => engine.on_heartbeats(cx, from, list),
             PlumtreeMessage::Prune(tree) => engine.on_prune(cx, from, tree),
             PlumtreeMessage::IHave(list) => engine.on_ihave(cx, from, list),
@@ -212,7 +241,28 @@ impl Broadcasts {
             PlumtreeMessage::Holdings(holdings) => engine.on_holdings(cx, from, holdings),
             // `Awake` only activates the engine, which has happened above.
             PlumtreeMessage::Awake => {}
-        }
+        });
+    }
+
+    /// Whether a custom message is a status of flow control. An older node's custom manager might use
+    /// the same name.
+    pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
+        matches!(message, ControlMessage::Custom(custom) if *custom.name == *FlowStatus::NAME.as_bytes())
+            && routes.has_feature(from, FEATURE_BROADCAST_FLOW)
+    }
+
+    /// Handles a message for which [`Broadcasts::is_status`] holds.
+    pub(crate) fn receive_status(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        message: ControlMessage,
+    ) {
+        self.activate(cx, Some(from));
+        self.step(cx, |engine, cx| match message.into_custom() {
+            Ok(status) => engine.on_status(cx, from, &status),
+            Err(_) => engine.counters.forged += 1,
+        });
     }
 
     /// Handles broadcast messages from a peer with a session.
@@ -222,9 +272,8 @@ impl Broadcasts {
         from: Instance,
         messages: &[Arc<BroadcastMessage>],
     ) {
-        if let Some(engine) = self.engine(cx, Some(from.node)) {
-            engine.receive(cx, from.node, messages);
-        }
+        self.activate(cx, Some(from.node));
+        self.step(cx, |engine, cx| engine.receive(cx, from.node, messages));
     }
 
     /// Records which traffic classes of a connection's send queue are at capacity.
@@ -237,30 +286,66 @@ impl Broadcasts {
         }
     }
 
+    /// Continues sending to a neighbor, because one of its lanes or handlers may have capacity again.
+    pub(crate) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        self.step(cx, |engine, cx| engine.send_unsent(cx, node));
+    }
+
+    /// Records whether the subscribers of a handler hold its senders back.
+    pub(crate) fn set_subscriber_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        handler: HandlerId,
+        state: SubscriberState,
+    ) {
+        self.step(cx, |engine, cx| {
+            if engine.handlers.get(handler).is_some_and(|handler| !handler.has_store()) {
+                engine.set_consumer_state(cx, handler, state);
+            }
+        });
+    }
+
+    /// Begins a graceful shutdown, by asking the neighbors to acknowledge this node's broadcasts.
+    pub(crate) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
+        self.step(cx, |engine, cx| {
+            engine.is_shutting_down = true;
+            if engine.poll_links(cx) {
+                engine.start_ticking(cx);
+            }
+        });
+    }
+
+    /// Whether a graceful shutdown should wait for the neighbors.
+    pub(crate) fn has_unsent(&self, me: Instance) -> bool {
+        self.engine.as_ref().is_some_and(|engine| !self.stopped && engine.has_unsent(me))
+    }
+
+    /// Passes all unsent messages to the driver, because the sessions are about to close.
+    pub(crate) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
+        self.step(cx, Engine::send_all_unsent);
+    }
+
     /// Handles the application's response to a query from this component.
     pub(crate) fn on_response(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
-        if let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) {
-            engine.on_response(cx, id, response);
-        }
+        self.step(cx, |engine, cx| engine.on_response(cx, id, response));
     }
 
     /// Handles an expired broadcast timer.
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>, timer: BroadcastTimer) {
-        let Some(engine) = self.engine.as_mut() else {
-            return;
-        };
-        match timer {
-            BroadcastTimer::Announce => engine.flush_ihaves(cx, Age::Any),
-            BroadcastTimer::Graft => {
-                engine.release_due(cx);
-                engine.request_due_messages(cx);
-            }
+        self.step(cx, |engine, cx| match timer {
+            BroadcastTimer::Announce => engine.flush_ihaves(cx),
+            BroadcastTimer::Graft => engine.on_due(cx),
             BroadcastTimer::Heartbeat => engine.on_heartbeat_timer(cx),
             BroadcastTimer::OwnTree => engine.renew_own_tree(cx),
             BroadcastTimer::Exchange => engine.on_exchange_timer(cx),
             BroadcastTimer::Questions => engine.on_query_timer(cx),
             BroadcastTimer::Tidy => engine.on_cleanup_timer(cx),
-        }
+        });
+    }
+
+    /// The current state of flow control.
+    pub(crate) fn flow(&self, me: NodeId) -> BroadcastFlow {
+        self.engine.as_ref().map(|engine| engine.flow_info(me)).unwrap_or_default()
     }
 
     /// The counters since the start.

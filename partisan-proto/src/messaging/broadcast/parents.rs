@@ -62,7 +62,6 @@ impl Engine {
         {
             // This is the first copy of a new heartbeat, so wait for the others.
             self.held_heartbeats.0.insert(id, (cx.now + HOP_WAIT, alloc::vec![(from, heartbeat)]));
-            self.set_graft_timer(cx);
         } else {
             self.apply_heartbeat(cx, from, heartbeat);
         }
@@ -86,7 +85,6 @@ impl Engine {
         for (from, heartbeat) in copies {
             self.apply_heartbeat(cx, from, heartbeat);
         }
-        self.set_graft_timer(cx);
     }
 }
 

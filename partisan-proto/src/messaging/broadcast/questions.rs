@@ -24,6 +24,11 @@ impl Questions {
         self.0.len() >= cx.config.broadcast.max_questions.div_ceil(2)
     }
 
+    /// Tracks a query that was just sent, and starts its timeout.
+    pub(super) fn track(&mut self, cx: &Context<'_>, id: QuestionId, asked: Query) {
+        self.0.insert(id, (cx.now + cx.config.broadcast.question_timeout, asked));
+    }
+
     /// Removes the oldest query if it has timed out.
     fn pop_due(&mut self, now: Instant) -> Option<Query> {
         let (_, (deadline, _)) = self.0.first_key_value()?;
@@ -39,13 +44,6 @@ impl Questions {
 }
 
 impl Engine {
-    /// Tracks a query that was just sent, and starts its timeout.
-    pub(super) fn track_query(&mut self, cx: &mut Context<'_>, id: QuestionId, asked: Query) {
-        let deadline = cx.now + cx.config.broadcast.question_timeout;
-        self.questions.0.insert(id, (deadline, asked));
-        self.set_questions_timer(cx);
-    }
-
     pub(super) fn set_questions_timer(&self, cx: &mut Context<'_>) {
         let timer = Timer::Broadcast(BroadcastTimer::Questions);
         let deadline = self.questions.0.first_key_value().map(|(_, (deadline, _))| *deadline);
@@ -130,7 +128,8 @@ impl Engine {
         let payload = bytes::Bytes::new();
         // The store does not record the hop count, so use the minimum, 1.
         let message = BroadcastMessage { id, hops: 1, own, stored: true, handler, key, payload };
-        self.track_query(cx, question, Query::Fetch { to, message });
+        self.questions.track(cx, question, Query::Fetch { to, message });
+        self.set_questions_timer(cx);
         true
     }
 

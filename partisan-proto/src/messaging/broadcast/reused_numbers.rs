@@ -15,6 +15,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::engine::Engine;
+use super::run::Run;
 use crate::interface::{Change, Context};
 use crate::messaging::delivery::hash_payload;
 use crate::types::{Bounded, Instance, MessageId, NodeId, Refusal};
@@ -31,7 +32,7 @@ impl Engine {
     /// unnecessary if that message is cached, because the cache's ranges then include it.
     pub(super) fn send_last_number(&self, cx: &mut Context<'_>, node: NodeId) {
         let origin = cx.neighbors.iter().find(|neighbor| neighbor.node == node);
-        let last = origin.and_then(|origin| Some((origin, self.seen.last(origin)?)));
+        let last = origin.and_then(|origin| Some((origin, self.seen.numbers(origin).last()?)));
         let Some((origin, last)) = last else { return };
         let id = MessageId { origin, sequence: last };
         if !self.cache.contains(id) {
@@ -55,7 +56,7 @@ impl Engine {
         }
         // Neighbors already know these sequence numbers and drop them as duplicates, so resend
         // the cached messages under new ones.
-        let lost = self.cache.take_own(MessageId { origin, sequence: last });
+        let lost = self.take_own(MessageId { origin, sequence: last });
         self.sequence = last;
         self.seen.fill(origin, last);
         self.skip_heartbeats(SKIPPED_HEARTBEATS);
@@ -64,40 +65,47 @@ impl Engine {
 
     /// Rebroadcasts after a neighbor reports that it has a different message with the ID `id`.
     pub(super) fn on_number_conflict(&mut self, cx: &mut Context<'_>, id: MessageId) {
-        let lost = self.cache.take_own(id);
+        let lost = self.take_own(id);
         if !lost.is_empty() {
             self.skip_heartbeats(SKIPPED_HEARTBEATS);
         }
         self.resend(cx, lost);
     }
 
+    /// Removes this node's messages up to `last` from the cache, and ends flow control for the others.
+    fn take_own(&mut self, last: MessageId) -> Vec<BroadcastMessage> {
+        let first = self.cache.first_from(MessageId { sequence: 0, ..last });
+        if first.is_none_or(|(first, _)| first > last.sequence) {
+            return Vec::new();
+        }
+        let mut pins = self.remove_flow(last.origin).map(|flow| flow.pins).unwrap_or_default();
+        self.cache.take_own(last, &mut pins)
+    }
+
     fn resend(&mut self, cx: &mut Context<'_>, messages: Vec<BroadcastMessage>) {
         for message in messages {
             self.sequence += 1;
             let id = MessageId { origin: cx.me.instance, sequence: self.sequence };
-            self.mark_seen(cx, id);
-            let message = BroadcastMessage { id, hops: 0, ..message };
-            self.forward_own_run(cx, &[Arc::new(message)]);
+            let run = [Arc::new(BroadcastMessage { id, hops: 0, ..message })];
+            self.record_run(cx, &run, None);
+            self.forward_own_run(cx, &run);
         }
     }
 
     /// Notifies the origin if a duplicate that it sent differs from the known message with that ID.
     /// Messages of application stores are not checked, because their content may change and
     /// anti-entropy recovers them anyway.
-    pub(super) fn check_repeated(
-        &self,
-        cx: &mut Context<'_>,
-        from: NodeId,
-        message: &BroadcastMessage,
-    ) {
-        let id = message.id;
-        if from != id.origin.node || message.stored {
+    pub(super) fn check_repeated(&self, cx: &mut Context<'_>, from: NodeId, run: &Run) {
+        if from != run[0].id.origin.node || run[0].stored {
             return;
         }
-        let cached = self.cache.get(id).map(|cached| hash_content(&cached));
-        let known = cached.or_else(|| self.seen.content_hash(id));
-        if known.is_some_and(|known| known != hash_content(message)) {
-            let list = Bounded::from_first([id]);
+        let differs = |message: &BroadcastMessage| {
+            let cached = self.cache.get(message.id).map(|cached| hash_content(&cached));
+            let known = cached.or_else(|| self.seen.content_hash(message.id));
+            known.is_some_and(|known| known != hash_content(message))
+        };
+        if let Some(last) = run.iter().flat_map(|frame| frame.unbatch()).filter(differs).last() {
+            let list = Bounded::from_first([last.id]);
             cx.send(from, ControlMessage::Plumtree(PlumtreeMessage::NotFound(list)));
         }
     }

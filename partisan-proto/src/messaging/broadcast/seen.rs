@@ -1,5 +1,5 @@
-//! Deduplication and loss detection. The sequence numbers received from each origin are stored
-//! exactly, as ranges, so memory grows only with the number of gaps.
+//! Deduplication. The sequence numbers received from each origin are stored exactly, as ranges, so
+//! memory grows only with the number of gaps.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -8,15 +8,20 @@ use super::BroadcastCounters;
 use crate::config::BroadcastConfig;
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
-use crate::types::{Instance, Instant, MessageId};
+use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::wire::{self, MAX_TRAFFIC_HANDLERS};
+
+/// The maximum number of gaps in the numbers of one origin, if their messages may still arrive.
+const MAX_OPEN_GAPS: usize = 1 << 16;
 
 /// The messages that have arrived, by origin.
 #[derive(Debug, Default)]
 pub(super) struct Seen(OrderedMap<Instance, Origin>);
 
+/// What this node knows about the messages of one origin.
 #[derive(Debug, Default)]
-struct Origin {
-    numbers: Ranges,
+pub(super) struct Origin {
+    pub(super) numbers: Ranges,
     /// The messages that arrived in an earlier incarnation of this node and may be missing in this
     /// one.
     before: Ranges,
@@ -24,155 +29,81 @@ struct Origin {
     content_hash: Option<u64>,
     /// When a message of this origin last arrived.
     last_active: Instant,
-    losses: Losses,
+    /// Every message up to this number has arrived, is reported as lost, or precedes this node's join.
+    pub(super) received: u64,
+    /// The highest number up to which this node expects messages, and the neighbor that revealed it.
+    pub(super) expected: Option<(u64, NodeId)>,
+    /// The number with which this node first heard of the origin.
+    first_heard: Option<u64>,
+    pub(super) traffic: Option<Traffic>,
 }
 
-/// Loss detection for one origin. Caches have an age limit, so a message that has been missing for
-/// longer than that is permanently lost.
-#[derive(Debug, Default, Hash)]
-struct Losses {
-    /// Losses up to this number are already reported, or precede the first message that arrived.
-    reported_up_to: u64,
-    /// The highest known sequence number at the last loss check.
-    newest_at_last_check: u64,
-    /// The highest number that a neighbor has announced while it was missing.
-    announced: u64,
-    /// The number of messages in gaps that were dropped because of `max_gaps`, not yet reported.
-    dropped: u64,
-}
-
-impl Origin {
-    /// The highest number that is known to exist.
-    fn newest(&self) -> u64 {
-        self.numbers.last().unwrap_or_default().max(self.losses.announced)
-    }
-}
-
-impl Losses {
-    /// Counts the messages from `first` to `last` as lost, except those already reported.
-    fn count_as_lost(&mut self, (first, last): (u64, u64)) {
-        let count = last.checked_sub(first.max(self.first())).map_or(0, |n| n.saturating_add(1));
-        self.dropped = self.dropped.saturating_add(count);
-    }
-
-    /// The first number whose loss is not reported yet.
-    const fn first(&self) -> u64 {
-        self.reported_up_to.saturating_add(1)
-    }
+/// What an origin's application has broadcast: see [`wire::Traffic`].
+#[derive(Debug, Hash)]
+pub(super) struct Traffic {
+    first: u64,
+    began: Instant,
+    pub(super) handlers: Vec<(HandlerId, u64)>,
 }
 
 impl Seen {
-    pub(super) fn contains(&self, id: MessageId) -> bool {
-        self.0.get(&id.origin).is_some_and(|origin| origin.numbers.contains(id.sequence))
+    pub(super) fn get(&self, origin: Instance) -> Option<&Origin> {
+        self.0.get(&origin)
     }
 
-    /// Adds a message, and returns whether it is new. At `max_origins` this evicts other origins,
-    /// and at `max_gaps` it counts the lowest gaps as lost.
-    pub(super) fn insert(
+    pub(super) fn get_mut(&mut self, origin: Instance) -> Option<&mut Origin> {
+        self.0.get_mut(&origin)
+    }
+
+    /// The record of an origin, which is created if necessary. At `max_origins` this evicts others.
+    pub(super) fn get_or_insert(
         &mut self,
-        id: MessageId,
+        origin: Instance,
         now: Instant,
         config: &BroadcastConfig,
         counters: &mut BroadcastCounters,
-    ) -> bool {
-        if self.0.len() >= config.max_origins && !self.0.contains_key(&id.origin) {
+    ) -> &mut Origin {
+        if self.0.len() >= config.max_origins && !self.0.contains_key(&origin) {
             counters.forgotten_origins += self.evict_origins();
         }
-        let origin = self.0.entry(id.origin).or_default();
-        origin.last_active = now;
-        // Messages before the first one seen from an origin do not count as lost.
-        if origin.newest() == 0 {
-            origin.losses.reported_up_to = id.sequence;
-        }
-        // The stored hash belongs to the highest sequence number, which this message replaces.
-        if origin.numbers.last().is_none_or(|last| last < id.sequence) {
-            origin.content_hash = None;
-        }
-        let is_new = origin.numbers.insert(id.sequence);
-        // `numbers` holds ranges, and n ranges have n - 1 gaps between them.
-        while origin.numbers.len() > config.max_gaps + 1 {
-            if let Some(gap) = origin.numbers.fill_lowest_gap() {
-                origin.losses.count_as_lost(gap);
-            }
-            counters.forgotten_gaps += 1;
-        }
-        is_new
+        self.0.entry(origin).or_insert_with(|| Origin { last_active: now, ..Origin::default() })
     }
 
-    /// Records that a neighbor has a message, so that it counts as lost unless it arrives. Loss
-    /// detection for an origin starts only when one of its messages arrives or is announced as new.
-    pub(super) fn await_arrival(
+    /// Records that an origin's messages from `first` on are new to this node. A mere announcement
+    /// evicts no other origin, because that could cause duplicates.
+    pub(super) fn hear_of(
         &mut self,
-        id: MessageId,
-        is_new: bool,
+        first: MessageId,
         now: Instant,
-        max_origins: usize,
-    ) {
-        if is_new && self.0.len() < max_origins {
-            self.0
-                .entry(id.origin)
-                .or_insert_with(|| Origin { last_active: now, ..Origin::default() });
+        config: &BroadcastConfig,
+    ) -> Option<&mut Origin> {
+        if self.0.len() >= config.max_origins && !self.0.contains_key(&first.origin) {
+            return None;
         }
-        let Some(origin) = self.0.get_mut(&id.origin) else { return };
-        // Zero means that no message of this origin has arrived or been announced yet.
-        match origin.newest() {
-            0 if !is_new => return,
-            0 => origin.losses.reported_up_to = id.sequence.saturating_sub(1),
-            _ => {}
-        }
-        origin.losses.announced = origin.losses.announced.max(id.sequence);
+        let new = || Origin { last_active: now, ..Origin::default() };
+        let origin = self.0.entry(first.origin).or_insert_with(new);
+        origin.first_heard.get_or_insert(first.sequence);
+        Some(origin)
     }
 
-    /// Adds the rest of a run, up to the sequence number `last`. `first` must have the highest
-    /// sequence number received from its origin.
-    pub(super) fn extend(&mut self, first: MessageId, last: u64) {
-        if let Some(origin) = self.0.get_mut(&first.origin) {
-            origin.numbers.insert_range(first.sequence, last);
-        }
+    /// The numbers of an origin's messages that have arrived.
+    pub(super) fn numbers(&self, origin: Instance) -> &Ranges {
+        const NOTHING: &Ranges = &Ranges::EMPTY;
+        self.0.get(&origin).map_or(NOTHING, |origin| &origin.numbers)
     }
 
-    /// Whether no message of the origin with this number or a higher one has arrived, in any
-    /// incarnation of this node.
-    pub(super) fn is_ahead(&self, id: MessageId) -> bool {
-        let last = self.0.get(&id.origin).and_then(|it| it.numbers.last().max(it.before.last()));
-        last.unwrap_or_default() < id.sequence
+    pub(super) fn contains(&self, id: MessageId) -> bool {
+        self.numbers(id.origin).contains(id.sequence)
     }
 
-    /// Returns how many messages of each origin have been missing since the last check. Checks must
-    /// be at least `cache.age` apart, so that these messages can no longer be recovered.
-    pub(super) fn detect_losses(&mut self) -> Vec<(Instance, u64)> {
-        let lost = |(id, origin): (&Instance, &mut Origin)| {
-            let newest = origin.newest();
-            let losses = &mut origin.losses;
-            let missing = origin.numbers.count_missing(losses.first(), losses.newest_at_last_check);
-            let count = core::mem::take(&mut losses.dropped).saturating_add(missing);
-            losses.reported_up_to = losses.reported_up_to.max(losses.newest_at_last_check);
-            losses.newest_at_last_check = newest;
-            (count > 0).then_some((*id, count))
-        };
-        self.0.iter_mut().filter_map(lost).collect()
-    }
-
-    /// Whether there are unreported losses or gaps, which a later check may report.
-    pub(super) fn may_have_losses(&self) -> bool {
-        self.0.values().any(|origin| {
-            origin.losses.dropped > 0
-                || origin.numbers.count_missing(origin.losses.first(), origin.newest()) > 0
-        })
-    }
-
-    /// The highest number of an origin's messages that have arrived.
-    pub(super) fn last(&self, origin: Instance) -> Option<u64> {
-        self.0.get(&origin).and_then(|origin| origin.numbers.last())
-    }
-
-    /// Records the hash of a new message, if it has the highest number.
-    pub(super) fn record_content_hash(&mut self, id: MessageId, content_hash: u64) {
-        if let Some(origin) = self.0.get_mut(&id.origin)
-            && origin.numbers.last() == Some(id.sequence)
-        {
-            origin.content_hash = Some(content_hash);
-        }
+    /// Whether the messages from `first` to `last` can be handled together, because either all or none
+    /// of them have arrived, and none in an earlier incarnation of this node.
+    pub(super) fn is_uniform(&self, first: MessageId, last: u64) -> bool {
+        let Some(origin) = self.0.get(&first.origin) else { return true };
+        let has_none =
+            |ranges: &Ranges| ranges.first_from(first.sequence).is_none_or(|it| it > last);
+        origin.numbers.missing(first.sequence, last).next().is_none()
+            || (has_none(&origin.numbers) && has_none(&origin.before))
     }
 
     /// The hash of a message, if it is the one with the highest number.
@@ -184,8 +115,8 @@ impl Seen {
     /// Marks all messages of an origin up to `last` as arrived.
     pub(super) fn fill(&mut self, origin: Instance, last: u64) {
         if let Some(origin) = self.0.get_mut(&origin) {
-            origin.numbers.insert(last);
-            while origin.numbers.fill_lowest_gap().is_some() {}
+            origin.numbers.insert_range(1, last);
+            origin.skip_to(last);
         }
     }
 
@@ -197,25 +128,21 @@ impl Seen {
     /// Resets deduplication for a new incarnation, and moves the received numbers to `before`.
     pub(super) fn start_incarnation(&mut self, config: &BroadcastConfig) {
         for origin in self.0.values_mut() {
-            let numbers = core::mem::take(&mut origin.numbers);
-            origin.content_hash = None;
-            origin.losses = Losses::default();
-            numbers.iter().for_each(|(first, last)| origin.before.insert_range(first, last));
-            while origin.before.len() > config.max_gaps + 1 {
-                origin.before.fill_lowest_gap();
+            let Origin { numbers, mut before, last_active, .. } = core::mem::take(origin);
+            numbers.iter().for_each(|(first, last)| before.insert_range(first, last));
+            while before.len() > config.max_gaps + 1 {
+                before.fill_lowest_gap();
             }
+            *origin = Origin { before, last_active, ..Origin::default() };
         }
     }
 
-    /// The messages of one origin within a range that have not arrived, the oldest first.
-    pub(super) fn missing(
-        &self,
-        origin: Instance,
-        (first, last): (u64, u64),
-    ) -> impl Iterator<Item = MessageId> {
-        const NOTHING: &Ranges = &Ranges::EMPTY;
-        let numbers = self.0.get(&origin).map_or(NOTHING, |origin| &origin.numbers);
-        numbers.missing(first, last).map(move |sequence| MessageId { origin, sequence })
+    /// The origins whose applications have broadcast, the most recently active first.
+    pub(super) fn application_origins(&self) -> Vec<Instance> {
+        let senders = self.0.iter().filter(|(_, origin)| origin.traffic.is_some());
+        let mut senders: Vec<_> = senders.map(|(id, origin)| (origin.last_active, *id)).collect();
+        senders.sort_unstable();
+        senders.into_iter().rev().map(|(_, id)| id).collect()
     }
 
     /// Evicts the least recently active eighth of the origins, and returns how many. Evicting in
@@ -230,18 +157,110 @@ impl Seen {
         }
         oldest.len() as u64
     }
+}
 
-    #[cfg(test)]
-    pub(super) fn origins(&self) -> usize {
-        self.0.len()
+impl Origin {
+    /// Adds the messages from `first` to `last`, which must be new.
+    pub(super) fn insert(&mut self, (first, last): (u64, u64), hash: Option<u64>, now: Instant) {
+        self.last_active = now;
+        self.first_heard.get_or_insert(first);
+        if self.numbers.last().is_none_or(|highest| highest < last) {
+            self.content_hash = hash;
+        }
+        self.numbers.insert_range(first, last);
+        self.skip_to(self.received);
+    }
+
+    /// Marks the lowest gaps as arrived while there are too many. `max_gaps` applies to gaps whose
+    /// messages are no longer expected. Returns how many expected messages were abandoned.
+    pub(super) fn limit_gaps(&mut self, max_gaps: usize, counters: &mut BroadcastCounters) -> u64 {
+        let mut abandoned = 0_u64;
+        // n ranges have n - 1 gaps between them.
+        while self.numbers.len() > max_gaps + 1 {
+            let after_gap = self.numbers.iter().nth(1).map_or(0, |(first, _)| first);
+            let is_expected = self.traffic.is_some() && after_gap > self.received;
+            if is_expected && self.numbers.len() <= MAX_OPEN_GAPS {
+                break;
+            }
+            if let Some((first, last)) = self.numbers.fill_lowest_gap().filter(|_| is_expected) {
+                abandoned = abandoned.saturating_add(last - first + 1);
+            }
+            self.skip_to(self.received);
+            counters.forgotten_gaps += 1;
+        }
+        abandoned
+    }
+
+    /// Stops waiting for the messages up to `last`. They are still delivered if they arrive.
+    pub(super) fn skip_to(&mut self, last: u64) {
+        let next = self.received.max(last).saturating_add(1);
+        self.received = self.numbers.missing(next, u64::MAX).next().map_or(u64::MAX, |it| it - 1);
+    }
+
+    /// Records that a neighbor has revealed that the messages up to `last` exist.
+    pub(super) fn expect(&mut self, last: u64, source: NodeId) {
+        if self.first_heard.is_some() && self.expected.is_none_or(|(expected, _)| expected < last) {
+            self.expected = Some((last, source));
+        }
+    }
+
+    /// The first expected message that has not arrived.
+    pub(super) fn first_missing(&self) -> Option<u64> {
+        self.expected.filter(|(last, _)| *last > self.received).map(|_| self.received + 1)
+    }
+
+    /// The last message whose loss is not reported, because it precedes this node's join or the first
+    /// message of the origin's application.
+    pub(super) fn history(&self, joined_at: Instant) -> u64 {
+        // A time before the start of this node's clock is stored as zero.
+        let began_later = |it: &&Traffic| it.began >= joined_at && it.began > Instant::ZERO;
+        let first = self.traffic.as_ref().filter(began_later).map(|traffic| traffic.first);
+        first.or(self.first_heard).map_or(u64::MAX, |first| first.saturating_sub(1))
+    }
+
+    /// Records that the origin's application has sent the messages from `first` to `last`.
+    pub(super) fn add_traffic(
+        &mut self,
+        handler: HandlerId,
+        (first, last): (u64, u64),
+        at: Instant,
+    ) {
+        let new = || Traffic { first, began: at, handlers: Vec::new() };
+        let traffic = self.traffic.get_or_insert_with(new);
+        traffic.first = traffic.first.min(first);
+        traffic.began = traffic.began.min(at);
+        if let Some((_, known)) = traffic.handlers.iter_mut().find(|(id, _)| *id == handler) {
+            *known = last.max(*known);
+            return;
+        }
+        traffic.handlers.push((handler, last));
+        traffic.handlers.sort_unstable_by_key(|(_, last)| core::cmp::Reverse(*last));
+        traffic.handlers.truncate(MAX_TRAFFIC_HANDLERS);
+    }
+
+    /// Adds what a neighbor knows about the origin's application.
+    pub(super) fn merge_traffic(&mut self, traffic: &wire::Traffic, now: Instant) {
+        let age = Duration::from_millis(traffic.age);
+        let began = Instant::ZERO + now.since(Instant::ZERO).saturating_sub(age);
+        for (handler, last) in traffic.handlers.iter() {
+            self.add_traffic(*handler, (traffic.first, *last), began);
+        }
+    }
+}
+
+impl Traffic {
+    pub(super) fn to_wire(&self, now: Instant) -> wire::Traffic {
+        let age = u64::try_from(now.since(self.began).as_millis()).unwrap_or(u64::MAX);
+        let handlers = Bounded::from_first(self.handlers.iter().copied());
+        wire::Traffic { first: self.first, age, handlers }
     }
 }
 
 impl Hash for Seen {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for (id, origin) in &self.0 {
-            id.hash(state);
-            (&origin.numbers, &origin.before, &origin.losses).hash(state);
+            (id, &origin.numbers, &origin.before, origin.received).hash(state);
+            (origin.expected, origin.first_heard, &origin.traffic).hash(state);
         }
     }
 }
@@ -249,118 +268,91 @@ impl Hash for Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Incarnation, NodeId};
+    use crate::types::Incarnation;
+
+    const HANDLER: HandlerId = HandlerId::from_u64(7);
 
     fn id(node: u64, sequence: u64) -> MessageId {
         let origin = Instance { node: NodeId::from_u64(node), incarnation: Incarnation(1) };
         MessageId { origin, sequence }
     }
 
-    fn config(max_origins: usize, max_gaps: usize) -> BroadcastConfig {
-        BroadcastConfig { max_origins, max_gaps, ..BroadcastConfig::default() }
+    fn insert(seen: &mut Seen, id: MessageId, config: &BroadcastConfig) {
+        let now = Instant::from_secs(id.origin.node.as_u64());
+        let origin = seen.get_or_insert(id.origin, now, config, &mut BroadcastCounters::default());
+        origin.insert((id.sequence, id.sequence), None, now);
     }
 
-    #[test]
-    fn a_duplicate_is_recognized_however_late_it_arrives() {
-        let mut seen = Seen::default();
-        let mut counters = BroadcastCounters::default();
-        let config = BroadcastConfig::default();
-        let mut insert = |at, id| seen.insert(id, Instant::from_secs(at), &config, &mut counters);
-        assert!(insert(0, id(1, 1)));
-        (2..10_000).for_each(|n| assert!(insert(n, id(1, n))));
-        assert!(!insert(1 << 40, id(1, 1)) && !insert(1 << 40, id(1, 9_999)));
-        let mut other_incarnation = id(1, 1);
-        other_incarnation.origin.incarnation = Incarnation(2);
-        assert!(insert(1 << 40, other_incarnation), "another incarnation is another sender");
+    /// An origin whose application has sent these messages at 10 s.
+    fn origin_with(numbers: impl IntoIterator<Item = u64>) -> Origin {
+        let mut origin = Origin::default();
+        let now = Instant::from_secs(10);
+        for number in numbers {
+            origin.insert((number, number), None, now);
+            origin.add_traffic(HANDLER, (number, number), now);
+        }
+        origin
     }
 
     #[test]
     fn a_new_incarnation_accepts_known_messages_and_remembers_them() {
         let mut seen = Seen::default();
-        let mut counters = BroadcastCounters::default();
         let config = BroadcastConfig::default();
-        let mut insert =
-            |seen: &mut Seen, n| seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
-        assert!(insert(&mut seen, 1));
+        insert(&mut seen, id(1, 1), &config);
         seen.start_incarnation(&config);
-        assert!(insert(&mut seen, 1) && insert(&mut seen, 2) && !insert(&mut seen, 2));
+        assert!(!seen.contains(id(1, 1)) && !seen.is_uniform(id(1, 1), 2));
+        insert(&mut seen, id(1, 2), &config);
         assert!(seen.was_seen_before_rejoin(id(1, 1)) && !seen.was_seen_before_rejoin(id(1, 2)));
         seen.start_incarnation(&config);
-        assert!(
-            [1, 2]
-                .into_iter()
-                .all(|n| seen.was_seen_before_rejoin(id(1, n)) && !seen.contains(id(1, n)))
-        );
+        assert!(seen.was_seen_before_rejoin(id(1, 2)) && !seen.contains(id(1, 2)));
     }
 
     #[test]
     fn least_recently_active_origins_are_evicted_first() {
         let mut seen = Seen::default();
-        let mut counters = BroadcastCounters::default();
-        let config = config(16, 4);
+        let config = BroadcastConfig { max_origins: 16, ..BroadcastConfig::default() };
         for node in 0..40 {
-            seen.insert(id(node, 1), Instant::from_secs(node), &config, &mut counters);
-            assert!(seen.origins() <= 16);
+            insert(&mut seen, id(node, 1), &config);
+            assert!(seen.0.len() <= 16);
         }
         assert!(seen.contains(id(39, 1)) && !seen.contains(id(0, 1)));
-        assert!(counters.forgotten_origins >= 24);
     }
 
     #[test]
-    fn gaps_beyond_the_limit_are_reported_as_lost() {
-        let mut seen = Seen::default();
-        let mut counters = BroadcastCounters::default();
-        let config = config(16, 4);
-        for n in (1..=21).step_by(2) {
-            seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
-        }
-        assert_eq!(counters.forgotten_gaps, 6);
-        let missing: Vec<_> = seen.missing(id(1, 1).origin, (1, 21)).collect();
-        assert_eq!(missing, [14, 16, 18, 20].map(|n| id(1, n)));
-        assert_eq!(seen.missing(id(2, 1).origin, (5, 6)).count(), 2);
-        assert_eq!(
-            seen.detect_losses(),
-            [(id(1, 1).origin, 6)],
-            "dropped gaps are reported at once"
-        );
-        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 4)]);
-        assert!(seen.detect_losses().is_empty() && !seen.may_have_losses());
-    }
-
-    /// A peer can send any number, so the counts must not overflow.
-    #[test]
-    fn losses_of_any_size_are_reported() {
-        let mut seen = Seen::default();
-        let mut counters = BroadcastCounters::default();
-        let config = config(16, 1);
-        for (node, numbers) in [(1, [u64::MAX, 1, 3]), (2, [1, u64::MAX, 3]), (3, [1, 3, u64::MAX])]
-        {
-            for n in numbers {
-                seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);
-            }
-        }
-        let reported = [seen.detect_losses(), seen.detect_losses()].concat();
-        let expected = [(2, 1), (3, 1), (2, u64::MAX - 4), (3, u64::MAX - 4)];
-        assert_eq!(reported, expected.map(|(node, count)| (id(node, 1).origin, count)));
-        assert!(!seen.may_have_losses());
+    fn the_acknowledgment_stops_at_a_gap_until_it_is_filled_or_skipped() {
+        let mut origin = origin_with([1, 2, 4, 7, 8]);
+        assert_eq!(origin.received, 2);
+        origin.insert((3, 3), None, Instant::ZERO);
+        assert_eq!(origin.received, 4);
+        origin.skip_to(6);
+        assert_eq!(origin.received, 8);
+        assert!(!origin.numbers.contains(5), "it can still be delivered");
     }
 
     #[test]
-    fn messages_missing_at_two_checks_are_lost_and_counted_once() {
-        let mut seen = Seen::default();
+    fn max_gaps_forgets_only_gaps_that_are_no_longer_expected() {
+        let mut origin = origin_with((1..=21).step_by(2));
         let mut counters = BroadcastCounters::default();
-        let config = BroadcastConfig::default();
-        let mut insert = |seen: &mut Seen, node, n| {
-            seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);
-        };
-        // Messages from before the first one to arrive do not count: this node may have joined
-        // later.
-        [7, 8, 12, 15].iter().for_each(|n| insert(&mut seen, 1, *n));
-        assert!(seen.detect_losses().is_empty() && seen.may_have_losses());
-        insert(&mut seen, 1, 10);
-        insert(&mut seen, 1, 18);
-        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 4)], "9, 11, 13 and 14");
-        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 2)], "16 and 17");
-        assert!(seen.detect_losses().is_empty() && !seen.may_have_losses());
+        assert_eq!((origin.limit_gaps(4, &mut counters), counters.forgotten_gaps), (0, 0));
+        origin.skip_to(21);
+        assert_eq!((origin.limit_gaps(4, &mut counters), counters.forgotten_gaps), (0, 6));
+        assert!(origin.numbers.missing(1, 21).eq([14, 16, 18, 20]));
+    }
+
+    #[test]
+    fn expected_gaps_beyond_their_bound_are_abandoned() {
+        let mut origin = origin_with((0..MAX_OPEN_GAPS as u64 + 2).map(|it| 3 * it + 1));
+        assert_eq!(origin.limit_gaps(4, &mut BroadcastCounters::default()), 2 * 2);
+        assert_eq!(origin.numbers.len(), MAX_OPEN_GAPS);
+    }
+
+    #[test]
+    fn a_senders_first_messages_are_history_only_if_they_precede_the_join() {
+        let mut origin = origin_with([500]);
+        let handlers = Bounded::from_first([(HANDLER, 500)]);
+        let now = Instant::from_secs(10);
+        origin.merge_traffic(&wire::Traffic { first: 3, age: 4_000, handlers }, now);
+        assert_eq!(origin.history(Instant::from_secs(5)), 2);
+        assert_eq!(origin.history(Instant::from_secs(7)), 499);
     }
 }

@@ -1,26 +1,18 @@
-//! Originating broadcasts: single messages, bursts, and flow control for fast senders.
+//! Originating broadcasts: single messages and bursts.
 //!
-//! **Bursts.** A multi-threaded driver would have to pass each broadcast to its event loop and wait
+//! A multi-threaded driver would have to pass each broadcast to its event loop and wait
 //! for the reply, which costs more than the broadcast itself. But the node does not change between
 //! two iterations of the loop. So after an iteration it can hand out the next message IDs and
 //! confirm that it has capacity, and senders fill a [`Burst`] without involving the node. The cost
 //! is that local subscribers may receive a message only after the send call has returned. Bursts
 //! begin only after [`MIN_STREAK`] broadcasts in quick succession.
-//!
-//! **Flow control.** Send queues and sockets hold several times as many small messages as a cache.
-//! If a sender filled them, one neighbor could lag so far behind another that they could not repair
-//! each other's losses. So neighbors acknowledge the messages that they get directly from the
-//! origin, and the origin limits unacknowledged messages to a window. It waits only while it sends
-//! faster than one message per [`MIN_INTERVAL`], so a slow neighbor cannot throttle it below that
-//! rate. An acknowledgment is an IHAVE for the origin's own message. Nodes before 0.1.2 ignore it,
-//! and send none.
 
 use alloc::sync::Arc;
 
 use super::control::is_control;
 use super::engine::Engine;
-use super::lazy::generation;
 use super::run::{Run, id_after, last_id, message_count, unbatched};
+use super::status::TICK;
 use crate::config::Config;
 use crate::interface::{Action, Broadcast, Context, Routes};
 use crate::types::{
@@ -31,8 +23,7 @@ use crate::wire::{
     MAX_BATCH_MESSAGES, MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
 };
 
-/// Flow control starts after this many broadcasts, each within [`MAX_GAP`] of the previous one.
-/// Bursts start too if all of them were for the same handler.
+/// Bursts start after this many broadcasts for one handler, each within [`MAX_GAP`] of the one before.
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
 /// A burst is full at this many messages, or at this many bytes of its batch.
@@ -42,17 +33,8 @@ const MAX_BURST_BYTES: usize = 48 << 10;
 const MAX_BURST_PAYLOAD: usize = 8 << 10;
 const _: () =
     assert!(MAX_BURST_BYTES + MAX_BROADCAST_HEADER + MAX_BURST_PAYLOAD <= MAX_BATCH_BYTES);
-/// A neighbor acknowledges the messages whose sequence numbers are multiples of this.
+/// An origin before 0.1.6 expects an IHAVE for each of its sequence numbers that is a multiple of this.
 const ACK_EVERY: u64 = 512;
-/// The interval between messages of a throttled sender, which is 100,000 messages per second.
-const MIN_INTERVAL: Duration = Duration::from_micros(10);
-/// The bounds on a throttled sender's wait. The minimum is the resolution of timers.
-const MIN_WAIT: Duration = Duration::from_millis(1);
-const MAX_WAIT: Duration = Duration::from_millis(20);
-/// The hop count of a message on its way from the origin to a neighbor.
-const FIRST_HOP: u8 = 1;
-/// The frame length with which to check a lane for congestion before there is a message to send.
-const EMPTY_FRAME_LEN: usize = 0;
 
 /// How the next broadcasts of a node should be sent, as returned by
 /// [`Node::broadcast_pace`](crate::Node::broadcast_pace).
@@ -63,11 +45,13 @@ pub enum Pace {
     Single,
     /// One by one, or together in this burst.
     Burst(Burst),
-    /// Later, because this node sends faster than a neighbor can receive (backpressure).
+    /// Later, because another broadcast like the last one would be refused (backpressure). A driver
+    /// may also treat this as `Single`, and retry a refused command at
+    /// [`Notification::BroadcastsWritable`](crate::Notification::BroadcastsWritable).
     Wait {
-        /// The neighbor.
+        /// The node that is the bottleneck.
         node: NodeId,
-        /// When the wait ends at the latest. Any event may end it sooner.
+        /// When to check again at the latest. Any event may end the wait.
         until: Instant,
     },
 }
@@ -115,18 +99,13 @@ impl Burst {
     }
 }
 
-/// Tracks this node's broadcasts in quick succession, to decide on bursts and flow control.
+/// Tracks this node's broadcasts in quick succession, to decide on bursts.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Streak {
     /// The handler of the last one, and its time.
     last: Option<(HandlerId, Instant)>,
-    /// The length of the streak, up to [`MIN_STREAK`].
+    /// How many of the latest broadcasts were for that handler, up to [`MIN_STREAK`].
     count: usize,
-    /// How many of the latest broadcasts were for the handler in `last`, up to [`MIN_STREAK`].
-    same_handler_count: usize,
-    /// When a throttled sender may continue: each broadcast adds [`MIN_INTERVAL`], up to
-    /// [`MAX_WAIT`] from now. It runs ahead of the clock while the sender exceeds that rate.
-    throttled_until: Instant,
 }
 
 impl Streak {
@@ -136,15 +115,9 @@ impl Streak {
     }
 
     fn on_sent(&mut self, now: Instant, handler: HandlerId, count: usize) {
-        let last = self.handler(now);
-        let add = |before, is_continued| {
-            MIN_STREAK.min(if is_continued { before + count } else { count })
-        };
-        self.count = add(self.count, last.is_some());
-        self.same_handler_count = add(self.same_handler_count, last == Some(handler));
+        let before = if self.handler(now) == Some(handler) { self.count } else { 0 };
+        self.count = MIN_STREAK.min(before + count);
         self.last = Some((handler, now));
-        self.throttled_until =
-            (self.throttled_until.max(now) + MIN_INTERVAL * count as u32).min(now + MAX_WAIT);
     }
 }
 
@@ -171,7 +144,7 @@ impl Engine {
         if message.frame_len() > limit {
             return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most: limit });
         }
-        self.check_backpressure(cx.routes, (id, handler), message.frame_len())?;
+        self.admit(cx, handler)?;
         let message = self.send_directly(cx, message);
         self.originate(cx, &[Arc::new(message)]);
         Ok(id)
@@ -197,8 +170,7 @@ impl Engine {
         let count = message_count(run);
         self.sequence += count as u64;
         self.counters.sent += count as u64;
-        self.record_activity(cx, handler);
-        self.mark_run_seen(cx, run);
+        self.record_run(cx, run, None);
         // A handler with a store gets no local delivery.
         if !run[0].stored
             && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender)
@@ -214,24 +186,6 @@ impl Engine {
         self.streak.on_sent(cx.now, handler, count);
     }
 
-    /// Applies backpressure: rejects a message if the lanes of all links are congested.
-    fn check_backpressure(
-        &self,
-        routes: &Routes,
-        message: (MessageId, HandlerId),
-        frame: usize,
-    ) -> Result<(), CommandError> {
-        let mut congested = None;
-        for node in self.links.nodes() {
-            match self.lane(routes, node, message, FIRST_HOP, frame) {
-                Err(CommandError::QueueFull(node)) => congested = Some(node),
-                // One link that is not congested is enough.
-                _ => return Ok(()),
-            }
-        }
-        congested.map_or(Ok(()), |node| Err(CommandError::QueueFull(node)))
-    }
-
     /// Decides how the next broadcasts should be sent: singly, in a burst, or after a wait.
     pub(super) fn pace(
         &self,
@@ -244,27 +198,15 @@ impl Engine {
         let Some(handler) = handler.and_then(|id| self.handlers.get(id)) else {
             return Pace::Single;
         };
-        let first = MessageId { origin: me, sequence: self.sequence + 1 };
-        // Backpressure applies only if the sender is ahead of one message per `MIN_INTERVAL`, by
-        // more than a timer can resolve, and a neighbor cannot keep up.
-        let until = self.streak.throttled_until;
-        if until.since(now) > MIN_WAIT
-            && let Some(node) = self.lagging_link(config, routes, (first, handler.id))
-        {
-            return Pace::Wait { node, until };
+        if let Some(node) = self.bottleneck(me, config, routes, handler.id) {
+            return Pace::Wait { node, until: now + TICK };
         }
         // A burst is sent as one unit, for one handler. That rules out a handler with a store,
         // which validates each message, and control broadcasts, which are routed individually.
-        let must_send_singly = self.streak.same_handler_count < MIN_STREAK
-            || handler.has_store()
-            || is_control(handler.id);
-        // A burst cannot fail, so if all lanes are congested the sender must use single commands,
-        // which return the error.
-        if must_send_singly
-            || self.check_backpressure(routes, (first, handler.id), EMPTY_FRAME_LEN).is_err()
-        {
+        if handler.has_store() || is_control(handler.id) {
             return Pace::Single;
         }
+        let first = MessageId { origin: me, sequence: self.sequence + 1 };
         let max_frame_payload =
             (config.connections.max_frame as usize).saturating_sub(1 + MAX_BROADCAST_HEADER);
         let max_payload =
@@ -277,43 +219,15 @@ impl Engine {
         })
     }
 
-    /// Finds an eager link that is congested or has a full window of unacknowledged messages. The
-    /// window plus one burst fits into a [`generation`], so the eager push arrives before other
-    /// neighbors send their IHAVEs.
-    fn lagging_link(
-        &self,
-        config: &Config,
-        routes: &Routes,
-        next: (MessageId, HandlerId),
-    ) -> Option<NodeId> {
-        let window = (generation(&config.broadcast) - MAX_BURST_MESSAGES) as u64;
-        let (next_id, _) = next;
-        let prefers_own_tree = true;
-        let tree = self.tree(self.known_tree(prefers_own_tree, next_id))?;
-        tree.eager_peers().find(|node| {
-            match self.lane(routes, *node, next, FIRST_HOP, EMPTY_FRAME_LEN) {
-                Ok(_) => self.links.get(*node).is_some_and(|link| link.unacknowledged >= window),
-                Err(error) => matches!(error, CommandError::QueueFull(_)),
-            }
-        })
-    }
-
-    /// Sends the origin a cumulative acknowledgment, if the run includes a multiple of
-    /// [`ACK_EVERY`].
-    pub(super) fn acknowledge(cx: &mut Context<'_>, run: &Run) {
+    /// Acknowledges a run to an origin before 0.1.6, which otherwise limits itself to 100,000 messages
+    /// per second.
+    pub(super) fn acknowledge_by_ihave(cx: &mut Context<'_>, run: &Run) {
         let BroadcastMessage { id: first, hops, own, .. } = *run[0];
         let sequence = last_id(run).sequence / ACK_EVERY * ACK_EVERY;
         if sequence >= first.sequence {
             let id = MessageId { sequence, ..first };
             let list = Bounded::from_first([Announcement { id, hops, own, subject: None }]);
             cx.send(id.origin.node, ControlMessage::Plumtree(PlumtreeMessage::IHave(list)));
-        }
-    }
-
-    /// Handles a neighbor's acknowledgment of this node's messages up to `sequence`.
-    pub(super) fn on_acknowledged(&mut self, from: NodeId, sequence: u64) {
-        if let Some(link) = self.links.get_mut(from) {
-            link.unacknowledged = link.unacknowledged.min(self.sequence.saturating_sub(sequence));
         }
     }
 }

@@ -243,7 +243,7 @@ impl ProcessHost {
         stop.observe(now, has_running_functions, |process| {
             self.processes.get(&process)?.runner.running_handler()
         });
-        match stop.poll(now, node.has_unsent_calls()) {
+        match stop.poll(now, node.has_unsent_calls() || node.has_unsent_broadcasts()) {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
                 // A process that traps exits gets a signal. Any other is shut down directly.

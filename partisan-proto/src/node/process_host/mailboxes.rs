@@ -5,13 +5,13 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::{Head, HostEvent, HostOptions, ProcessHost};
-use crate::interface::{Delivery, Receivers};
+use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
 use crate::processes::host::{Directory, NameRefused, Queued};
 use crate::processes::mailbox::{Admission, Arrival, FlowControl, INBOX_GRACE, Load, Sender};
 use crate::processes::{Input, Offer};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Instant, ProcessId, ProcessName, Serial};
+use crate::types::{HandlerId, Instant, ProcessId, ProcessName, Serial};
 use crate::wire::Destination;
 
 #[derive(Debug)]
@@ -179,10 +179,23 @@ impl ProcessHost {
     }
 
     /// Delivers a broadcast to a subscribed process, unless its mailbox is full.
-    pub(super) fn deliver_broadcast(&mut self, delivery: Delivery) {
+    pub(super) fn deliver_broadcast(&mut self, handler: HandlerId, delivery: Delivery) {
         let Some(key) = self.mailboxes.find(&delivery.destination) else { return };
-        if self.put_if_room(key, Entry::Message(delivery)) {
-            self.counters.delivered += 1;
+        match self.put_if_room(key, Entry::Message(delivery)) {
+            true => self.counters.delivered += 1,
+            false => self.report_missed(key, handler, 1),
+        }
+    }
+
+    /// Tells a subscribed process that it has missed broadcasts.
+    pub(super) fn report_missed(&mut self, key: Key, handler: HandlerId, count: u64) {
+        let Some(mailbox) = self.mailboxes.all.get_mut(&key) else { return };
+        let trailing = mailbox.entries.iter_mut().rev().map_while(|entry| match entry {
+            Entry::Other(Input::Signal(signal)) => Some(signal),
+            _ => None,
+        });
+        if let Some(signal) = Signal::report_missed(trailing, handler, count) {
+            self.put(key, Entry::Other(Input::Signal(signal)));
         }
     }
 

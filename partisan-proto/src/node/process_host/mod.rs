@@ -56,7 +56,7 @@ use self::functions::Functions;
 use self::mailboxes::{Key, Mailboxes};
 use super::Node;
 use super::built_in::RemoteSpawn;
-use crate::interface::{Action, Event, HeldSenders, Outbox};
+use crate::interface::{Action, Event, HeldSenders, Notification, Outbox};
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::{Catch, Intake, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
@@ -298,7 +298,19 @@ impl ProcessHost {
         match action {
             Action::Deliver(delivery) => return self.deliver(node, delivery).map(Action::Deliver),
             Action::DeliverBroadcast(ref message) => {
-                node.broadcast_deliveries(message).for_each(|one| self.deliver_broadcast(one));
+                let handler = message.target_handler();
+                node.broadcast_deliveries(message)
+                    .for_each(|one| self.deliver_broadcast(handler, one));
+                return Some(action);
+            }
+            Action::Notify(Notification::SubscribersMissed { handler, count }) => {
+                for process in node.broadcast_subscribers(handler) {
+                    self.report_missed(Key::Process(process.serial), handler, count);
+                }
+                return Some(action);
+            }
+            Action::Notify(Notification::BroadcastsWritable) => {
+                self.retry_blocked();
                 return Some(action);
             }
             Action::Serve(request) => return self.serve(node, request).map(Action::Serve),

@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///    order. Library servers keep running, so they renew leases and release those of holders that
 ///    have exited. A process that outlasts the grace period is killed.
 /// 3. The library servers exit, within five seconds.
-/// 4. Queued requests and replies are sent, within one second.
+/// 4. Queued requests, replies and broadcasts are sent, within one second.
 /// 5. The node sends its goodbye. A node that retires leaves its cluster right before that.
 ///
 /// The driver reports each process exit, calls [`Stop::observe`], and performs the steps that
@@ -184,7 +184,8 @@ impl Stop {
     }
 
     /// Returns the next step. The driver must perform it completely before it polls again.
-    /// `has_unsent` is [`Node::has_unsent_calls`](crate::Node::has_unsent_calls).
+    /// `has_unsent` is [`Node::has_unsent_calls`](crate::Node::has_unsent_calls) or
+    /// [`Node::has_unsent_broadcasts`](crate::Node::has_unsent_broadcasts).
     pub fn poll(&mut self, now: Instant, has_unsent: bool) -> Option<StopStep> {
         let has_work = self.next_poll.is_some();
         if self.phase == Phase::InFlight {

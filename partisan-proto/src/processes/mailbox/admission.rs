@@ -236,7 +236,7 @@ impl Admission {
 
     /// The bytes that the mailbox holds beyond its limits.
     #[inline]
-    const fn overflow(&self) -> usize {
+    pub(super) const fn overflow(&self) -> usize {
         if self.is_closed() {
             return 0;
         }

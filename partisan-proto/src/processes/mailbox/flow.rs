@@ -58,6 +58,11 @@ impl FlowControl {
         self.overflow
     }
 
+    /// Whether the mailboxes may exceed their limits further.
+    pub(super) const fn has_budget(&self) -> bool {
+        self.overflow < self.max_overflow
+    }
+
     /// The next [`Event::ReceiverFull`] or [`Event::ReceiverReady`]. The driver gives all of them
     /// to the node, in this order.
     pub fn next_event(&mut self) -> Option<Event> {
@@ -140,7 +145,7 @@ impl Backpressure {
             if before != Some(sender) {
                 flow.requests.push_back(FlowRequest { node, receiver, is_pause: true });
             }
-            flow.overflow < flow.max_overflow
+            flow.has_budget()
         })
     }
 

@@ -5,10 +5,15 @@ use alloc::sync::Arc;
 use core::mem;
 
 use super::{Admission, Arrival, Load, Sender, SharedFlow};
-use crate::types::HandlerId;
+use crate::config::BroadcastConfig;
+use crate::interface::SubscriberState;
+use crate::types::{HandlerId, Instant};
 use crate::wire::{BatchCursor, BroadcastMessage};
 
 /// The queue of one subscriber to the broadcasts of a handler.
+///
+/// For a lossless one, a driver passes [`Subscription::state`] to the node, and stops reading from a
+/// connection only while [`Subscription::has_capacity`] is `false`.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     admission: Admission,
@@ -19,6 +24,12 @@ pub struct Subscription {
     cursor: BatchCursor,
     /// How many messages were dropped before the first one in `messages`.
     missed: u64,
+    /// While it is full: when it became so, or when the subscriber was last seen to take a message.
+    progress_at: Option<Instant>,
+    /// Whether the subscriber has taken a message since the last [`Subscription::state`].
+    has_taken: bool,
+    /// While it is stalled: the memory beyond its limit at which it drops the oldest messages.
+    max_overflow: Option<u64>,
 }
 
 /// What a subscriber receives next.
@@ -26,7 +37,7 @@ pub struct Subscription {
 pub enum Next {
     /// A broadcast.
     Message(Arc<BroadcastMessage>),
-    /// This many broadcasts were dropped before the next one.
+    /// At most this many broadcasts were dropped from the queue, or never reached the node.
     Missed(u64),
 }
 
@@ -37,8 +48,10 @@ impl Subscription {
         Self { is_lossy: true, ..Self::lossless(max) }
     }
 
-    /// A queue that drops nothing. While it is full, it asks neighbors to pause. Local broadcasts
-    /// get no backpressure, and are queued beyond the limit.
+    /// A queue that makes the senders wait while it is full, and takes what they have in flight beyond
+    /// its limit. If the subscriber takes nothing for
+    /// [`stall_timeout`](BroadcastConfig::stall_timeout), the senders go on. The queue then grows by one
+    /// [cache](BroadcastConfig::cache), and drops the oldest messages after that.
     #[must_use]
     pub fn lossless(max: Load) -> Self {
         let admission = Admission::new(max);
@@ -48,11 +61,49 @@ impl Subscription {
             messages: VecDeque::new(),
             cursor: BatchCursor::default(),
             missed: 0,
+            progress_at: None,
+            has_taken: false,
+            max_overflow: None,
         }
     }
 
-    /// Whether a connection may deliver a broadcast. If not, the connection waits until the
-    /// subscriber has taken one, and checks again.
+    /// Whether this subscription holds the senders back, for
+    /// [`Node::set_subscriber_state`](crate::Node::set_subscriber_state).
+    pub fn state(&mut self, now: Instant, config: &BroadcastConfig) -> SubscriberState {
+        let is_full = !self.is_lossy && !self.admission.admits_local();
+        let has_taken = mem::take(&mut self.has_taken);
+        self.progress_at = is_full.then(|| self.progress_at.filter(|_| !has_taken).unwrap_or(now));
+        let is_stalled = self.progress_at.is_some_and(|at| now >= at + config.stall_timeout);
+        self.max_overflow = is_stalled.then(|| config.cache.memory());
+        SubscriberState::of(is_full, is_stalled)
+    }
+
+    /// Whether the subscriber has made room since [`Subscription::state`] found the queue full. The
+    /// driver should then pass the new state to the node.
+    #[must_use]
+    pub const fn has_recovered(&self) -> bool {
+        self.progress_at.is_some() && self.admission.admits_local()
+    }
+
+    /// Whether a connection may deliver a broadcast. A full queue refuses only if the peer has no flow
+    /// control, or if the node's mailboxes have used up their overflow budget. The connection then checks
+    /// again when the subscriber has taken a message, or has stalled.
+    pub fn has_capacity(&self, sender: Sender, flow: &mut impl SharedFlow) -> bool {
+        self.is_lossy
+            || self.admission.admits_local()
+            || self.max_overflow.is_some()
+            || (sender.session.is_some() && flow.with(|flow| flow.has_budget()))
+    }
+
+    /// Adds messages that never reached the node to the next [`Next::Missed`]: see
+    /// [`Notification::SubscribersMissed`](crate::Notification::SubscribersMissed).
+    pub const fn add_missed(&mut self, count: u64) {
+        self.missed = self.missed.saturating_add(count);
+    }
+
+    /// Like [`Subscription::has_capacity`], for a driver that does not report [`Subscription::state`]. A
+    /// full queue asks the neighbor to pause, which does not pace the origins.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn admits(
         &mut self,
         handler: HandlerId,
@@ -67,8 +118,8 @@ impl Subscription {
         if message.is_batch() {
             return self.push_batch(message, flow);
         }
-        while self.is_lossy && !self.admission.admits_local() && self.pop_shared(flow).is_some() {
-            self.missed += 1;
+        while self.is_overflowing() && self.pop_shared(flow).is_some() {
+            self.add_missed(1);
         }
         if self.admission.add(message.payload.len(), flow) {
             self.messages.push_back(message);
@@ -77,6 +128,7 @@ impl Subscription {
 
     /// Takes the next message or gap.
     pub fn pop(&mut self, flow: &mut impl SharedFlow) -> Option<Next> {
+        self.has_taken = true;
         match mem::take(&mut self.missed) {
             0 => self.pop_shared(flow).map(Next::Message),
             missed => Some(Next::Missed(missed)),
@@ -90,6 +142,7 @@ impl Subscription {
         &mut self,
         flow: &mut impl SharedFlow,
     ) -> Option<Result<BroadcastMessage, u64>> {
+        self.has_taken = true;
         match mem::take(&mut self.missed) {
             0 if self.messages.front()?.is_batch() => self.pop_from_batch(flow).map(Ok),
             0 => self.pop_shared(flow).map(|message| Ok(Arc::unwrap_or_clone(message))),
@@ -114,7 +167,13 @@ impl Subscription {
         self.admission.is_closed()
     }
 
-    /// A batch stays whole only if it fits. Otherwise the limits apply to each of its messages.
+    /// Whether the oldest message must make room for a new one.
+    fn is_overflowing(&self) -> bool {
+        let is_over = |max| self.admission.overflow() as u64 >= max;
+        (self.is_lossy && !self.admission.admits_local()) || self.max_overflow.is_some_and(is_over)
+    }
+
+    /// A batch stays whole unless it may have to make room. The limits then apply to each of its messages.
     fn push_batch(&mut self, batch: Arc<BroadcastMessage>, flow: &mut impl SharedFlow) {
         if self.is_closed() || !batch.is_valid_batch() {
             return;
@@ -123,7 +182,9 @@ impl Subscription {
         batch
             .records(BatchCursor::default())
             .for_each(|(_, payload)| batch_load.add(payload.len()));
-        if !self.admission.has_room_for(batch_load) {
+        if (self.is_lossy || self.max_overflow.is_some())
+            && !self.admission.has_room_for(batch_load)
+        {
             return batch.unbatch().for_each(|message| self.push(Arc::new(message), flow));
         }
         let Load { messages, bytes } = self.admission.load();

@@ -45,13 +45,13 @@ impl Node {
         }
     }
 
-    /// Sends a message to all nodes of the cluster, best effort: see [`Command::Broadcast`]. It is
-    /// serialized with postcard; receivers read it with [`ReceivedBroadcast::decode`].
+    /// Sends a message to all nodes of the cluster: see [`Command::Broadcast`]. It is serialized with
+    /// postcard; receivers read it with [`ReceivedBroadcast::decode`].
     ///
-    /// Under backpressure, this waits until a neighbor's queue has capacity for the message. Use
-    /// [`tokio::time::timeout`] to limit the wait; a canceled broadcast may still have been sent.
-    /// Above 100,000 broadcasts per second, it also waits for lagging neighbors. During a burst of
-    /// broadcasts, it may return before local subscribers have received the message.
+    /// This waits while the cluster cannot keep up, so a plain loop loses nothing. Only a clearly slow
+    /// link, subscriber or store is skipped. Use [`tokio::time::timeout`] to limit the wait; a canceled
+    /// broadcast may still have been sent. During a burst of broadcasts, it may return before local
+    /// subscribers have received the message.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -88,7 +88,7 @@ impl Node {
         }
     }
 
-    /// Broadcasts a message as soon as a neighbor's queue has capacity for it.
+    /// Broadcasts a message as soon as the node accepts it.
     pub(crate) async fn broadcast_when_possible(
         &self,
         broadcast: partisan_proto::Broadcast,

@@ -2,12 +2,12 @@
 //!
 //! Between two turns (iterations) of the event loop, fast senders append their broadcasts to a
 //! shared batch, the [`Burst`]. The loop passes the whole burst to the core, then publishes a new
-//! pace: fill another burst, send single commands, or wait (backpressure).
+//! pace: fill another burst, or send single commands, which may meet backpressure.
 
 use std::mem;
 
 use partisan_proto::messaging::broadcast::{Burst, Pace};
-use partisan_proto::{Broadcast, Instant, MessageId};
+use partisan_proto::{Broadcast, MessageId};
 use tokio::sync::Notify;
 
 use crate::driver::Driver;
@@ -36,11 +36,8 @@ impl Bursts {
 
     /// Sets the pace after a turn.
     pub(crate) fn publish(&self, pace: Pace) {
-        let is_wait = matches!(pace, Pace::Wait { .. });
-        let before = self.pace.lock().replace(pace);
-        if !(is_wait && matches!(before, Some(Pace::Wait { .. }))) {
-            self.changed.notify_waiters();
-        }
+        *self.pace.lock() = Some(pace);
+        self.changed.notify_waiters();
     }
 }
 
@@ -51,12 +48,10 @@ enum AddOutcome {
     Single(Broadcast),
     /// The burst is full, or the event loop has taken it.
     Full(Broadcast),
-    /// Backpressure: the sender must wait for a new pace, at most until this time.
-    Wait(Broadcast, Instant),
 }
 
 impl Driver {
-    /// Adds a broadcast to a burst as soon as the pace allows it. If the burst is full, waits once
+    /// Adds a broadcast to a burst if the pace allows it. If the burst is full, waits once
     /// for the next one. Cancel safe.
     ///
     /// # Errors
@@ -81,13 +76,6 @@ impl Driver {
                     broadcast = again;
                     changed.await;
                 }
-                AddOutcome::Wait(again, until) => {
-                    broadcast = again;
-                    let deadline = self.steady.origin() + until.since(Instant::ZERO);
-                    if tokio::time::timeout_at(deadline, changed).await.is_err() {
-                        return Err(broadcast);
-                    }
-                }
             }
         }
     }
@@ -100,7 +88,6 @@ impl Driver {
         let mut pace = self.bursts.pace.lock();
         let burst = match &mut *pace {
             Some(Pace::Burst(burst)) if burst.fits(&broadcast) => burst,
-            Some(Pace::Wait { until, .. }) => return AddOutcome::Wait(broadcast, *until),
             Some(_) => return AddOutcome::Single(broadcast),
             None => return AddOutcome::Full(broadcast),
         };

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use partisan_proto::interface::SubscriberState;
 use partisan_proto::messaging::broadcast::Pace;
-use partisan_proto::wire::{BroadcastMessage, Decoded, Frame, Frames};
-use partisan_proto::{ConnectionId, Delivery};
+use partisan_proto::wire::{BroadcastMessage, Decoded, Destination, Frame, Frames};
+use partisan_proto::{ConnectionId, Delivery, HandlerId};
 
 use crate::driver::Driver;
 use crate::driver::connections::PeerLane;
@@ -37,9 +38,28 @@ impl EventLoop {
     /// Publishes the pace that senders of broadcasts follow until the next turn.
     pub(crate) fn publish_pace(&mut self) {
         let pace = self.core.broadcast_pace(self.now);
-        let was_paced = std::mem::replace(&mut self.is_paced, !matches!(pace, Pace::Single));
+        let was_paced = std::mem::replace(&mut self.is_paced, matches!(pace, Pace::Burst(_)));
         if was_paced || self.is_paced {
             self.driver.bursts.publish(pace);
+        }
+    }
+
+    /// Tells the core which subscribers hold senders back, while any is full.
+    pub(crate) fn report_subscribers(&mut self) {
+        let config = &self.driver.config.broadcast;
+        self.full_handlers.retain(|handler| {
+            let state = self.driver.subscriptions.state(*handler, self.now, config);
+            self.core.set_subscriber_state(self.now, *handler, state, &mut self.out);
+            state != SubscriberState::Ready
+        });
+    }
+
+    /// Tells the subscribed streams and processes of broadcasts that never reached this node.
+    pub(crate) fn report_missed(&self, handler: HandlerId, count: u64) {
+        self.driver.subscriptions.add_missed(handler, count);
+        for process in self.core.broadcast_subscribers(handler) {
+            let mailbox = self.driver.mailboxes.find(&Destination::Process(process));
+            mailbox.inspect(|mailbox| mailbox.report_missed(handler, count));
         }
     }
 
@@ -57,26 +77,31 @@ impl EventLoop {
     }
 
     /// Delivers the buffered broadcasts to the subscribed streams and processes. Never waits: a
-    /// process whose mailbox is full misses the broadcast.
+    /// process whose mailbox is full misses the broadcast, and is told so.
     pub(crate) fn deliver_broadcasts(&mut self) {
         let Some(first) = self.broadcasts.first() else { return };
-        let Driver { subscriptions, mailboxes, .. } = &*self.driver;
+        let Driver { subscriptions, mailboxes, config, .. } = &*self.driver;
         // All buffered broadcasts have the same handler, so the first stands for all.
         let has_process = self.core.broadcast_deliveries(first).next().is_some();
+        let handler = first.target_handler();
         let mut unreceived = 0;
         for message in self.broadcasts.iter().take_while(|_| has_process) {
             for delivery in self.core.broadcast_deliveries(message) {
                 let Delivery { from, channel, destination, payload, .. } = delivery;
                 let lane = PeerLane::local(from, channel);
-                unreceived +=
-                    u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
+                if let Err(full) = mailboxes.deliver_local(lane, &destination, payload) {
+                    full.report_missed(handler, 1);
+                    unreceived += 1;
+                }
             }
         }
-        let handler = first.target_handler();
         let count = self.broadcasts.iter().map(|message| message.message_count() as u64).sum();
-        // With neither a stream nor a process subscribed, every message is unreceived.
-        if !subscriptions.deliver(handler, self.broadcasts.drain(..)) && !has_process {
-            unreceived = count;
+        match subscriptions.deliver(handler, self.broadcasts.drain(..), self.now, &config.broadcast)
+        {
+            // With neither a stream nor a process subscribed, every message is unreceived.
+            None if !has_process => unreceived = count,
+            None | Some(SubscriberState::Ready) => {}
+            Some(_) => _ = self.full_handlers.insert(handler),
         }
         subscriptions.unreceived.fetch_add(unreceived, Ordering::Relaxed);
     }

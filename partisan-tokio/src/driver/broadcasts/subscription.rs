@@ -12,10 +12,11 @@ use std::vec::Drain;
 use bytes::Bytes;
 use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::interface::SubscriberState;
 use partisan_proto::processes::mailbox::{Load, Subscription};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{HandlerId, HandlerName, MessageId, NodeId};
+use partisan_proto::{HandlerId, HandlerName, Instant, MessageId, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop::poll_proceed;
@@ -38,19 +39,13 @@ pub enum Overflow {
     /// backpressure reaches other subscribers or nodes.
     #[default]
     DropOldest,
-    /// Applies backpressure and drops nothing from this queue. While it is full, neighbors are
-    /// asked to announce this handler's broadcasts instead of sending them, and the node fetches
-    /// them later.
+    /// While the queue is full, the senders wait, on every node of the cluster. The queue also takes
+    /// what they have in flight, so it can exceed its limit by about one
+    /// [cache](BroadcastConfig::cache).
     ///
-    /// Neighbors cache broadcasts only for a limited time
-    /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). A subscriber that pauses
-    /// for longer misses some
-    /// ([`Notification::BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed)).
-    ///
-    /// Neighbors that run an earlier version do not understand that request. The node stops reading
-    /// from their connections instead, until the queue has capacity again.
-    ///
-    /// Local broadcasts are exempt from backpressure, so they can exceed the queue's limit.
+    /// If the subscriber takes nothing for [`stall_timeout`](BroadcastConfig::stall_timeout), 5 s by
+    /// default, it is skipped and the senders go on. The queue then keeps the newest messages that
+    /// fit into its limit plus one cache, and the subscriber is told how many it has missed.
     Wait,
 }
 
@@ -59,7 +54,8 @@ pub enum Overflow {
 pub enum Broadcast {
     /// A message.
     Message(ReceivedBroadcast),
-    /// This many messages were dropped before the next one.
+    /// Up to this many messages were dropped from the queue, or never reached this node. In the second
+    /// case, the count may include messages that their sender broadcast with other handlers.
     Missed(u64),
 }
 
@@ -198,17 +194,44 @@ struct State {
     reader: Option<Waker>,
     /// Whether a connection has hit backpressure since the subscriber last took a broadcast.
     has_blocked_sender: bool,
+    /// Whether the event loop was woken to check the subscription, and has not done so yet.
+    has_woken_loop: bool,
 }
 
 impl Queue {
-    fn push(&self, messages: impl Iterator<Item = Arc<BroadcastMessage>>) {
+    /// Queues messages, and returns whether the subscription now holds senders back.
+    fn push(
+        &self,
+        messages: impl Iterator<Item = Arc<BroadcastMessage>>,
+        now: Instant,
+        config: &BroadcastConfig,
+    ) -> SubscriberState {
+        self.update(|subscription| {
+            // A stalled subscriber that has resumed since the last check must not lose any more.
+            subscription.state(now, config);
+            messages.for_each(|message| subscription.push(message, &mut &*self.flow));
+            subscription.state(now, config)
+        })
+    }
+
+    /// Changes the subscription, and wakes its subscriber.
+    fn update<T>(&self, change: impl FnOnce(&mut Subscription) -> T) -> T {
         let mut state = self.state.lock();
-        for message in messages {
-            state.subscription.push(message, &mut &*self.flow);
-        }
+        let result = change(&mut state.subscription);
         let reader = state.reader.take();
         drop(state);
         reader.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    fn state(&self, now: Instant, config: &BroadcastConfig) -> SubscriberState {
+        let mut state = self.state.lock();
+        state.has_woken_loop = false;
+        let result = state.subscription.state(now, config);
+        if result == SubscriberState::Stalled && mem::take(&mut state.has_blocked_sender) {
+            self.capacity_freed.notify_waiters();
+        }
+        result
     }
 
     /// Pops the next item. If the queue is empty, registers `reader` to be woken by the next push.
@@ -219,7 +242,12 @@ impl Queue {
             return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
         let has_blocked_sender = mem::take(&mut state.has_blocked_sender);
+        let has_recovered =
+            state.subscription.has_recovered() && !mem::replace(&mut state.has_woken_loop, true);
         drop(state);
+        if has_recovered {
+            self.flow.wake_loop();
+        }
         if has_blocked_sender {
             self.capacity_freed.notify_waiters();
         }
@@ -243,17 +271,13 @@ impl Queue {
 
     fn admits(&self, lane: PeerLane) -> bool {
         let mut state = self.state.lock();
-        let admits = state.subscription.admits(self.handler, lane.sender(), &mut &*self.flow);
+        let admits = state.subscription.has_capacity(lane.sender(), &mut &*self.flow);
         state.has_blocked_sender |= !admits;
         admits
     }
 
     fn close(&self) {
-        let mut state = self.state.lock();
-        state.subscription.close(&mut &*self.flow);
-        let reader = state.reader.take();
-        drop(state);
-        reader.into_iter().for_each(Waker::wake);
+        self.update(|subscription| subscription.close(&mut &*self.flow));
         self.capacity_freed.notify_waiters();
     }
 }
@@ -303,7 +327,12 @@ impl Subscriptions {
         let queue = Arc::new(Queue {
             handler,
             flow: Arc::clone(flow),
-            state: Mutex::new(State { subscription, reader: None, has_blocked_sender: false }),
+            state: Mutex::new(State {
+                subscription,
+                reader: None,
+                has_blocked_sender: false,
+                has_woken_loop: false,
+            }),
             capacity_freed: Notify::new(),
         });
         let mut queues = self.queues.lock();
@@ -326,17 +355,42 @@ impl Subscriptions {
         queues.as_ref().and_then(|queues| queues.get(&handler)).cloned().unwrap_or_default()
     }
 
-    /// Delivers one handler's messages to all its subscribers. Returns whether it has any.
+    /// Delivers one handler's messages to all its subscribers. Returns whether they hold senders back,
+    /// or `None` if it has none.
     pub(crate) fn deliver(
         &self,
         handler: HandlerId,
         messages: Drain<'_, Arc<BroadcastMessage>>,
-    ) -> bool {
+        now: Instant,
+        config: &BroadcastConfig,
+    ) -> Option<SubscriberState> {
         let queues = self.queues_of(handler);
-        let Some((last, others)) = queues.split_last() else { return false };
-        others.iter().for_each(|queue| queue.push(messages.as_slice().iter().cloned()));
-        last.push(messages);
-        true
+        let (last, others) = queues.split_last()?;
+        let push =
+            |queue: &Arc<Queue>| queue.push(messages.as_slice().iter().cloned(), now, config);
+        let of_others = others.iter().map(push).max();
+        Some(last.push(messages, now, config)).max(of_others)
+    }
+
+    /// Whether the subscribers of a handler hold senders back.
+    pub(crate) fn state(
+        &self,
+        handler: HandlerId,
+        now: Instant,
+        config: &BroadcastConfig,
+    ) -> SubscriberState {
+        self.queues_of(handler)
+            .iter()
+            .map(|queue| queue.state(now, config))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Tells the subscribers of a handler of broadcasts that never reached this node.
+    pub(crate) fn add_missed(&self, handler: HandlerId, count: u64) {
+        for queue in self.queues_of(handler) {
+            queue.update(|subscription| subscription.add_missed(count));
+        }
     }
 
     /// Waits until all subscriptions to this handler admit a broadcast from this lane.
@@ -383,7 +437,8 @@ mod tests {
             key: Bytes::new(),
             payload: Bytes::from_static(b"x"),
         })];
-        all.deliver(handler(), messages.drain(..))
+        all.deliver(handler(), messages.drain(..), Instant::ZERO, &BroadcastConfig::default())
+            .is_some()
     }
 
     fn number(broadcast: Option<Broadcast>) -> u64 {

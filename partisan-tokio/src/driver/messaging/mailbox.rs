@@ -30,7 +30,7 @@ use partisan_proto::processes::Offer;
 use partisan_proto::processes::mailbox::{Admission, Arrival};
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::wire::Destination;
-use partisan_proto::{ChannelId, NodeId, Serial, Signal};
+use partisan_proto::{ChannelId, HandlerId, NodeId, Serial, Signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop;
@@ -332,6 +332,18 @@ impl MailboxQueue {
             state.may_have_signal = true;
         }
         self.wake(state);
+    }
+
+    /// Tells a subscribed process that it has missed broadcasts.
+    pub(crate) fn report_missed(&self, handler: HandlerId, count: u64) {
+        let mut state = self.state.lock();
+        let trailing = state.entries.iter_mut().rev().map_while(|entry| match entry {
+            Entry::Signal(signal) => Some(&mut **signal),
+            _ => None,
+        });
+        let signal = Signal::report_missed(trailing, handler, count);
+        drop(state);
+        signal.into_iter().for_each(|signal| self.push_signal(signal));
     }
 
     /// Wakes the receiver if it waits and there is an entry for it.

@@ -162,7 +162,7 @@ impl Mailboxes {
         self.directory.read().named(name).cloned()
     }
 
-    fn find(&self, destination: &Destination) -> Option<Arc<MailboxQueue>> {
+    pub(crate) fn find(&self, destination: &Destination) -> Option<Arc<MailboxQueue>> {
         match destination {
             Destination::Inbox => Some(Arc::clone(&self.inbox)),
             _ => self.directory.read().find(destination).cloned(),

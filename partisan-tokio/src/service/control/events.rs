@@ -83,6 +83,10 @@ fn classify(notification: &Notification) -> Option<(char, &'static str, Option<N
         Notification::BroadcastsMissed { origin, .. } => {
             ('!', "broadcasts-missed", Some(origin.node))
         }
+        Notification::BroadcastsHeldBack { node, .. } => ('!', "broadcasts-held-back", Some(*node)),
+        Notification::BroadcastReceiverSkipped { node, .. } => {
+            ('!', "broadcast-receiver-skipped", Some(*node))
+        }
         Notification::DuplicateName { .. } => ('!', "duplicate-name", None),
         Notification::LeaseLost { .. } => ('!', "lease-lost", None),
         Notification::LimitReached { .. } => ('!', "limit-reached", None),

@@ -13,8 +13,8 @@ use crate::interface::PeerRoutes;
 use crate::services::groups::GROUP_HANDLER;
 use crate::types::{Bounded, Duration, HandlerId};
 use crate::wire::{
-    Announcement, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES, FEATURE_FLOW, Frame,
-    MIN_FRAME_LIMIT, PlumtreeMessage, StableHasher,
+    Announcement, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES,
+    FEATURE_BROADCAST_FLOW, FEATURE_FLOW, Frame, MIN_FRAME_LIMIT, PlumtreeMessage, StableHasher,
 };
 
 const LARGE_FRAME: u32 = 1 << 20;
@@ -22,7 +22,8 @@ const LARGE_FRAME: u32 = 1 << 20;
 /// Sets whether a node accepts batches, and its frame limit, as if its hellos had announced them.
 fn announce(net: &mut Net, node: usize, has_batches: bool, max_frame: u32) {
     let id = net.id(node);
-    let features = FEATURE_FLOW | if has_batches { FEATURE_BROADCAST_BATCHES } else { 0 };
+    let batches = if has_batches { FEATURE_BROADCAST_BATCHES } else { 0 };
+    let features = FEATURE_FLOW | FEATURE_BROADCAST_FLOW | batches;
     net.nodes[node].routes.has_broadcast_batches = has_batches;
     for other in &mut net.nodes {
         if let Some(routes) = other.routes.peer(id).cloned() {

@@ -3,10 +3,12 @@
 mod batches;
 mod crossing;
 mod exchange;
+mod flow;
 mod hostile;
 mod losses;
 pub(crate) mod net;
 mod parents;
+mod reports;
 mod restarts;
 mod rules;
 mod runs;

@@ -10,7 +10,8 @@ use crate::config::Config;
 use crate::interface::Environment;
 use crate::interface::testing::{Due, InFlight, Network, lane};
 use crate::interface::{
-    Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Room, Timer,
+    Action, Broadcast, Change, Context, Notification, PeerRoutes, Question, QuestionId, Response,
+    Room, Timer,
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
@@ -19,7 +20,10 @@ use crate::types::{
     CommandError, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant, MessageId,
     NodeId,
 };
-use crate::wire::{BroadcastMessage, ControlMessage, FlowMessage, Frame, PlumtreeMessage};
+use crate::wire::{
+    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_FLOW, FlowMessage, Frame,
+    PlumtreeMessage,
+};
 
 /// A test fails if advancing the clock takes this many steps, which indicates a livelock.
 const MAX_STEPS: usize = 2_000_000;
@@ -45,6 +49,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    pub(super) fn has(&self, id: MessageId) -> bool {
+        self.ids.contains(&id)
+    }
+
+    pub(super) fn engine_mut(&mut self) -> &mut Engine {
+        self.broadcasts.engine.as_deref_mut().expect("the node has sent or received a broadcast")
+    }
+
     fn new(number: usize) -> Self {
         let mut seed = [0; 32];
         seed[0] = number as u8;
@@ -184,6 +196,7 @@ impl Net {
                 true => self.close_lane(from, to),
                 false => self.open_lane(from, to),
             }
+            self.set_features(from, to, FEATURE_FLOW | FEATURE_BROADCAST_FLOW);
         }
     }
 
@@ -191,12 +204,33 @@ impl Net {
     pub(super) fn open_lanes(&mut self) {
         for (from, to) in core::mem::take(&mut self.laneless) {
             self.open_lane(from, to);
+            self.set_features(from, to, FEATURE_FLOW | FEATURE_BROADCAST_FLOW);
+            let opened = Change::LaneOpened { node: self.id(to) };
+            self.run(from, |broadcasts, cx| broadcasts.on_change(cx, &opened));
+        }
+    }
+
+    /// Sets the features that `from` believes `to` to have, if they have a session.
+    fn set_features(&mut self, from: usize, to: usize, features: u64) {
+        let id = self.id(to);
+        if let Some(routes) = self.nodes[from].routes.peer(id).cloned() {
+            self.nodes[from].routes.up(PeerRoutes::clone(&routes), features);
+        }
+    }
+
+    /// Makes a node's current sessions those of a release without flow control for broadcasts.
+    pub(super) fn make_old(&mut self, node: usize) {
+        for other in self.all() {
+            self.set_features(node, other, FEATURE_FLOW);
+            self.set_features(other, node, FEATURE_FLOW);
         }
     }
 
     /// Marks the payload lane from one node to another as congested, or as drained.
     pub(super) fn congest(&mut self, from: usize, to: usize, full: bool) {
         self.peers[from].broadcasts.set_room(lane(to), if full { Room::NONE } else { Room::ALL });
+        let node = self.id(to);
+        self.run(from, |broadcasts, cx| broadcasts.on_drained(cx, node));
     }
 
     /// Makes two nodes neighbors.
@@ -212,8 +246,8 @@ impl Net {
     /// Drops the frames in flight between two nodes, and clears the congestion of their lanes.
     fn empty_lanes(&mut self, a: usize, b: usize) {
         self.lose_frames(a, b);
-        self.congest(a, b, false);
-        self.congest(b, a, false);
+        self.peers[a].broadcasts.set_room(lane(b), Room::ALL);
+        self.peers[b].broadcasts.set_room(lane(a), Room::ALL);
     }
 
     /// Closes a lane between two nodes without ending their session. Frames in flight are lost.
@@ -308,6 +342,12 @@ impl Net {
             }
             Frame::Control(ControlMessage::Flow(FlowMessage::Resume(receiver))) => {
                 self.nodes[to].routes.resume(from.node, receiver);
+                self.run(to, |broadcasts, cx| broadcasts.on_drained(cx, from.node));
+            }
+            Frame::Control(status)
+                if Broadcasts::is_status(&self.nodes[to].routes, from.node, &status) =>
+            {
+                self.run(to, |broadcasts, cx| broadcasts.receive_status(cx, from.node, status));
             }
             other => panic!("{other:?}"),
         }
@@ -334,7 +374,8 @@ impl Net {
     /// Checks the invariants of a node.
     fn check(&self, number: usize) {
         let Some(engine) = self.peers[number].broadcasts.engine.as_deref() else { return };
-        engine.missing.check();
+        let busy = engine.flows.all.values().filter(|flow| flow.busy_at.is_some());
+        assert_eq!(engine.flows.busy, busy.count() as u64);
         let links: Vec<_> = engine.links.nodes().collect();
         for id in engine.tree_ids() {
             let tree = engine.tree(id).unwrap();
@@ -367,8 +408,7 @@ impl Net {
 
     /// The nodes to which a message was delivered.
     pub(super) fn receivers(&self, id: MessageId) -> Vec<usize> {
-        let has = |peer: &Peer| peer.delivered.iter().any(|(_, message)| message.id == id);
-        (0..self.peers.len()).filter(|n| has(&self.peers[*n])).collect()
+        (0..self.peers.len()).filter(|n| self.peers[*n].has(id)).collect()
     }
 
     pub(super) fn all(&self) -> Vec<usize> {

@@ -286,7 +286,7 @@ fn messages_of_a_lost_parent_are_requested_without_a_wait() {
 }
 
 #[test]
-fn messages_for_a_congested_lane_are_announced_and_arrive_later() {
+fn messages_for_a_congested_lane_are_sent_when_it_drains() {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (1, 2)]);
     net.broadcast(0);
@@ -297,21 +297,8 @@ fn messages_for_a_congested_lane_are_announced_and_arrive_later() {
     assert_eq!(net.receivers(id), [0, 1]);
     assert!(net.peers[1].broadcasts.counters().held_back > 0);
     net.congest(1, 2, false);
-    net.advance(Duration::from_secs(20));
+    net.advance(net.delay);
     assert_eq!(net.receivers(id), net.all());
-}
-
-#[test]
-fn a_broadcast_fails_if_all_lanes_are_congested() {
-    let mut net = Net::new(3);
-    net.connect_all(&[(0, 1), (0, 2)]);
-    net.congest(0, 1, true);
-    assert!(net.try_broadcast(0, handler("default"), b"1").is_ok(), "one neighbor can take it");
-    net.congest(0, 2, true);
-    let full = net.try_broadcast(0, handler("default"), b"2");
-    assert!(matches!(full, Err(CommandError::QueueFull(_))), "{full:?}");
-    net.congest(0, 1, false);
-    assert!(net.try_broadcast(0, handler("default"), b"3").is_ok());
 }
 
 /// The lanes open after their session begins. No message may be lost until then.

@@ -1,5 +1,5 @@
 //! Runs of consecutive messages: equivalence with single messages, announcement as
-//! ranges, bursts and flow control.
+//! ranges, and bursts.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -116,38 +116,29 @@ fn a_burst_assigns_the_ids_with_which_its_messages_are_delivered() {
 }
 
 #[test]
-fn no_burst_is_offered_while_all_lanes_are_congested() {
+fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
     let mut net = triangle();
-    (0..16).for_each(|_| _ = net.broadcast(0));
+    net.peers[0].engine_mut().can_senders_wait = true;
     net.congest(0, 1, true);
+    (0..16).for_each(|_| _ = net.broadcast(0));
     assert!(matches!(pace(&net), Pace::Burst(_)));
     net.congest(0, 2, true);
-    assert!(matches!(pace(&net), Pace::Single));
+    net.broadcast(0);
+    assert!(matches!(pace(&net), Pace::Wait { .. }));
 }
 
 #[test]
-fn a_fast_sender_limits_unacknowledged_messages_to_a_window() {
+fn an_older_origin_gets_its_acknowledgments_as_ihaves() {
     let mut net = triangle();
-    net.delay = ms(1);
-    let start = net.now;
-    let ids = send_fast(&mut net, 5_000);
-    assert!(ids.len() - net.peers[1].delivered.len() < 2_048);
-    assert!(net.now.since(start) <= ms(7), "a window in each round trip");
-    net.advance(Duration::from_secs(1));
-    assert!(delivered(&net, 1) == ids && net.counters().grafts == 0);
-}
-
-/// This also covers nodes before 0.1.2, which send no acknowledgments.
-#[test]
-fn without_acknowledgments_the_sender_continues_at_the_minimum_rate() {
-    let mut net = triangle();
-    net.filter = Box::new(|from, to, _| (from, to) != (2, 0));
-    let start = net.now;
-    let ids = send_fast(&mut net, 5_000);
-    let took = net.now.since(start);
-    assert!((ms(40)..=ms(50)).contains(&took), "{took:?}");
-    net.advance(Duration::from_secs(1));
-    assert!(delivered(&net, 2) == ids);
+    net.make_old(0);
+    send_fast(&mut net, 1_024);
+    net.advance(ms(20));
+    let to_origin = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 0));
+    let acknowledged = to_origin.filter_map(|(_, _, message)| match message {
+        PlumtreeMessage::IHave(list) => Some(list[0].id.sequence),
+        _ => None,
+    });
+    assert_eq!(acknowledged.last(), Some(1_024));
 }
 
 /// Generates the next message as (origin, offset from the previous sequence number, hops).

@@ -28,6 +28,12 @@ impl NodeFlow {
         let _ = self.events.set(sender);
         receiver
     }
+
+    /// Makes the event loop take a turn, in which it checks the full subscriptions to broadcasts.
+    pub(crate) fn wake_loop(&self) {
+        // This fails only if the event loop has exited.
+        let _ = self.events.get().map(|events| events.send(Event::Wake));
+    }
 }
 
 impl SharedFlow for &NodeFlow {

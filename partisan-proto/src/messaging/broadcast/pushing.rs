@@ -1,0 +1,354 @@
+//! Sending payloads to a neighbor: at once if its credit and its lane allow it, and otherwise later,
+//! from the cache.
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::engine::Engine;
+use super::flow::{Flow, INITIAL_WINDOW, has_flow_control, is_origin};
+use super::links::Link;
+use super::run::{Run, last_id, message_count};
+use crate::interface::{Context, Room, Routes, Share};
+use crate::types::ranges::Ranges;
+use crate::types::{CommandError, ConnectionId, Duration, HandlerId, Instance, MessageId, NodeId};
+use crate::wire::{
+    BroadcastMessage, FEATURE_BROADCAST_BATCHES, Frame, MAX_BATCH_BYTES, MAX_BROADCAST_HEADER,
+};
+
+/// How many bytes a link gets from the cache at a time. The node learns that a lane is full only
+/// after its driver has queued them.
+const DOSE: u64 = 512 << 10;
+/// The delay before the next dose, which lets the driver report the lane first.
+const DOSE_INTERVAL: Duration = Duration::from_micros(1);
+
+/// The progress of one neighbor with the messages of one origin.
+#[derive(Debug, Hash)]
+pub(super) struct Cursor {
+    /// Its cumulative acknowledgment.
+    pub(super) received: u64,
+    /// The offset of the first message after `received`.
+    pub(super) offset: u64,
+    pub(super) credit: u64,
+    pub(super) waits_for: Option<NodeId>,
+    /// Whether it wants the payloads, if it has overridden the tree.
+    pub(super) push: Option<bool>,
+    /// The messages that wait for credit or for the lane.
+    pub(super) unsent: Ranges,
+    /// The messages that are in flight.
+    pub(super) sent: Ranges,
+    /// Whether this node has pushed messages to it while the origin was busy.
+    pub(super) is_served: bool,
+}
+
+impl Cursor {
+    /// The cursor of a neighbor that has acknowledged none of the pinned messages.
+    pub(super) const fn new(flow: &Flow) -> Self {
+        Self {
+            received: 0,
+            offset: flow.pins.end - flow.pins.weight,
+            credit: INITIAL_WINDOW,
+            waits_for: None,
+            push: None,
+            unsent: Ranges::EMPTY,
+            sent: Ranges::EMPTY,
+            is_served: false,
+        }
+    }
+
+    /// Drops the credit that the neighbor gave while the origin was busy.
+    pub(super) fn reset_credit(&mut self) {
+        self.credit = self.credit.min(INITIAL_WINDOW);
+    }
+
+    /// How much weight may be sent from a message on. `share` is this node's own window, which falls
+    /// sooner than the credit when many origins start at once.
+    fn allowance(&self, (sequence, offset): (u64, u64), share: u64) -> u64 {
+        if sequence <= self.received {
+            return share;
+        }
+        let allowance = (self.offset + self.credit.min(share)).saturating_sub(offset);
+        // Offsets follow the order of arrival, so the next message can lie beyond any credit.
+        allowance.max(u64::from(sequence - 1 == self.received && self.credit > 0))
+    }
+}
+
+impl Link {
+    /// The sequence number up to which the neighbor needs no message of an origin. A neighbor without
+    /// flow control counts as having what its lane has taken.
+    pub(super) fn acknowledged(&self, routes: &Routes, origin: Instance) -> u64 {
+        let cursor = self.cursors.get(&origin);
+        if is_origin(routes, self.node, origin) {
+            u64::MAX
+        } else if has_flow_control(routes, self.node) {
+            cursor.map_or(0, |cursor| cursor.received)
+        } else {
+            cursor.and_then(|it| it.unsent.first_from(0)).map_or(u64::MAX, |first| first - 1)
+        }
+    }
+
+    /// The node that slows an origin's messages on this link: the neighbor, or one that it waits for.
+    pub(super) fn bottleneck(&self, origin: Instance) -> NodeId {
+        self.cursors.get(&origin).and_then(|cursor| cursor.waits_for).unwrap_or(self.node)
+    }
+}
+
+impl Engine {
+    /// Selects the lane to `node` for a message whose frame has `frame` bytes. All messages of one
+    /// origin use the same lane, which keeps them in FIFO order.
+    pub(super) fn lane(
+        &self,
+        routes: &Routes,
+        node: NodeId,
+        (id, handler): (MessageId, HandlerId),
+        hops: u8,
+        frame: usize,
+    ) -> Result<ConnectionId, CommandError> {
+        // The neighbor restarted with its clock set back, so its earlier messages have a higher
+        // incarnation than it has now, and it would reject them as forged.
+        let origin = id.origin;
+        if origin.node == node && routes.peer(node).is_some_and(|peer| peer.instance < origin) {
+            return Err(CommandError::UnknownNode(node));
+        }
+        let channel = self.handlers.channel(handler);
+        let lane = routes.lane(node, channel, Some(origin.node.as_u64()), frame, |_| 0)?;
+        let is_full = |(other, room): &(_, Room)| {
+            *other == lane && room.is_full(Share::of_broadcast(handler, hops))
+        };
+        match routes.is_handler_held(node, handler) || self.congested.iter().any(is_full) {
+            true => Err(CommandError::QueueFull(node)),
+            false => Ok(lane),
+        }
+    }
+
+    /// Pushes the payloads of a run to a neighbor, regardless of its credit. Returns their bytes.
+    pub(super) fn push(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        run: &Run,
+    ) -> Result<u64, CommandError> {
+        let BroadcastMessage { id, hops, .. } = *run[0];
+        let handler = run[0].target_handler();
+        let lengths = run.iter().map(|message| message.frame_len());
+        let max_frame_len = lengths.clone().max().unwrap_or_default();
+        let lane = self.lane(cx.routes, node, (id, handler), hops, max_frame_len)?;
+        self.counters.payloads += message_count(run) as u64;
+        run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
+        let bytes = lengths.sum::<usize>() as u64;
+        if !self.handlers.is_library(handler)
+            && let Some(link) = self.links.get_mut(node)
+        {
+            link.meter.on_pushed(bytes, has_flow_control(cx.routes, node), cx.now);
+        }
+        Ok(bytes)
+    }
+
+    /// Pushes a run that was just cached at `offset`, or queues it. Returns `false` if the neighbor
+    /// cannot take it at all.
+    pub(super) fn push_or_queue(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        run: &Run,
+        offset: u64,
+    ) -> bool {
+        let MessageId { origin, sequence: first } = run[0].id;
+        let last = last_id(run).sequence;
+        let (Some(flow), Some(link)) = (self.flows.all.get(&origin), self.links.get(node)) else {
+            return false;
+        };
+        let initial = Cursor::new(flow);
+        let cursor = link.cursors.get(&origin).unwrap_or(&initial);
+        let has_credit = !has_flow_control(cx.routes, node)
+            || cursor.allowance((first, offset), self.flows.share(cx.config)) > 0;
+        let is_needed = last > cursor.received;
+        let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
+        if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
+            match self.push(cx, node, run) {
+                Ok(_) => {
+                    self.on_sent(cx, node, origin, (first, last));
+                    return true;
+                }
+                Err(error) if is_temporary(&error) => {}
+                Err(_) => return false,
+            }
+        }
+        if is_needed {
+            self.counters.held_back += message_count(run) as u64;
+            self.queue_unsent(cx, node, origin, (first, last));
+        }
+        true
+    }
+
+    /// The cursor of a link for an origin that has a flow. It is created if necessary.
+    pub(super) fn cursor(&mut self, node: NodeId, origin: Instance) -> Option<&mut Cursor> {
+        let flow = self.flows.all.get(&origin)?;
+        Some(self.links.get_mut(node)?.cursors.entry(origin).or_insert_with(|| Cursor::new(flow)))
+    }
+
+    /// Queues cached messages for a neighbor.
+    pub(super) fn queue_unsent(
+        &mut self,
+        cx: &Context<'_>,
+        node: NodeId,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) {
+        let new = || Flow::new(self.cache.pins_for(origin), cx.now);
+        self.flows.all.entry(origin).or_insert_with(new);
+        if let Some(cursor) = self.cursor(node, origin) {
+            cursor.unsent.insert_range(first, last);
+        }
+        self.start_ticking(cx);
+    }
+
+    /// Records messages as in flight. Only a busy origin has so many that a second copy would matter.
+    fn on_sent(&mut self, cx: &Context<'_>, node: NodeId, origin: Instance, range: (u64, u64)) {
+        if self.flows.is_busy(origin)
+            && let Some(cursor) = self.cursor(node, origin)
+        {
+            cursor.is_served = true;
+            if has_flow_control(cx.routes, node) {
+                cursor.sent.insert_range(range.0, range.1);
+            }
+            // A skipped neighbor's acknowledgment may stand still for long.
+            if cursor.sent.len() > cx.config.broadcast.max_missing {
+                cursor.sent.pop_first();
+            }
+        }
+    }
+
+    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns.
+    pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let Some(link) = self.links.get_mut(node) else { return };
+        if link.next_dose_at.is_some_and(|at| cx.now < at) {
+            return;
+        }
+        link.next_dose_at = None;
+        let waiting = link.cursors.iter().filter(|(_, cursor)| !cursor.unsent.is_empty());
+        let mut origins: VecDeque<Instance> = waiting.map(|(origin, _)| *origin).collect();
+        origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
+        let mut served = Vec::new();
+        let mut bytes = 0;
+        while bytes < DOSE
+            && let Some(origin) = origins.pop_front()
+        {
+            if let Some(sent) = self.send_next_unsent(cx, node, origin) {
+                bytes += sent;
+                origins.push_back(origin);
+                served.push(origin);
+            }
+        }
+        if let Some(link) = self.links.get_mut(node) {
+            link.last_served = served.last().copied().or(link.last_served);
+            link.next_dose_at = (bytes >= DOSE).then_some(cx.now + DOSE_INTERVAL);
+            self.next_dose_at = self.next_dose_at.or(link.next_dose_at);
+        }
+        if !has_flow_control(cx.routes, node) {
+            served.dedup();
+            served.into_iter().for_each(|origin| self.release_acknowledged(cx, origin));
+        }
+    }
+
+    /// Continues on the links that have got a whole dose.
+    pub(super) fn send_next_doses(&mut self, cx: &mut Context<'_>) {
+        let waiting = self.links.iter().filter(|link| link.next_dose_at.is_some());
+        let nodes: Vec<_> = waiting.map(|link| link.node).collect();
+        nodes.into_iter().for_each(|node| self.send_unsent(cx, node));
+        self.next_dose_at = self.links.iter().filter_map(|link| link.next_dose_at).min();
+    }
+
+    /// Takes the next run of an origin from a link's queue. Returns the bytes that were sent, or `None`
+    /// if the queue is empty or must wait.
+    fn send_next_unsent(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        origin: Instance,
+    ) -> Option<u64> {
+        let share = self.flows.share(cx.config);
+        let cursor = self.links.get_mut(node)?.cursors.get_mut(&origin)?;
+        let (first, last) = cursor.unsent.iter().next()?;
+        let id = MessageId { origin, sequence: first };
+        let cached = self.cache.first_from(id);
+        let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
+            // These were evicted while the neighbor was skipped.
+            cursor.unsent.remove_range(first, cached.map_or(u64::MAX, |(next, _)| next - 1));
+            return Some(0);
+        };
+        let allowance = match has_flow_control(cx.routes, node) {
+            true => Some(cursor.allowance(position, share)).filter(|allowance| *allowance > 0)?,
+            false => share,
+        };
+        // A neighbor with a small frame limit gets one message at a time, since it may refuse some.
+        let max_frame = cx.routes.peer(node)?.max_frame as usize;
+        let max_weight =
+            if max_frame > MAX_BATCH_BYTES + MAX_BROADCAST_HEADER { allowance } else { 0 };
+        let may_batch = cx.routes.has_broadcast_batches
+            && cx.routes.has_feature(node, FEATURE_BROADCAST_BATCHES);
+        let run: Vec<Arc<BroadcastMessage>> = self.cache.read(id, last, max_weight, may_batch);
+        let last = last_id(&run).sequence;
+        let bytes = match self.push(cx, node, &run) {
+            Ok(bytes) => {
+                self.on_sent(cx, node, origin, (first, last));
+                bytes
+            }
+            Err(error) if is_temporary(&error) => {
+                self.links.get_mut(node)?.meter.is_lane_down |=
+                    error == CommandError::LaneDown(node);
+                return None;
+            }
+            Err(_) => {
+                self.undeliverable(cx, node, origin, (first, last));
+                0
+            }
+        };
+        self.cursor(node, origin)?.unsent.remove_range(first, last);
+        Some(bytes)
+    }
+
+    /// Queues again what was in flight on a lane that has closed.
+    pub(super) fn requeue_in_flight(&mut self, cx: &Context<'_>, node: NodeId) {
+        let Some(link) = self.links.get_mut(node) else { return };
+        link.meter.forget_in_flight();
+        for cursor in link.cursors.values_mut() {
+            let sent = core::mem::take(&mut cursor.sent);
+            sent.iter().for_each(|(first, last)| cursor.unsent.insert_range(first, last));
+        }
+        if !link.cursors.is_empty() {
+            self.start_ticking(cx);
+        }
+    }
+
+    /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
+    /// congestion. This node's own messages go first, because nobody else may have them. The driver
+    /// copies them for each lane, so the total is limited.
+    pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
+        let mut queues = Vec::new();
+        for link in self.links.iter_mut() {
+            for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
+            {
+                cursor.received = u64::MAX;
+                queues.push((*origin != cx.me.instance, link.meter.is_skipped, link.node, *origin));
+            }
+        }
+        queues.sort_unstable();
+        let congested = core::mem::take(&mut self.congested);
+        let mut budget = 4 * cx.config.broadcast.cache.memory();
+        for (.., node, origin) in queues {
+            while budget > 0
+                && let Some(bytes) = self.send_next_unsent(cx, node, origin)
+            {
+                budget = budget.saturating_sub(bytes);
+            }
+        }
+        self.congested = congested;
+    }
+}
+
+/// Whether a lane that refuses a message now may take it later.
+pub(super) const fn is_temporary(error: &CommandError) -> bool {
+    use CommandError::{LaneDown, Partitioned, QueueFull};
+    matches!(error, QueueFull(_) | LaneDown(_) | Partitioned(_))
+}

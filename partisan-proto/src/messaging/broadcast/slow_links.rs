@@ -1,0 +1,234 @@
+//! Which neighbors are too slow to be waited for.
+//!
+//! While a neighbor has a backlog, it builds up a *deficit*: the bytes that it should have received at
+//! `min_link_rate`, less those that it did receive, from any origin and on any link. At half the
+//! tolerated deficit it is warned, so that it can fetch the backlog from this node if its own parent is
+//! the slow one. At the whole deficit, or after [`MAX_SILENCE`] without a sign of life, it is *skipped*:
+//! it still gets what it can take, but no message stays pinned for it until it has caught up.
+//!
+//! A neighbor that itself waits for another node has no backlog in this sense. Otherwise all nodes
+//! between an origin and a slow one would be skipped with it.
+//!
+//! This node's own uplink may hold all its links below the minimum rate. So the links with a backlog
+//! need only reach that rate together, unless another link has kept up with the same origins.
+
+use alloc::vec::Vec;
+
+use super::engine::Engine;
+use super::flow::has_flow_control;
+use super::links::Link;
+use super::status::TICK;
+use crate::config::BroadcastConfig;
+use crate::interface::{Context, Notification};
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, Instance, Instant};
+use crate::wire::{FlowStatus, StatusKind};
+
+/// The tolerated deficit is what arrives in this time and two round trips, plus two messages.
+const GRACE: Duration = Duration::from_secs(2);
+/// How long a neighbor may leave a poll unanswered, or have no open lane, whatever the minimum rate.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+
+/// Measures how fast a neighbor receives.
+#[derive(Debug, Default, Hash)]
+pub(super) struct Meter {
+    pub(super) is_skipped: bool,
+    /// Whether a message could not be sent since the last tick, because its lane was not open.
+    pub(super) is_lane_down: bool,
+    /// The counters of its last status.
+    new_bytes: u64,
+    link_bytes: u64,
+    /// The bytes that were pushed and have not arrived, and when some last did.
+    in_flight: u64,
+    arrived_at: Instant,
+    deficit: u64,
+    is_warned: bool,
+    /// While it is skipped: for how many ticks in a row its link has carried the minimum rate, and the
+    /// bytes that it has carried since the last of them.
+    recovery: (Duration, u64),
+    /// When the poll was sent that it has not answered.
+    polled_at: Option<Instant>,
+    /// For how long it has been stalled.
+    silence: Duration,
+    /// [`Link::arrived`] at the last tick.
+    last_arrived: u64,
+}
+
+/// What a link is measured against in one tick.
+#[derive(Clone, Copy, Debug)]
+struct Demand {
+    elapsed: Duration,
+    /// The rate that it must receive, in bytes per second. `None` if it has no backlog of its own.
+    rate: Option<u64>,
+    min_link_rate: u64,
+    max_frame: u64,
+    is_behind: bool,
+}
+
+/// The bytes that a rate amounts to in a span of time.
+fn bytes_in(span: Duration, rate: u64) -> u64 {
+    u64::try_from(span.as_millis().saturating_mul(rate.into()) / 1_000).unwrap_or(u64::MAX)
+}
+
+impl Meter {
+    /// Counts pushed bytes. Without acknowledgments, what the lane has taken counts as received.
+    pub(super) const fn on_pushed(&mut self, bytes: u64, has_flow_control: bool, now: Instant) {
+        if has_flow_control {
+            if self.in_flight == 0 {
+                self.arrived_at = now;
+            }
+            self.in_flight += bytes;
+        } else {
+            self.deficit = self.deficit.saturating_sub(bytes);
+            self.recovery.1 += bytes;
+        }
+    }
+
+    pub(super) fn on_status(&mut self, status: &FlowStatus, now: Instant) {
+        let new = status.new_bytes.saturating_sub(self.new_bytes);
+        let arrived = status.link_bytes.saturating_sub(self.link_bytes);
+        self.new_bytes = status.new_bytes;
+        self.link_bytes = status.link_bytes;
+        self.deficit = self.deficit.saturating_sub(new);
+        self.recovery.1 = self.recovery.1.saturating_add(arrived);
+        self.in_flight = self.in_flight.saturating_sub(arrived);
+        if arrived > 0 {
+            self.arrived_at = now;
+        }
+        self.polled_at.take_if(|_| status.kind == StatusKind::Reply);
+    }
+
+    /// Whether the bytes in flight may explain why a message has not arrived: at `rate`, they take longer
+    /// than a graft timeout, and longer than they have been stuck.
+    pub(super) fn is_in_transit(&self, now: Instant, config: &BroadcastConfig, rate: u64) -> bool {
+        let stuck = now.since(self.arrived_at);
+        stuck < config.cache.age / 4
+            && self.in_flight > bytes_in(stuck.max(config.graft_timeout), rate)
+    }
+
+    /// Writes off the bytes in flight, because they are lost.
+    pub(super) const fn forget_in_flight(&mut self) {
+        self.in_flight = 0;
+    }
+
+    /// Whether the neighbor has left a poll unanswered for so long that it was skipped.
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_skipped && self.polled_at.is_some() && self.silence >= GRACE
+    }
+
+    /// The kind of poll to send now, if any. One is outstanding at a time.
+    pub(super) fn begin_poll(&mut self, is_needed: bool, now: Instant) -> Option<StatusKind> {
+        if !is_needed {
+            self.polled_at = None;
+            return None;
+        }
+        if self.polled_at.is_some_and(|at| now.since(at) < MAX_SILENCE) {
+            return None;
+        }
+        self.polled_at = Some(now);
+        Some(if self.is_warned { StatusKind::Warning } else { StatusKind::Poll })
+    }
+}
+
+impl Link {
+    /// Updates the meter for one tick. Returns whether the neighbor is skipped from now on.
+    fn judge(&mut self, demand: Demand) -> bool {
+        let meter = &mut self.meter;
+        let has_sent_data =
+            core::mem::replace(&mut meter.last_arrived, self.arrived) < self.arrived;
+        // On a transport with one stream, the reply may be queued behind the neighbor's own payloads.
+        if meter.polled_at.is_some() && has_sent_data {
+            return false;
+        }
+        let is_stalled = core::mem::take(&mut meter.is_lane_down) || meter.polled_at.is_some();
+        meter.silence = if is_stalled { meter.silence + demand.elapsed } else { Duration::ZERO };
+        let grace = GRACE + 2 * self.round_trip.unwrap_or_default();
+        if meter.is_skipped {
+            meter.is_skipped = !meter.has_recovered(demand) && (demand.is_behind || is_stalled);
+            return false;
+        }
+        // A neighbor that has stopped responding cannot excuse itself any longer.
+        let is_mute = demand.is_behind && meter.silence > TICK;
+        let rate = demand.rate.or(is_mute.then_some(demand.min_link_rate));
+        let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
+        meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
+        let tolerated =
+            bytes_in(grace, rate.unwrap_or_default()).saturating_add(2 * demand.max_frame);
+        meter.is_skipped =
+            meter.deficit >= tolerated.max(1) || meter.silence >= MAX_SILENCE + grace - GRACE;
+        meter.is_warned = !meter.is_skipped && meter.deficit > tolerated / 2;
+        if meter.is_skipped {
+            meter.deficit = 0;
+            meter.recovery = Default::default();
+        }
+        meter.is_skipped
+    }
+}
+
+impl Meter {
+    /// Whether the link of a skipped neighbor has carried the minimum rate for [`GRACE`]. A neighbor
+    /// that was only suspended might otherwise never catch up with senders that no longer wait.
+    fn has_recovered(&mut self, demand: Demand) -> bool {
+        let (span, bytes) = &mut self.recovery;
+        let owed = bytes_in(demand.elapsed, demand.min_link_rate);
+        *span = if *bytes >= owed.max(1) { *span + demand.elapsed } else { Duration::ZERO };
+        // One large message pays for the ticks that the next one takes, but a burst pays for no more.
+        *bytes = bytes.saturating_sub(owed).min(demand.max_frame);
+        *span >= GRACE && bytes_in(*span, demand.min_link_rate) > 2 * demand.max_frame
+    }
+}
+
+impl Engine {
+    /// Judges all links, `elapsed` after the last time.
+    pub(super) fn judge_links(&mut self, cx: &mut Context<'_>, elapsed: Duration) {
+        let backlogs: Vec<_> = self.links.iter().map(|link| self.backlog(cx, link)).collect();
+        let is_judged = |link: &Link, origin: &Instance| {
+            link.cursors.get(origin).is_none_or(|cursor| cursor.waits_for.is_none())
+        };
+        let mut kept_up = OrderedSet::new();
+        let mut sharers = 0;
+        for (link, backlog) in self.links.iter().zip(&backlogs) {
+            sharers += u64::from(!backlog.is_empty());
+            if backlog.is_empty() && link.meter.in_flight < self.flows.report_interval(cx.config) {
+                kept_up.extend(link.cursors.iter().filter(|it| it.1.is_served).map(|it| *it.0));
+            }
+        }
+        let min_link_rate = cx.config.broadcast.min_link_rate;
+        let max_frame =
+            self.flows.all.values().map(|flow| flow.max_frame).max().unwrap_or_default();
+        let mut has_skipped = false;
+        for (link, backlog) in self.links.iter_mut().zip(&backlogs) {
+            let has_own_backlog = backlog.iter().any(|origin| is_judged(link, origin));
+            let is_alone = backlog.iter().all(|origin| kept_up.contains(origin));
+            let rate = has_own_backlog.then(|| min_link_rate / if is_alone { 1 } else { sharers });
+            let is_behind = !backlog.is_empty();
+            if link.judge(Demand { elapsed, rate, min_link_rate, max_frame, is_behind }) {
+                has_skipped = true;
+                self.counters.skipped += 1;
+                cx.notify(Notification::BroadcastReceiverSkipped { node: link.node });
+            }
+        }
+        if has_skipped {
+            self.release_all_acknowledged(cx);
+        }
+    }
+
+    /// The origins of which a neighbor has a backlog: unsent messages, or a quarter of a window.
+    fn backlog(&self, cx: &Context<'_>, link: &Link) -> Vec<Instance> {
+        let min_weight = self.flows.share(cx.config) / 4;
+        let is_acknowledging = has_flow_control(cx.routes, link.node);
+        let mut origins = Vec::new();
+        for (origin, flow) in &self.flows.all {
+            let cursor = link.cursors.get(origin);
+            let weight =
+                cursor.map_or(flow.pins.weight, |it| flow.pins.end.saturating_sub(it.offset));
+            let lacks_much = is_acknowledging
+                && weight >= min_weight
+                && link.acknowledged(cx.routes, *origin) < self.received(*origin);
+            if lacks_much || link.has_unsent(*origin) {
+                origins.push(*origin);
+            }
+        }
+        origins
+    }
+}

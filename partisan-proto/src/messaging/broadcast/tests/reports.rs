@@ -1,0 +1,106 @@
+//! Which losses are reported, when, and to the subscribers of which handlers.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::flow::{CACHED, LINE, SECOND, cluster, fill, lacking, send_for};
+use super::net::{Net, handler, ms};
+use crate::interface::Notification;
+use crate::types::HandlerId;
+use crate::wire::Frame;
+
+/// How many losses a node has reported in all, and to the subscribers of each handler.
+fn reported(net: &Net, node: usize) -> (usize, Vec<(HandlerId, usize)>) {
+    let mut total = 0;
+    let mut by_handler: Vec<(HandlerId, usize)> = Vec::new();
+    for notification in &net.peers[node].notifications {
+        match *notification {
+            Notification::BroadcastsMissed { count, .. } => total += count as usize,
+            Notification::SubscribersMissed { handler, count } => {
+                let earlier = by_handler.pop_if(|(id, _)| *id == handler).map_or(0, |it| it.1);
+                by_handler.push((handler, earlier + count as usize));
+            }
+            _ => {}
+        }
+    }
+    (total, by_handler)
+}
+
+#[test]
+fn the_loss_of_a_senders_first_messages_is_reported_behind_the_cut_too() {
+    let mut net = cluster(&LINE, |_| {});
+    net.disconnect(1, 2);
+    let ids = send_for(&mut net, 0, 50, SECOND);
+    net.advance(SECOND);
+    net.connect(1, 2);
+    net.advance(10 * SECOND);
+    for node in [2, 3] {
+        let lost = 50 - CACHED;
+        assert_eq!(lacking(&net, node, &ids), lost);
+        assert_eq!(reported(&net, node), (lost, [(handler("default"), lost)].into()));
+    }
+}
+
+#[test]
+fn a_lost_tail_is_reported_even_if_all_caches_have_expired() {
+    let mut net = cluster(&LINE, |_| {});
+    net.try_broadcast(0, handler("other"), b"arrives").unwrap();
+    net.advance(SECOND);
+    net.disconnect(2, 3);
+    fill(&mut net, 0, 3);
+    net.advance(1_000 * SECOND);
+    net.connect(2, 3);
+    net.advance(10 * SECOND);
+    assert_eq!(reported(&net, 3), (3, [(handler("default"), 3)].into()), "not to `other`");
+}
+
+#[test]
+fn a_skipped_node_learns_of_a_tail_that_other_senders_have_evicted() {
+    let mut net = cluster(&LINE, |_| {});
+    net.filter = Box::new(|from, to, _| from != 3 && to != 3);
+    let mut ids = send_for(&mut net, 0, 200, 10 * SECOND);
+    ids.extend(send_for(&mut net, 1, 200, 10 * SECOND));
+    net.advance(20 * SECOND);
+    net.filter = Box::new(|_, _, _| true);
+    net.advance(10 * SECOND);
+    assert_eq!((lacking(&net, 3, &ids), reported(&net, 3).0), (400 - CACHED, 400 - CACHED));
+}
+
+#[test]
+fn nothing_from_before_a_join_is_reported() {
+    let mut net = cluster(&LINE, |_| {});
+    send_for(&mut net, 1, 20, SECOND);
+    net.advance(1_000 * SECOND);
+    send_for(&mut net, 0, 50, SECOND);
+    net.add(net.nodes[0].config.clone().into(), 4);
+    net.connect(3, 4);
+    net.advance(ms(50));
+    let mut ids = send_for(&mut net, 0, 50, 5 * SECOND);
+    ids.extend(send_for(&mut net, 1, 50, 5 * SECOND));
+    net.advance(300 * SECOND);
+    assert_eq!((lacking(&net, 4, &ids), reported(&net, 4)), (0, (0, Vec::new())));
+}
+
+#[test]
+fn a_gap_that_its_crashed_sender_has_left_is_reported_everywhere() {
+    let mut net = cluster(&LINE, |_| {});
+    net.filter =
+        Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(it) if it.id.sequence == 2));
+    fill(&mut net, 0, 3);
+    net.advance(net.delay);
+    net.disconnect(0, 1);
+    net.advance(10 * SECOND);
+    assert_eq!([1, 2, 3].map(|node| reported(&net, node).0), [1; 3]);
+}
+
+#[test]
+fn any_number_of_gaps_is_repaired() {
+    let mut net = cluster(&LINE, |broadcast| broadcast.max_gaps = 4);
+    let is_even = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence % 2 == 0);
+    net.filter = Box::new(move |_, to, frame| !(to == 3 && is_even(frame)));
+    let ids: Vec<_> = (0..99).map(|_| net.broadcast(0)).collect();
+    net.advance(ms(100));
+    net.filter = Box::new(|_, _, _| true);
+    net.advance(10 * SECOND);
+    assert_eq!((lacking(&net, 3, &ids), reported(&net, 3).0), (0, 0));
+}

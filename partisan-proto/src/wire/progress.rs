@@ -1,0 +1,125 @@
+//! The status message of broadcast flow control: what a node has received, and how much more it accepts.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Bounded, Custom};
+use crate::types::{HandlerId, Instance, NodeId};
+
+/// The [`Hello::features`](super::Hello::features) bit for nodes that acknowledge broadcasts, and send
+/// them only as far as their neighbors give credit.
+pub const FEATURE_BROADCAST_FLOW: u64 = 1 << 14;
+
+/// The maximum number of origins in one [`FlowStatus`].
+pub(crate) const MAX_STATUS_ORIGINS: usize = 64;
+/// The maximum number of handlers in a [`Traffic`].
+pub(crate) const MAX_TRAFFIC_HANDLERS: usize = 32;
+
+/// A node's progress with the broadcasts of some origins, as it reports it to one neighbor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FlowStatus {
+    pub(crate) kind: StatusKind,
+    /// The bytes of all broadcasts that have reached the node for the first time, on any link.
+    pub(crate) new_bytes: u64,
+    /// The bytes of all broadcasts that have reached it on this link, including duplicates.
+    pub(crate) link_bytes: u64,
+    pub(crate) origins: Bounded<Progress, MAX_STATUS_ORIGINS>,
+}
+
+impl Custom for FlowStatus {
+    const NAME: &str = "partisan.flow";
+}
+
+/// Why a [`FlowStatus`] was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StatusKind {
+    /// Something has changed.
+    Update,
+    /// The neighbor must reply with its progress for the same origins.
+    Poll,
+    /// A poll that also warns the neighbor that it receives too slowly, and will soon be skipped.
+    Warning,
+    /// The reply to a poll or a warning.
+    Reply,
+}
+
+/// A node's progress with the broadcasts of one origin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) origin: Instance,
+    /// The cumulative acknowledgment: the node needs no message up to this sequence number.
+    pub(crate) received: u64,
+    /// The lowest sequence number in its cache or in flight on this link. It offers the messages from here to `received`.
+    pub(crate) oldest: Option<u64>,
+    /// How many bytes after `received` it accepts.
+    pub(crate) credit: u64,
+    /// The node that it waits for, if that is why the credit is low. It may be the node itself.
+    pub(crate) waits_for: Option<NodeId>,
+    /// Whether the neighbor must push this origin's messages. `None` leaves that to the tree.
+    pub(crate) push: Option<bool>,
+    /// Whether the origin currently sends much.
+    pub(crate) is_busy: bool,
+    /// `None` if the node knows only of the library's own broadcasts from this origin.
+    pub(crate) traffic: Option<Traffic>,
+}
+
+/// What an origin's application has broadcast. It tells a node which losses to report, and to whom.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Traffic {
+    /// The sequence number of the first message.
+    pub(crate) first: u64,
+    /// How long ago that message was sent, in milliseconds.
+    pub(crate) age: u64,
+    /// The handlers that it used most recently, each with the sequence number of its last message.
+    pub(crate) handlers: Bounded<(HandlerId, u64), MAX_TRAFFIC_HANDLERS>,
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::types::{Incarnation, write_whole};
+    use crate::wire::ControlMessage;
+
+    /// A status with `count` origins and as many handlers, in which every number is `number`.
+    fn status(kind: StatusKind, number: u64, count: usize) -> FlowStatus {
+        let node = NodeId::from_u64(number);
+        let handlers = Bounded::from_first(vec![(HandlerId::from_u64(number), number); count]);
+        let progress = Progress {
+            origin: Instance { node, incarnation: Incarnation(number).min(Incarnation::MAX) },
+            received: number,
+            oldest: Some(number),
+            credit: number,
+            waits_for: Some(node),
+            push: Some(true),
+            is_busy: false,
+            traffic: Some(Traffic { first: number, age: number, handlers }),
+        };
+        let origins = Bounded::from_first(vec![progress; count]);
+        FlowStatus { kind, new_bytes: number, link_bytes: number, origins }
+    }
+
+    #[test]
+    fn a_status_has_its_golden_bytes() {
+        use StatusKind::{Poll, Reply, Update, Warning};
+        for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply]) {
+            assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
+        }
+        assert_eq!(write_whole(&status(Poll, 7, 1)).unwrap()[..], [0]);
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn every_status_fits_into_a_control_message(
+            number in prop_oneof![Just(u64::MAX), any::<u64>()],
+            count in prop_oneof![Just(MAX_STATUS_ORIGINS), 0..MAX_STATUS_ORIGINS],
+        ) {
+            let status = status(StatusKind::Update, number, count);
+            let message = ControlMessage::custom(&status).unwrap();
+            prop_assert_eq!(message.into_custom::<FlowStatus>().unwrap(), status);
+        }
+    }
+}
