@@ -1,9 +1,11 @@
 //! The examples in the documentation of the releases, which must still compile and run.
 //!
 //! The files never change. An example that fails here means that a user's program breaks.
+//! Those in `released/programs` come from the history, so they need `.ci/released`.
 
 /// The examples of the README of 0.1.0.
-#[doc = include_str!("../released/README.md")]
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.0/README.md")]
 pub struct Readme;
 
 /// The examples of its guide for newcomers.
@@ -29,3 +31,8 @@ pub struct Fourth;
 /// The examples in all documentation of 0.1.4, if they differ from those above.
 #[doc = include_str!("../released/178ec70/snippets.md")]
 pub struct Fifth;
+
+/// The examples in all documentation of 0.1.5, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.5/snippets.md")]
+pub struct Sixth;

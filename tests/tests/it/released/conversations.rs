@@ -25,7 +25,7 @@ use partisan_proto::{
 };
 use sha2::Sha256;
 
-use super::{first, second};
+use super::release;
 use crate::vectors::unhex;
 
 /// One connection of the recording.
@@ -179,7 +179,7 @@ fn a_present_node_joins_a_released_one() {
 /// Both nodes vote, and the present one runs keyed servers, which these releases lack.
 #[test]
 fn a_released_node_gets_one_empty_request_for_keyed_servers_and_no_question_about_numbers() {
-    for release in [first(), second()] {
+    for release in [release("0.1.0"), release("0.1.1")] {
         let Present { mut node, told, .. } =
             replay(&release, "pluggable", ManagerConfig::default(), false);
         let mut voters = vec![node.spec().name().clone()];
@@ -266,7 +266,7 @@ fn all_releases_prove_the_secret_in_the_same_way() {
         });
         sent.collect::<Vec<Frame>>()
     };
-    let frames = recording(&first(), "pluggable_released_joins.txt").remove(0).frames;
+    let frames = recording(&release("0.1.0"), "pluggable_released_joins.txt").remove(0).frames;
     let [Frame::Hello(theirs), Frame::Control(ControlMessage::Confirm(confirm)), ..] = &frames[..]
     else {
         panic!("the recording has no handshake")

@@ -7,49 +7,42 @@ mod contract;
 mod conversations;
 mod paths;
 mod payloads;
+#[cfg(feature = "released-programs")]
 mod programs;
 mod state;
 
 use std::path::PathBuf;
 
-/// The folder of files of 0.1.0.
-fn first() -> PathBuf {
-    [env!("CARGO_MANIFEST_DIR"), "released"].iter().collect()
-}
+/// The version of each release, and its folder in `tests/released`.
+const RELEASES: [(&str, &str); 6] = [
+    ("0.1.0", ""),
+    ("0.1.1", "6578cbd"),
+    ("0.1.2", "3029a68"),
+    ("0.1.3", "c93ad33"),
+    ("0.1.4", "178ec70"),
+    ("0.1.5", "5a206b7"),
+];
 
-/// The folder of files of 0.1.1.
-fn second() -> PathBuf {
-    first().join("6578cbd")
-}
-
-/// The folder of files of 0.1.2.
-fn third() -> PathBuf {
-    first().join("3029a68")
-}
-
-/// The folder of files of 0.1.3.
-fn fourth() -> PathBuf {
-    first().join("c93ad33")
-}
-
-/// The folder of files of 0.1.4.
-fn fifth() -> PathBuf {
-    first().join("178ec70")
+/// The folder with the vectors, conversations and stored state of a release.
+fn release(version: &str) -> PathBuf {
+    let (_, folder) = RELEASES.iter().find(|(it, _)| *it == version).expect("a released version");
+    [env!("CARGO_MANIFEST_DIR"), "released", folder].iter().collect()
 }
 
 /// The folders of all releases.
-fn all() -> [PathBuf; 5] {
-    [first(), second(), third(), fourth(), fifth()]
+fn all() -> impl Iterator<Item = PathBuf> {
+    RELEASES.iter().map(|(version, _)| release(version))
 }
 
-/// `.ci/run api` takes the commits from this table, too.
+/// `.ci/api` and `.ci/released` take the commits from this table, too.
 #[test]
 fn the_table_of_releases_has_every_folder_and_the_present_version() {
     let page = include_str!("../../../../docs/messages-and-upgrades.md");
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| 0.")?.split_once(" | "));
-    let rows: Vec<_> = rows.map(|(name, rest)| (format!("0.{name}"), rest)).collect();
-    let [(present, _), released @ .., _] = &rows[..] else { panic!("{rows:?}") };
-    assert_eq!(present, env!("CARGO_PKG_VERSION"));
-    let folders: Vec<_> = released.iter().map(|(_, rest)| first().join(&rest[1..8])).collect();
-    assert_eq!(folders, [fifth(), fourth(), third(), second()]);
+    let rows = Vec::from_iter(page.lines().filter(|line| line.starts_with("| 0.")));
+    let [present, released @ ..] = &rows[..] else { panic!("there is no table") };
+    assert!(present.starts_with(concat!("| ", env!("CARGO_PKG_VERSION"), " |")), "{present}");
+    assert_eq!(released.len(), RELEASES.len());
+    for (row, (version, folder)) in released.iter().rev().zip(RELEASES) {
+        assert!(row.starts_with(&format!("| {version} | `{folder}")), "{row}");
+    }
 }

@@ -37,7 +37,7 @@ const PROCESS: ProcessId =
 
 #[test]
 fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
-    let released = fs::read_to_string(super::second().join("payloads.txt")).unwrap();
+    let released = fs::read_to_string(super::release("0.1.1").join("payloads.txt")).unwrap();
     let present = lines();
     for (present, released) in present.iter().zip(released.lines()) {
         assert_eq!(present, released);
@@ -48,12 +48,15 @@ fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
 /// Other tests compare the files in `tests/vectors` with the code, and may add lines to them.
 #[test]
 fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
-    let third = ["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"];
-    let third = third.map(|file| (super::third(), file));
-    let fourth = ["keyed.txt", "presence.txt"].map(|file| (super::fourth(), file));
-    let fifth = ["interfaces.txt", "keyed.txt"].map(|file| (super::fifth(), file));
-    for (release, file) in third.into_iter().chain(fourth).chain(fifth) {
-        let released = release.join("tests/vectors").join(file);
+    let frozen = [
+        ("0.1.2", &["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"][..]),
+        ("0.1.3", &["keyed.txt", "presence.txt"]),
+        ("0.1.4", &["interfaces.txt", "keyed.txt"]),
+        ("0.1.5", &["interfaces.txt"]),
+    ];
+    let files = frozen.iter().flat_map(|(it, files)| files.iter().map(move |file| (*it, *file)));
+    for (version, file) in files {
+        let released = super::release(version).join("tests/vectors").join(file);
         // The core's package has the files that its unit tests read.
         let is_of_core = matches!(file, "presence.txt" | "topics.txt");
         let tests = if is_of_core { "../partisan-proto/tests" } else { "." };
@@ -61,7 +64,7 @@ fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
         let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());
         let mut present = present.lines();
         for line in released.lines() {
-            assert!(present.any(|it| it == line), "{file} has lost a line of {release:?}: {line}");
+            assert!(present.any(|it| it == line), "{file} has lost a line of {version}: {line}");
         }
     }
 }

@@ -1,33 +1,46 @@
-//! The examples and the settings files of the releases.
+//! The examples and the settings files of the releases, which `.ci/released` extracts from the
+//! history. It appends a test to some examples that have no `run` function.
 //!
-//! Examples of 0.1.0 without a `run` function contain a test.
+//! rustfmt skips the modules, because their files may be missing.
 
-#[path = "../../../released/partisan-tokio/examples/actors.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/actors.rs"]
 mod actors;
-#[path = "../../../released/partisan-tokio/examples/calls.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/calls.rs"]
 mod calls;
-#[path = "../../../released/partisan-tokio/examples/chat.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/chat.rs"]
 mod chat;
-#[path = "../../../released/partisan-proto/examples/custom_manager.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-proto/examples/custom_manager.rs"]
 mod custom_manager;
-#[path = "../../../released/partisan-proto/examples/custom_strategy.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-proto/examples/custom_strategy.rs"]
 mod custom_strategy;
-#[path = "../../../released/partisan-tokio/examples/fifty.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/fifty.rs"]
 mod fifty;
-#[path = "../../../released/partisan-tokio/examples/kv.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/kv.rs"]
 mod kv;
-#[path = "../../../released/partisan-tokio/examples/monitors.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/monitors.rs"]
 mod monitors;
-#[path = "../../../released/partisan-tokio/examples/router.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/router.rs"]
 mod router;
-#[path = "../../../released/partisan-proto/examples/std_net.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-proto/examples/std_net.rs"]
 mod std_net;
-#[path = "../../../released/partisan-tokio/examples/supervised.rs"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.0/partisan-tokio/examples/supervised.rs"]
 mod supervised;
 
 /// The examples of 0.1.1 that differ from those of 0.1.0. Only `cache` runs. The others do the
 /// same as those above under newer names, so the compiler checks them and generates no code.
-#[path = "../../../released/6578cbd"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.1"]
 mod second {
     #[path = "partisan-tokio/examples/actors.rs"]
     mod actors;
@@ -54,7 +67,8 @@ mod second {
 }
 
 /// The examples of 0.1.2 whose code no earlier release has. Those with keyed servers run.
-#[path = "../../../released/3029a68"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.2"]
 mod third {
     #[path = "partisan-sim/examples/actors.rs"]
     pub(super) mod actors;
@@ -83,7 +97,8 @@ mod third {
 }
 
 /// The examples of 0.1.3 whose code no earlier release has. The backend of the guide runs.
-#[path = "../../../released/c93ad33"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.3"]
 mod fourth {
     #[path = "partisan-sim/examples/actors.rs"]
     mod actors;
@@ -126,7 +141,8 @@ mod fourth {
 }
 
 /// The backend of the guide of 0.1.4, with its typed interface. Its tests run.
-#[path = "../../../released/178ec70"]
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.4"]
 mod fifth {
     #[path = "partisan-tokio/examples/rooms/main.rs"]
     mod rooms;
@@ -144,6 +160,40 @@ mod fifth {
         mod memory;
     }
 }
+
+/// The examples of 0.1.5 whose code no earlier release has. The new one, `gossip`, runs.
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.5"]
+mod sixth {
+    #[path = "partisan-sim/examples/actors.rs"]
+    mod actors;
+    #[path = "partisan-sim/examples/chat.rs"]
+    mod chat;
+    #[path = "partisan-proto/examples/custom_strategy.rs"]
+    mod custom_strategy;
+    #[path = "partisan-tokio/examples/fifty.rs"]
+    mod fifty;
+    #[path = "partisan-proto/examples/gossip.rs"]
+    mod gossip;
+    #[path = "partisan-sim/examples/kv.rs"]
+    mod kv;
+    #[path = "partisan-proto/examples/mio.rs"]
+    mod mio;
+    #[path = "partisan-tokio/examples/monitors.rs"]
+    mod monitors;
+    #[path = "partisan-sim/examples/ring/main.rs"]
+    mod ring;
+    #[path = "partisan-tokio/examples/rooms/main.rs"]
+    mod rooms;
+    #[path = "partisan-sim/examples/router.rs"]
+    mod router;
+    #[path = "partisan-proto/examples/std_net.rs"]
+    mod std_net;
+    #[path = "partisan-tokio/examples/tick/main.rs"]
+    mod tick;
+}
+
+use std::path::Path;
 
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
@@ -199,8 +249,9 @@ fn the_chat_of_the_guide_of_0_1_4_passes_its_test() {
 
 #[test]
 fn the_settings_files_are_read() {
-    for release in super::all() {
-        let settings = release.join("partisan-tokio/examples/partisan.toml");
+    let programs = Path::new(env!("CARGO_MANIFEST_DIR")).join("released/programs");
+    for (version, _) in super::RELEASES {
+        let settings = programs.join(version).join("partisan-tokio/examples/partisan.toml");
         Settings::from_file(settings).unwrap().validate().unwrap();
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
-    StrategyConfig,
+    StaticPeer, StrategyConfig,
 };
 use partisan_proto::endpoint::{Endpoint, EndpointOptions};
 use partisan_proto::{
@@ -17,7 +17,7 @@ use partisan_proto::{
 };
 use partisan_tokio::{LeaseOptions, NodeName, Settings};
 
-use super::{first, fourth, second, third};
+use super::release;
 
 /// The managers and, for each of the nodes n1 to n3, the nodes that it knew.
 fn clusters() -> Vec<(&'static str, ManagerConfig, [&'static [usize]; 3])> {
@@ -70,7 +70,7 @@ fn known_after_restart(manager: ManagerConfig, number: usize, state: &[u8]) -> B
 
 #[test]
 fn a_node_of_every_manager_finds_its_cluster_again() {
-    let releases = [first(), second()];
+    let releases = [release("0.1.0"), release("0.1.1")];
     let all = releases.iter().flat_map(|release| clusters().into_iter().map(move |c| (release, c)));
     for (release, (kind, manager, known)) in all {
         for (number, expected) in (1..).zip(known) {
@@ -84,10 +84,23 @@ fn a_node_of_every_manager_finds_its_cluster_again() {
     }
 }
 
+/// Node 1 had node 2 in its settings, and the application joined node 3.
+#[test]
+fn a_static_node_of_0_1_5_keeps_a_configured_peer_only_while_its_settings_list_it() {
+    let state = fs::read(release("0.1.5").join("state/static-peers.state")).unwrap();
+    let known = |peers| {
+        let manager = ManagerConfig::Static(StaticConfig { peers, ..StaticConfig::default() });
+        known_after_restart(manager, 1, &state)
+    };
+    let second = StaticPeer { name: name(2), addresses: vec!["127.0.0.1:2".parse().unwrap()] };
+    assert_eq!(known(vec![second]), [1, 2, 3].map(|number| name(number).id()).into());
+    assert_eq!(known(vec![]), [1, 3].map(|number| name(number).id()).into());
+}
+
 /// This node knew no other node, so it dials none.
 #[tokio::test]
 async fn the_driver_reads_files_with_the_names_of_the_releases() {
-    for release in [first(), second()] {
+    for release in [release("0.1.0"), release("0.1.1")] {
         let directory = copy(&release.join("state/static"));
         let file = directory.path().join(format!("membership-{}.state", name(1).id()));
         let before = read(&file);
@@ -109,7 +122,7 @@ async fn the_driver_names_every_manager_as_0_1_1_does() {
             let text = fs::read_to_string(folder.join(&file)).unwrap();
             text.split_whitespace().next().unwrap().to_owned()
         };
-        assert_eq!(named(directory.path()), named(&second().join("state").join(kind)));
+        assert_eq!(named(directory.path()), named(&release("0.1.1").join("state").join(kind)));
     }
 }
 
@@ -117,7 +130,7 @@ async fn the_driver_names_every_manager_as_0_1_1_does() {
 #[tokio::test]
 async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
     const STORED: u64 = 6_000_000_000_256;
-    let directory = copy(&third().join("state/voter"));
+    let directory = copy(&release("0.1.2").join("state/voter"));
     let settings = Settings::new(name(1)).state_dir(directory.path());
     let node = partisan_tokio::Node::start(settings).await.unwrap();
     assert_eq!(node.recovered(), None);
@@ -144,7 +157,7 @@ async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
 #[test]
 fn an_endpoint_counts_on_from_the_fencing_token_that_0_1_3_stored() {
     const RESERVED: u64 = 1_800_000_000_256;
-    let token = first_token_of_endpoint(read(&fourth().join("state/endpoint-voter.state")));
+    let token = first_token_of_endpoint(read(&release("0.1.3").join("state/endpoint-voter.state")));
     assert!(token > RESERVED, "{token}");
 }
 
