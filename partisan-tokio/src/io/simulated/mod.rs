@@ -10,6 +10,7 @@ mod pause;
 mod running;
 mod stream;
 mod suspend;
+mod uplink;
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -32,6 +33,7 @@ pub(crate) use self::running::Program;
 use self::stream::{Pipe, connection};
 pub(crate) use self::stream::{SimulatedListener, SimulatedStream};
 pub(super) use self::suspend::Suspends;
+use self::uplink::Uplink;
 use crate::io::blocking::SimulatedThread;
 use crate::io::files::disk::{Disk, SimulatedDisk};
 use crate::types::error::StartError;
@@ -117,6 +119,8 @@ struct SimulatedHost {
     clock_offset: i64,
     is_off: bool,
     disk: SimulatedDisk,
+    /// `None` if its bandwidth has no limit.
+    uplink: Option<Uplink>,
 }
 
 struct Observer(Box<dyn FnMut(Duration, NetworkEvent<'_>) + Send>);
@@ -249,7 +253,7 @@ impl SimulatedNetwork {
         state.on_disturbance(from, Disturbance::Slow(to), bytes_per_second.is_some());
     }
 
-    /// Heals all partitions, and removes all bandwidth limits.
+    /// Heals all partitions, and removes the bandwidth limits of all links.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         let cuts = std::mem::take(&mut state.cuts);
@@ -386,14 +390,12 @@ impl SimulatedNetwork {
         self.0.lock().delay()
     }
 
-    /// Records a write, and returns its arrival time, which is never before `earliest`.
-    fn send(
-        &self,
-        direction: u64,
-        (from, to): (IpAddr, IpAddr),
-        data: &[u8],
-        earliest: Instant,
-    ) -> Instant {
+    fn uplink(&self, machine: IpAddr) -> Option<Uplink> {
+        self.0.lock().host_at(machine)?.uplink.clone()
+    }
+
+    /// Records a write.
+    fn send(&self, direction: u64, (from, to): (IpAddr, IpAddr), data: &[u8]) {
         let mut state = self.0.lock();
         let at = state.began.elapsed();
         (at, from, to, data).hash(&mut state.traffic);
@@ -404,10 +406,23 @@ impl SimulatedNetwork {
             _ => state.history.push(checkpoint),
         }
         state.emit_sent(direction, (from, to), data);
-        let transfer = state.slow.get(&(from, to)).map_or(Duration::ZERO, |speed| {
-            Duration::from_secs_f64(data.len() as f64 / *speed as f64)
-        });
-        (Instant::now() + state.delay()).max(earliest) + transfer
+    }
+
+    /// When `length` bytes arrive that leave their machine at `departure`. That is never before
+    /// `earliest`.
+    fn arrival(
+        &self,
+        link: (IpAddr, IpAddr),
+        length: usize,
+        departure: Instant,
+        earliest: Instant,
+    ) -> Instant {
+        let mut state = self.0.lock();
+        let transfer = state
+            .slow
+            .get(&link)
+            .map_or(Duration::ZERO, |speed| Duration::from_secs_f64(length as f64 / *speed as f64));
+        (departure + state.delay()).max(earliest) + transfer
     }
 
     /// Records a write that is lost because the other end of the connection has lost power.
@@ -531,6 +546,7 @@ impl State {
                 clock_offset: 0,
                 is_off: false,
                 disk,
+                uplink: None,
             });
             self.hosts.len() - 1
         })

@@ -18,7 +18,7 @@ use crate::types::sync::Mutex;
 
 /// The maximum number of bytes in flight on one connection, in each direction.
 const CAPACITY: usize = 256 << 10;
-/// The maximum size of one write on a throttled link. The bytes of a write arrive together, so
+/// The maximum size of one write on a throttled link or uplink. The bytes of a write arrive together, so
 /// small writes let both ends see steady progress, as packets would.
 const MAX_THROTTLED_WRITE: usize = 16 << 10;
 
@@ -41,6 +41,8 @@ pub(super) struct Pipe {
     id: u64,
     pub(super) from: IpAddr,
     pub(super) to: IpAddr,
+    /// The writes that wait for the sender's uplink.
+    pub(super) unsent: VecDeque<Bytes>,
     /// The writes in flight, each with its arrival time.
     in_flight: VecDeque<(Instant, Bytes)>,
     bytes: usize,
@@ -61,6 +63,7 @@ impl Pipe {
             id,
             from,
             to,
+            unsent: VecDeque::new(),
             in_flight: VecDeque::new(),
             bytes: 0,
             is_shut: false,
@@ -81,10 +84,20 @@ impl Pipe {
         self.from == host || self.to == host
     }
 
+    /// Puts a write in flight, which leaves its machine at `departure`.
+    pub(super) fn depart(&mut self, network: &SimulatedNetwork, data: Bytes, departure: Instant) {
+        // Keep the stream FIFO: this write must not arrive before the previous one.
+        let earliest = self.in_flight.back().map_or(departure, |(last, _)| *last);
+        let at = network.arrival((self.from, self.to), data.len(), departure, earliest);
+        self.in_flight.push_back((at, data));
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+
     /// Delivers all data in flight now.
     pub(super) fn hasten(&mut self) {
         let now = Instant::now();
         self.in_flight.iter_mut().for_each(|(at, _)| *at = now.min(*at));
+        self.in_flight.extend(self.unsent.drain(..).map(|data| (now, data)));
         self.wake();
     }
 
@@ -182,7 +195,7 @@ impl SimulatedStream {
             return Err(None);
         }
         // A sender that has lost power sends no FIN, so the reader sees no end of file.
-        let has_ended = pipe.is_shut && !pipe.is_lost;
+        let has_ended = pipe.is_shut && !pipe.is_lost && pipe.unsent.is_empty();
         match pipe.in_flight.front_mut() {
             None if has_ended => Ok(Ok(())),
             None => Err(None),
@@ -227,8 +240,9 @@ impl AsyncWrite for SimulatedStream {
         if pipe.is_reset || pipe.is_shut || (pipe.is_closed && !pipe.is_lost) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        let max_write =
-            if self.network.is_slow((pipe.from, pipe.to)) { MAX_THROTTLED_WRITE } else { CAPACITY };
+        let uplink = self.network.uplink(pipe.from);
+        let is_throttled = uplink.is_some() || self.network.is_slow((pipe.from, pipe.to));
+        let max_write = if is_throttled { MAX_THROTTLED_WRITE } else { CAPACITY };
         let length = data.len().min(max_write).min(CAPACITY - pipe.bytes);
         let is_buffer_full = length == 0 && !data.is_empty();
         if is_buffer_full || self.network.is_paused(pipe.from) {
@@ -241,11 +255,17 @@ impl AsyncWrite for SimulatedStream {
             self.network.lose(pipe.id, (pipe.from, pipe.to), data);
             return Poll::Ready(Ok(length));
         }
-        // Keep the stream FIFO: this write must not arrive before the previous one.
-        let earliest = pipe.in_flight.back().map_or_else(Instant::now, |(last, _)| *last);
-        let at = self.network.send(pipe.id, (pipe.from, pipe.to), data, earliest);
-        pipe.in_flight.push_back((at, Bytes::copy_from_slice(data)));
-        pipe.reader.take().into_iter().for_each(Waker::wake);
+        self.network.send(pipe.id, (pipe.from, pipe.to), data);
+        let data = Bytes::copy_from_slice(data);
+        match uplink {
+            // An uplink already has this pipe in its turns.
+            _ if !pipe.unsent.is_empty() => pipe.unsent.push_back(data),
+            Some(uplink) => {
+                pipe.unsent.push_back(data);
+                _ = uplink.send(Arc::clone(&self.outgoing));
+            }
+            None => pipe.depart(&self.network, data, Instant::now()),
+        }
         Poll::Ready(Ok(length))
     }
 
