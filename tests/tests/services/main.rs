@@ -35,6 +35,9 @@
 //! links with high latency. See their module docs. All three workloads record their checks with
 //! `ledger`.
 //!
+//! `healthy` loads a cluster without faults by each way to send, and checks that what is accepted
+//! arrives. See its module docs.
+//!
 //! `stores` uses application stores that are slow, late or failing, and checks that each one either
 //! receives every broadcast or is notified of the loss.
 //!
@@ -48,6 +51,7 @@ mod dropped;
 mod everything;
 mod faults;
 mod flow;
+mod healthy;
 mod keyed;
 mod lag;
 mod lanes;

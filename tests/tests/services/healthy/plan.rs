@@ -1,0 +1,274 @@
+//! The cluster and the load of a run, chosen at random from its seed.
+
+use std::time::Duration;
+
+use partisan_proto::config::{
+    ClientServerConfig, HyParViewConfig, ManagerConfig, OnDemandConfig, PluggableConfig,
+    ScampConfig, StaticConfig, StrategyConfig,
+};
+use partisan_sim::draw::{Label, Stream};
+use partisan_sim::tier;
+use partisan_tokio::{Config, Settings};
+
+use crate::support::{SECOND, ms, range};
+
+/// The lowest bandwidth of an ordinary link, in bytes per second. With its headers, a broadcast
+/// still has the 256 kB/s at which senders wait for a link.
+const MIN_BANDWIDTH: u64 = 320_000;
+/// The bandwidth of a clearly slow link.
+pub(super) const SLOW_BANDWIDTH: u64 = 64_000;
+/// A simulated connection has at most this many bytes in flight.
+const SOCKET_BUFFER: f64 = 262_144.0;
+/// An upper estimate of the headers of a message, in bytes.
+const HEADERS: usize = 100;
+/// A sender with a limited rate finishes within this many seconds.
+const MAX_PACED_SECONDS: usize = 60;
+
+/// A row of the manual's table of ways to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    Plain,
+    Acknowledged,
+    Relayed,
+    Latest,
+    Stream,
+    Call,
+    Keyed,
+    Topic,
+    Group,
+    Broadcast,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overlay {
+    Mesh,
+    HyParView,
+    Scamp,
+    /// Client-server, where the first nodes are the servers.
+    Star {
+        servers: usize,
+    },
+    /// The static manager, where each node joins its predecessor.
+    Line,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    /// Chooses among the options of a row, such as the kind of subscriber.
+    variant: usize,
+    pub(super) overlay: Overlay,
+    pub(super) nodes: usize,
+    pub(super) has_sessions_on_demand: bool,
+    /// The caches, mailboxes and send queues have their default size, divided by this.
+    pub(super) shrink: usize,
+    pub(super) senders: Vec<usize>,
+    /// Whether a sender with a choice sends to one node, or to all others in turn.
+    pub(super) has_one_target: bool,
+    /// The size of a payload in bytes.
+    pub(super) size: usize,
+    /// The number of messages of each sender.
+    pub(super) count: usize,
+    /// The messages per second of each sender, or `None` for a plain loop.
+    pub(super) rate: Option<usize>,
+    /// How many calls or acknowledged messages a sender has in flight.
+    pub(super) window: usize,
+    /// The one-way latency. A packet may take up to a tenth less.
+    pub(super) latency: Duration,
+    /// The bytes per second of each link.
+    pub(super) bandwidth: Option<u64>,
+    /// The bytes per second that all connections of a machine share.
+    pub(super) uplink: Option<u64>,
+    /// The node whose links have [`SLOW_BANDWIDTH`] in both directions.
+    pub(super) slow_node: Option<usize>,
+    pub(super) slow_receivers: Vec<usize>,
+    /// How long a slow receiver takes for each message.
+    pub(super) work: Duration,
+    /// The senders that shut down gracefully after their last send.
+    pub(super) stopping: Vec<usize>,
+    /// Whether a sender shuts down even if that disconnects the overlay. Only broadcasts allow that.
+    /// The other rows would then
+    /// fail to look up an address or a route, so such a sender keeps running.
+    pub(super) can_split_overlay: bool,
+}
+
+impl Way {
+    const ALL: [Self; 10] = [
+        Self::Plain,
+        Self::Acknowledged,
+        Self::Relayed,
+        Self::Latest,
+        Self::Stream,
+        Self::Call,
+        Self::Keyed,
+        Self::Topic,
+        Self::Group,
+        Self::Broadcast,
+    ];
+
+    pub(super) fn is_selected(self) -> bool {
+        let Ok(list) = std::env::var("PARTISAN_SIM_WAYS") else { return true };
+        let parse = |word: &str| {
+            let way = Self::ALL.iter().find(|it| format!("{it:?}").eq_ignore_ascii_case(word));
+            *way.unwrap_or_else(|| panic!("PARTISAN_SIM_WAYS has `{word}`: use {:?}", Self::ALL))
+        };
+        Vec::from_iter(list.split(',').map(parse)).contains(&self)
+    }
+}
+
+impl Plan {
+    pub(super) fn draw(way: Way, seed: u64) -> Self {
+        let random = &mut Stream::new(seed, Label::Work, way as u64);
+        let nodes = draw_nodes(random);
+        let overlay = draw_overlay(random, way);
+        let has_shutdown = random.one_in(3);
+        // Some node must stay to receive.
+        let max_senders = nodes - usize::from(has_shutdown);
+        let senders = pick(random, &[1, 1, 2, nodes.div_ceil(2), nodes]).min(max_senders);
+        let first_sender = random.below(nodes);
+        let senders = Vec::from_iter((0..senders).map(|it| (first_sender + it) % nodes));
+
+        let shrink = tier::pick(64, pick(random, &[1, 8, 8, 32, 32]));
+        let cache = Config::default().broadcast.cache;
+        let size = pick(random, &[16, 64, 1_000, 4_000, 32_000, 256_000, 1_000_000]);
+        let size = size.min(1_000_000 / shrink);
+        let messages_per_cache = cache.messages.min(cache.bytes / size) / shrink;
+        let eighths = pick(random, &[1, 4, 8, 16, 32, if shrink > 1 { 96 } else { 24 }]);
+        let count = (messages_per_cache * eighths / 8).div_ceil(senders.len());
+        let rate = pick(random, &[None, None, None, Some(100), Some(2_000), Some(20_000)]);
+
+        let min_uplink = MIN_BANDWIDTH * (nodes as u64 - 1);
+        let bandwidths = [None, None, Some(125_000_000), Some(12_500_000), Some(2_000_000)];
+        let slow_share = pick(random, &[0, 0, 1, nodes]);
+        let first_slow = random.below(nodes);
+        let total_work = pick(random, &[2, 20, 100]) * SECOND;
+        Self {
+            variant: random.below(60),
+            overlay,
+            nodes,
+            has_sessions_on_demand: draw_sessions(random, way) && overlay != Overlay::Mesh,
+            shrink,
+            senders: senders.clone(),
+            has_one_target: random.one_in(2),
+            size,
+            count,
+            rate: rate.map(|rate: usize| rate.max(count / MAX_PACED_SECONDS)),
+            window: pick(random, &[16, 256, 4_096]).min(2 * cache.bytes / shrink / size),
+            latency: ms(pick(random, &[1, 1, 10, 40, 80])),
+            bandwidth: if random.one_in(8) {
+                Some(MIN_BANDWIDTH)
+            } else {
+                pick(random, &bandwidths)
+            },
+            uplink: pick(random, &bandwidths).map(|uplink| uplink.max(min_uplink)),
+            slow_node: random.one_in(6).then(|| random.below(nodes)),
+            slow_receivers: Vec::from_iter((0..slow_share).map(|it| (first_slow + it) % nodes)),
+            work: (total_work / (count * senders.len()) as u32).min(SECOND),
+            stopping: if has_shutdown { senders } else { Vec::new() },
+            can_split_overlay: way == Way::Broadcast,
+        }
+    }
+
+    /// One of the options of a row. It is the same in each call with the same options.
+    pub(super) fn variant<T: Copy>(&self, options: &[T]) -> T {
+        options[self.variant % options.len()]
+    }
+
+    pub(super) fn apply(&self, number: usize, settings: &mut Settings) {
+        settings.config.manager = match self.overlay {
+            Overlay::Mesh => ManagerConfig::default(),
+            Overlay::HyParView => {
+                HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into()
+            }
+            Overlay::Scamp => {
+                let strategy = StrategyConfig::ScampV2(ScampConfig::default());
+                ManagerConfig::Pluggable(PluggableConfig { strategy, ..PluggableConfig::default() })
+            }
+            Overlay::Star { servers } => {
+                let roles = ClientServerConfig::default();
+                let role = if number < servers { &roles.server_tag } else { &roles.client_tag };
+                settings.tags = vec![role.clone()];
+                ManagerConfig::ClientServer(roles)
+            }
+            Overlay::Line => ManagerConfig::Static(StaticConfig::default()),
+        };
+        if self.has_sessions_on_demand {
+            settings.config.on_demand = OnDemandConfig::enabled();
+        }
+        settings.config.broadcast.cache.messages /= self.shrink;
+        settings.config.broadcast.cache.bytes /= self.shrink;
+        settings.driver.mailbox_messages /= self.shrink;
+        settings.driver.mailbox_bytes /= self.shrink;
+        settings.driver.lane_queue_bytes /= self.shrink;
+    }
+
+    /// Whether a node runs until the end.
+    pub(super) fn stays(&self, number: usize) -> bool {
+        !self.stopping.contains(&number)
+    }
+
+    pub(super) const fn has_shutdown(&self) -> bool {
+        !self.stopping.is_empty()
+    }
+
+    /// The nodes to which a sender sends in turn.
+    pub(super) fn targets(&self, sender: usize) -> Vec<usize> {
+        // All senders that can, choose the same single target.
+        let last_first = (0..self.nodes).rev().map(|it| (self.senders[0] + it) % self.nodes);
+        let targets = last_first.filter(|it| *it != sender && self.stays(*it));
+        targets.take(if self.has_one_target { 1 } else { self.nodes }).collect()
+    }
+
+    pub(super) fn work_at(&self, receiver: usize) -> Duration {
+        if self.slow_receivers.contains(&receiver) { self.work } else { Duration::ZERO }
+    }
+
+    /// The number of messages of all senders.
+    pub(super) fn total(&self) -> usize {
+        self.count * self.senders.len()
+    }
+
+    /// The size of this many messages, with their headers.
+    pub(super) const fn bytes(&self, messages: usize) -> usize {
+        messages * (self.size + HEADERS)
+    }
+
+    /// An upper estimate of the time in which this many messages cross the slowest link, and the
+    /// slowest receiver takes them.
+    pub(super) fn time_to_drain(&self, messages: usize) -> Duration {
+        let share_of_uplink = self.uplink.map(|uplink| uplink / (self.nodes as u64 - 1));
+        let limits = [self.bandwidth, share_of_uplink, self.slow_node.map(|_| SLOW_BANDWIDTH)];
+        let by_latency = SOCKET_BUFFER / self.latency.as_secs_f64();
+        let speed = limits.into_iter().flatten().map(|it| it as f64).fold(by_latency, f64::min);
+        let transfer = Duration::from_secs_f64(self.bytes(messages) as f64 / speed);
+        let work = if self.slow_receivers.is_empty() { Duration::ZERO } else { self.work };
+        transfer + work * messages as u32
+    }
+}
+
+fn draw_nodes(random: &mut Stream) -> usize {
+    // Beyond 17 nodes, a mesh no longer broadcasts over all of its links.
+    let sizes = if random.one_in(12) { 10..21 } else { 2..9 };
+    let sizes = range("PARTISAN_SIM_NODES", tier::pick(3..5, sizes));
+    sizes.start as usize + random.below((sizes.end - sizes.start) as usize)
+}
+
+fn draw_overlay(random: &mut Stream, way: Way) -> Overlay {
+    use Overlay::{HyParView, Line, Mesh, Scamp, Star};
+    let star = Star { servers: pick(random, &[1, 1, 2]) };
+    // A mesh relays nothing.
+    let usual = if way == Way::Relayed { HyParView } else { Mesh };
+    pick(random, &[usual, usual, HyParView, Scamp, star, Line])
+}
+
+/// Whether a partial view has sessions on demand. Some ways need them, and the others then relay.
+fn draw_sessions(random: &mut Stream, way: Way) -> bool {
+    match way {
+        Way::Plain | Way::Latest | Way::Stream | Way::Call | Way::Keyed => true,
+        Way::Acknowledged | Way::Topic | Way::Group | Way::Broadcast => !random.one_in(3),
+        Way::Relayed => false,
+    }
+}
+
+fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {
+    choices[random.below(choices.len())]
+}
