@@ -23,6 +23,7 @@
 //! Many seeds shrink the caches, mailboxes and send queues together with the volume, because that
 //! reaches the same limits with less CPU time. The quick tier always does.
 
+mod broadcasts;
 mod calls;
 mod fan_out;
 mod messages;
@@ -84,6 +85,11 @@ fn publications_arrive() {
 #[test]
 fn group_messages_arrive() {
     sweep(Way::Group, fan_out::group);
+}
+
+#[test]
+fn broadcasts_arrive() {
+    sweep(Way::Broadcast, broadcasts::play);
 }
 
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
