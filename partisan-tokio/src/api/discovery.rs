@@ -32,7 +32,7 @@ impl Node {
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
         // Create all tasks before spawning any. Otherwise the first could finish its lookup, and
         // the node could count as ready, before the others are registered.
-        let providers = config.providers()?.into_iter();
+        let providers = config.providers(&self.driver.machine)?.into_iter();
         let tasks: Vec<_> = providers.map(|provider| Task::new(&self.driver, provider)).collect();
         Ok(tasks.into_iter().map(Task::spawn).collect())
     }

@@ -176,13 +176,14 @@ mod tests {
         let resolvers = ["10.0.0.2:53", "[::1]:5353"].map(|text| text.parse().unwrap());
         assert_eq!(config.resolvers, resolvers);
         assert_eq!(config.every, Duration::from_secs(3));
-        let names: Vec<String> = config.providers().unwrap().iter().map(|p| p.name()).collect();
+        let names: Vec<String> =
+            config.providers(&Default::default()).unwrap().iter().map(|p| p.name()).collect();
         assert_eq!(
             names,
             ["dns:store.default:9000", "srv:_partisan._tcp.store.default", "file:nodes"]
         );
         let mut settings = Settings::new("a".parse().unwrap());
-        assert!(settings.driver.discovery.providers().unwrap().is_empty());
+        assert!(settings.driver.discovery.providers(&Default::default()).unwrap().is_empty());
         settings.driver.discovery = config;
         let text = toml::to_string(&settings).unwrap();
         assert_eq!(Settings::from_toml(&text).unwrap(), settings);

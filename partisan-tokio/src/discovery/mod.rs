@@ -44,6 +44,7 @@
 
 mod dns;
 mod file;
+mod host_name;
 mod run;
 
 pub use dns::Dns;
@@ -63,7 +64,9 @@ use std::time::Duration;
 
 use partisan_proto::Contact;
 
+use self::host_name::HostName;
 use crate::config::discovery::DiscoveryConfig;
+use crate::io::Machine;
 use crate::types::error::StartError;
 
 /// The maximum number of addresses in one lookup result. Any further ones are ignored.
@@ -127,10 +130,19 @@ impl Discover for Vec<Contact> {
 
 impl DiscoveryConfig {
     /// Creates the providers that these settings configure.
-    pub(crate) fn providers(&self) -> Result<Vec<Box<dyn Discover>>, StartError> {
-        let host = self.dns.as_ref().map(Dns::host);
+    pub(crate) fn providers(
+        &self,
+        machine: &Machine,
+    ) -> Result<Vec<Box<dyn Discover>>, StartError> {
+        let mut host = self.dns.as_ref().map(Dns::host);
         let service = self.srv.as_deref().map(Dns::service);
         let mut providers: Vec<Box<dyn Discover>> = Vec::new();
+        if let Some(address) = self.dns.clone()
+            && host.take_if(|dns| dns.is_ok() && !machine.can_query_dns()).is_some()
+        {
+            let machine = machine.clone();
+            providers.push(Box::new(HostName { machine, address, every: self.every }));
+        }
         for dns in host.into_iter().chain(service) {
             let resolvers = self.resolvers.iter().copied();
             providers.push(Box::new(dns?.resolvers(resolvers).every(self.every)));

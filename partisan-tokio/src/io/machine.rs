@@ -16,6 +16,7 @@ use partisan_proto::{Address, NodeName, OpenError};
 
 use super::SteadyClock;
 use super::files::disk::Disk;
+use super::network::resolve::resolve;
 use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
 use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
@@ -72,9 +73,25 @@ impl Machine {
         let Some((network, node)) = &self.0 else {
             return dialer::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
         };
-        let look_up = |address| network.clone().look_up(address);
+        let history = network.dial_history(node.id());
+        let look_up = |address| network.clone().look_up(node.id(), address);
         let connect = |to| network.clone().connect(node.id(), to);
-        dialer::race(addresses, per_address, look_up, connect).await.map(Stream::Simulated)
+        dialer::race(addresses, per_address, &history, look_up, connect)
+            .await
+            .map(Stream::Simulated)
+    }
+
+    /// All addresses of a host name, in the order of the machine's resolver.
+    pub(crate) async fn resolve(&self, address: Address) -> io::Result<Vec<SocketAddr>> {
+        match &self.0 {
+            None => resolve(address).await,
+            Some((network, node)) => network.clone().look_up(node.id(), address).await,
+        }
+    }
+
+    /// Whether the machine can query name servers. A simulated one has only [`Machine::resolve`].
+    pub(crate) const fn can_query_dns(&self) -> bool {
+        self.0.is_none()
     }
 
     /// Randomness from the operating system, or from the seed of the simulated network.

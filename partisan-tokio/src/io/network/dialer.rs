@@ -29,8 +29,7 @@ const MAX_RECORDS: usize = 64;
 const MAX_HISTORY: usize = 4096;
 
 /// The order in which the records of names were last dialed by this process.
-static DIAL_HISTORY: Mutex<DialHistory> =
-    Mutex::new(DialHistory { last: 0, last_dialed: OrderedMap::new() });
+static DIAL_HISTORY: Mutex<DialHistory> = Mutex::new(DialHistory::new());
 
 /// Connects to the first target that accepts. On failure, returns the error of the last attempt.
 ///
@@ -42,15 +41,16 @@ pub(crate) async fn dial(
     per_address: Duration,
     tcp_timeout: Duration,
 ) -> Result<TcpStream, OpenError> {
-    let stream = race(addresses, per_address, resolve, TcpStream::connect).await?;
+    let stream = race(addresses, per_address, &DIAL_HISTORY, resolve, TcpStream::connect).await?;
     prepare(&stream, tcp_timeout);
     Ok(stream)
 }
 
-/// Like [`dial`], with custom functions to resolve a name and to connect.
+/// Like [`dial`], with its own history, and custom functions to resolve a name and to connect.
 pub(crate) async fn race<S, L, C>(
     addresses: &[Address],
     per_address: Duration,
+    history: &Mutex<DialHistory>,
     look_up: impl Fn(Address) -> L,
     connect: impl Fn(SocketAddr) -> C,
 ) -> Result<S, OpenError>
@@ -80,7 +80,7 @@ where
                 if found.is_empty() {
                     last_error = OpenError::Unresolved;
                 }
-                DIAL_HISTORY.lock().sort(&mut found);
+                history.lock().sort(&mut found);
                 found.into_iter().take(MAX_RECORDS).for_each(|target| pending.add(target));
             }
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
@@ -98,6 +98,7 @@ where
             () = sleep_until(next_dial_at), if !pending.targets.is_empty() => {
                 if let Some(target) = pending.next() {
                     tracing::debug!(%target, "dialing");
+                    history.lock().record(target);
                     dials.spawn(timeout(attempt_timeout, connect(target)));
                 }
                 next_dial_at = Instant::now() + ATTEMPT_DELAY;
@@ -152,18 +153,22 @@ impl PendingTargets {
         let index = self.targets.iter().position(is_other_family).unwrap_or(0);
         let target = self.targets.remove(index)?;
         self.last_v6 = Some(target.is_ipv6());
-        DIAL_HISTORY.lock().record(target);
         Some(target)
     }
 }
 
 /// The order in which targets were last dialed.
-struct DialHistory {
+#[derive(Debug, Default)]
+pub(crate) struct DialHistory {
     last: u64,
     last_dialed: OrderedMap<SocketAddr, u64>,
 }
 
 impl DialHistory {
+    const fn new() -> Self {
+        Self { last: 0, last_dialed: OrderedMap::new() }
+    }
+
     /// Sorts the targets by their last dial, the oldest first.
     fn sort(&self, targets: &mut [SocketAddr]) {
         targets.sort_by_key(|target| self.last_dialed.get(target).copied().unwrap_or(0));
@@ -243,7 +248,8 @@ mod tests {
             sleep_until(Instant::now() + Duration::from_millis(100 * tenths)).await;
             Ok(target)
         };
-        let result = race(&addresses, Duration::from_secs(1), look_up, connect).await;
+        let result =
+            race(&addresses, Duration::from_secs(1), &DIAL_HISTORY, look_up, connect).await;
         (result, began.elapsed())
     }
 

@@ -6,6 +6,7 @@
 //! so that two runs of one seed can be compared.
 
 mod activity;
+mod addresses;
 mod pause;
 mod running;
 mod stream;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use self::activity::NodeObserver;
 pub use self::activity::{Disturbance, NodeActivity};
+use self::addresses::Addresses;
 use self::pause::Pauses;
 pub(crate) use self::pause::TaskKind;
 pub(crate) use self::running::Program;
@@ -90,6 +92,7 @@ struct State {
     history: Vec<(Duration, u64)>,
     starts: u64,
     hosts: Vec<SimulatedHost>,
+    addresses: Addresses,
     last_port: u16,
     listeners: OrderedMap<SocketAddr, mpsc::UnboundedSender<SimulatedStream>>,
     /// The partitioned links, as (from, to). A link appears once for each overlapping cut.
@@ -181,6 +184,7 @@ impl SimulatedNetwork {
             history: Vec::new(),
             starts: 0,
             hosts: Vec::new(),
+            addresses: Addresses::default(),
             last_port: FIRST_PORT,
             listeners: OrderedMap::new(),
             cuts: Vec::new(),
@@ -465,10 +469,18 @@ impl SimulatedNetwork {
         Ok(listeners)
     }
 
-    /// Resolves a host name to a node with that host, preferring one that listens on the port.
-    pub(in crate::io) async fn look_up(self, address: Address) -> io::Result<Vec<SocketAddr>> {
-        let state = self.0.lock();
+    /// Resolves a host name for a node. Unless the test's resolver knows the name, it leads to a
+    /// node with that host, preferably one that listens on the port.
+    pub(in crate::io) async fn look_up(
+        self,
+        asker: NodeId,
+        address: Address,
+    ) -> io::Result<Vec<SocketAddr>> {
+        let mut state = self.0.lock();
         let Host::Name(wanted) = &address.host else { return Err(ErrorKind::NotFound.into()) };
+        if let Some(records) = state.addresses.resolve(asker, wanted) {
+            return Ok(records.into_iter().map(|ip| SocketAddr::new(ip, address.port)).collect());
+        }
         let is_wanted =
             |host: &SimulatedHost| host.name.as_ref().and_then(NodeName::host) == Some(&**wanted);
         let hosts = state.hosts.iter().zip(0..).filter(|(host, _)| is_wanted(host));
@@ -485,6 +497,7 @@ impl SimulatedNetwork {
         to: SocketAddr,
     ) -> io::Result<SimulatedStream> {
         let here = self.0.lock().address(from);
+        let to = self.route(from, to);
         // The two delays model the SYN and its response.
         sleep(self.delay()).await;
         while !self.is_reachable(here, to.ip()) {
