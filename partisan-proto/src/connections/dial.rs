@@ -69,7 +69,7 @@ impl Connections {
         let newer = instance.incarnation > peer.incarnation;
         if newer || (instance.incarnation == peer.incarnation && peer.session.is_none()) {
             peer.incarnation = instance.incarnation;
-            peer.spec = spec.clone();
+            peer.set_spec(spec);
         }
         if newer {
             peer.failures = 0;
@@ -121,7 +121,7 @@ impl Connections {
         }
         if peer.session.is_none() && instance.incarnation >= peer.incarnation {
             peer.incarnation = instance.incarnation;
-            peer.spec = spec.clone();
+            peer.set_spec(spec);
         }
         peer.is_probed = true;
         if !has_session && peer.dialing.is_none() {
@@ -247,7 +247,7 @@ impl Connections {
         if !can_dial || cx.me.stopping {
             return;
         }
-        match self.open_to(cx, Origin::For(slot), peer.addresses()) {
+        match self.open_to(cx, Origin::For(slot), peer.addresses_for(slot)) {
             Ok(id) => self.set_dialing(slot, Some(id)),
             Err(error) => self.on_dial_failed(cx, slot, DialError::Open(error)),
         }
@@ -308,12 +308,18 @@ impl Connections {
         {
             cx.change(Change::WrongPeer { expected: slot.node, addresses: peer.addresses() });
         }
+        peer.forget_misleading_addresses(error);
+        let has_alternative = peer.has_untried_addresses(slot);
         let failures = match peer.session.as_mut().and_then(|session| session.lane_mut(slot)) {
             Some(lane) => &mut lane.failures,
             None => &mut peer.failures,
         };
         *failures = failures.saturating_add(1);
         let failures = *failures;
+        // Behind a load balancer, the session's address normally leads to another node next time.
+        if has_alternative {
+            return self.dial_without_backoff(cx, slot);
+        }
         let is_persistent = peer.is_persistent;
         cx.notify(Notification::DialFailed { node: Some(slot.node), error, failures });
         let in_session = peer.session.is_some();
@@ -467,28 +473,6 @@ impl Connections {
         }
     }
 
-    /// Returns the addresses to use for a node whose spec has none: those that were dialed for this
-    /// session, or else those known before.
-    pub(super) fn fallback_addresses(
-        &self,
-        spec: &NodeSpec,
-        origin: Origin,
-    ) -> Option<Arc<[Address]>> {
-        if !spec.addresses().is_empty() {
-            return None;
-        }
-        match origin {
-            Origin::ForContact(id) => {
-                Some(self.contacts.get(&id)?.target.addresses.as_slice().into())
-            }
-            Origin::For(_) => {
-                let peer = self.peers.get(spec.id())?;
-                Some(peer.moved_to.clone().unwrap_or_else(|| peer.addresses()))
-            }
-            Origin::Identify(_) | Origin::Accepted => Some(self.peers.get(spec.id())?.addresses()),
-        }
-    }
-
     /// Cancels all other dials to a node, because its session is starting on the connection
     /// `winner`. Returns the contact that `winner` was dialed for, and whether to open all lanes.
     pub(super) fn cancel_other_dials(
@@ -525,15 +509,6 @@ impl Connections {
             }
         }
         reached_contact
-    }
-}
-
-impl Peer {
-    fn addresses(&self) -> Arc<[Address]> {
-        match (self.spec.addresses(), &self.fallback_addresses) {
-            ([], Some(fallback_addresses)) => fallback_addresses.clone(),
-            (advertised, _) => advertised.into(),
-        }
     }
 }
 

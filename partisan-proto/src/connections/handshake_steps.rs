@@ -540,7 +540,13 @@ impl Connections {
             Step::ExpectHello(_) | Step::ExpectFirstHello | Step::Claiming(_) => (None, None),
         };
         self.counters.refused += 1;
-        cx.notify(Notification::PeerRefused { node, refusal });
+        // A load balancer has led a lane to the wrong node. Its dialer tries another address next.
+        let is_stray_lane = refusal == Refusal::UnexpectedPeer
+            && matches!(&handshaking.step, Step::RefusingHello(theirs)
+                if slot_of(cx.config, theirs).is_ok_and(|slot| !slot.is_membership()));
+        if !is_stray_lane {
+            cx.notify(Notification::PeerRefused { node, refusal });
+        }
         cx.send_on(id, Frame::Refuse(Refuse { refusal, proof }));
         self.flush_and_close(cx, id, CloseReason::Refused(refusal));
     }

@@ -9,7 +9,7 @@
 //! per-session state only has to watch for the end of the session.
 //!
 //! Other lanes may close and reopen within a session. The node that dialed the membership
-//! connection also dials them.
+//! connection also dials them, first at the address that opened the session.
 //!
 //! # Simultaneous dials
 //!
@@ -30,6 +30,7 @@
 //! and calls never have to resynchronize within a session. The tradeoff is that a reset of that
 //! connection also closes the other lanes.
 
+mod addresses;
 mod dial;
 mod flow;
 mod handshake;
@@ -220,6 +221,8 @@ struct Handshaking {
     hello_sent_at: Option<Instant>,
     /// The hello's round-trip time. It is used as a sample only once the peer is authenticated.
     round_trip: Duration,
+    /// The address that answered this node's dial, if the driver has reported it.
+    dialed: Option<Address>,
 }
 
 impl Handshaking {
@@ -230,6 +233,7 @@ impl Handshaking {
             auth: AuthState::default(),
             hello_sent_at: None,
             round_trip: Duration::ZERO,
+            dialed: None,
         }
     }
 }
@@ -258,7 +262,7 @@ struct Peer {
     /// Whether to open all lanes, and not only the membership connection.
     wants_lanes: bool,
     spec: Arc<NodeSpec>,
-    /// Addresses at which the peer can be dialed, if its spec has none.
+    /// Addresses that have led to the peer, although its spec lacks them.
     fallback_addresses: Option<Arc<[Address]>>,
     /// The addresses of the current dial, if the peer has moved from its known addresses.
     moved_to: Option<Arc<[Address]>>,

@@ -22,8 +22,8 @@ use super::{
 };
 use crate::interface::{self, Action, Change, Context, DialError, Notification, Timer};
 use crate::types::{
-    ChannelId, Channels, CloseReason, ConnectionId, Duration, Epoch, Incarnation, Instance,
-    Instant, Misbehaviour, NodeId, NodeSpec,
+    Address, ChannelId, Channels, CloseReason, ConnectionId, Duration, Epoch, Incarnation,
+    Instance, Instant, Misbehaviour, NodeId, NodeSpec,
 };
 use crate::wire::{
     ControlMessage, DIALS_ON_DEMAND, DIALS_VOTER, FEATURE_LZ4, Frame, GoodbyeReason, Hello,
@@ -39,6 +39,8 @@ pub(super) struct Session {
     pub(super) epoch: Epoch,
     /// Whether this side dialed the membership connection. If so, it dials the lanes, too.
     pub(super) is_connector: bool,
+    /// Where this side dialed the session, unless that is exactly what the peer advertises.
+    pub(super) opened_at: Option<Arc<[Address]>>,
     pub(super) began: Instant,
     pub(super) round_trip: Option<Duration>,
     /// The membership connection first, then every negotiated lane by channel and number.
@@ -167,7 +169,7 @@ impl Connections {
         let instance = theirs.instance();
         let node = instance.node;
         self.close_session(cx, node, CloseReason::Replaced);
-        let fallback_addresses = self.fallback_addresses(&spec, origin);
+        let addresses = self.working_addresses(id, origin, &spec);
         let is_outside_overlay = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
         let reached = self.cancel_other_dials(cx, &spec, (id, origin), is_outside_overlay);
         let every_lane = is_outside_overlay || reached.is_some_and(|(_, wants_lanes)| wants_lanes);
@@ -180,7 +182,7 @@ impl Connections {
         peer.secret = secret;
         peer.dial_kind = 0;
         peer.spec = spec.clone();
-        peer.fallback_addresses = fallback_addresses;
+        peer.fallback_addresses = addresses.for_redials;
         peer.last_epoch = epoch;
         // A session on demand does not complete a probe, because the manager cannot see it.
         peer.is_probed = peer.is_probed && is_outside_overlay;
@@ -194,6 +196,7 @@ impl Connections {
             local_incarnation: cx.me.instance.incarnation,
             epoch,
             is_connector,
+            opened_at: addresses.for_lanes,
             began: cx.now,
             round_trip: None,
             lanes: lanes(&counts),

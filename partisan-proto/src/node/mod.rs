@@ -9,6 +9,7 @@ mod broadcasts;
 pub mod built_in;
 mod calls;
 mod departure;
+mod formation;
 mod on_demand;
 mod parts;
 pub mod process_host;

@@ -15,6 +15,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -66,7 +67,7 @@ pub(crate) enum LoopEvent {
     },
     Dialed {
         connection: ConnectionId,
-        result: Result<Stream, OpenError>,
+        result: Result<(Stream, SocketAddr), OpenError>,
     },
     /// A connection has been upgraded to TLS.
     Secured {

@@ -1,5 +1,6 @@
 //! Passes the events of connections and other tasks to the core.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use partisan_proto::wire::{DecodeError, Decoded, Frames};
@@ -77,17 +78,22 @@ impl EventLoop {
         }
     }
 
-    fn on_dialed(&mut self, connection: ConnectionId, result: Result<Stream, OpenError>) {
+    fn on_dialed(
+        &mut self,
+        connection: ConnectionId,
+        result: Result<(Stream, SocketAddr), OpenError>,
+    ) {
         // Race: the core closed this connection after the dial had queued its result.
         if self.dials.remove(&connection).is_none() {
             return;
         }
         match result {
-            Ok(stream) => {
+            Ok((stream, target)) => {
                 let backlog_permit = None;
                 self.open(connection, stream, backlog_permit);
                 self.reseed();
                 self.feed(Event::Opened { connection });
+                self.core.set_dialed_address(connection, target.into());
             }
             Err(error) => self.feed(Event::OpenFailed { connection, error }),
         }

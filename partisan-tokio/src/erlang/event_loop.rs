@@ -295,7 +295,8 @@ impl EventLoop {
                     let addresses = [address.into()];
                     let dialed = machine.dial(&addresses, timeout, TCP_TIMEOUT);
                     let result = tokio::time::timeout(timeout, dialed).await;
-                    let result = result.unwrap_or(Err(OpenError::TimedOut));
+                    let result =
+                        result.unwrap_or(Err(OpenError::TimedOut)).map(|(stream, _)| stream);
                     let _ = inputs.send(Input::Opened(connection, result)).await;
                 });
                 self.state.dialing.insert(connection, dialing.abort_handle());

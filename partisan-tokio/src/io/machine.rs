@@ -62,16 +62,17 @@ impl Machine {
         bound.map(Listener::Simulated).ok_or_else(|| ErrorKind::AddrInUse.into())
     }
 
-    /// Connects to the first of these addresses that accepts. `tcp_timeout` is the idle time before
-    /// TCP keep-alive probes begin.
+    /// Connects to the first of these addresses that accepts, and returns the connection and its
+    /// remote address. `tcp_timeout` is the idle time before TCP keep-alive probes begin.
     pub(crate) async fn dial(
         &self,
         addresses: &[Address],
         per_address: Duration,
         tcp_timeout: Duration,
-    ) -> Result<Stream, OpenError> {
+    ) -> Result<(Stream, SocketAddr), OpenError> {
         let Some((network, node)) = &self.0 else {
-            return dialer::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
+            let (stream, target) = dialer::dial(addresses, per_address, tcp_timeout).await?;
+            return Ok((Stream::Tcp(stream), target));
         };
         let history = network.dial_history(node.id());
         let look_up = |address| network.clone().look_up(node.id(), address);

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Address, Host, OpenError};
 use tokio::net::TcpStream;
@@ -40,10 +41,11 @@ pub(crate) async fn dial(
     addresses: &[Address],
     per_address: Duration,
     tcp_timeout: Duration,
-) -> Result<TcpStream, OpenError> {
-    let stream = race(addresses, per_address, &DIAL_HISTORY, resolve, TcpStream::connect).await?;
+) -> Result<(TcpStream, SocketAddr), OpenError> {
+    let (stream, target) =
+        race(addresses, per_address, &DIAL_HISTORY, resolve, TcpStream::connect).await?;
     prepare(&stream, tcp_timeout);
-    Ok(stream)
+    Ok((stream, target))
 }
 
 /// Like [`dial`], with its own history, and custom functions to resolve a name and to connect.
@@ -53,7 +55,7 @@ pub(crate) async fn race<S, L, C>(
     history: &Mutex<DialHistory>,
     look_up: impl Fn(Address) -> L,
     connect: impl Fn(SocketAddr) -> C,
-) -> Result<S, OpenError>
+) -> Result<(S, SocketAddr), OpenError>
 where
     S: Send + 'static,
     L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -86,7 +88,7 @@ where
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
                 last_error = match ended {
                     // The results nest as: task join, then timeout, then connect.
-                    Ok(Ok(Ok(stream))) => return Ok(stream),
+                    Ok(Ok(Ok(connected))) => return Ok(connected),
                     Ok(Ok(Err(error))) => classify(&error),
                     Ok(Err(_)) => OpenError::TimedOut,
                     Err(_) => OpenError::System,
@@ -99,7 +101,8 @@ where
                 if let Some(target) = pending.next() {
                     tracing::debug!(%target, "dialing");
                     history.lock().record(target);
-                    dials.spawn(timeout(attempt_timeout, connect(target)));
+                    let connecting = connect(target).map_ok(move |stream| (stream, target));
+                    dials.spawn(timeout(attempt_timeout, connecting));
                 }
                 next_dial_at = Instant::now() + ATTEMPT_DELAY;
             }
@@ -192,7 +195,7 @@ mod tests {
     async fn try_dial(texts: &[String]) -> Result<TcpStream, OpenError> {
         let addresses: Vec<_> = texts.iter().map(|text| text.parse().unwrap()).collect();
         let second = Duration::from_secs(1);
-        dial(&addresses, second, second).await
+        dial(&addresses, second, second).await.map(|(stream, _)| stream)
     }
 
     async fn closed_port() -> String {
@@ -250,7 +253,7 @@ mod tests {
         };
         let result =
             race(&addresses, Duration::from_secs(1), &DIAL_HISTORY, look_up, connect).await;
-        (result, began.elapsed())
+        (result.map(|(_, target)| target), began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
