@@ -106,6 +106,7 @@
 //! | **Cluster** | | |
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
+//! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Node::set_dialed_address`](crate::Node::set_dialed_address) |
 //! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
 
 #[cfg(feature = "tls")]

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Endpoint, EndpointEvent};
-use crate::interface::{Answer, Contact, Event, Notification};
+use crate::interface::{Answer, Contact, Notification};
 use crate::membership::discovery::{Discovery, JoinId, NodeState, Step};
 use crate::node::Node;
 use crate::node::readiness::DiscoveryId;
@@ -96,7 +96,8 @@ impl Endpoint {
                 Step::Join { id, command } => {
                     let ticket = self.ticket();
                     self.discoveries.joins.insert(ticket, (discovery, id));
-                    self.handle(Event::Command { ticket, command });
+                    self.node.join_seed(self.now, ticket, command, &mut self.out);
+                    self.run_to_completion();
                 }
                 Step::Report(finding) => self.readiness.on_finding(discovery, finding),
                 Step::End => self.end_discovery(discovery),

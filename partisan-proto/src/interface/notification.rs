@@ -262,6 +262,9 @@ pub enum Notification {
         /// The description of the peer.
         spec: Arc<NodeSpec>,
     },
+    /// The [`Removed`](Self::Removed) that follows concerns an earlier run of this node, so
+    /// discovery continues and joins the cluster again.
+    RemovedWhileDown,
 }
 
 /// Whether a node can hold leases and get fencing tokens, which keyed servers require.

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::joining::Joining;
 use crate::interface::{Answer, Command, Contact, Context};
 use crate::types::{CommandError, Duration, NodeId, NodeSpec, Ticket};
 
@@ -38,6 +39,23 @@ pub(super) trait MembershipCommands {
         cx: &mut Context<'_>,
         specs: Vec<NodeSpec>,
     ) -> Result<(), CommandError>;
+
+    /// The manager's pending joins.
+    fn joining(&mut self) -> &mut Joining;
+
+    /// Like [`MembershipCommands::run_command`], for the join of a seed.
+    fn run_seed_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+        let seed = match &command {
+            Command::Join(contact)
+            | Command::SyncJoin { contact, .. }
+            | Command::TryJoin { contact, .. } => self.joining().as_seed(cx, contact),
+            _ => None,
+        };
+        self.run_command(cx, ticket, command);
+        if let Some(seed) = seed {
+            self.joining().mark_seed(&seed);
+        }
+    }
 
     /// Runs a command, whose ticket gets exactly one reply.
     fn run_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {

@@ -66,6 +66,8 @@ pub struct JoinInfo {
     pub attempts: u32,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<JoinError>,
+    /// Whether only [discovery](crate::driver::discovery) has asked for the join.
+    pub is_discovered: bool,
 }
 
 /// Counts what a manager has rejected or dropped since the node started.
@@ -131,6 +133,12 @@ pub trait Manager: fmt::Debug + Send {
     /// [`Command::SyncJoin`], [`Command::TryJoin`], [`Command::Leave`], [`Command::Remove`] or
     /// [`Command::UpdateMembers`]. The manager must reply to the ticket exactly once, now or later.
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command);
+
+    /// Handles a join command for a *seed*: a contact that the settings or discovery have listed,
+    /// and that the application has not chosen. By default, it is an ordinary command.
+    fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+        self.command(cx, ticket, command);
+    }
 
     /// Handles an event from another component of the node. The manager must respond to each
     /// [`Change::Knock`], an inbound handshake, by admitting or rejecting the peer.

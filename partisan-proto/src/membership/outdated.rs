@@ -17,7 +17,7 @@
 //! be a stale copy. It obeys a removal that names a greater incarnation than its own, and the
 //! application must join it to the cluster again.
 
-use crate::interface::Context;
+use crate::interface::{Context, Notification};
 use crate::types::{Duration, Incarnation, Instant, Refusal};
 
 /// How long a node assumes that a duplicate, another node with its name, is still alive.
@@ -108,5 +108,13 @@ impl MembershipStatus {
             // The rejection concerns an earlier incarnation, or a live duplicate.
             _ => None,
         }
+    }
+}
+
+/// Call this before acting on this node's own removal, which covers the incarnations up to `upto`.
+/// A removal names the latest incarnation that its sender knew, and each start has a new one.
+pub(crate) fn notify_if_removed_while_down(cx: &mut Context<'_>, upto: Incarnation) {
+    if upto != Incarnation::NONE && upto < cx.me.instance.incarnation {
+        cx.notify(Notification::RemovedWhileDown);
     }
 }

@@ -1,9 +1,31 @@
 //! Optional inputs with which a driver helps nodes to form a cluster.
 
 use super::Node;
-use crate::types::{Address, ConnectionId};
+use crate::interface::{Command, Event, Outbox};
+use crate::types::{Address, ConnectionId, Instant, Ticket};
 
 impl Node {
+    /// Handles a join command for a *seed*: a contact that the settings or
+    /// [discovery](crate::driver::discovery) have listed. The reply is as for [`Event::Command`].
+    ///
+    /// A client keeps a seed only if it needs that server. A [`Command::TryJoin`] of a seed does not
+    /// wait for lanes, does not affect readiness, and ends early when a node is removed.
+    pub fn join_seed(&mut self, now: Instant, ticket: Ticket, command: Command, out: &mut Outbox) {
+        self.now = self.now.max(now);
+        let is_join = matches!(
+            command,
+            Command::Join(_) | Command::SyncJoin { .. } | Command::TryJoin { .. }
+        );
+        self.run(out, None, |parts, cx| {
+            if is_join && !cx.me.stopping && !parts.is_leaving() {
+                parts.transport.manager.join_seed(cx, ticket, command);
+            } else {
+                parts.dispatch(cx, Event::Command { ticket, command });
+            }
+        });
+        out.wake_at = self.timers.next();
+    }
+
     /// Tells the node which address has answered a dial. Call it right after
     /// [`Event::Opened`](crate::Event::Opened). A session's lanes then dial that address first,
     /// and not a host name that may stand for several nodes.

@@ -185,7 +185,9 @@ impl Readiness {
         let is_settled = |finding| matches!(finding, &Some(Finding::OnlyItself | Finding::Known));
         let has_lost_peer = node.config().manager.has_partial_view()
             && self.lost_in == Some(node.instance().incarnation);
-        has_lost_peer || !self.discoveries.values().all(is_settled) || !node.joins().is_empty()
+        // Discovery speaks through its findings: it also joins known contacts, to check them.
+        let is_joining = node.joins().iter().any(|join| !join.is_discovered);
+        has_lost_peer || !self.discoveries.values().all(is_settled) || is_joining
     }
 
     fn update_bootstrap_flag(&mut self) {

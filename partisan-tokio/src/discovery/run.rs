@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use partisan_proto::config::ManagerConfig;
 use partisan_proto::driver::readiness::{DiscoveryId, Finding};
 use partisan_proto::membership::discovery::{Discovery as Policy, JoinId, NodeState, Step};
-use partisan_proto::{Answer, Command, CommandError};
+use partisan_proto::{Answer, Command, CommandError, Incarnation};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -51,7 +52,11 @@ type Lookup = Fuse<BoxFuture<'static, (Box<dyn Discover>, Result<Found, Discover
 /// The discovery task for one provider. It does not keep its node running.
 pub(crate) struct Task {
     policy: Policy,
-    id: DiscoveryId,
+    /// `None` for a host name of the `join` setting. The join of that name reports its failures,
+    /// and determines readiness.
+    id: Option<DiscoveryId>,
+    /// The incarnation at the last poll.
+    incarnation: Incarnation,
     name: String,
     /// `None` during a lookup.
     provider: Option<Box<dyn Discover>>,
@@ -63,14 +68,36 @@ pub(crate) struct Task {
 
 impl Task {
     pub(crate) fn new(driver: &Arc<Driver>, provider: Box<dyn Discover>) -> Self {
+        let mut task = Self::with_policy(driver, provider, Policy::new);
+        task.id = Some(driver.readiness.lock().begin_discovery());
+        task
+    }
+
+    /// The task that joins each address of a host name once.
+    #[cfg(feature = "service")]
+    pub(crate) fn once(driver: &Arc<Driver>, address: partisan_proto::Address) -> Self {
+        let machine = driver.machine.clone();
+        let every = crate::DiscoveryConfig::default().every;
+        Self::with_policy(
+            driver,
+            Box::new(super::HostName { machine, address, every }),
+            Policy::once,
+        )
+    }
+
+    fn with_policy(
+        driver: &Arc<Driver>,
+        provider: Box<dyn Discover>,
+        create: fn(&ManagerConfig, &NodeState<'_>) -> Policy,
+    ) -> Self {
         let driver = Arc::clone(driver);
         // Subscribe before reading the view, so that a change in between is not missed.
         let events = driver.subscribe();
-        let policy = Policy::new(&driver.config.manager, &state_of(&driver.published.load()));
-        let id = driver.readiness.lock().begin_discovery();
+        let published = driver.published.load_full();
         Self {
-            policy,
-            id,
+            policy: create(&driver.config.manager, &state_of(&published)),
+            id: None,
+            incarnation: published.instance.incarnation,
             name: provider.name(),
             provider: Some(provider),
             lookup: Fuse::terminated(),
@@ -117,13 +144,20 @@ impl Task {
             Ok(Found { contacts, again }) => self.policy.on_found(now, contacts, again),
             Err(error) => self.policy.on_failure(now, error.to_string()),
         }
-        if had_failed && !self.policy.has_failed() {
+        if had_failed && !self.policy.has_failed() && self.id.is_some() {
             tracing::info!(provider = self.name, "discovery works again");
         }
     }
 
     async fn poll(&mut self) {
         let published = self.driver.published.load_full();
+        let incarnation = published.instance.incarnation;
+        // Race: the event loop publishes a new incarnation before the notifications that explain it.
+        // They are out once it has answered a request, and `run` reads them before it polls again.
+        if std::mem::replace(&mut self.incarnation, incarnation) != incarnation {
+            self.driver.ask_loop(LoopRequest::Calls).await;
+            return;
+        }
         for step in self.policy.poll(self.driver.clock(), &state_of(&published)) {
             match step {
                 Step::LookUp { timeout } => {
@@ -133,7 +167,7 @@ impl Task {
                 }
                 Step::Join { id, command } => self.join(id, command).await,
                 Step::Report(finding) => self.report(finding),
-                Step::End => {
+                Step::End if self.id.is_some() => {
                     tracing::info!("discovery has ended, because the node has left its cluster");
                 }
                 _ => {}
@@ -147,27 +181,30 @@ impl Task {
         tracing::debug!(?id, ?command, "joining a found contact");
         let (sender, reply) = oneshot::channel();
         if let Some(requests) = self.driver.requests.upgrade()
-            && self.driver.send_gate.send(&requests, LoopRequest::Command(command, sender)).await
+            && self.driver.send_gate.send(&requests, LoopRequest::JoinSeed(command, sender)).await
         {
             self.replies.push((id, reply));
         }
     }
 
     fn report(&mut self, finding: Finding) {
+        let Some(id) = self.id else { return };
         let Finding::Failed(error) = finding else {
-            return self.driver.readiness.lock().on_finding(self.id, finding);
+            return self.driver.readiness.lock().on_finding(id, finding);
         };
         let provider = self.name.clone();
         tracing::warn!(provider, error, "discovery failed; trying again");
         let finding = Finding::Failed(format!("{provider}: {error}"));
-        self.driver.readiness.lock().on_finding(self.id, finding);
+        self.driver.readiness.lock().on_finding(id, finding);
         self.driver.emit(NodeEvent::DiscoveryFailed { provider, error });
     }
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        self.driver.readiness.lock().end_discovery(self.id);
+        if let Some(id) = self.id {
+            self.driver.readiness.lock().end_discovery(id);
+        }
     }
 }
 

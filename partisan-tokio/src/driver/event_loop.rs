@@ -122,6 +122,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum LoopRequest {
     Command(Command, Reply),
+    /// A join command for a contact from the settings or from discovery.
+    JoinSeed(Command, Reply),
     /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
@@ -377,6 +379,11 @@ impl EventLoop {
             LoopRequest::Command(Command::Stop, reply) => self.stop(reply),
             LoopRequest::Retire(reply) => self.retire(reply),
             LoopRequest::Command(command, reply) => self.command(command, reply),
+            LoopRequest::JoinSeed(command, reply) => {
+                let ticket = self.ticket();
+                self.tickets.insert(ticket, reply);
+                self.core.join_seed(self.now, ticket, command, &mut self.out);
+            }
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {
                 let calls = self.driver.calls.counts();

@@ -173,6 +173,7 @@ impl EventLoop {
             Notification::MemberJoined { .. }
             | Notification::MemberLeft { .. }
             | Notification::MemberForgotten { .. }
+            | Notification::RemovedWhileDown
             | Notification::NodeUp { .. }
             | Notification::NodeDown { .. }
             | Notification::PeerTrusted { .. } => tracing::info!(target: CLUSTER, "{text}"),

@@ -333,6 +333,18 @@ impl Driver {
         u64::try_from(nanos).ok().map(Instant::from_nanos)
     }
 
+    /// Sends a request to the event loop, and returns its answer unless the node has stopped.
+    pub(crate) async fn ask_loop<T>(
+        &self,
+        request: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> LoopRequest,
+    ) -> Option<T> {
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        let requests = self.requests.upgrade()?;
+        self.send_gate.send(&requests, request(reply)).await;
+        drop(requests);
+        answer.await.ok()
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }

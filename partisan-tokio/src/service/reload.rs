@@ -6,8 +6,9 @@ use partisan_proto::config::ManagerConfig;
 
 use super::components::Components;
 use super::control::Host;
+use super::join_seed;
 use super::plan::Plan;
-use crate::{Config, Contact, Node, NodeError, Settings};
+use crate::{Config, Node, NodeError, Settings};
 
 /// Reloads the settings. Returns a description of what differs from `plan` and what was applied.
 pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Components) -> String {
@@ -26,7 +27,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     };
     let mut notes = Vec::new();
     for address in new.join.iter().filter(|address| !plan.join.contains(address)) {
-        notes.push(match host.node.join(Contact::at(address.clone())).await {
+        notes.push(match join_seed(&host.node, address).await {
             Ok(()) => format!("joining {address}"),
             // All nodes may share one list of contacts, which then includes this node.
             Err(NodeError::Command(CommandError::SelfJoin)) => continue,

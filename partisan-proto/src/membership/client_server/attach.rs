@@ -101,7 +101,7 @@ impl ClientServer {
         let lacks_server = self.attached_servers.len() < self.config.servers;
         let is_move = self.moves.on_synced(from, lacks_server);
         // Keep the server if the application joined it, or if this client needs or prefers it.
-        if joining || lacks_server || is_move {
+        if joining || (lacks_server && !self.awaits_better_servers(from)) || is_move {
             self.attached_servers.insert(from);
             self.attempts.0.remove(&from);
             out.push(Outcome::Keep { instance, spec });
@@ -109,6 +109,15 @@ impl ClientServer {
             out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
         }
         self.dial_missing_servers(cx);
+    }
+
+    /// Whether enough servers that rank above `server` are about to sync. Otherwise all clients with
+    /// the same seeds would keep the first ones. A client without any server does not wait.
+    fn awaits_better_servers(&self, server: NodeId) -> bool {
+        let syncing = self.peers.iter().filter(|(_, it)| it.role == Role::Server && !it.synced);
+        let better = syncing.filter(|(node, _)| self.rank(**node) < self.rank(server)).count();
+        let attached = self.attached_servers.len();
+        attached > 0 && attached + better >= self.config.servers
     }
 
     /// Handles a server's report of which other servers are connected to it, or disconnected.

@@ -36,8 +36,7 @@
 //! demand on both the client and its old server, and before 0.1.5, a client stays until it loses a
 //! server.
 //!
-//! If a `join` list names several servers, the client joins one every 250 ms, until the first
-//! answers and names the others. If that answer takes longer, the client keeps more servers than
+//! Of the servers that its `join` setting or discovery lists, a client keeps only as many as
 //! configured. It also keeps each server that the application joins, but does not replace such an
 //! extra server when it loses it.
 //!
@@ -115,7 +114,7 @@ struct Peer {
     role: Role,
     instance: Instance,
     spec: Arc<NodeSpec>,
-    /// Whether a join is waiting for this peer.
+    /// Whether a join is waiting for this peer. A client does not count the join of a seed.
     joining: bool,
     /// Whether the initial sync is complete. Used only between a client and a server.
     synced: bool,
@@ -368,6 +367,12 @@ impl Strategy for ClientServer {
     fn join(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.joining = true;
+        }
+    }
+
+    fn on_seed(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node).filter(|_| self.role == Role::Client) {
+            peer.joining = false;
         }
     }
 

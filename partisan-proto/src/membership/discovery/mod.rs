@@ -20,7 +20,22 @@
 //! a hot spot. If members advertise different addresses than the provider returns, each node has to
 //! dial each discovered address once to learn who is there.
 //!
-//! Discovery stops when the node leaves its cluster or is removed from it.
+//! Discovery stops when the node leaves its cluster, or is removed from it while it runs. A node
+//! that was removed while it was down starts over.
+//!
+//! # Rechecks
+//!
+//! An address that has led to a known node may lead to an unknown one next time. In a full mesh,
+//! discovery therefore joins a contact again in two cases:
+//!
+//! - No member advertises the contact, as with a load balancer. A node rechecks one such contact
+//!   every 10 s on average. Under other managers, it rechecks each of them once an hour.
+//! - A dial to the member that advertises it has reached another node.
+//!
+//! A host name cannot be compared with an IP address. Such a contact counts as the member's own if
+//! the provider lists as many contacts as there are members.
+//!
+//! A contact is not rechecked while it might lead to a node that has left or was removed.
 //!
 //! # Rate limits and failed lookups
 //!
@@ -38,11 +53,11 @@ mod tests;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use self::contacts::{Contacts, JoinOutcome};
+use self::contacts::{Contacts, JoinOutcome, Mode};
 use crate::config::ManagerConfig;
-use crate::interface::{Answer, Command, Contact, Notification};
+use crate::interface::{Answer, Command, Contact, DialError, Notification};
 use crate::types::{
-    CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeSpec, Refusal,
+    CloseReason, CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeSpec, Refusal,
 };
 
 /// The maximum number of addresses used from one lookup. Any others are ignored.
@@ -58,10 +73,9 @@ const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOOKUP_INTERVAL: Duration = Duration::from_secs(3600);
 /// The maximum backoff after a failed lookup.
 const MAX_LOOKUP_BACKOFF: Duration = Duration::from_secs(60);
-/// How long the node tries to join one contact.
-const JOIN_DEADLINE: Duration = Duration::from_secs(10);
-/// How long to wait for the reply to a join, because a custom manager might never reply.
-const REPLY_TIMEOUT: Duration = JOIN_DEADLINE.saturating_mul(2);
+/// How long to wait for a join's reply after its deadline, because a custom manager might never
+/// reply.
+const REPLY_GRACE: Duration = Duration::from_secs(10);
 /// The maximum interval between comparisons of the contacts with the members.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -87,7 +101,7 @@ pub enum Step {
         /// After this time, cancel the lookup and call [`Discovery::on_failure`].
         timeout: Duration,
     },
-    /// Submit a join command to the node.
+    /// Submit a join command to the node, with [`Node::join_seed`](crate::Node::join_seed).
     Join {
         /// Identifies the reply for [`Discovery::on_reply`].
         id: JoinId,
@@ -99,7 +113,8 @@ pub enum Step {
     ///
     /// [`Readiness::on_finding`]: crate::driver::readiness::Readiness::on_finding
     Report(Finding),
-    /// The node has left its cluster or was removed. This is the last step.
+    /// The node has left its cluster or was removed, or a [`Discovery::once`] is complete. This is
+    /// the last step.
     End,
 }
 
@@ -145,6 +160,7 @@ pub struct Discovery {
     /// Whether `MemberLeft` means that the node has left the cluster. With a partial view, it may
     /// only have been evicted from the view.
     sees_all_members: bool,
+    mode: Mode,
     incarnation: Incarnation,
     stage: Stage,
 }
@@ -154,6 +170,7 @@ pub struct Discovery {
 struct Join {
     id: JoinId,
     contact: Contact,
+    deadline: Duration,
     reply_deadline: Instant,
     command: JoinCommand,
 }
@@ -169,11 +186,11 @@ enum JoinCommand {
 /// The life cycle of a discovery, which follows that of the node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The node has had no session yet.
+    /// The node has had no session yet, or only as a member that had already been removed.
     Seeking,
     Joined,
-    /// The node has left. [`Step::End`] is due.
-    Left,
+    /// [`Step::End`] is due.
+    Ending,
     Ended,
 }
 
@@ -192,9 +209,22 @@ impl Discovery {
             next_join: 0,
             check_at: Instant::ZERO,
             sees_all_members: manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_)),
+            mode: if manager.is_full_mesh() { Mode::FullMesh } else { Mode::OtherOverlay },
             incarnation: node.incarnation,
             stage: if node.is_connected { Stage::Joined } else { Stage::Seeking },
         }
+    }
+
+    /// Creates a discovery that joins each contact only until it first succeeds or is a member.
+    /// It ends when the node is connected and a lookup returns no other contacts.
+    ///
+    /// This complements the [`Command::Join`] of a host name that stands for several nodes. That
+    /// command joins whichever node answers, so nodes that start together could form separate
+    /// clusters. The join also reports failures and determines readiness, so ignore
+    /// [`Step::Report`].
+    #[must_use]
+    pub fn once(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
+        Self { mode: Mode::Once, ..Self::new(manager, node) }
     }
 
     /// When to call [`Discovery::poll`] next, or `None` after [`Step::End`]. Read it again after
@@ -212,7 +242,7 @@ impl Discovery {
         self.on_incarnation(node.incarnation);
         match self.stage {
             Stage::Seeking | Stage::Joined => {}
-            Stage::Left => {
+            Stage::Ending => {
                 self.stage = Stage::Ended;
                 self.joins.clear();
                 return alloc::vec![Step::End];
@@ -241,7 +271,11 @@ impl Discovery {
         if contacts.is_empty() && !is_first_node {
             return self.on_failure(now, "no address was found".into());
         }
-        self.contacts.get_or_insert_default().replace(contacts);
+        let known = self.contacts.get_or_insert_with(|| Contacts::new(self.mode));
+        known.replace(contacts);
+        if self.mode == Mode::Once && self.stage == Stage::Joined && known.is_complete() {
+            self.end();
+        }
         self.failure = None;
         self.lookup_at = Some(now + again.clamp(MIN_LOOKUP_INTERVAL, MAX_LOOKUP_INTERVAL));
         self.lookup_backoff = MIN_LOOKUP_INTERVAL;
@@ -295,7 +329,8 @@ impl Discovery {
         self.joins.iter().any(|join| join.id == id)
     }
 
-    /// Handles a notification from the node.
+    /// Handles a notification from the node. Pass those that come with a new incarnation before
+    /// [`Discovery::poll`] sees that incarnation.
     pub fn on_notification(&mut self, notification: &Notification) {
         match notification {
             Notification::NodeUp { .. } if self.stage == Stage::Seeking => {
@@ -304,21 +339,51 @@ impl Discovery {
             Notification::MemberLeft { node } if self.sees_all_members => {
                 self.contacts.iter_mut().for_each(|contacts| contacts.on_left(*node));
             }
-            Notification::Removed { incarnation } => self.on_incarnation(*incarnation),
+            Notification::DialFailed {
+                node: Some(node),
+                error: DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer)),
+                ..
+            } if self.mode == Mode::FullMesh => {
+                if self.contacts.as_mut().is_some_and(|contacts| contacts.on_displaced(*node)) {
+                    self.check_at = Instant::ZERO;
+                }
+            }
+            // Either node may have left. The next poll sees whether it was this one.
+            Notification::NodeDown { reason: CloseReason::Left, .. } => {
+                self.check_at = Instant::ZERO
+            }
+            // The application has canceled the join that this discovery complements.
+            Notification::JoinEnded { result: Err(_) } if self.mode == Mode::Once => self.end(),
+            Notification::RemovedWhileDown if self.stage == Stage::Joined => {
+                self.stage = Stage::Seeking;
+            }
+            Notification::Removed { incarnation } => {
+                self.on_incarnation(*incarnation);
+                // The removal has reported all members as having left, so start over.
+                self.contacts.iter_mut().for_each(Contacts::reset);
+                self.joins.clear();
+                self.check_at = Instant::ZERO;
+            }
             _ => {}
         }
     }
 
     /// Stops discovery on a new incarnation, which means that the node has left or was removed.
-    /// Discovery continues if the node has had no session yet: it was then removed while it was
-    /// down, and still has to join.
+    /// Discovery continues if the node is still seeking: it was then removed while it was down, and
+    /// still has to join.
     fn on_incarnation(&mut self, incarnation: Incarnation) {
         if incarnation > self.incarnation {
             self.incarnation = incarnation;
             if self.stage == Stage::Joined {
-                self.stage = Stage::Left;
-                self.check_at = Instant::ZERO;
+                self.end();
             }
+        }
+    }
+
+    fn end(&mut self) {
+        if self.stage != Stage::Ended {
+            self.stage = Stage::Ending;
+            self.check_at = Instant::ZERO;
         }
     }
 
@@ -326,9 +391,9 @@ impl Discovery {
     fn continue_joins(&mut self, now: Instant, steps: &mut Vec<Step>) {
         for join in self.joins.iter_mut().filter(|join| join.command == JoinCommand::SyncDue) {
             join.command = JoinCommand::SyncSent;
-            join.reply_deadline = now + REPLY_TIMEOUT;
+            join.reply_deadline = now + join.deadline + REPLY_GRACE;
             let command =
-                Command::SyncJoin { contact: join.contact.clone(), deadline: JOIN_DEADLINE };
+                Command::SyncJoin { contact: join.contact.clone(), deadline: join.deadline };
             steps.push(Step::Join { id: join.id, command });
         }
         while let Some(index) = self.joins.iter().position(|join| join.reply_deadline <= now) {
@@ -340,14 +405,20 @@ impl Discovery {
         let Some(contacts) = &mut self.contacts else { return };
         contacts.compare(now, node);
         if self.joins.len() < MAX_JOINS
-            && let Some(contact) = contacts.begin_join(now, node)
+            && let Some((contact, deadline)) = contacts.begin_join(now, node)
         {
             let id = JoinId(self.next_join);
             self.next_join += 1;
-            let command = Command::TryJoin { contact: contact.clone(), deadline: JOIN_DEADLINE };
+            let command = Command::TryJoin { contact: contact.clone(), deadline };
             steps.push(Step::Join { id, command });
-            let reply_deadline = now + REPLY_TIMEOUT;
-            self.joins.push(Join { id, contact, reply_deadline, command: JoinCommand::TrySent });
+            let reply_deadline = now + deadline + REPLY_GRACE;
+            self.joins.push(Join {
+                id,
+                contact,
+                deadline,
+                reply_deadline,
+                command: JoinCommand::TrySent,
+            });
         }
         // Wake up for the next join, unless the limit on concurrent joins would block it.
         if let Some(at) = contacts.next_join_at().filter(|_| self.joins.len() < MAX_JOINS) {

@@ -2,6 +2,7 @@
 
 use alloc::{format, vec};
 
+use super::contacts::JOIN_DEADLINE;
 use super::*;
 use crate::config::{Channels, HyParViewConfig};
 use crate::types::{Epoch, Instance};
@@ -146,7 +147,7 @@ fn concurrent_joins_are_bounded_and_time_out_without_a_reply() {
     let open: Vec<_> = core::iter::from_fn(|| driver.next_join(SECOND)).collect();
     assert_eq!(open.len(), MAX_JOINS);
     driver.next_join(HOUR).unwrap();
-    assert_eq!(driver.now, Instant::ZERO + REPLY_TIMEOUT);
+    assert_eq!(driver.now, Instant::ZERO + JOIN_DEADLINE + REPLY_GRACE);
     assert!(!driver.discovery.is_joining(open[0].0) && driver.discovery.is_joining(open[1].0));
 }
 

@@ -6,6 +6,7 @@ use super::HyParView;
 use super::passive::KnownNode;
 use crate::interface::{Contact, Context};
 use crate::membership::commands::MembershipCommands;
+use crate::membership::joining::Joining;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, Incarnation, JoinError, NodeId, NodeSpec, Ticket,
@@ -16,6 +17,10 @@ use crate::wire::{ControlMessage, DisconnectReason, HyParViewMessage, NeighborEn
 const MAX_LISTED_JOINS: usize = 3;
 
 impl MembershipCommands for HyParView {
+    fn joining(&mut self) -> &mut Joining {
+        &mut self.joining
+    }
+
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
         let peers = &self.peers;
         self.joining.join(cx, contact.clone(), |node| peers.is_active(node))?;

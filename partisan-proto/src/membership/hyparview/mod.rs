@@ -405,6 +405,11 @@ impl Manager for HyParView {
         self.after_event(cx);
     }
 
+    fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+        self.run_seed_command(cx, ticket, command);
+        self.after_event(cx);
+    }
+
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::Knock { connection, instance, spec, known } => {

@@ -18,6 +18,8 @@ pub(super) struct Join {
     pub(super) waiters: Vec<Ticket>,
     /// Whether the join keeps retrying when no command is waiting for it.
     pub(super) outlives_deadline: bool,
+    /// Whether the contact is a seed, which the application has not also joined.
+    pub(super) is_seed: bool,
     /// Why the last attempt failed.
     pub(super) last: Option<JoinError>,
     began: Instant,
@@ -28,6 +30,11 @@ pub(super) struct Join {
 }
 
 impl Join {
+    /// Whether only discovery wants this join. Of all joins of seeds, only its joins have a deadline.
+    pub(super) const fn is_discovered(&self) -> bool {
+        self.is_seed && !self.outlives_deadline
+    }
+
     fn fail(&mut self, error: JoinError) {
         self.failed = self.failed.saturating_add(1);
         self.last = Some(error);
@@ -85,8 +92,17 @@ impl Joins {
         let waiters = Vec::new();
         let outlives_deadline = false;
         let last = None;
-        let join =
-            Join { target, reached, waiters, outlives_deadline, last, began, failed: 0, lost: 0 };
+        let join = Join {
+            target,
+            reached,
+            waiters,
+            outlives_deadline,
+            is_seed: false,
+            last,
+            began,
+            failed: 0,
+            lost: 0,
+        };
         Ok(self.insert(join))
     }
 
@@ -97,6 +113,7 @@ impl Joins {
             began: join.began,
             attempts: join.failed.saturating_add(1),
             last_failure: join.last.clone(),
+            is_discovered: join.is_discovered(),
         };
         let mut list: Vec<JoinInfo> = self.pending.values().map(info).collect();
         // The map is ordered by ID, which is not the start order, because a join gets a new ID each
@@ -115,6 +132,20 @@ impl Joins {
     /// Whether a join has connected to `node` and is waiting to be admitted.
     pub(super) fn has_reached(&self, node: NodeId) -> bool {
         self.pending.values().any(|join| join.reached == Some(node))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ContactId, &Join)> {
+        self.pending.iter().map(|(id, join)| (*id, join))
+    }
+
+    pub(super) fn get(&self, contact: ContactId) -> Option<&Join> {
+        self.pending.get(&contact)
+    }
+
+    pub(super) fn set_seed(&mut self, contact: ContactId, is_seed: bool) {
+        if let Some(join) = self.pending.get_mut(&contact) {
+            join.is_seed = is_seed;
+        }
     }
 
     fn insert(&mut self, join: Join) -> ContactId {
@@ -178,7 +209,7 @@ impl Joins {
 
     /// Removes a join. Frees the map's allocation with the last one, because it would be a
     /// significant share of an idle node's memory.
-    fn remove(&mut self, contact: ContactId) -> Option<Join> {
+    pub(super) fn remove(&mut self, contact: ContactId) -> Option<Join> {
         let join = self.pending.remove(&contact);
         if self.pending.is_empty() {
             self.pending = OrderedMap::new();
@@ -255,6 +286,7 @@ impl Joins {
                     reached,
                     waiters,
                     outlives_deadline,
+                    is_seed: false,
                     last,
                     began,
                     failed: 0,

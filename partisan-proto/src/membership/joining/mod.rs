@@ -17,6 +17,7 @@
 //! [`Command::Join`]: crate::Command::Join
 
 mod joins;
+mod seeds;
 #[cfg(test)]
 mod tests;
 
@@ -154,6 +155,8 @@ impl Joining {
             return Err(CommandError::NoAddress);
         }
         if let Some(contact) = self.joins.find(&target) {
+            let is_seed = false;
+            self.joins.set_seed(contact, is_seed);
             return Ok(JoinStart::Dialed(contact));
         }
         let contact = self.joins.begin(target.clone(), cx.now)?;
@@ -207,6 +210,11 @@ impl Joining {
         for join in self.joins.take_reached(node) {
             let result = Ok(node);
             cx.notify(Notification::JoinEnded { result });
+            // Discovery needs no lanes, and a client may release a seed before they are open.
+            if join.is_discovered() {
+                reply_to_waiters(cx, join, &Ok(Answer::Joined(node)));
+                continue;
+            }
             for ticket in join.waiters {
                 // The command's timer is already running.
                 let new_deadline = None;
@@ -397,13 +405,17 @@ fn without_own_addresses(cx: &Context<'_>, mut target: Contact) -> Result<Contac
 
 /// Fails the waiting commands with `error`, and notifies the application that the join failed.
 fn end_join(cx: &mut Context<'_>, join: Join, error: &CommandError) {
-    for ticket in join.waiters {
-        cx.timers.cancel(Timer::EndJoin(ticket));
-        cx.reply(ticket, Err(error.clone()));
-    }
+    reply_to_waiters(cx, join, &Err(error.clone()));
     let result = Err(match error {
         CommandError::Join(error) => error.clone(),
         _ => JoinError::Cancelled,
     });
     cx.notify(Notification::JoinEnded { result });
+}
+
+fn reply_to_waiters(cx: &mut Context<'_>, join: Join, reply: &Result<Answer, CommandError>) {
+    for ticket in join.waiters {
+        cx.timers.cancel(Timer::EndJoin(ticket));
+        cx.reply(ticket, reply.clone());
+    }
 }

@@ -3,12 +3,17 @@
 use alloc::vec::Vec;
 
 use super::Pluggable;
-use crate::interface::{Contact, ContactId, Context};
+use crate::interface::{Answer, Contact, ContactId, Context};
 use crate::membership::commands::MembershipCommands;
+use crate::membership::joining::Joining;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, CommandError, Duration, JoinError, NodeId, NodeSpec, Ticket};
 
 impl MembershipCommands for Pluggable {
+    fn joining(&mut self) -> &mut Joining {
+        &mut self.joining
+    }
+
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
         let strategy = &self.strategy;
         self.joining.join(cx, contact, |node| strategy.is_joined(node))
@@ -99,12 +104,21 @@ impl Pluggable {
     ) {
         self.joining.reached(contact, node);
         if self.strategy.is_synced(node) {
+            self.joining.end_if_discovered(cx, contact, &Ok(Answer::Joined(node)));
             self.complete_joins_after_sync(cx, node);
         } else if !cx.is_connected(node) {
             // The session has closed in the meantime, so dial the contact again.
             self.joining.retry(cx, node);
         } else {
             self.step(cx, |strategy, cx, out| strategy.join(cx, out, node));
+            self.check_seed(node);
+        }
+    }
+
+    /// Tells the strategy if only joins of seeds are waiting for this peer.
+    pub(super) fn check_seed(&mut self, node: NodeId) {
+        if self.joining.is_seed(node) {
+            self.strategy.on_seed(node);
         }
     }
 
@@ -113,7 +127,9 @@ impl Pluggable {
     pub(super) fn on_own_contact(&mut self, cx: &mut Context<'_>, contact: ContactId) {
         let members = self.strategy.members().into_iter().map(|member| member.spec.id());
         let mut others = members.filter(|node| *node != cx.me.instance.node);
-        if let Some(node) = others.find(|node| self.strategy.is_synced(*node)) {
+        if let Some(node) = others.find(|node| self.strategy.is_synced(*node))
+            && !self.joining.end_if_discovered(cx, contact, &Err(CommandError::SelfJoin))
+        {
             self.joining.continue_through(cx, contact, node);
             self.complete_joins_after_sync(cx, node);
         }

@@ -30,7 +30,9 @@ use core::hash::{Hash, Hasher};
 use super::commands::MembershipCommands;
 use super::former::PreviousAddresses;
 use super::joining::{Joining, is_self_connection};
-use super::outdated::{GossipedIncarnation, MembershipStatus, Reaction};
+use super::outdated::{
+    GossipedIncarnation, MembershipStatus, Reaction, notify_if_removed_while_down,
+};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
@@ -170,6 +172,9 @@ impl Pluggable {
                 Outcome::Left { node } => {
                     changed = true;
                     cx.notify(Notification::MemberLeft { node });
+                    if self.strategy.knows_all() {
+                        self.joining.end_discovered(cx);
+                    }
                     if !self.strategy.is_neighbor(node) {
                         cx.neighbor_down(node);
                     }
@@ -287,6 +292,8 @@ impl Pluggable {
     }
 
     fn on_removed(&mut self, cx: &mut Context<'_>, upto: Incarnation) {
+        notify_if_removed_while_down(cx, upto);
+        self.joining.end_discovered(cx);
         self.start_alone(cx, upto, CloseReason::Removed);
         let incarnation = cx.me.instance.incarnation;
         cx.notify(Notification::Removed { incarnation });
@@ -412,6 +419,7 @@ impl Pluggable {
         // although a join is waiting for this peer.
         let joining = self.joining.is_through(instance.node);
         self.step(cx, |strategy, cx, out| strategy.peer_up(cx, out, peer, joining));
+        self.check_seed(instance.node);
         self.check_neighbor(cx, instance.node);
     }
 
@@ -462,6 +470,11 @@ impl Manager for Pluggable {
 
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.run_command(cx, ticket, command);
+        self.flush(cx);
+    }
+
+    fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+        self.run_seed_command(cx, ticket, command);
         self.flush(cx);
     }
 

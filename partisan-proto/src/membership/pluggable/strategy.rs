@@ -151,6 +151,11 @@ pub trait Strategy: fmt::Debug + Send {
     /// nothing by default, because the initial sync is already in progress.
     fn join(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, _node: NodeId) {}
 
+    /// Called after [`Strategy::peer_up`] or [`Strategy::join`] if the peer is only a
+    /// [seed](crate::Manager::join_seed), which the application has not joined. Does nothing by
+    /// default.
+    fn on_seed(&mut self, _node: NodeId) {}
+
     /// Called when a dial requested with [`Change::Probe`](crate::Change::Probe) fails.
     /// Does nothing by default.
     fn probe_failed(

@@ -75,6 +75,7 @@ fn classify(notification: &Notification) -> Option<(char, &'static str, Option<N
             (' ', "dial-failed", contact.name.as_ref().map(NodeName::id))
         }
         Notification::Removed { .. } => ('!', "removed", None),
+        Notification::RemovedWhileDown => ('=', "removed-while-down", None),
         Notification::PeerRefused { node, .. } => ('!', "node-refused", *node),
         Notification::PeerMisbehaved { node, .. } => ('!', "node-misbehaved", *node),
         Notification::EncryptionFailed { node, .. } => ('!', "encryption-failed", *node),

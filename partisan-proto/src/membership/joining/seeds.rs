@@ -1,0 +1,58 @@
+//! Joins of *seeds*: contacts that the `join` setting or discovery has listed.
+//!
+//! A seed is only a way into the cluster, whereas the application may join a node because it wants
+//! that very peer. And discovery retries by itself, so its joins may end at any time.
+
+use alloc::vec::Vec;
+
+use super::{Joining, reply_to_waiters, without_own_addresses};
+use crate::interface::{Answer, Change, Contact, ContactId, Context};
+use crate::types::{CommandError, NodeId};
+
+impl Joining {
+    /// The target of a join of this seed, or `None` if the application is already joining it.
+    pub(crate) fn as_seed(&self, cx: &Context<'_>, contact: &Contact) -> Option<Contact> {
+        let target = without_own_addresses(cx, contact.clone()).ok()?;
+        let pending = self.joins.find(&target).and_then(|id| self.joins.get(id));
+        pending.is_none_or(|join| join.is_seed).then_some(target)
+    }
+
+    /// Marks the pending join of a target from [`Joining::as_seed`].
+    pub(crate) fn mark_seed(&mut self, target: &Contact) {
+        if let Some(contact) = self.joins.find(target) {
+            let is_seed = true;
+            self.joins.set_seed(contact, is_seed);
+        }
+    }
+
+    /// Whether joins have reached `node`, and all of them as a seed.
+    pub(crate) fn is_seed(&self, node: NodeId) -> bool {
+        let mut reached = self.joins.iter().filter(|(_, join)| join.reached == Some(node));
+        self.is_through(node) && reached.all(|(_, join)| join.is_seed)
+    }
+
+    /// Ends a join with this reply if only discovery wants it, and returns whether it did. The
+    /// application is not notified, because the join has changed nothing.
+    pub(crate) fn end_if_discovered(
+        &mut self,
+        cx: &mut Context<'_>,
+        contact: ContactId,
+        reply: &Result<Answer, CommandError>,
+    ) -> bool {
+        let is_discovered = self.joins.get(contact).is_some_and(|join| join.is_discovered());
+        if is_discovered && let Some(join) = self.joins.remove(contact) {
+            cx.change(Change::DropContact { contact });
+            reply_to_waiters(cx, join, reply);
+        }
+        is_discovered
+    }
+
+    /// Ends the joins of discovery, as their deadline would. Call this after a removal, which such
+    /// a join could otherwise undo.
+    pub(crate) fn end_discovered(&mut self, cx: &mut Context<'_>) {
+        let joins: Vec<_> = self.joins.iter().map(|(id, join)| (id, join.last.clone())).collect();
+        for (contact, last) in joins {
+            self.end_if_discovered(cx, contact, &Err(CommandError::JoinTimeout { last }));
+        }
+    }
+}
