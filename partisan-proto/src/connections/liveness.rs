@@ -179,6 +179,10 @@ impl Connections {
         users: &impl Users,
         id: ConnectionId,
     ) {
+        if let Some(slot) = self.open(id).map(|open| open.slot).filter(|slot| slot.is_membership())
+        {
+            self.check_lanes(cx, slot.node);
+        }
         if let Some(next) = self.postpone_ping(cx, users, id) {
             return cx.timers.set(Timer::KeepAlive(id), next);
         }
@@ -255,6 +259,7 @@ impl Connections {
             }
             Due::Dead => {
                 self.counters.ping_timeouts += 1;
+                self.on_ping_timeout(cx, id);
                 return self.close(cx, id, CloseReason::PingTimeout);
             }
         };

@@ -37,6 +37,7 @@ mod handshake;
 mod handshake_steps;
 mod info;
 mod keep_alive;
+mod lane_faults;
 mod liveness;
 mod moved;
 mod on_demand;
@@ -500,6 +501,7 @@ impl Connections {
             Origin::For(slot) => {
                 self.on_dial_failed(cx, slot, error);
                 self.close_if_drained(cx, slot.node);
+                self.check_lanes(cx, slot.node);
             }
             Origin::ForContact(contact) => self.on_contact_dial_failed(cx, contact, error),
         }

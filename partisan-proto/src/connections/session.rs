@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 
 use super::handshake::Step;
 use super::keep_alive::KeepAlive;
+use super::lane_faults::LaneTrouble;
 use super::{
     Connection, ConnectionInfo, Connections, Lanes, OpenConnection, Origin, OverlayState, Peer,
     PeerRoutes, Slot, Stage,
@@ -47,6 +48,8 @@ pub(super) struct Session {
     pub(super) lanes: Vec<Lane>,
     /// Whether every lane is open.
     was_complete: bool,
+    /// `None` while nothing is known to be wrong with the lanes.
+    pub(super) trouble: Option<Box<LaneTrouble>>,
     /// Set once the session is closing, usually because the peer said goodbye. This node still
     /// receives what the peer sent earlier, but sends nothing more.
     pub(super) goodbye: Option<CloseReason>,
@@ -201,6 +204,7 @@ impl Connections {
             round_trip: None,
             lanes: lanes(&counts),
             was_complete: false,
+            trouble: None,
             goodbye: None,
             overlay_state,
             is_for_leases: first.dials(DIALS_VOTER),
@@ -243,6 +247,7 @@ impl Connections {
         }
         self.mark_established(cx, id, slot, instance);
         self.on_lane_opened(cx, slot, id);
+        self.check_lanes(cx, slot.node);
     }
 
     fn mark_established(

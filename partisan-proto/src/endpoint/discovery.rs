@@ -100,7 +100,10 @@ impl Endpoint {
                     self.run_to_completion();
                 }
                 Step::Report(finding) => self.readiness.on_finding(discovery, finding),
-                Step::End => self.end_discovery(discovery),
+                Step::End => {
+                    self.readiness.on_discovery_ended(discovery);
+                    self.end_discovery(discovery);
+                }
             }
         }
     }

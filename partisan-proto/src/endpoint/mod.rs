@@ -385,6 +385,12 @@ impl Endpoint {
         self.readiness.check_ready(&self.node, now)
     }
 
+    /// What needs attention although the node is ready: see [`Readiness::concerns`].
+    #[must_use]
+    pub fn concerns(&self) -> Vec<alloc::string::String> {
+        self.readiness.concerns(&self.node)
+    }
+
     /// Rotates the shared secret for new connections. The `previous` secret is also accepted. With
     /// the `tls` feature, this blocks for a fraction of a second to derive the keys.
     ///

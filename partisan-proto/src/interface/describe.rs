@@ -3,7 +3,7 @@
 use core::fmt;
 
 use crate::config::ManagerConfig;
-use crate::interface::{DialError, ExchangeOutcome, Notification};
+use crate::interface::{DialError, ExchangeOutcome, LaneFault, Notification};
 use crate::types::{CloseReason, NodeId, NodeName, Refusal};
 
 impl Notification {
@@ -60,6 +60,34 @@ impl Notification {
 impl fmt::Display for Notification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.describe(|_| None).fmt(f)
+    }
+}
+
+impl fmt::Display for LaneFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { peer, addresses, channel, is_dialer, error } = self;
+        write!(f, "{peer}")?;
+        for (index, address) in addresses.iter().enumerate() {
+            write!(f, "{} {address}", if index == 0 { " at" } else { " or" })?;
+        }
+        write!(f, " is connected, but a lane of the channel `{channel}` ")?;
+        match error {
+            Some(DialError::Closed(CloseReason::PingTimeout)) => {
+                return f.write_str(
+                    "has timed out, so messages were lost; check for a path that drops large \
+                     packets (MTU), and for a firewall or NAT that drops idle connections",
+                );
+            }
+            Some(error) => write!(f, "does not open ({error})")?,
+            None => f.write_str("does not open")?,
+        }
+        f.write_str(match is_dialer {
+            true => ", so messages cannot be sent; check the peer's `advertise`",
+            false => {
+                ", so messages cannot be sent; the peer dials it, so check this node's `advertise`"
+            }
+        })?;
+        f.write_str(", firewalls and load balancers on the path, and the limits on connections")
     }
 }
 
@@ -186,6 +214,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::ChannelDown { node, channel } => {
                 write!(f, "channel {} to {} is closed", channel.0, name(node))
             }
+            Notification::LaneFailing(fault) => write!(f, "{fault}"),
             Notification::FullyConnected { node } => {
                 write!(f, "all connections to {} are open", name(node))
             }

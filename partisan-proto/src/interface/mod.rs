@@ -36,7 +36,9 @@ pub use context::{Context, Me};
 pub(crate) use environment::Environment;
 pub use event::{Event, TlsBinding};
 pub use neighbors::Neighbors;
-pub use notification::{DialError, ExchangeOutcome, LeaseLoss, LeaseStatus, Notification};
+pub use notification::{
+    DialError, ExchangeOutcome, LaneFault, LeaseLoss, LeaseStatus, Notification,
+};
 #[doc(hidden)]
 pub use on_demand::OnDemandChange;
 pub(crate) use on_demand::{Peer, Step};

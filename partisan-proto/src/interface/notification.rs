@@ -3,14 +3,15 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use crate::interface::{Contact, ExchangeId};
 use crate::types::{
-    ChannelId, CloseReason, Duration, Epoch, HandlerId, Incarnation, Instance, JoinError,
-    Misbehaviour, NodeId, NodeSpec, OpenError, ProcessId, ProcessName, ReachError, Refusal,
-    TlsError,
+    Address, ChannelId, ChannelName, CloseReason, Duration, Epoch, HandlerId, Incarnation,
+    Instance, JoinError, Misbehaviour, NodeId, NodeName, NodeSpec, OpenError, ProcessId,
+    ProcessName, ReachError, Refusal, TlsError,
 };
 use crate::wire::{PartitionId, RelayFailure};
 
@@ -265,6 +266,26 @@ pub enum Notification {
     /// The [`Removed`](Self::Removed) that follows concerns an earlier run of this node, so
     /// discovery continues and joins the cluster again.
     RemovedWhileDown,
+    /// A peer is connected, but a lane to it stays missing or times out. This is reported once,
+    /// until the lanes have recovered or the session ends.
+    LaneFailing(Box<LaneFault>),
+}
+
+/// A lane that does not work, although its session does. `Display` adds the likely causes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LaneFault {
+    /// The peer.
+    pub peer: NodeName,
+    /// The peer's addresses: the one that opened the session, and those that it advertises.
+    pub addresses: Vec<Address>,
+    /// The lane's channel.
+    pub channel: ChannelName,
+    /// Whether this node dials the session's lanes. Otherwise the peer does.
+    pub is_dialer: bool,
+    /// Why the last dial failed, if this node knows. [`CloseReason::PingTimeout`] means that the
+    /// lane was open, and fell silent.
+    pub error: Option<DialError>,
 }
 
 /// Whether a node can hold leases and get fencing tokens, which keyed servers require.

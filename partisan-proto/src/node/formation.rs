@@ -1,8 +1,16 @@
-//! Optional inputs with which a driver helps nodes to form a cluster.
+//! Optional inputs with which a driver helps nodes to form a cluster, and the report of a cluster
+//! that only half works.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use super::Node;
 use crate::interface::{Command, Event, Outbox};
 use crate::types::{Address, ConnectionId, Instant, Ticket};
+
+/// How many peers with failing lanes are described.
+const MAX_DESCRIBED: usize = 5;
 
 impl Node {
     /// Handles a join command for a *seed*: a contact that the settings or
@@ -31,5 +39,15 @@ impl Node {
     /// and not a host name that may stand for several nodes.
     pub fn set_dialed_address(&mut self, connection: ConnectionId, address: Address) {
         self.connections.set_dialed_address(connection, address);
+    }
+
+    /// Describes the sessions whose lanes stay missing or time out.
+    pub(crate) fn lane_concerns(&self) -> Vec<String> {
+        let mut faults = self.connections.lane_faults();
+        let mut all: Vec<_> =
+            faults.by_ref().take(MAX_DESCRIBED).map(ToString::to_string).collect();
+        let more = faults.count();
+        all.extend((more > 0).then(|| format!("lanes to {more} more peers are failing")));
+        all
     }
 }

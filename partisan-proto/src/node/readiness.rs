@@ -5,6 +5,7 @@
 //! discovery source, such as DNS, is failing.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 pub use crate::membership::discovery::Finding;
 
@@ -12,6 +13,9 @@ use super::{Node, NodeOptions};
 use crate::interface::{LeaseStatus, Notification};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Incarnation, Instant};
+
+const DISCOVERY_ENDED: &str = "this node has no peers, and its discovery has ended because it left \
+    its cluster or was removed; to rejoin, restart it or run `partisan ctl join ADDRESS`";
 
 /// Decides whether a node is isolated, and whether it is ready.
 ///
@@ -37,6 +41,8 @@ pub struct Readiness {
     /// The latest finding of each running discovery, or `None` until its first lookup completes.
     discoveries: OrderedMap<DiscoveryId, Option<Finding>>,
     next_discovery: u64,
+    /// Whether a leave or removal has ended a discovery, and none has begun since.
+    has_discovery_ended: bool,
 }
 
 /// Identifies one of a node's discoveries: a source that is queried for the cluster's nodes.
@@ -75,6 +81,7 @@ impl Readiness {
             lost_in: remembers.then_some(me.incarnation),
             discoveries: OrderedMap::new(),
             next_discovery: 0,
+            has_discovery_ended: false,
         }
     }
 
@@ -101,6 +108,7 @@ impl Readiness {
     pub fn begin_discovery(&mut self) -> DiscoveryId {
         let id = DiscoveryId(self.next_discovery);
         self.next_discovery += 1;
+        self.has_discovery_ended = false;
         self.discoveries.insert(id, None);
         id
     }
@@ -122,6 +130,24 @@ impl Readiness {
     pub fn end_discovery(&mut self, discovery: DiscoveryId) {
         self.discoveries.remove(&discovery);
         self.update_bootstrap_flag();
+    }
+
+    /// Handles [`Step::End`](crate::driver::discovery::Step::End). Returns a warning to log, unless
+    /// the node is stopping or another discovery has just given it.
+    pub fn on_discovery_ended(&mut self, discovery: DiscoveryId) -> Option<&'static str> {
+        self.end_discovery(discovery);
+        let is_first = !core::mem::replace(&mut self.has_discovery_ended, true);
+        (is_first && !self.is_stopping).then_some(DISCOVERY_ENDED)
+    }
+
+    /// What needs attention although it affects neither readiness nor health: sessions with a
+    /// failing lane, and a discovery that has ended on a node without peers.
+    #[must_use]
+    pub fn concerns(&self, node: &Node) -> Vec<String> {
+        let is_stranded = self.has_discovery_ended && node.routes().peers().next().is_none();
+        let mut all = node.lane_concerns();
+        all.extend(is_stranded.then(|| DISCOVERY_ENDED.into()));
+        all
     }
 
     /// Whether the node is ready, at the time `now` of its clock.
@@ -200,7 +226,6 @@ impl Readiness {
 #[cfg(test)]
 mod tests {
     use alloc::sync::Arc;
-    use alloc::vec::Vec;
 
     use super::*;
     use crate::connections::tests::net::{address, spec};

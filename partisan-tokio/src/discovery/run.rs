@@ -167,9 +167,7 @@ impl Task {
                 }
                 Step::Join { id, command } => self.join(id, command).await,
                 Step::Report(finding) => self.report(finding),
-                Step::End if self.id.is_some() => {
-                    tracing::info!("discovery has ended, because the node has left its cluster");
-                }
+                Step::End => self.on_end(),
                 _ => {}
             }
         }
@@ -184,6 +182,15 @@ impl Task {
             && self.driver.send_gate.send(&requests, LoopRequest::JoinSeed(command, sender)).await
         {
             self.replies.push((id, reply));
+        }
+    }
+
+    fn on_end(&self) {
+        let warning = self.id.and_then(|id| self.driver.readiness.lock().on_discovery_ended(id));
+        if let Some(text) = warning.filter(|_| !self.driver.is_stopping()) {
+            tracing::warn!(target: "partisan::cluster", "{text}");
+            self.driver.overviews.expect_concerns();
+            self.driver.emit(NodeEvent::DiscoveryEnded { text: text.into() });
         }
     }
 

@@ -127,6 +127,7 @@ pub(crate) enum LoopRequest {
     /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
+    Concerns(oneshot::Sender<Vec<String>>),
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
     Tree(NodeId, oneshot::Sender<BroadcastTree>),
@@ -391,6 +392,9 @@ impl EventLoop {
                 drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
             LoopRequest::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
+            LoopRequest::Concerns(reply) => {
+                drop(reply.send(self.driver.readiness.lock().concerns(&self.core)));
+            }
             LoopRequest::Views(reply) => drop(reply.send(self.core.views())),
             LoopRequest::Joins(reply) => drop(reply.send(self.core.joins())),
             LoopRequest::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),

@@ -51,6 +51,16 @@ pub enum NodeEvent {
         /// The address with the most connections.
         source: std::net::IpAddr,
     },
+    /// Discovery has ended, because the node left its cluster or was removed.
+    DiscoveryEnded {
+        /// What has happened, and what to do.
+        text: String,
+    },
+    /// The node derived an address to advertise, and its machine no longer has that address.
+    AddressLost {
+        /// Which address it is, and what to do.
+        text: String,
+    },
 }
 
 /// A stream of a node's events, from the time of subscribing. It applies no backpressure: a slow

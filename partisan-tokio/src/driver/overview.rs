@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Context;
 use std::time::Duration;
@@ -20,12 +20,15 @@ use partisan_proto::{ExitReason, Instant, ProcessId, Serial};
 
 use crate::driver::Driver;
 use crate::driver::calls::keyed::KeyedStats;
+use crate::driver::event_loop::LoopRequest;
 use crate::types::sync::Mutex;
 
 /// How many mailboxes are read under one lock of the directory.
 const CHUNK: usize = 1_024;
 /// How long an overview is cached, per full [`CHUNK`] of mailboxes, groups and topics.
 const TTL_PER_CHUNK: Duration = Duration::from_millis(2);
+/// How long an overview waits for the event loop.
+const EVENT_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Server = Mutex<Box<dyn Actor>>;
 type Servers = Mutex<OrderedMap<Serial, Weak<Server>>>;
@@ -39,6 +42,10 @@ pub(crate) struct Overviews {
     keyed: Mutex<OrderedMap<String, Arc<KeyedStats>>>,
     /// The warning to show if the shared secret does not protect the node.
     pub(crate) secret_error: Mutex<Option<String>>,
+    /// The warning to show while the machine lacks an address that the node advertises.
+    pub(crate) lost_address: Mutex<Option<String>>,
+    /// Whether the core has ever had a concern. Until then, no overview involves the event loop.
+    has_had_concerns: AtomicBool,
     /// The cached overview and its expiry time. Locked while the next one is collected.
     last: AssertUnwindSafe<tokio::sync::Mutex<(Overview, Option<Instant>)>>,
 }
@@ -52,6 +59,10 @@ struct Inspected {
 }
 
 impl Overviews {
+    pub(crate) fn expect_concerns(&self) {
+        self.has_had_concerns.store(true, Ordering::Relaxed);
+    }
+
     pub(crate) fn keyed_stats(&self, kind: &str) -> Arc<KeyedStats> {
         let mut all = self.keyed.lock();
         all.get(kind).cloned().unwrap_or_else(|| Arc::clone(all.entry(kind.into()).or_default()))
@@ -84,6 +95,12 @@ impl Driver {
             self.overviews.keyed_stats(&keyed.kind).add_to(keyed);
         }
         overview.warnings.extend(self.overviews.secret_error.lock().clone());
+        overview.warnings.extend(self.overviews.lost_address.lock().clone());
+        if self.overviews.has_had_concerns.load(Ordering::Relaxed) {
+            let asking = self.ask_loop(LoopRequest::Concerns);
+            let concerns = tokio::time::timeout(EVENT_LOOP_TIMEOUT, asking).await;
+            overview.warnings.extend(concerns.ok().flatten().unwrap_or_default());
+        }
         // Cache a larger overview for longer, because it costs more to compute.
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
         *cache = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));

@@ -81,6 +81,9 @@ impl EventLoop {
             Action::Notify(notification) => {
                 self.log(&notification);
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
+                if let Notification::LaneFailing(_) = notification {
+                    self.driver.overviews.expect_concerns();
+                }
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
                     self.driver.query_handlers.on_exchange_ended(handler, exchange);
                 }
@@ -165,6 +168,7 @@ impl EventLoop {
             | Notification::EncryptionFailed { .. }
             | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
+            | Notification::LaneFailing(_)
             | Notification::NeedsOnDemand
             | Notification::UnconfiguredPeer { .. }
             | Notification::Unreachable { .. }

@@ -1,5 +1,6 @@
 //! Starting a node: everything that can fail comes first, then the tasks are spawned.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -7,7 +8,8 @@ use futures_util::FutureExt;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::{
-    Address, Config, ConfigError, Instant, Manager, NodeOptions, NodeSpec, Notification, Outbox,
+    Address, Config, ConfigError, Instant, Manager, NodeName, NodeOptions, NodeSpec, Notification,
+    Outbox,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -20,8 +22,8 @@ use super::shared::{Driver, Prepared};
 use crate::config::settings::Settings;
 use crate::io::files::claim::Claim;
 use crate::io::files::store::{self, Loaded, Store};
-use crate::io::network::reach::advertised;
 use crate::io::network::stream::Listener;
+use crate::io::network::{interfaces, reach};
 use crate::io::{NodeActivity, TaskKind, tls};
 use crate::types::error::StartError;
 
@@ -57,9 +59,7 @@ pub(crate) async fn start(
         None => Claim::default(),
     };
     let listeners = machine.bind(&listen, limits.accept_backlog).await?;
-    let bound = listeners.iter().filter_map(|listener| listener.local_addr().ok());
-    let bound = bound.map(Address::from).collect();
-    let addresses = if advertise.is_empty() { advertised(&name, bound).await? } else { advertise };
+    let (addresses, derived) = addresses(&name, advertise, &listeners).await?;
     let spec = NodeSpec::new(name.clone(), addresses, &config.channels, tags)?;
     let loaded = file.as_deref().map(|file| store::load(file, &claim)).transpose()?;
     let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
@@ -89,7 +89,7 @@ pub(crate) async fn start(
         driver.subscribe().starting_with(driver.recovered.clone().map(NodeEvent::Recovered));
     let store = file.map(|file| spawn_store(&driver, file, claim));
     let spec = Arc::clone(core.spec());
-    let helpers = spawn_helpers(&driver, listeners, &spec);
+    let helpers = spawn_helpers(&driver, listeners, &spec, derived);
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
     let machine = driver.machine.clone();
     let birth = driver.mailboxes.birth();
@@ -109,6 +109,22 @@ pub(crate) async fn start(
     }
     *driver.overviews.secret_error.lock() = secret_error;
     Ok(Started { driver, requests, events })
+}
+
+/// Returns the addresses to advertise, and those of them that come from the machine's interfaces.
+async fn addresses(
+    name: &NodeName,
+    configured: Vec<Address>,
+    listeners: &[Listener],
+) -> Result<(Vec<Address>, Vec<IpAddr>), StartError> {
+    if !configured.is_empty() {
+        return Ok((configured, Vec::new()));
+    }
+    let bound = listeners.iter().filter_map(|listener| listener.local_addr().ok());
+    let bound: Vec<Address> = bound.map(Address::from).collect();
+    let advertised = reach::advertised(name, &bound).await?;
+    let derived = reach::derived(&advertised, &bound);
+    Ok((advertised, derived))
 }
 
 /// The name that identifies this manager in a stored membership. Both versions of SCAMP store the
@@ -136,11 +152,12 @@ fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Claim) -> Store {
     })
 }
 
-/// Spawns the tasks that accept connections, renew certificates and warn about loopback addresses.
+/// Spawns the tasks that accept connections, renew certificates and warn about addresses.
 fn spawn_helpers(
     driver: &Arc<Driver>,
     listeners: Vec<Listener>,
     spec: &Arc<NodeSpec>,
+    derived: Vec<IpAddr>,
 ) -> JoinSet<()> {
     let mut helpers = JoinSet::new();
     let backlog = Arc::new(Semaphore::new(driver.limits.accept_backlog));
@@ -148,6 +165,17 @@ fn spawn_helpers(
         helpers.spawn(accept(listener, Arc::clone(&backlog), Arc::clone(driver)).in_current_span());
     }
     helpers.spawn(warn_of_loopback(Arc::clone(spec), driver.subscribe()).in_current_span());
+    if !derived.is_empty() {
+        let driver = Arc::clone(driver);
+        let on_change = move |warning: Option<String>| {
+            driver.overviews.lost_address.lock().clone_from(&warning);
+            if let Some(text) = warning {
+                tracing::warn!(target: "partisan::cluster", "{text}");
+                driver.emit(NodeEvent::AddressLost { text });
+            }
+        };
+        helpers.spawn(reach::watch(derived, interfaces::has, on_change).in_current_span());
+    }
     if let Some(tls) = &driver.tls {
         let driver = Arc::clone(driver);
         let warn = move |text| {

@@ -173,7 +173,11 @@ impl ProcessHost {
         match built_in::serve(node, name, payload, &self.functions.tags, waiting)? {
             Served::Answer(answer) => Ok(Some(answer)),
             Served::Spawn(request) => self.spawn_requested(reply_to, &request).map(|()| None),
-            Served::Overview => self.overview(self.now).write(name.as_str()).map(Some),
+            Served::Overview => {
+                let mut overview = self.overview(self.now);
+                overview.warnings.extend(node.lane_concerns());
+                overview.write(name.as_str()).map(Some)
+            }
         }
     }
 

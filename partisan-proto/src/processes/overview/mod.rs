@@ -66,7 +66,8 @@ pub struct Overview<N = NodeId> {
     /// nodes of 0.1.2.
     #[serde(default, with = "details")]
     pub problems: Vec<String>,
-    /// Human-readable descriptions of configuration mistakes that leave the node unprotected.
+    /// Human-readable descriptions of what an operator should correct, such as a missing secret or
+    /// a lane that does not work.
     #[serde(default, with = "details")]
     pub warnings: Vec<String>,
 }

@@ -19,6 +19,15 @@ pub(crate) fn reachable() -> Vec<IpAddr> {
     choose(&local(), default_interface().as_deref())
 }
 
+/// Whether any interface has this address, or `None` if the system does not tell.
+pub(crate) fn has(ip: IpAddr) -> Option<bool> {
+    #[cfg(unix)]
+    let all = if_addrs::get_if_addrs().ok().map(|all| all.into_iter().map(|found| found.ip()));
+    #[cfg(not(unix))]
+    let all = None::<std::iter::Empty<IpAddr>>;
+    all.map(|mut all| all.any(|found| found == ip))
+}
+
 /// The scope IDs of the interfaces to try for a link-local address without a zone.
 pub(super) fn scopes() -> Vec<u32> {
     let scope = |local: LocalAddress| match local.ip {

@@ -1,6 +1,7 @@
 //! The addresses that a node advertises to other nodes.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use partisan_proto::{Address, Host, NodeName};
 
@@ -8,13 +9,16 @@ use crate::io::network::interfaces;
 use crate::io::network::resolve::resolve;
 use crate::types::error::StartError;
 
+/// How often a node checks that its machine still has the addresses that it derived.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The addresses to advertise for a node that listens on `bound`.
 pub(crate) async fn advertised(
     name: &NodeName,
-    bound: Vec<Address>,
+    bound: &[Address],
 ) -> Result<Vec<Address>, StartError> {
     let mut advertised = Vec::new();
-    for address in bound {
+    for address in bound.iter().cloned() {
         if address.is_dialable() {
             advertised.push(address);
             continue;
@@ -54,4 +58,68 @@ async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
         found.extend(local.map(|ip| Address { host: Host::Ip(ip), port }));
     }
     found
+}
+
+/// The IP addresses that [`advertised`] has put in place of wildcards.
+pub(crate) fn derived(advertised: &[Address], bound: &[Address]) -> Vec<IpAddr> {
+    let ip = |address: &Address| match address.host {
+        Host::Ip(ip) if !ip.is_loopback() && !bound.contains(address) => Some(ip),
+        _ => None,
+    };
+    advertised.iter().filter_map(ip).collect()
+}
+
+/// Calls `on_change` with a warning when the machine loses one of these addresses, and with `None`
+/// when it has all of them again. `has` is [`interfaces::has`].
+pub(crate) async fn watch(
+    mut derived: Vec<IpAddr>,
+    has: impl Fn(IpAddr) -> Option<bool>,
+    on_change: impl Fn(Option<String>),
+) {
+    // The host part of a node's name may be an address that only a NAT gateway has.
+    derived.retain(|ip| has(*ip) == Some(true));
+    let mut lost = None;
+    while !derived.is_empty() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let missing = derived.iter().copied().find(|ip| has(*ip) == Some(false));
+        if std::mem::replace(&mut lost, missing) != missing {
+            on_change(missing.map(|ip| {
+                format!(
+                    "this machine no longer has the address {ip}, which the node advertises; \
+                     restart the node, or set `advertise` to a host name that follows the machine"
+                )
+            }));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use tokio::time::{Instant, timeout};
+
+    use super::*;
+
+    #[test]
+    fn only_addresses_in_place_of_wildcards_are_derived() {
+        let parse = |texts: &[&str]| Vec::from_iter(texts.iter().map(|it| it.parse().unwrap()));
+        let advertised = parse(&["10.0.0.1:1", "10.0.0.2:2", "db:2", "127.0.0.1:2"]);
+        let bound = parse(&["10.0.0.1:1", "0.0.0.0:2"]);
+        assert_eq!(derived(&advertised, &bound), [IpAddr::from([10, 0, 0, 2])]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_address_is_reported_once_and_so_is_its_return() {
+        let own = IpAddr::from([10, 0, 0, 1]);
+        let of_gateway = IpAddr::from([192, 0, 2, 1]);
+        let began = Instant::now();
+        let absence = 2 * CHECK_INTERVAL..6 * CHECK_INTERVAL;
+        let has = |ip| Some(ip == own && !absence.contains(&began.elapsed()));
+        let changes = RefCell::new(Vec::new());
+        let watching = watch(vec![of_gateway, own], has, |it| changes.borrow_mut().push(it));
+        timeout(10 * CHECK_INTERVAL, watching).await.unwrap_err();
+        let [Some(warning), None] = &changes.borrow()[..] else { panic!("{changes:?}") };
+        assert!(warning.contains("10.0.0.1") && warning.contains("restart"), "{warning}");
+    }
 }

@@ -41,6 +41,8 @@ pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
         NodeEvent::DiscoveryFailed { provider, error } => {
             warning("discovery-failed", format!("{provider}: no nodes were found: {error}"))
         }
+        NodeEvent::DiscoveryEnded { text } => warning("discovery-ended", text.clone()),
+        NodeEvent::AddressLost { text } => warning("address-lost", text.clone()),
         NodeEvent::CertificateWarning { text } => warning("certificate-warning", text.clone()),
         NodeEvent::TooManyHttpConnections { source } => warning(
             "too-many-pending",
@@ -79,6 +81,7 @@ fn classify(notification: &Notification) -> Option<(char, &'static str, Option<N
         Notification::PeerRefused { node, .. } => ('!', "node-refused", *node),
         Notification::PeerMisbehaved { node, .. } => ('!', "node-misbehaved", *node),
         Notification::EncryptionFailed { node, .. } => ('!', "encryption-failed", *node),
+        Notification::LaneFailing(fault) => ('!', "lane-failing", Some(fault.peer.id())),
         Notification::TooManyPending { .. } => ('!', "too-many-pending", None),
         Notification::RelayFailed { to, .. } => ('!', "relay-failed", Some(*to)),
         Notification::BroadcastsMissed { origin, .. } => {
