@@ -57,6 +57,10 @@ spec:
           env:
             - name: PARTISAN_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # For a new cluster, add these lines, so that pods of other namespaces are rejected by
+            # name. Do not add them to a running one: nodes with different names cannot connect.
+            # - name: PARTISAN_CLUSTER
+            #   valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: PARTISAN_SECRET
               valueFrom: {secretKeyRef: {name: store, key: secret}}
             - {name: PARTISAN_REQUIRE_SECRET, value: "true"}

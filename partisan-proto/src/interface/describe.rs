@@ -4,7 +4,7 @@ use core::fmt;
 
 use crate::config::ManagerConfig;
 use crate::interface::{DialError, ExchangeOutcome, LaneFault, Notification};
-use crate::types::{CloseReason, NodeId, NodeName, Refusal};
+use crate::types::{CloseReason, NodeId, NodeName, OpenError, Refusal};
 
 impl Notification {
     /// Describes the notification in words. `name_of` finds the names of nodes. A node for which it
@@ -38,6 +38,7 @@ impl Notification {
 
     /// Whether a log can omit this notification as redundant. Repeated dial failures are reported
     /// only when their count is a power of two, and those of a contact only as `ContactDialFailed`.
+    /// What is normal when nodes start together is reported only if it persists.
     #[must_use]
     pub const fn is_repetition(&self) -> bool {
         const SELF_CONNECTION: DialError =
@@ -49,8 +50,22 @@ impl Notification {
             Self::PeerRefused { refusal: Refusal::SelfConnection, .. }
             | Self::DialFailed { error: SELF_CONNECTION, .. }
             | Self::ContactDialFailed { error: SELF_CONNECTION, failures: ..8, .. } => true,
-            Self::DialFailed { failures, .. } | Self::ContactDialFailed { failures, .. } => {
-                !failures.is_power_of_two()
+            Self::PeerRefused {
+                refusal: Refusal::SimultaneousDial | Refusal::AlreadyConnected,
+                ..
+            } => true,
+            Self::DialFailed { error, failures, .. }
+            | Self::ContactDialFailed { error, failures, .. } => {
+                let first_reported = match error {
+                    // Both nodes have dialed, and they keep the other connection.
+                    DialError::Closed(CloseReason::Refused(
+                        Refusal::SimultaneousDial | Refusal::AlreadyConnected,
+                    )) => 8,
+                    // The peer's process may be about to listen.
+                    DialError::Open(OpenError::Refused) => 2,
+                    _ => 1,
+                };
+                *failures < first_reported || !failures.is_power_of_two()
             }
             _ => false,
         }

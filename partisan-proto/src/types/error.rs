@@ -307,10 +307,16 @@ pub enum Refusal {
     #[error("no protocol version in common; upgrade the older node")]
     Version,
     /// The nodes belong to different clusters.
-    #[error("the peer belongs to another cluster; set the same `cluster` on both")]
+    #[error(
+        "the peer belongs to another cluster; correct the address, or `cluster` if both nodes are \
+         meant to be in one"
+    )]
     Cluster,
     /// The secret is missing on one side, or the two secrets differ.
-    #[error("the shared secret does not match; set the same `secret` on both")]
+    #[error(
+        "the shared secret does not match; if the peer belongs to another environment, correct the \
+         address and give each environment its own `cluster` name; otherwise correct `secret`"
+    )]
     Secret,
     /// A different node than the expected one listens at the dialed address.
     #[error("a different node than the expected one listens at that address")]

@@ -19,8 +19,8 @@ pub enum TlsError {
     NoCertificate,
     /// The peer's certificate was issued by another certificate authority.
     #[error(
-        "the peer's certificate is not from this cluster's authority; set the same \
-         `tls.authority` on all nodes, and let it sign all certificates"
+        "the peer's certificate is not from this cluster's authority; if the peer belongs to \
+         another environment, correct the address; otherwise let `tls.authority` sign its certificate"
     )]
     UnknownAuthority,
     /// The peer's certificate has expired.
