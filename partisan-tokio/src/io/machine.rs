@@ -77,9 +77,9 @@ impl Machine {
         let history = network.dial_history(node.id());
         let look_up = |address| network.clone().look_up(node.id(), address);
         let connect = |to| network.clone().connect(node.id(), to);
-        dialer::race(addresses, per_address, &history, look_up, connect)
-            .await
-            .map(Stream::Simulated)
+        let (stream, target) =
+            dialer::race(addresses, per_address, &history, look_up, connect).await?;
+        Ok((Stream::Simulated(stream), target))
     }
 
     /// All addresses of a host name, in the order of the machine's resolver.
