@@ -49,7 +49,7 @@ pub mod membership {
     //! finds the nodes to join.
 
     pub use partisan_proto::connections::{ConnectionInfo, PeerInfo};
-    pub use partisan_proto::interface::Notification;
+    pub use partisan_proto::interface::{LaneFault, Notification};
     pub use partisan_proto::membership::{JoinInfo, Views};
     pub use partisan_proto::types::{
         Address, CloseReason, CommandError, Incarnation, Instance, JoinError, Member, NodeSpec, Tag,

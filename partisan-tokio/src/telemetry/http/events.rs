@@ -90,7 +90,9 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
         NodeEvent::DiscoveryFailed { provider, error } => {
             format!("{provider} found no nodes: {error}")
         }
-        NodeEvent::CertificateWarning { text } => text.clone(),
+        NodeEvent::CertificateWarning { text }
+        | NodeEvent::DiscoveryEnded { text }
+        | NodeEvent::AddressLost { text } => text.clone(),
         NodeEvent::TooManyHttpConnections { source } => {
             format!("this port has too many connections, the most from {source}")
         }
