@@ -269,7 +269,20 @@ impl Watched {
         let woken = event == Event::Wake;
         self.is_receiving = matches!(event, Event::Received { .. });
         self.waited = self.node.deliveries().1;
-        self.node.handle(now, event, &mut self.outbox);
+        match event {
+            // The input cannot say which joins are those of seeds, so every other one is.
+            Event::Command {
+                ticket,
+                command: command @ (Command::Join(_) | Command::TryJoin { .. }),
+            } if ticket.0.is_multiple_of(2) => {
+                self.node.join_seed(now, ticket, command, &mut self.outbox);
+            }
+            Event::Opened { connection } if connection.as_u64().is_multiple_of(3) => {
+                self.node.handle(now, event, &mut self.outbox);
+                self.node.set_dialed_address(connection, address(9));
+            }
+            _ => self.node.handle(now, event, &mut self.outbox),
+        }
         self.check(now, woken)
     }
 

@@ -191,6 +191,9 @@ impl Node {
 impl Node {
     /// Joins the contact's cluster in the background: see [`Command::Join`].
     ///
+    /// This joins the first node that answers. For a host name that stands for all nodes, use
+    /// [`Node::discover`], because nodes that start together could otherwise form several clusters.
+    ///
     /// # Errors
     /// [`NodeError`].
     pub async fn join(&self, contact: impl Into<Contact>) -> Result<(), NodeError> {

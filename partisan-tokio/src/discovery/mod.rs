@@ -31,7 +31,7 @@
 //! Discovery joins each contact that is neither this node nor a member. So separate clusters that
 //! find each other merge, and nodes that all start at once form one cluster. It never removes a
 //! member, even if the provider stops returning it. It does not join nodes that have left the
-//! cluster, and it stops when this node leaves or is removed.
+//! cluster, and it stops when this node leaves, or is removed while it runs.
 //!
 //! The node is [ready](crate::Node::ready) once it has connected to a peer, or once all its
 //! providers have returned only the node itself. A failed lookup never makes it ready. An empty

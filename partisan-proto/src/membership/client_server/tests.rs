@@ -5,10 +5,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::*;
-use crate::interface::{Change, Command};
+use crate::interface::{Change, Command, Contact};
 use crate::membership::Manager;
 use crate::membership::testing::{Machine, Mesh, instance, me, spec_at};
-use crate::types::{Bounded, Channels, ConnectionId, Duration, Tag};
+use crate::types::{Bounded, Channels, ConnectionId, Duration, Tag, Ticket};
 use crate::wire::Presence;
 
 fn spec_of(role: &str, name: &str, port: u16) -> Arc<NodeSpec> {
@@ -85,6 +85,26 @@ fn a_client_keeps_as_many_servers_as_configured() {
     for client in &mesh.machines[5..] {
         assert_eq!(client.manager.views().active.len(), 2);
         assert_eq!(client.routes.peers().count(), 2, "and is connected to no other node");
+    }
+}
+
+#[test]
+fn a_client_keeps_only_the_seeds_that_it_needs_but_all_servers_that_the_application_joins() {
+    for (joined_by_application, expected) in [(0, 2), (5, 5)] {
+        let mut mesh = joined(nodes(5, 1), 5);
+        for server in 0..5 {
+            if server < joined_by_application {
+                mesh.join(5, server);
+            }
+            let address = mesh.machines[server].me.spec.addresses()[0].clone();
+            let command = Command::Join(Contact::at(address));
+            mesh.run(5, |manager, cx| manager.join_seed(cx, Ticket(u64::MAX), command));
+        }
+        mesh.pass(Duration::from_secs(5));
+        let client = &mesh.machines[5];
+        assert_eq!(client.manager.views().active.len(), expected);
+        assert_eq!(client.routes.peers().count(), expected);
+        assert_eq!(client.manager.joins(), []);
     }
 }
 

@@ -25,7 +25,7 @@ const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(300);
 const REJOIN_DELAY: Duration = Duration::from_secs(3600);
 /// In a full mesh, a contact that no member advertises is rechecked after this times the number of
 /// such contacts.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The contacts from the last successful lookup, and the join state of each.
 #[derive(Clone, Debug)]
@@ -150,7 +150,8 @@ impl Contacts {
                 contact.name.as_ref().map(NodeName::id).filter(|id| members.contains_key(id));
             let by_address = || contact.addresses.iter().find_map(|at| addresses.get(at)).copied();
             // A member that is down may still advertise the address that another one has now.
-            let advertiser = by_name.or(entry.node().filter(advertises)).or_else(by_address);
+            let advertiser =
+                by_name.or_else(|| entry.node().filter(advertises)).or_else(by_address);
             entry.state = match (entry.state, advertiser) {
                 _ if is_local => State::ThisNode,
                 // Only `end_join` resolves a join in progress.
@@ -280,17 +281,13 @@ impl Contacts {
         }
     }
 
-    /// Records that another node has answered a dial to this member. Returns whether that makes a
-    /// recheck due.
-    pub(super) fn on_displaced(&mut self, member: NodeId) -> bool {
-        let mut is_due = false;
+    /// Records that another node has answered a dial to this member.
+    pub(super) fn on_displaced(&mut self, member: NodeId) {
         for entry in &mut self.all {
             if entry.node() == Some(member) && entry.recheck == Recheck::No {
                 entry.recheck = Recheck::Displaced;
-                is_due = true;
             }
         }
-        is_due
     }
 
     /// Whether no contact remains to be joined for the first time.

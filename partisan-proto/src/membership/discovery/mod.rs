@@ -344,9 +344,8 @@ impl Discovery {
                 error: DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer)),
                 ..
             } if self.mode == Mode::FullMesh => {
-                if self.contacts.as_mut().is_some_and(|contacts| contacts.on_displaced(*node)) {
-                    self.check_at = Instant::ZERO;
-                }
+                self.contacts.iter_mut().for_each(|contacts| contacts.on_displaced(*node));
+                self.check_at = Instant::ZERO;
             }
             // Either node may have left. The next poll sees whether it was this one.
             Notification::NodeDown { reason: CloseReason::Left, .. } => {

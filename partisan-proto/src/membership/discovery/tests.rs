@@ -2,7 +2,7 @@
 
 use alloc::{format, vec};
 
-use super::contacts::JOIN_DEADLINE;
+use super::contacts::{JOIN_DEADLINE, RECHECK_INTERVAL};
 use super::*;
 use crate::config::{Channels, HyParViewConfig};
 use crate::types::{Epoch, Instance};
@@ -80,6 +80,34 @@ impl Driver {
         None
     }
 
+    /// Runs until the next join, which reaches this node. Returns the number of its contact.
+    fn join_reaches(&mut self, node: u16, within: Duration) -> Option<u16> {
+        let (id, number) = self.next_join(within)?;
+        self.discovery.on_reply(self.now, id, &Ok(Answer::Joined(member(node).spec.id())));
+        Some(number)
+    }
+
+    fn notify_left(&mut self, node: u16) {
+        self.discovery.on_notification(&Notification::MemberLeft { node: member(node).spec.id() });
+    }
+
+    /// Another node answers a dial to this member.
+    fn displace(&mut self, node: u16) {
+        self.discovery.on_notification(&Notification::DialFailed {
+            node: Some(member(node).spec.id()),
+            error: CloseReason::Refused(Refusal::UnexpectedPeer).into(),
+            failures: 1,
+        });
+    }
+
+    /// A [`Discovery::once`] whose first lookup has returned these contacts.
+    fn once(found: &[Contact]) -> Self {
+        let members = vec![member(2)];
+        let mut discovery = Discovery::once(&ManagerConfig::default(), &state(&members));
+        discovery.on_found(Instant::ZERO, found.to_vec(), HOUR);
+        Self { members, discovery, now: Instant::ZERO }
+    }
+
     fn time_out(&mut self, id: JoinId, last: Option<JoinError>) {
         self.discovery.on_reply(self.now, id, &Err(CommandError::JoinTimeout { last }));
     }
@@ -109,12 +137,13 @@ fn an_unresponsive_contact_is_retried_with_exponential_backoff() {
 }
 
 #[test]
-fn a_contact_that_turns_out_to_be_this_node_is_not_tried_again() {
+fn a_contact_that_turns_out_to_be_this_node_is_rechecked_without_a_new_finding() {
     let mut driver = Driver::new([9]);
     let (id, _) = driver.next_join(SECOND).unwrap();
     driver.time_out(id, Some(JoinError::Refused(Refusal::SelfConnection)));
     assert_eq!(driver.poll(), [Step::Report(Finding::OnlyItself)]);
-    assert_eq!(driver.next_join(2 * HOUR), None);
+    assert!(matches!(driver.poll()[..], [Step::Join { .. }]));
+    assert_eq!(driver.now, Instant::ZERO + RECHECK_INTERVAL);
 }
 
 #[test]
@@ -217,4 +246,112 @@ fn discovery_continues_if_the_node_was_removed_before_its_first_session() {
     driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(2) });
     driver.discovery.on_notification(&node_up());
     assert!(driver.next_join(SECOND).is_some());
+}
+
+#[test]
+fn discovery_starts_over_if_a_session_reveals_a_removal_while_the_node_was_down() {
+    let mut driver = Driver::new([2, 3]);
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(SECOND), None);
+    driver.discovery.on_notification(&node_up());
+    driver.discovery.on_notification(&Notification::RemovedWhileDown);
+    driver.notify_left(3);
+    driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(2) });
+    driver.set_members(&[]);
+    driver.members[0].incarnation = Incarnation(2);
+    assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+
+    driver.discovery.on_notification(&node_up());
+    driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(3) });
+    assert_eq!(driver.poll(), [Step::End], "this removal concerns the running node");
+}
+
+#[test]
+fn a_contact_that_no_member_advertises_is_rechecked() {
+    let partial = HyParViewConfig::default().into();
+    for (manager, interval) in [(ManagerConfig::default(), RECHECK_INTERVAL), (partial, HOUR)] {
+        let mut driver = Driver::with(&manager);
+        driver.find([9]);
+        driver.set_members(&[3]);
+        for round in 0..3 {
+            assert_eq!(driver.join_reaches(3, 2 * HOUR), Some(9));
+            assert_eq!(driver.now, Instant::ZERO + interval * round);
+        }
+    }
+}
+
+#[test]
+fn the_own_addresses_of_members_are_not_rechecked() {
+    let mut driver = Driver::new([2, 3]);
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(2 * HOUR), None);
+
+    // Host names cannot be compared with the members' addresses, but there is one for each member.
+    let names = ["a:8", "b:9"].map(|name| Contact::at(name.parse().unwrap()));
+    driver.discovery.on_found(driver.now, names.into(), HOUR);
+    assert!(driver.join_reaches(3, SECOND).is_some() && driver.join_reaches(3, SECOND).is_some());
+    assert_eq!(driver.next_join(2 * HOUR), None);
+}
+
+#[test]
+fn a_members_address_is_rechecked_once_another_node_answers_there() {
+    let mut driver = Driver::new([2, 3]);
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(HOUR), None);
+    driver.displace(3);
+    assert_eq!(driver.join_reaches(4, SECOND), Some(3));
+
+    // The newcomer is removed, while the member that is down still advertises the address.
+    driver.notify_left(4);
+    assert_eq!(driver.next_join(HOUR), None);
+    driver.displace(3);
+    assert_eq!(driver.next_join(HOUR), None);
+}
+
+#[test]
+fn a_contact_is_not_rechecked_while_it_might_lead_to_a_node_that_left() {
+    let mut driver = Driver::new([9]);
+    driver.set_members(&[3, 4]);
+    driver.join_reaches(3, SECOND).unwrap();
+    driver.notify_left(4);
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(2 * HOUR), None);
+    driver.set_members(&[3, 4]);
+    assert_eq!(driver.join_reaches(3, HOUR), Some(9));
+}
+
+#[test]
+fn a_name_is_joined_until_each_of_its_addresses_has_succeeded() {
+    let found = [1, 2, 3].map(contact);
+    let mut driver = Driver::once(&found);
+    assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+    driver.discovery.on_notification(&node_up());
+    for _ in 0..10 {
+        let (id, number) = driver.next_join(SECOND).expect("the join itself backs off");
+        assert_eq!(number, 1);
+        driver.time_out(id, None);
+        driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
+    }
+    assert_eq!(driver.join_reaches(1, SECOND), Some(1));
+    assert_eq!(driver.next_join(2 * HOUR), None, "although neither is a member");
+    driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
+    assert_eq!(driver.poll(), [Step::End]);
+}
+
+#[test]
+fn a_name_needs_no_further_join_for_a_second_address_family() {
+    let ipv6 = |number| Contact::at(format!("[fd00::1]:{number}").parse().unwrap());
+    assert_eq!(Driver::once(&[contact(3), ipv6(3)]).next_join(HOUR), None);
+    let mut driver = Driver::once(&[contact(2), contact(3), ipv6(8), ipv6(9)]);
+    assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+    assert_eq!(driver.next_join(HOUR), None);
+}
+
+#[test]
+fn a_name_is_not_joined_after_the_application_has_canceled_its_join() {
+    let mut driver = Driver::once(&[3, 4].map(contact));
+    driver
+        .discovery
+        .on_notification(&Notification::JoinEnded { result: Err(JoinError::Cancelled) });
+    assert_eq!(driver.poll(), [Step::End]);
 }

@@ -209,3 +209,33 @@ async fn a_failed_start_leaves_nothing_running() {
     // The first node would still hold the state directory.
     Service::start(settings).await.unwrap().run_with(async { Ok::<_, ()>(()) }).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_host_name_of_one_node_in_the_join_setting_is_a_single_join() {
+    let a = crate::support::start("a@127.0.0.1").await;
+    let join = format!("join = ['localhost:{}']", a.spec().addresses()[0].port);
+    let options = ServiceOptions::from(crate::support::settings("b@127.0.0.1")).toml(join);
+    let b = Service::start(options).await.unwrap();
+    crate::support::fully_connected(b.node(), &a).await;
+    crate::support::soon(async { while !b.node().joins().await.unwrap().is_empty() {} }).await;
+    assert_eq!(b.node().counters().protocol.open_failed, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_in_the_join_setting_is_listed_and_retried_until_it_resolves() {
+    let network = SimulatedNetwork::new(1);
+    let a = Service::start(simulated(&network, "a@one").toml("join = ['all:9000']")).await.unwrap();
+    let b = Service::start(simulated(&network, "b@two")).await.unwrap();
+    let c = Service::start(simulated(&network, "c@three")).await.unwrap();
+    let node = a.node().clone();
+    tokio::spawn(a.run());
+    let _ = node.wait_until(DEADLINE, |_| false).await;
+    let [join] = &node.joins().await.unwrap()[..] else { panic!("not one join") };
+    assert_eq!(join.contact.addresses, ["all:9000".parse().unwrap()]);
+    assert_eq!(node.ready().await, Err(HealthError::Alone));
+    network.set_resolver(|_, _| Some((1..=3).map(|last| [10, 0, 0, last].into()).collect()));
+    let has_both = |view: &partisan_tokio::View| {
+        view.is_connected(b.node().id()) && view.is_connected(c.node().id())
+    };
+    node.wait_until(2 * DEADLINE, has_both).await.unwrap();
+}
