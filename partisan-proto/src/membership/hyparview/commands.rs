@@ -72,9 +72,15 @@ impl MembershipCommands for HyParView {
         }
         self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         self.contacts.retain(|contact| contact.name.as_ref().is_none_or(|name| name.id() != node));
+        let was_neighbor = self.peers.is_active(node);
         if !self.is_alone(cx) {
             // `NONE` makes this a wildcard removal, which covers the node's current incarnation.
             self.record_removal(cx, node, Incarnation::NONE, None);
+        }
+        // If that was the only other node, the contacts of earlier joins would lead back to it.
+        if was_neighbor && self.is_isolated() && self.passive.is_empty() {
+            self.contacts.clear();
+            self.stop_dialing_fallback_contacts(cx);
         }
     }
 
