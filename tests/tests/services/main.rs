@@ -35,6 +35,8 @@
 //! links with high latency. See their module docs. All three workloads record their checks with
 //! `ledger`.
 //!
+//! `formation` starts clusters in many kinds of deployments, and checks that each becomes one.
+//!
 //! `stores` uses application stores that are slow, late or failing, and checks that each one either
 //! receives every broadcast or is notified of the loss.
 //!
@@ -48,6 +50,7 @@ mod dropped;
 mod everything;
 mod faults;
 mod flow;
+mod formation;
 mod keyed;
 mod lag;
 mod lanes;
