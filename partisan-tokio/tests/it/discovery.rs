@@ -221,3 +221,33 @@ async fn a_paused_simulated_node_does_not_poll_its_discovery_provider() {
     network.resume(node.id());
     assert_eq!(soon(lookups.recv()).await, Some(()));
 }
+
+#[tokio::test]
+async fn a_node_rejoins_after_a_removal_while_it_was_down_but_not_after_one_while_it_runs() {
+    let directory = tempfile::tempdir().unwrap();
+    let a = start("a@127.0.0.1").await;
+    let start_b = async || {
+        let settings = settings("b@127.0.0.1").state_dir(directory.path());
+        let (b, events) = Node::start_with_events(settings).await.unwrap();
+        b.discover(vec![contact(&a)]).detach();
+        (b, events)
+    };
+    let (b, _) = start_b().await;
+    b.wait_until(DEADLINE, connects(2)).await.unwrap();
+    b.shutdown().await;
+    a.remove(b.id()).await.unwrap();
+
+    let (b, mut events) = start_b().await;
+    notified(&mut events, |event| *event == Notification::RemovedWhileDown).await;
+    notified(&mut events, |event| matches!(event, Notification::JoinEnded { .. })).await;
+    a.wait_until(DEADLINE, connects(2)).await.unwrap();
+    assert_eq!(b.overview().await.concerns(), [""; 0]);
+
+    a.remove(b.id()).await.unwrap();
+    let has_ended = |event| matches!(event, Some(NodeEvent::DiscoveryEnded { .. }));
+    soon(async { while !has_ended(events.next().await) {} }).await;
+    assert!(b.overview().await.concerns()[0].contains("discovery has ended"));
+    assert_eq!(b.ready().await, Ok(()));
+    b.sync_join(contact(&a), DEADLINE).await.unwrap();
+    assert_eq!(b.overview().await.concerns(), [""; 0]);
+}
