@@ -104,6 +104,29 @@ fn a_lane_that_keeps_timing_out_is_reported_once_and_until_it_has_worked_for_a_w
 }
 
 #[test]
+fn both_nodes_report_a_lane_that_loses_data_in_one_direction() {
+    let config = Config::default();
+    for deaf in 0..2 {
+        let mut net = Net::mesh(2, &config);
+        net.late = vec![lane(&net)[deaf]];
+        net.run_for(2 * config.connections.keep_alive.lane_timeout);
+        assert_eq!([0, 1].map(|index| lane_warnings(&mut net, index).len()), [1, 1]);
+    }
+}
+
+#[test]
+fn a_healthy_lane_that_is_reset_is_no_lane_fault() {
+    let mut net = Net::mesh(2, &Config::default());
+    for _ in 0..10 {
+        net.run_for(55 * SECOND);
+        let [end, _] = lane(&net);
+        net.cut(|one, other| one == end || other == end);
+    }
+    net.run_for(SECOND);
+    assert_eq!([0, 1].map(|index| lane_warnings(&mut net, index).len()), [0, 0]);
+}
+
+#[test]
 fn a_peer_that_fails_as_a_whole_is_no_lane_fault() {
     let mut net = Net::mesh(2, &Config::default());
     net.mute.push(1);
