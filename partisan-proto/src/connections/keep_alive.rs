@@ -58,6 +58,8 @@ const _: () = assert!(size_of::<KeepAlive>() == 24);
 const DIALED: u8 = 1;
 /// A ping was not answered, and nothing has arrived since.
 const SUSPECTED: u8 = 2;
+/// The peer's last ping on a lane came too soon to be its first, so it has missed a pong.
+const PING_REPEATED: u8 = 4;
 
 /// How soon a silent connection is pinged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,11 +146,22 @@ impl KeepAlive {
         self.flags & SUSPECTED != 0
     }
 
+    /// Whether the peer has just been repeating its pings on this lane. It then receives nothing of
+    /// what this node sends, although the other direction works.
+    pub(super) fn is_unheard(&self, config: &KeepAliveConfig, now: Instant) -> bool {
+        let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
+        self.flags & PING_REPEATED != 0 && since <= self.timing(config).idle.as_secs()
+    }
+
     /// Records a ping from the peer. Returns `true` if the ping rate newly shows that the peer
     /// watches this node closely. The caller must then move the keep-alive timer earlier.
     pub(super) fn on_ping(&mut self, config: &KeepAliveConfig, now: Instant) -> bool {
         let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
         self.peer_pinged = second(now);
+        self.flags &= !PING_REPEATED;
+        if self.watch == Watch::Lane && since < self.timing(config).idle.as_secs() / 4 * 3 {
+            self.flags |= PING_REPEATED;
+        }
         // A dialer that watches closely always pings first, so alternating pings do not indicate a
         // close watcher. Without this check, two nodes would keep alerting each other after one
         // alert.

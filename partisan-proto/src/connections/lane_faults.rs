@@ -2,13 +2,13 @@
 //! stays missing or times out. The failure detector sees nothing wrong with such a peer.
 //!
 //! The checks need no timer of their own. They run with the keep-alive of the membership
-//! connection, and whenever a lane opens or its dial fails.
+//! connection, and whenever a lane opens, closes or fails to open.
 
 use alloc::boxed::Box;
 
-use super::{Connections, Peer, Slot};
+use super::{Connections, OpenConnection, Peer, Slot};
 use crate::interface::{Context, DialError, LaneFault, Notification};
-use crate::types::{ChannelId, CloseReason, ConnectionId, Instant, NodeId};
+use crate::types::{ChannelId, CloseReason, Instant, NodeId};
 
 /// A lane is reported when it has been missing for this many handshake timeouts.
 const MISSING_TIMEOUTS: u32 = 2;
@@ -56,13 +56,23 @@ impl Connections {
         }
     }
 
-    /// Handles a connection that is about to be closed because its pings went unanswered.
-    pub(super) fn on_ping_timeout(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
-        let lane = self.open(id).map(|open| open.slot).filter(|slot| !slot.is_membership());
-        let Some(Slot { node, channel, .. }) = lane else { return };
-        if let Some(session) = self.peers.get_mut(node).and_then(|peer| peer.session.as_mut()) {
-            session.trouble.get_or_insert_default().timed_out_at = Some(cx.now);
+    /// Reports a lane that has just closed, if it timed out at either end. If only this node's data
+    /// is lost, only the peer notices the silence, and closes the lane.
+    pub(super) fn check_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        open: &OpenConnection,
+        reason: CloseReason,
+    ) {
+        let has_timed_out = reason == CloseReason::PingTimeout
+            || open.keep_alive.is_unheard(&cx.config.connections.keep_alive, cx.now);
+        if open.slot.is_membership() || !has_timed_out {
+            return;
         }
+        let Slot { node, channel, .. } = open.slot;
+        let session = self.peers.get_mut(node).and_then(|peer| peer.session.as_mut());
+        let Some(session) = session.filter(|it| it.goodbye.is_none()) else { return };
+        session.trouble.get_or_insert_default().timed_out_at = Some(cx.now);
         self.report_lane(cx, node, channel, Some(DialError::Closed(CloseReason::PingTimeout)));
     }
 

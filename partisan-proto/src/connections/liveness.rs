@@ -259,7 +259,6 @@ impl Connections {
             }
             Due::Dead => {
                 self.counters.ping_timeouts += 1;
-                self.on_ping_timeout(cx, id);
                 return self.close(cx, id, CloseReason::PingTimeout);
             }
         };

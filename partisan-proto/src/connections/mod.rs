@@ -492,7 +492,10 @@ impl Connections {
             DialError::Open(_) => CloseReason::Broken,
         };
         let origin = match connection.stage {
-            Stage::Open(open) => return self.on_lane_closed(cx, id, open.slot, reason),
+            Stage::Open(open) => {
+                self.check_timeout(cx, &open, reason);
+                return self.on_lane_closed(cx, id, open.slot, reason);
+            }
             Stage::Opening(origin) => origin,
             Stage::Handshaking(handshaking) => handshaking.origin,
         };

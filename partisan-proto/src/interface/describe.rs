@@ -89,7 +89,7 @@ impl fmt::Display for LaneFault {
         match error {
             Some(DialError::Closed(CloseReason::PingTimeout)) => {
                 return f.write_str(
-                    "has timed out, so messages were lost; check for a path that drops large \
+                    "has timed out, so messages may be lost; check for a path that drops large \
                      packets (MTU), and for a firewall or NAT that drops idle connections",
                 );
             }
