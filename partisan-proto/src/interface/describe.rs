@@ -3,8 +3,8 @@
 use core::fmt;
 
 use crate::config::ManagerConfig;
-use crate::interface::{DialError, ExchangeOutcome, Notification};
-use crate::types::{CloseReason, NodeId, NodeName, Refusal};
+use crate::interface::{DialError, ExchangeOutcome, LaneFault, Notification};
+use crate::types::{CloseReason, NodeId, NodeName, OpenError, Refusal};
 
 impl Notification {
     /// Describes the notification in words. `name_of` finds the names of nodes. A node for which it
@@ -38,6 +38,7 @@ impl Notification {
 
     /// Whether a log can omit this notification as redundant. Repeated dial failures are reported
     /// only when their count is a power of two, and those of a contact only as `ContactDialFailed`.
+    /// What is normal when nodes start together is reported only if it persists.
     #[must_use]
     pub const fn is_repetition(&self) -> bool {
         const SELF_CONNECTION: DialError =
@@ -49,8 +50,22 @@ impl Notification {
             Self::PeerRefused { refusal: Refusal::SelfConnection, .. }
             | Self::DialFailed { error: SELF_CONNECTION, .. }
             | Self::ContactDialFailed { error: SELF_CONNECTION, failures: ..8, .. } => true,
-            Self::DialFailed { failures, .. } | Self::ContactDialFailed { failures, .. } => {
-                !failures.is_power_of_two()
+            Self::PeerRefused {
+                refusal: Refusal::SimultaneousDial | Refusal::AlreadyConnected,
+                ..
+            } => true,
+            Self::DialFailed { error, failures, .. }
+            | Self::ContactDialFailed { error, failures, .. } => {
+                let first_reported = match error {
+                    // Both nodes have dialed, and they keep the other connection.
+                    DialError::Closed(CloseReason::Refused(
+                        Refusal::SimultaneousDial | Refusal::AlreadyConnected,
+                    )) => 8,
+                    // The peer's process may be about to listen.
+                    DialError::Open(OpenError::Refused) => 2,
+                    _ => 1,
+                };
+                *failures < first_reported || !failures.is_power_of_two()
             }
             _ => false,
         }
@@ -60,6 +75,34 @@ impl Notification {
 impl fmt::Display for Notification {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.describe(|_| None).fmt(f)
+    }
+}
+
+impl fmt::Display for LaneFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { peer, addresses, channel, is_dialer, error } = self;
+        write!(f, "{peer}")?;
+        for (index, address) in addresses.iter().enumerate() {
+            write!(f, "{} {address}", if index == 0 { " at" } else { " or" })?;
+        }
+        write!(f, " is connected, but a lane of the channel `{channel}` ")?;
+        match error {
+            Some(DialError::Closed(CloseReason::PingTimeout)) => {
+                return f.write_str(
+                    "has timed out, so messages may be lost; check for a path that drops large \
+                     packets (MTU), and for a firewall or NAT that drops idle connections",
+                );
+            }
+            Some(error) => write!(f, "does not open ({error})")?,
+            None => f.write_str("does not open")?,
+        }
+        f.write_str(match is_dialer {
+            true => ", so messages cannot be sent; check the peer's `advertise`",
+            false => {
+                ", so messages cannot be sent; the peer dials it, so check this node's `advertise`"
+            }
+        })?;
+        f.write_str(", firewalls and load balancers on the path, and the limits on connections")
     }
 }
 
@@ -105,6 +148,9 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 f,
                 "another node removed this one from the cluster; it continues alone as incarnation \
                  {incarnation}; join again if that was a mistake"
+            ),
+            Notification::RemovedWhileDown => f.write_str(
+                "this node was removed while it was down; it joins again if it has `join` or discovery",
             ),
             Notification::NeighborUp { instance } => {
                 write!(f, "{} is a neighbor", name(&instance.node))
@@ -183,6 +229,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::ChannelDown { node, channel } => {
                 write!(f, "channel {} to {} is closed", channel.0, name(node))
             }
+            Notification::LaneFailing(fault) => write!(f, "{fault}"),
             Notification::FullyConnected { node } => {
                 write!(f, "all connections to {} are open", name(node))
             }

@@ -15,6 +15,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -66,7 +67,7 @@ pub(crate) enum LoopEvent {
     },
     Dialed {
         connection: ConnectionId,
-        result: Result<Stream, OpenError>,
+        result: Result<(Stream, SocketAddr), OpenError>,
     },
     /// A connection has been upgraded to TLS.
     Secured {
@@ -121,9 +122,12 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum LoopRequest {
     Command(Command, Reply),
+    /// A join command for a contact from the settings or from discovery.
+    JoinSeed(Command, Reply),
     /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
+    Concerns(oneshot::Sender<Vec<String>>),
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
     Tree(NodeId, oneshot::Sender<BroadcastTree>),
@@ -380,6 +384,11 @@ impl EventLoop {
             LoopRequest::Command(Command::Stop, reply) => self.stop(reply),
             LoopRequest::Retire(reply) => self.retire(reply),
             LoopRequest::Command(command, reply) => self.command(command, reply),
+            LoopRequest::JoinSeed(command, reply) => {
+                let ticket = self.ticket();
+                self.tickets.insert(ticket, reply);
+                self.core.join_seed(self.now, ticket, command, &mut self.out);
+            }
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {
                 let calls = self.driver.calls.counts();
@@ -387,6 +396,9 @@ impl EventLoop {
                 drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
             LoopRequest::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
+            LoopRequest::Concerns(reply) => {
+                drop(reply.send(self.driver.readiness.lock().concerns(&self.core)));
+            }
             LoopRequest::Views(reply) => drop(reply.send(self.core.views())),
             LoopRequest::Joins(reply) => drop(reply.send(self.core.joins())),
             LoopRequest::Tree(root, reply) => drop(reply.send(self.core.broadcast_tree(root))),

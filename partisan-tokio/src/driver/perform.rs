@@ -88,6 +88,9 @@ impl EventLoop {
             Action::Notify(notification) => {
                 self.log(&notification);
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
+                if let Notification::LaneFailing(_) = notification {
+                    self.driver.overviews.expect_concerns();
+                }
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
                     self.driver.query_handlers.on_exchange_ended(handler, exchange);
                 }
@@ -173,6 +176,7 @@ impl EventLoop {
             | Notification::EncryptionFailed { .. }
             | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
+            | Notification::LaneFailing(_)
             | Notification::NeedsOnDemand
             | Notification::UnconfiguredPeer { .. }
             | Notification::Unreachable { .. }
@@ -182,6 +186,7 @@ impl EventLoop {
             | Notification::BroadcastsHeldBack { .. }
             | Notification::MemberLeft { .. }
             | Notification::MemberForgotten { .. }
+            | Notification::RemovedWhileDown
             | Notification::NodeUp { .. }
             | Notification::NodeDown { .. }
             | Notification::PeerTrusted { .. } => tracing::info!(target: CLUSTER, "{text}"),

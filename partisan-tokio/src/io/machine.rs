@@ -16,6 +16,7 @@ use partisan_proto::{Address, NodeName, OpenError};
 
 use super::SteadyClock;
 use super::files::disk::Disk;
+use super::network::resolve::resolve;
 use super::network::stream::{Listener, Stream};
 use super::network::{dialer, listener};
 use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
@@ -61,20 +62,37 @@ impl Machine {
         bound.map(Listener::Simulated).ok_or_else(|| ErrorKind::AddrInUse.into())
     }
 
-    /// Connects to the first of these addresses that accepts. `tcp_timeout` is the idle time before
-    /// TCP keep-alive probes begin.
+    /// Connects to the first of these addresses that accepts, and returns the connection and its
+    /// remote address. `tcp_timeout` is the idle time before TCP keep-alive probes begin.
     pub(crate) async fn dial(
         &self,
         addresses: &[Address],
         per_address: Duration,
         tcp_timeout: Duration,
-    ) -> Result<Stream, OpenError> {
+    ) -> Result<(Stream, SocketAddr), OpenError> {
         let Some((network, node)) = &self.0 else {
-            return dialer::dial(addresses, per_address, tcp_timeout).await.map(Stream::Tcp);
+            let (stream, target) = dialer::dial(addresses, per_address, tcp_timeout).await?;
+            return Ok((Stream::Tcp(stream), target));
         };
-        let look_up = |address| network.clone().look_up(address);
+        let history = network.dial_history(node.id());
+        let look_up = |address| network.clone().look_up(node.id(), address);
         let connect = |to| network.clone().connect(node.id(), to);
-        dialer::race(addresses, per_address, look_up, connect).await.map(Stream::Simulated)
+        let (stream, target) =
+            dialer::race(addresses, per_address, &history, look_up, connect).await?;
+        Ok((Stream::Simulated(stream), target))
+    }
+
+    /// All addresses of a host name, in the order of the machine's resolver.
+    pub(crate) async fn resolve(&self, address: Address) -> io::Result<Vec<SocketAddr>> {
+        match &self.0 {
+            None => resolve(address).await,
+            Some((network, node)) => network.clone().look_up(node.id(), address).await,
+        }
+    }
+
+    /// Whether the machine can query name servers. A simulated one has only [`Machine::resolve`].
+    pub(crate) const fn can_query_dns(&self) -> bool {
+        self.0.is_none()
     }
 
     /// Randomness from the operating system, or from the seed of the simulated network.

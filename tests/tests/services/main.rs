@@ -37,6 +37,7 @@
 //!
 //! `healthy` loads a cluster without faults by each way to send, and checks that what is accepted
 //! arrives. See its module docs.
+//! `formation` starts clusters in many kinds of deployments, and checks that each becomes one.
 //!
 //! `stores` uses application stores that are slow, late or failing, and checks that each one either
 //! receives every broadcast or is notified of the loss.
@@ -51,6 +52,7 @@ mod dropped;
 mod everything;
 mod faults;
 mod flow;
+mod formation;
 mod healthy;
 mod keyed;
 mod lag;

@@ -6,6 +6,7 @@ use super::HyParView;
 use super::passive::KnownNode;
 use crate::interface::{Contact, Context};
 use crate::membership::commands::MembershipCommands;
+use crate::membership::joining::Joining;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, Incarnation, JoinError, NodeId, NodeSpec, Ticket,
@@ -16,6 +17,10 @@ use crate::wire::{ControlMessage, DisconnectReason, HyParViewMessage, NeighborEn
 const MAX_LISTED_JOINS: usize = 3;
 
 impl MembershipCommands for HyParView {
+    fn joining(&mut self) -> &mut Joining {
+        &mut self.joining
+    }
+
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
         let peers = &self.peers;
         self.joining.join(cx, contact.clone(), |node| peers.is_active(node))?;
@@ -67,9 +72,15 @@ impl MembershipCommands for HyParView {
         }
         self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         self.contacts.retain(|contact| contact.name.as_ref().is_none_or(|name| name.id() != node));
+        let was_neighbor = self.peers.is_active(node);
         if !self.is_alone(cx) {
             // `NONE` makes this a wildcard removal, which covers the node's current incarnation.
             self.record_removal(cx, node, Incarnation::NONE, None);
+        }
+        // If that was the only other node, the contacts of earlier joins would lead back to it.
+        if was_neighbor && self.is_isolated() && self.passive.is_empty() {
+            self.contacts.clear();
+            self.stop_dialing_fallback_contacts(cx);
         }
     }
 

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Address, Host, OpenError};
 use tokio::net::TcpStream;
@@ -29,8 +30,7 @@ const MAX_RECORDS: usize = 64;
 const MAX_HISTORY: usize = 4096;
 
 /// The order in which the records of names were last dialed by this process.
-static DIAL_HISTORY: Mutex<DialHistory> =
-    Mutex::new(DialHistory { last: 0, last_dialed: OrderedMap::new() });
+static DIAL_HISTORY: Mutex<DialHistory> = Mutex::new(DialHistory::new());
 
 /// Connects to the first target that accepts. On failure, returns the error of the last attempt.
 ///
@@ -41,19 +41,21 @@ pub(crate) async fn dial(
     addresses: &[Address],
     per_address: Duration,
     tcp_timeout: Duration,
-) -> Result<TcpStream, OpenError> {
-    let stream = race(addresses, per_address, resolve, TcpStream::connect).await?;
+) -> Result<(TcpStream, SocketAddr), OpenError> {
+    let (stream, target) =
+        race(addresses, per_address, &DIAL_HISTORY, resolve, TcpStream::connect).await?;
     prepare(&stream, tcp_timeout);
-    Ok(stream)
+    Ok((stream, target))
 }
 
-/// Like [`dial`], with custom functions to resolve a name and to connect.
+/// Like [`dial`], with its own history, and custom functions to resolve a name and to connect.
 pub(crate) async fn race<S, L, C>(
     addresses: &[Address],
     per_address: Duration,
+    history: &Mutex<DialHistory>,
     look_up: impl Fn(Address) -> L,
     connect: impl Fn(SocketAddr) -> C,
-) -> Result<S, OpenError>
+) -> Result<(S, SocketAddr), OpenError>
 where
     S: Send + 'static,
     L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -80,13 +82,13 @@ where
                 if found.is_empty() {
                     last_error = OpenError::Unresolved;
                 }
-                DIAL_HISTORY.lock().sort(&mut found);
+                history.lock().sort(&mut found);
                 found.into_iter().take(MAX_RECORDS).for_each(|target| pending.add(target));
             }
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
                 last_error = match ended {
                     // The results nest as: task join, then timeout, then connect.
-                    Ok(Ok(Ok(stream))) => return Ok(stream),
+                    Ok(Ok(Ok(connected))) => return Ok(connected),
                     Ok(Ok(Err(error))) => classify(&error),
                     Ok(Err(_)) => OpenError::TimedOut,
                     Err(_) => OpenError::System,
@@ -98,7 +100,9 @@ where
             () = sleep_until(next_dial_at), if !pending.targets.is_empty() => {
                 if let Some(target) = pending.next() {
                     tracing::debug!(%target, "dialing");
-                    dials.spawn(timeout(attempt_timeout, connect(target)));
+                    history.lock().record(target);
+                    let connecting = connect(target).map_ok(move |stream| (stream, target));
+                    dials.spawn(timeout(attempt_timeout, connecting));
                 }
                 next_dial_at = Instant::now() + ATTEMPT_DELAY;
             }
@@ -152,18 +156,22 @@ impl PendingTargets {
         let index = self.targets.iter().position(is_other_family).unwrap_or(0);
         let target = self.targets.remove(index)?;
         self.last_v6 = Some(target.is_ipv6());
-        DIAL_HISTORY.lock().record(target);
         Some(target)
     }
 }
 
 /// The order in which targets were last dialed.
-struct DialHistory {
+#[derive(Debug, Default)]
+pub(crate) struct DialHistory {
     last: u64,
     last_dialed: OrderedMap<SocketAddr, u64>,
 }
 
 impl DialHistory {
+    const fn new() -> Self {
+        Self { last: 0, last_dialed: OrderedMap::new() }
+    }
+
     /// Sorts the targets by their last dial, the oldest first.
     fn sort(&self, targets: &mut [SocketAddr]) {
         targets.sort_by_key(|target| self.last_dialed.get(target).copied().unwrap_or(0));
@@ -187,7 +195,7 @@ mod tests {
     async fn try_dial(texts: &[String]) -> Result<TcpStream, OpenError> {
         let addresses: Vec<_> = texts.iter().map(|text| text.parse().unwrap()).collect();
         let second = Duration::from_secs(1);
-        dial(&addresses, second, second).await
+        dial(&addresses, second, second).await.map(|(stream, _)| stream)
     }
 
     async fn closed_port() -> String {
@@ -243,8 +251,9 @@ mod tests {
             sleep_until(Instant::now() + Duration::from_millis(100 * tenths)).await;
             Ok(target)
         };
-        let result = race(&addresses, Duration::from_secs(1), look_up, connect).await;
-        (result, began.elapsed())
+        let result =
+            race(&addresses, Duration::from_secs(1), &DIAL_HISTORY, look_up, connect).await;
+        (result.map(|(_, target)| target), began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]

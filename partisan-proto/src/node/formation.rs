@@ -1,0 +1,53 @@
+//! Optional inputs with which a driver helps nodes to form a cluster, and the report of a cluster
+//! that only half works.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::Node;
+use crate::interface::{Command, Event, Outbox};
+use crate::types::{Address, ConnectionId, Instant, Ticket};
+
+/// How many peers with failing lanes are described.
+const MAX_DESCRIBED: usize = 5;
+
+impl Node {
+    /// Handles a join command for a *seed*: a contact that the settings or
+    /// [discovery](crate::driver::discovery) have listed. The reply is as for [`Event::Command`].
+    ///
+    /// A client keeps a seed only if it needs that server. A [`Command::TryJoin`] of a seed does not
+    /// wait for lanes, does not affect readiness, and ends early when a node is removed.
+    pub fn join_seed(&mut self, now: Instant, ticket: Ticket, command: Command, out: &mut Outbox) {
+        self.now = self.now.max(now);
+        let is_join = matches!(
+            command,
+            Command::Join(_) | Command::SyncJoin { .. } | Command::TryJoin { .. }
+        );
+        self.run(out, None, |parts, cx| {
+            if is_join && !cx.me.stopping && !parts.is_leaving() {
+                parts.transport.manager.join_seed(cx, ticket, command);
+            } else {
+                parts.dispatch(cx, Event::Command { ticket, command });
+            }
+        });
+        out.wake_at = self.timers.next();
+    }
+
+    /// Tells the node which address has answered a dial. Call it right after
+    /// [`Event::Opened`](crate::Event::Opened). A session's lanes then dial that address first,
+    /// and not a host name that may stand for several nodes.
+    pub fn set_dialed_address(&mut self, connection: ConnectionId, address: Address) {
+        self.connections.set_dialed_address(connection, address);
+    }
+
+    /// Describes the sessions whose lanes stay missing or time out.
+    pub(crate) fn lane_concerns(&self) -> Vec<String> {
+        let mut faults = self.connections.lane_faults();
+        let mut all: Vec<_> =
+            faults.by_ref().take(MAX_DESCRIBED).map(ToString::to_string).collect();
+        let more = faults.count();
+        all.extend((more > 0).then(|| format!("lanes to {more} more peers are failing")));
+        all
+    }
+}
