@@ -359,9 +359,9 @@ impl Parts<'_> {
                 self.calls(cx, |calls| calls.flush_followers());
             }
         }
-        if !matches!(command, Command::Remove(node) if node != cx.me.instance.node)
-            && !matches!(command, Command::Join(_))
-        {
+        let is_own_removal =
+            matches!(command, Command::Remove(node) if node == cx.me.instance.node);
+        if is_own_removal || matches!(command, Command::Stop | Command::Leave) {
             self.broadcast.send_all_unsent(cx);
         }
         match command {

@@ -269,13 +269,19 @@ fn a_peer_needs_the_secret() {
 }
 
 #[test]
-fn a_broadcast_is_refused_while_all_neighbors_are_congested() {
+fn a_cache_of_broadcasts_waits_for_a_congested_neighbor_and_further_ones_are_refused() {
     let mut net = Net::joined(0, 2, full_mesh);
     assert_eq!(net.broadcast_receivers(0), [0, 1]);
     net.call(0, |it, _| it.set_congested(&name(1), true));
-    let refused = net.call(0, |it, now| it.broadcast(now, "news"));
-    assert_eq!(refused, Err(CommandError::QueueFull(name(1).id())));
+    let payload = bytes::Bytes::from(alloc::vec![7; 1 << 20]);
+    let mut send = || net.call(0, |it, now| it.broadcast(now, payload.clone()));
+    assert_eq!(core::iter::from_fn(|| send().ok()).count(), 19);
+    assert_eq!(send(), Err(CommandError::QueueFull(name(1).id())));
     net.call(0, |it, _| it.set_congested(&name(1), false));
+    let sent = |net: &mut Net| net.node(0).broadcast.counters().payloads;
+    assert!(sent(&mut net) > 1);
+    net.broadcast_receivers(1);
+    assert_eq!(sent(&mut net), 1 + 19);
     assert_eq!(net.broadcast_receivers(0), [0, 1]);
 }
 

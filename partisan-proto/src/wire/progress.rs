@@ -107,7 +107,11 @@ mod tests {
         for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply]) {
             assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
         }
-        assert_eq!(write_whole(&status(Poll, 7, 1)).unwrap()[..], [0]);
+        let header = [1, 7, 7, 1];
+        let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
+        let traffic = [1, 7, 7, 1, 7, 7];
+        let expected = [&header[..], &progress, &traffic].concat();
+        assert_eq!(write_whole(&status(Poll, 7, 1)).unwrap(), expected);
     }
 
     proptest! {

@@ -300,9 +300,11 @@ impl Cache {
         self.find(id).is_some()
     }
 
-    /// The handler and the payload length of a cached message.
-    pub(super) fn describe(&self, id: MessageId) -> Option<(HandlerId, usize)> {
-        self.find(id).map(|(entry, index)| (entry.first.handler, entry.content(index).1.len()))
+    /// The handler, the onward hop count and the payload length of a cached message.
+    pub(super) fn describe(&self, id: MessageId) -> Option<(HandlerId, u8, usize)> {
+        let (entry, index) = self.find(id)?;
+        let (_, payload) = entry.content(index);
+        Some((entry.first.handler, entry.first.hops.saturating_add(1), payload.len()))
     }
 
     /// Returns a cached message ready for forwarding, with its hop count incremented.

@@ -132,9 +132,10 @@ impl Flow {
         self.pins.end - self.period.1 >= MIN_WINDOW && self.busy_at.replace(now).is_none()
     }
 
-    /// Whether a busy origin has sent little for two periods, although nothing here holds it back.
-    fn has_calmed_down(&self, now: Instant) -> bool {
-        self.busy_at.is_some_and(|at| now.since(at) >= 2 * BUSY_PERIOD) && self.blocked_on.is_none()
+    /// Whether the origin has sent little for a while, although no local subscriber holds it back.
+    fn is_quiet(&self, now: Instant) -> bool {
+        let since = self.busy_at.map_or(self.period.0, |at| at + BUSY_PERIOD);
+        now.since(since) >= BUSY_PERIOD && self.blocked_on.is_none()
     }
 }
 
@@ -320,28 +321,27 @@ impl Engine {
 
     /// Returns the windows of origins that are no longer busy, and removes the flows that hold nothing.
     pub(super) fn retire_flows(&mut self, cx: &Context<'_>) {
-        for origin in Vec::from_iter(self.flows.all.keys().copied()) {
-            let received = self.received(origin);
-            let is_needed = self.missing.contains(origin)
-                || self.links.iter().any(|link| link.needs_poll(cx.routes, origin, received));
-            let interval = self.flows.report_interval(cx.config);
-            let Some(flow) = self.flows.all.get_mut(&origin).filter(|_| !is_needed) else {
-                continue;
-            };
-            if flow.has_calmed_down(cx.now) && flow.pins.weight < 2 * interval {
-                flow.busy_at = None;
-                self.flows.busy -= 1;
-                let cursors =
-                    self.links.iter_mut().filter_map(|link| link.cursors.get_mut(&origin));
-                cursors.for_each(|cursor| cursor.reset_credit());
-                if flow.supplier.take().is_some() {
-                    self.flows.changed.insert(origin);
-                }
+        let max_weight = 2 * self.flows.report_interval(cx.config);
+        let can_retire = |(origin, flow): &(&Instance, &Flow)| {
+            let is_polled =
+                |link: &Link| link.needs_poll(cx.routes, **origin, self.received(**origin));
+            flow.is_quiet(cx.now)
+                && flow.pins.weight < if flow.busy_at.is_some() { max_weight } else { 1 }
+                && !self.missing.contains(**origin)
+                && !self.links.iter().any(is_polled)
+        };
+        let origins: Vec<_> = self.flows.all.iter().filter(can_retire).map(|it| *it.0).collect();
+        for origin in origins {
+            let Some(flow) = self.flows.all.get_mut(&origin) else { continue };
+            self.flows.busy -= u64::from(flow.busy_at.take().is_some());
+            if flow.supplier.take().is_some() {
+                self.flows.changed.insert(origin);
             }
-            let is_idle = flow.busy_at.is_none() && cx.now.since(flow.period.0) >= BUSY_PERIOD;
-            if is_idle && flow.pins.weight == 0 && flow.blocked_on.is_none() {
+            if flow.pins.weight == 0 {
                 self.remove_flow(origin);
             }
+            let cursors = self.links.iter_mut().filter_map(|link| link.cursors.get_mut(&origin));
+            cursors.for_each(|cursor| cursor.reset_credit());
         }
     }
 

@@ -133,6 +133,7 @@ impl Engine {
         first.origin.node != cx.me.instance.node
             && first.sequence != 0
             && self.seen.is_uniform(first, last_id(run).sequence)
+            && self.missing.is_uniform(first, last_id(run).sequence)
     }
 
     /// Handles one message, or consecutive messages that are all new or all duplicates. `is_link`
@@ -315,7 +316,8 @@ impl Engine {
                     None => self.push(cx, node, part).is_ok(),
                 };
                 if !is_taken {
-                    self.counters.held_back += message_count(part) as u64;
+                    self.counters.held_back +=
+                        if offset.is_none() { message_count(part) as u64 } else { 0 };
                     let first = Announcement { id: part[0].id, ..announcement(&run[0]) };
                     self.queue_ihaves(cx, node, first, message_count(part));
                 }

@@ -3,7 +3,7 @@
 //! Each IHAVE is sent only once, because sessions are reliable. A new link instead gets the ranges
 //! of all cached messages and the heartbeats of the live trees.
 //!
-//! A requested message may take far longer than a round trip, if it is large or has to wait. The node
+//! A requested message may take far longer than a round trip, if it is large or behind many others. The node
 //! then sends another IHAVE whose hop count is [`IN_TRANSIT`], and the requester keeps waiting instead
 //! of asking another neighbor. Nodes before 0.1.5 treat it as a duplicate IHAVE.
 
@@ -168,14 +168,14 @@ impl Engine {
             }
         }
         let mut not_found = Vec::new();
-        // The last message of each origin that will come, and whether any is large or already in flight.
-        let mut queued: Vec<(MessageId, bool)> = Vec::new();
+        let mut in_transit: Vec<MessageId> = Vec::new();
         for Wanted { id, subject } in wanted {
-            let is_slow = match self.cache.describe(id) {
+            let is_in_transit = match self.cache.describe(id) {
                 _ if self.is_in_flight(cx, from, id) => true,
-                Some((handler, len)) if !self.handlers.is_library(handler) => {
+                Some((handler, hops, len)) if !self.handlers.is_library(handler) => {
                     self.queue_unsent(cx, from, id.origin, (id.sequence, id.sequence));
                     len >= LARGE_PAYLOAD
+                        && self.lane(cx.routes, from, (id, handler), hops, len).is_ok()
                 }
                 _ => {
                     if let Some(message) = self.cache.get(id) {
@@ -186,19 +186,15 @@ impl Engine {
                     continue;
                 }
             };
-            let earlier = queued.pop_if(|(last, _)| last.origin == id.origin);
-            queued.push((id, is_slow || earlier.is_some_and(|(_, is_slow)| is_slow)));
+            if is_in_transit && in_transit.last().is_none_or(|last| last.origin != id.origin) {
+                in_transit.push(id);
+            }
         }
         self.send_not_found(cx, from, not_found);
         // The notices go before the payloads, because their connection may share a slow network link
         // with the lane.
-        queued.iter().filter(|it| it.1).for_each(|(id, _)| Self::send_in_transit(cx, from, *id));
+        in_transit.into_iter().for_each(|id| Self::send_in_transit(cx, from, id));
         self.send_unsent(cx, from);
-        for (id, _) in queued.into_iter().filter(|(_, is_slow)| !is_slow) {
-            if self.links.get(from).is_some_and(|link| link.has_unsent(id.origin)) {
-                Self::send_in_transit(cx, from, id);
-            }
-        }
     }
 
     /// Whether a message that a neighbor requests was sent to it, and is probably still on its way.

@@ -31,6 +31,12 @@ impl Engine {
     ) {
         let Progress { origin, received, oldest, is_busy, .. } = *progress;
         let me = cx.me.instance;
+        // The neighbor has forgotten the origin, for example by leaving and joining again.
+        if progress.traffic.is_none()
+            && let Some((_, source)) = self.seen.get_mut(origin).and_then(|it| it.expected.as_mut())
+        {
+            source.take_if(|source| *source == from);
+        }
         if received == 0 || (origin.node == me.node && origin.incarnation >= me.incarnation) {
             return;
         }
@@ -40,7 +46,7 @@ impl Engine {
             Some(traffic) if traffic.first <= received => {
                 seen.merge_traffic(traffic, cx.now);
                 seen.skip_to(seen.history(self.joined_at).min(received));
-                seen.expect(received, from);
+                seen.expect(received, Some(from));
             }
             // The library's servers recover from the loss of their messages themselves.
             None if seen.traffic.is_none() => seen.skip_to(received),
@@ -71,7 +77,7 @@ impl Engine {
     /// Records that an application message has arrived, which reveals any gap before it.
     pub(super) fn expect_up_to(&mut self, cx: &Context<'_>, from: NodeId, last: MessageId) {
         let Some(seen) = self.seen.get_mut(last.origin) else { return };
-        seen.expect(last.sequence, from);
+        seen.expect(last.sequence, Some(from));
         if seen.first_missing().is_some() {
             self.missing.get_or_insert(last.origin);
             self.missing.set_due_by(last.origin, cx.now + cx.config.broadcast.graft_timeout);
@@ -100,10 +106,10 @@ impl Engine {
         gap.unoffered = Some((first, since));
         let passed_by =
             |node| gap.offers.iter().find(|it| it.node == node).map_or(0, |it| it.received);
-        let can_tell = self.links.contains(source) && has_flow_control(cx.routes, source);
+        let source =
+            source.filter(|it| self.links.contains(*it) && has_flow_control(cx.routes, *it));
         let last_lost = match cx.now >= since + LOSS_DELAY {
-            true if can_tell => passed_by(source),
-            true => expected,
+            true => source.map_or(expected, passed_by),
             false => self.links.nodes().map(passed_by).min().unwrap_or_default(),
         };
         let last_lost =

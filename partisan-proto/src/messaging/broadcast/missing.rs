@@ -119,18 +119,18 @@ impl Gap {
     }
 
     /// Chooses the neighbor to ask for a message. The criteria, in order of priority: asked longest
-    /// ago, `is_preferred`, fewest hops to the origin, and shortest round trip.
+    /// ago, lowest `rank`, fewest hops to the origin, and shortest round trip.
     pub(super) fn choose(
         &self,
         sequence: u64,
         links: &Links,
-        is_preferred: impl Fn(NodeId) -> bool,
+        rank: impl Fn(&Offer) -> u8,
     ) -> Option<NodeId> {
         let offers = self.offers.iter().filter(|offer| offer.numbers.contains(sequence));
         let best = offers.min_by_key(|offer| {
             let hops = offer.route.map_or(u8::MAX, |(hops, _)| hops);
             let round_trip = links.round_trip(offer.node).unwrap_or(Duration::MAX);
-            (offer.asked_at, !is_preferred(offer.node), hops, round_trip, offer.node)
+            (offer.asked_at, rank(offer), hops, round_trip, offer.node)
         });
         best.map(|offer| offer.node)
     }
@@ -180,6 +180,15 @@ impl Missing {
 
     pub(super) fn contains(&self, origin: Instance) -> bool {
         self.gaps.contains_key(&origin)
+    }
+
+    /// Whether each neighbor offers either all or none of the messages from `first` to `last`.
+    pub(super) fn is_uniform(&self, first: MessageId, last: u64) -> bool {
+        let mut offers = self.gaps.get(&first.origin).into_iter().flat_map(|gap| &gap.offers);
+        offers.all(|offer| {
+            offer.numbers.first_from(first.sequence).is_none_or(|offered| offered > last)
+                || offer.numbers.missing(first.sequence, last).next().is_none()
+        })
     }
 
     pub(super) fn origins(&self) -> Vec<Instance> {
@@ -234,9 +243,11 @@ impl Missing {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// The origins whose timers have expired, earliest first.
-    pub(super) fn due(&self, now: Instant) -> Vec<Instance> {
-        self.due.iter().take_while(|(due, _)| *due <= now).map(|(_, origin)| *origin).collect()
+    /// Takes the origin whose timer has expired first.
+    pub(super) fn pop_due(&mut self, now: Instant) -> Option<Instance> {
+        let &(_, origin) = self.due.first().filter(|(due, _)| *due <= now)?;
+        self.set_due(origin, None);
+        Some(origin)
     }
 }
 
@@ -270,9 +281,9 @@ mod tests {
         let mut links = Links::default();
         (1..=4).for_each(|number| _ = links.insert(node(number)));
         links.get_mut(node(3)).unwrap().round_trip = Some(Duration::from_millis(5));
-        assert_eq!(gap.choose(1, &links, |it| it == node(1)), Some(node(1)));
+        assert_eq!(gap.choose(1, &links, |it| u8::from(it.node != node(1))), Some(node(1)));
         let asked = [1, 2, 3, 4].map(|second| {
-            let chosen = gap.choose(1, &links, |_| false).unwrap();
+            let chosen = gap.choose(1, &links, |_| 0).unwrap();
             gap.offer(chosen).unwrap().asked_at = Some(Instant::from_secs(second));
             chosen
         });

@@ -145,7 +145,7 @@ impl Engine {
     }
 
     /// Pushes a run that was just cached at `offset`, or queues it. Returns `false` if the neighbor
-    /// cannot take it at all.
+    /// needs an IHAVE: it cannot take the run at all, or its store may have the waiting message already.
     pub(super) fn push_or_queue(
         &mut self,
         cx: &mut Context<'_>,
@@ -174,11 +174,11 @@ impl Engine {
                 Err(_) => return false,
             }
         }
+        self.counters.held_back += message_count(run) as u64;
         if is_needed {
-            self.counters.held_back += message_count(run) as u64;
             self.queue_unsent(cx, node, origin, (first, last));
         }
-        true
+        !run[0].stored
     }
 
     /// The cursor of a link for an origin that has a flow. It is created if necessary.
@@ -335,7 +335,7 @@ impl Engine {
         }
         queues.sort_unstable();
         let congested = core::mem::take(&mut self.congested);
-        let mut budget = 4 * cx.config.broadcast.cache.memory();
+        let mut budget = 4 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW);
         for (.., node, origin) in queues {
             while budget > 0
                 && let Some(bytes) = self.send_next_unsent(cx, node, origin)

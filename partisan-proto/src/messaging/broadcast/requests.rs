@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 use super::engine::Engine;
 use super::flow::has_flow_control;
-use super::missing::{Request, Staleness, Supplier, Wait};
+use super::missing::{Offer, Request, Staleness, Supplier, Wait};
 use super::questions::Query;
 use super::tree::Tree;
 use crate::interface::{Context, Question};
@@ -224,7 +224,7 @@ impl Engine {
                 gap.expedite(Some(from), cx.now);
             }
         }
-        self.seen.get_mut(origin).into_iter().for_each(|seen| seen.expect(highest, from));
+        self.seen.get_mut(origin).into_iter().for_each(|seen| seen.expect(highest, None));
         self.missing.set_due_by(origin, cx.now);
     }
 
@@ -293,8 +293,7 @@ impl Engine {
 
     /// Looks at the gaps that are due.
     pub(super) fn on_gaps_due(&mut self, cx: &mut Context<'_>) {
-        for origin in self.missing.due(cx.now) {
-            self.missing.set_due(origin, None);
+        while let Some(origin) = self.missing.pop_due(cx.now) {
             // Without credit nothing can arrive, so nothing is late or lost.
             if self.credit(cx, origin).0 == 0
                 && let Some(gap) = self.missing.get_mut(origin)
@@ -362,16 +361,19 @@ impl Engine {
         if let Some(node) = answered.filter(has_first) {
             return Some((node, usize::MAX));
         }
-        // Asking an eager neighbor changes no tree. But if the origin is busy and nothing later has
-        // arrived, that neighbor is the one that is slow.
-        let prefers_eager = is_hole || gap.offers.iter().all(|offer| !offer.is_busy);
+        // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
+        // later one, it is the one that is slow.
         let tree: Option<&Tree> = match tree {
             TreeId::Shared => Some(&self.shared),
             TreeId::Own(root) => self.own.get(&root),
         };
-        let is_preferred = |node| tree.is_some_and(|tree| tree.is_eager(node)) == prefers_eager;
+        let rank = |offer: &Offer| match tree.is_some_and(|tree| tree.is_eager(offer.node)) {
+            true if is_hole || (offer.route.is_some() && !offer.is_busy) => 0,
+            false => 1,
+            true => 2,
+        };
         let supplier = supplier.map(|supplier| supplier.node).filter(has_first);
-        let node = supplier.or_else(|| gap.choose(first, &self.links, is_preferred))?;
+        let node = supplier.or_else(|| gap.choose(first, &self.links, rank))?;
         // There is no need to ask a neighbor for what it is already sending.
         if first > wait.first && (supplier.is_some() || gap.last_sender == Some(node)) {
             let deadline =
@@ -402,6 +404,9 @@ impl Engine {
             // Its next status renews the offer.
             offer.attempts = 0;
             offer.received = 0;
+            let requested = gap.request.iter().flat_map(|request| request.numbers.iter());
+            let count = requested.map(|(first, last)| last - first + 1).sum();
+            self.on_given_up(cx, count);
             return self.withdraw_offer(cx, node, origin, (0, u64::MAX));
         }
         if attempts > 1 && Bug::GraftsOnce.is_planted() {

@@ -31,8 +31,9 @@ pub(super) struct Origin {
     last_active: Instant,
     /// Every message up to this number has arrived, is reported as lost, or precedes this node's join.
     pub(super) received: u64,
-    /// The highest number up to which this node expects messages, and the neighbor that revealed it.
-    pub(super) expected: Option<(u64, NodeId)>,
+    /// The highest number up to which this node expects messages, and the neighbor that revealed it,
+    /// unless that one cannot tell whether they will come.
+    pub(super) expected: Option<(u64, Option<NodeId>)>,
     /// The number with which this node first heard of the origin.
     first_heard: Option<u64>,
     pub(super) traffic: Option<Traffic>,
@@ -198,7 +199,7 @@ impl Origin {
     }
 
     /// Records that a neighbor has revealed that the messages up to `last` exist.
-    pub(super) fn expect(&mut self, last: u64, source: NodeId) {
+    pub(super) fn expect(&mut self, last: u64, source: Option<NodeId>) {
         if self.first_heard.is_some() && self.expected.is_none_or(|(expected, _)| expected < last) {
             self.expected = Some((last, source));
         }

@@ -125,7 +125,9 @@ impl Engine {
         for progress in status.origins.iter() {
             let origin = progress.origin;
             self.check_own_number(cx, origin, progress.received);
-            self.move_cursor(from, progress);
+            if !is_origin(cx.routes, from, origin) {
+                self.move_cursor(from, progress);
+            }
             self.on_progress_of_neighbor(cx, from, progress);
             if status.kind == StatusKind::Warning {
                 self.on_warning(cx, from, origin);
@@ -215,8 +217,7 @@ impl Engine {
             let Some(link) = self.links.get(node) else { continue };
             let is_polled = |(origin, received, is_urgent): &&(Instance, u64, bool)| {
                 let is_behind = *is_urgent && link.acknowledged(cx.routes, *origin) < *received;
-                (is_behind || link.needs_poll(cx.routes, *origin, *received))
-                    && !is_origin(cx.routes, node, *origin)
+                is_behind || link.needs_poll(cx.routes, *origin, *received)
             };
             let polled = origins.iter().filter(is_polled).map(|(origin, ..)| *origin);
             let polled: Vec<_> = polled.take(MAX_STATUS_ORIGINS).collect();

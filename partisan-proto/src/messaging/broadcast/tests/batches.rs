@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::hash::{Hash, Hasher};
 
 use proptest::prelude::*;
 
@@ -14,7 +13,7 @@ use crate::services::groups::GROUP_HANDLER;
 use crate::types::{Bounded, Duration, HandlerId};
 use crate::wire::{
     Announcement, BatchBuilder, BroadcastMessage, FEATURE_BROADCAST_BATCHES,
-    FEATURE_BROADCAST_FLOW, FEATURE_FLOW, Frame, MIN_FRAME_LIMIT, PlumtreeMessage, StableHasher,
+    FEATURE_BROADCAST_FLOW, FEATURE_FLOW, Frame, MIN_FRAME_LIMIT, PlumtreeMessage,
 };
 
 const LARGE_FRAME: u32 = 1 << 20;
@@ -134,12 +133,11 @@ fn outcome(frames: Vec<BroadcastMessage>, announced: u64) -> impl PartialEq + co
     for frame in frames {
         net.run(1, |broadcasts, cx| broadcasts.receive_messages(cx, from, &[Arc::new(frame)]));
     }
-    let mut state = StableHasher::default();
-    net.peers[1].broadcasts.hash(&mut state);
+    let state = net.peers[1].memory();
     let counters = net.peers[1].broadcasts.counters();
     net.advance(ms(55));
     let deliveries: Vec<_> = net.peers.iter().map(|peer| peer.delivered.clone()).collect();
-    (state.finish(), counters, deliveries)
+    (state, counters, deliveries)
 }
 
 proptest! {

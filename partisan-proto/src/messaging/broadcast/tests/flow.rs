@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::config;
 use super::net::{Net, handler, ms};
-use crate::config::{BroadcastConfig, HandlerOptions};
+use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig};
 use crate::interface::{Notification, SubscriberState};
 use crate::messaging::broadcast::flow::INITIAL_WINDOW;
 use crate::services::groups::GROUP_HANDLER;
@@ -24,17 +24,19 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Nodes with these links, small caches, a second handler `other`, and a settled tree.
 pub(super) fn cluster(links: &[(usize, usize)], change: impl FnOnce(&mut BroadcastConfig)) -> Net {
     let nodes = links.iter().map(|(a, b)| a.max(b) + 1).max().unwrap();
-    let config = config(|broadcast| {
+    let mut config = config(|broadcast| {
         broadcast.cache.bytes = CACHED * (PAYLOAD + b"key".len());
         broadcast.cache.messages = CACHED;
         broadcast.handlers.insert(HandlerName::new("other").unwrap(), HandlerOptions::default());
         change(broadcast);
     });
+    config.manager = ManagerConfig::HyParView(Default::default());
     let mut net = Net::with(nodes, config);
     net.connect_all(links);
     net.try_broadcast(nodes - 1, handler("other"), b"first").unwrap();
     net.advance(SECOND);
     net.take_log();
+    net.peers.iter_mut().for_each(|peer| peer.notifications.clear());
     net
 }
 

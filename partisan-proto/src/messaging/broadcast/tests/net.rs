@@ -53,6 +53,17 @@ impl Peer {
         self.ids.contains(&id)
     }
 
+    /// What the node remembers of the messages of origins 7 and 8, which tests make up.
+    pub(super) fn memory(&self) -> impl PartialEq + core::fmt::Debug + use<> {
+        let engine = self.engine();
+        let of_origin = |origin| {
+            let origin = message(origin, 1).id.origin;
+            let pinned = engine.flows.all.get(&origin).map(|flow| flow.pins.weight);
+            (engine.seen.numbers(origin).clone(), engine.received(origin), pinned)
+        };
+        ([7, 8].map(of_origin), Vec::from_iter(engine.cache.ranges()))
+    }
+
     pub(super) fn engine_mut(&mut self) -> &mut Engine {
         self.broadcasts.engine.as_deref_mut().expect("the node has sent or received a broadcast")
     }

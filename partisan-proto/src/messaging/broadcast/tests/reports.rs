@@ -62,6 +62,7 @@ fn a_skipped_node_learns_of_a_tail_that_other_senders_have_evicted() {
     ids.extend(send_for(&mut net, 1, 200, 10 * SECOND));
     net.advance(20 * SECOND);
     net.filter = Box::new(|_, _, _| true);
+    net.lose_lane(2, 3);
     net.advance(10 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), reported(&net, 3).0), (400 - CACHED, 400 - CACHED));
 }

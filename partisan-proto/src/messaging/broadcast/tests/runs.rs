@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -13,7 +12,7 @@ use super::net::{Net, handler, message, ms, plumtree};
 use crate::interface::Broadcast;
 use crate::messaging::broadcast::{Burst, Pace};
 use crate::types::{Bounded, Duration, MessageId};
-use crate::wire::{Announcement, BroadcastMessage, Frame, PlumtreeMessage, StableHasher};
+use crate::wire::{Announcement, BroadcastMessage, Frame, PlumtreeMessage};
 
 /// Three nodes whose tree is a star around node 0.
 pub(super) fn triangle() -> Net {
@@ -91,7 +90,8 @@ fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
     }
     net.advance(Duration::from_secs(1));
     assert!(delivered(&net, 2) == ids);
-    assert_eq!((net.counters().grafts, net.counters().not_found), (1, 0));
+    // The parent is asked first, and its second copy is lost too.
+    assert_eq!((net.counters().grafts, net.counters().not_found), (2, 0));
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn step() -> impl Strategy<Value = (u64, i64, u8)> {
 }
 
 /// Feeds `messages` to node 1 in batches of `batch_len`, after an IHAVE for the sequence number
-/// `announced`. Returns the node's state hash, the frames sent, and the messages delivered.
+/// `announced`. Returns the node's state, the frames sent, and the messages delivered.
 fn outcome(
     messages: &[Arc<BroadcastMessage>],
     announced: u64,
@@ -164,12 +164,11 @@ fn outcome(
     for messages in messages.chunks(batch_len) {
         net.run(1, |broadcasts, cx| broadcasts.receive_messages(cx, from, messages));
     }
-    let mut state = StableHasher::default();
-    net.peers[1].broadcasts.hash(&mut state);
+    let state = net.peers[1].memory();
     net.advance(ms(55));
     let mut log = net.take_log();
     log.sort_by_key(|(from, to, _)| (*from, *to));
-    (state.finish(), log, net.peers[1].delivered.clone())
+    (state, log, net.peers[1].delivered.clone())
 }
 
 proptest! {

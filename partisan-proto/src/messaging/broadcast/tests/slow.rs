@@ -43,28 +43,32 @@ fn the_graft_timeout_adapts_to_slow_replies() {
     assert_eq!(after[19], after[4], "later waits are long enough: {after:?}");
 }
 
-/// Keeping both paths eager would deliver every message twice, so the congested one is pruned.
+/// Keeping both paths would deliver every message twice, and a heartbeat must not bring the congested
+/// one back.
 #[test]
 fn an_uncongested_path_replaces_a_congested_one() {
     let mut net = diamond(Config::default());
-    let eager = |net: &Net| net.peers[3].engine().shared.eager_peers().collect::<Vec<_>>();
-    let parent = net.peers[3].engine().shared.parent.unwrap();
-    assert_eq!(eager(&net), [parent]);
-    net.congest(net.number(parent), 3, true);
-    let first = net.broadcast(0);
-    net.advance(Duration::from_secs(1));
-    assert_eq!(net.receivers(first), net.all());
-    let other = net.id(3 - net.number(parent));
-    assert_eq!(eager(&net), [other]);
-    let before = net.counters().duplicates;
-    for _ in 0..20 {
-        let id = net.broadcast(0);
-        net.advance(ms(25));
-        assert_eq!(net.receivers(id), net.all(), "arrives without a request");
+    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let send = |net: &mut Net| net.try_broadcast(0, handler("default"), &[7; 5_000]).unwrap();
+    let duplicates = net.peers[3].broadcasts.counters().duplicates;
+    let mut ids = Vec::new();
+    for tick in 0..15 * 20 {
+        if tick == 10 {
+            net.congest(parent, 3, true);
+        }
+        ids.push(send(&mut net));
+        net.advance(ms(50));
+        let has_arrived = net.peers[3].has(ids[tick]);
+        assert!(has_arrived || (10..30).contains(&tick), "{tick} arrives without a request");
     }
-    net.congest(net.number(parent), 3, false);
+    net.congest(parent, 3, false);
     net.advance(Duration::from_secs(20));
-    assert_eq!(net.counters().duplicates, before);
+    assert!(ids.iter().all(|id| net.receivers(*id) == net.all()));
+    let counters = net.peers[3].broadcasts.counters();
+    assert_eq!(
+        (counters.duplicates - duplicates, net.peers[parent].broadcasts.counters().skipped),
+        (0, 0)
+    );
 }
 
 /// If a graft and a prune cross, one end is eager and the other lazy. The next duplicate must
@@ -86,10 +90,8 @@ fn a_graft_that_crossed_a_prune_is_pruned_after_a_duplicate() {
     assert_eq!(net.counters().duplicates, before + 1);
 }
 
-/// If the node waited for a slow parent, the table of missing messages would fill up. The node
-/// would then drop further IHAVEs, and never request those messages.
 #[test]
-fn missing_messages_are_requested_at_once_when_there_are_many() {
+fn more_messages_than_max_missing_are_requested_in_turns() {
     let tight = config(|broadcast| {
         broadcast.graft_timeout = Duration::from_secs(2);
         broadcast.max_missing = 16;
@@ -113,7 +115,7 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
     let mut net = diamond(config(|broadcast| broadcast.cache.messages = 4));
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
     let ids: Vec<_> = (0..10).map(|_| net.broadcast(0)).collect();
-    net.advance(ms(300));
+    net.advance(Duration::from_secs(3));
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
     net.advance(Duration::from_secs(300));
     let (lost, kept) = ids.split_at(6);

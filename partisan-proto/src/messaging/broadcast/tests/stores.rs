@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::config;
 use super::net::{Net, handler, ms, plumtree};
-use crate::config::{BroadcastConfig, HandlerOptions, StoreConfig};
+use crate::config::{BroadcastConfig, CacheConfig, HandlerOptions, StoreConfig};
 use crate::interface::{ExchangeResult, Fetched, Merged, Notification, Question, Response};
 use crate::types::{Duration, HandlerName, MessageId};
 use crate::wire::PlumtreeMessage;
@@ -154,8 +154,10 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
     net.connect_all(&[(0, 1)]);
     let mut stores = Stores::default();
     net.connect(1, 2);
-    // Node 2 gets announcements, but no payloads.
+    // Node 2 gets announcements, but no payloads, and node 1 keeps none for it.
     net.congest(1, 2, true);
+    let slow = net.id(2);
+    net.peers[1].engine_mut().links.get_mut(slow).unwrap().meter.is_skipped = true;
     let ids = [b"a", b"b", b"c"].map(|payload| {
         let id = send(&mut net, 0, &mut stores, payload);
         stores.serve(&mut net, 80);
@@ -236,22 +238,23 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
     net.advance(ms(100));
     assert_eq!(net.peers[1].asked.len(), 3);
     assert_eq!(net.peers[2].broadcasts.counters().received, 4, "at most six await validation");
-    let refused = net.try_broadcast(0, handler("store"), b"x");
-    assert!(refused.is_err(), "the only neighbor has asked for a pause");
+    let later = send(&mut net, 0, &mut stores, b"x");
+    net.advance(ms(100));
+    assert!(!net.peers[1].engine().seen.contains(later), "the store withholds its credit");
     stores.serve(&mut net, 200);
-    assert!(ids.iter().all(|id| stores.nodes_with(*id) == [0, 1, 2]));
-    assert_eq!(stores.merges, 20);
-    net.try_broadcast(0, handler("store"), b"x").unwrap();
+    assert!(ids.iter().chain([&later]).all(|id| stores.nodes_with(*id) == [0, 1, 2]));
+    assert_eq!(stores.merges, 22);
 }
 
-/// Each message costs 132 bytes, so ten fit.
+/// Each message costs 132 bytes, so ten fit. A store that is waited for loses none.
 #[test]
 fn backlog_overflow_is_reported_and_starts_an_exchange() {
     for is_failing in [false, true] {
         let change = |broadcast: &mut BroadcastConfig| {
             stored(broadcast);
             broadcast.max_questions = 2;
-            broadcast.cache.bytes = 1_320;
+            broadcast.cache.messages = 1;
+            broadcast.cache.bytes = 1_320 - CacheConfig::MESSAGE_OVERHEAD as usize;
             broadcast.exchange.interval = Duration::from_secs(1_000);
         };
         let mut net = Net::with(2, config(change));
@@ -269,13 +272,14 @@ fn backlog_overflow_is_reported_and_starts_an_exchange() {
         stores.serve(&mut net, 1_500);
         stores.failing.clear();
         stores.serve(&mut net, 5_100);
-        assert_eq!(stores.contents[&1].len(), 10);
+        let lost = if is_failing { 15 } else { 0 };
+        assert_eq!(stores.contents[&1].len(), 25 - lost);
         let missed = net.peers[1].notifications.iter().map(|notification| match notification {
             Notification::BroadcastsMissed { count, .. } => *count,
             _ => 0,
         });
-        assert_eq!(missed.sum::<u64>(), 15);
-        assert_eq!(net.peers[1].broadcasts.counters().exchanges, 1);
+        assert_eq!(missed.sum::<u64>(), lost as u64);
+        assert_eq!(net.peers[1].broadcasts.counters().exchanges, u64::from(is_failing));
     }
 }
 
