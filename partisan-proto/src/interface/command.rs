@@ -102,10 +102,12 @@ pub enum Command {
     /// End an injected partition on all nodes. Any node can do so (`resolve_partition`). An unknown
     /// partition, or one that has already ended, is not an error.
     ResolvePartition(PartitionId),
-    /// Send a message to all nodes of the cluster, without a guarantee that it arrives
-    /// (`partisan:broadcast/2`). The reply is [`Answer::Broadcast`](crate::Answer::Broadcast) when
-    /// the message has been sent to the neighbors. From there it spreads along broadcast trees. See
-    /// [`broadcast`](crate::messaging::broadcast).
+    /// Send a message to all nodes of the cluster (`partisan:broadcast/2`). The reply is
+    /// [`Answer::Broadcast`](crate::Answer::Broadcast) when the node has accepted it. It then reaches
+    /// every connected node that is not clearly slow: see [`broadcast`](crate::messaging::broadcast).
+    ///
+    /// Under backpressure the reply is `QueueFull`, and
+    /// [`Notification::BroadcastsWritable`](crate::Notification::BroadcastsWritable) says when to retry.
     Broadcast(Broadcast),
     /// Cancel running exchanges (`partisan_plumtree_broadcast:cancel_exchanges/1`). The reply is
     /// [`Answer::Cancelled`](crate::Answer::Cancelled). For each exchange of an application's

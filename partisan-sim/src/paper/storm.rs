@@ -3,8 +3,8 @@
 //!
 //! This is not from a paper. It repeats a scenario in which another implementation (iroh-gossip)
 //! stopped responding and delivered only 41,000 of 100,000 small messages to twenty nodes. Here
-//! every node caches a bounded number of messages ([`CacheConfig`]), and a slow node causes no
-//! backpressure. The slow node is notified of how many messages it missed. If its handler stores
+//! every node caches a bounded number of messages ([`CacheConfig`]), and a clearly slow node is
+//! skipped. It is notified of how many messages it missed. If its handler stores
 //! messages, it recovers them by anti-entropy instead.
 
 use partisan_proto::config::{BroadcastConfig, CacheConfig};

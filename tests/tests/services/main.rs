@@ -74,6 +74,7 @@ mod rush;
 mod servers;
 mod service_faults;
 mod shutdown;
+mod slow_broadcasts;
 mod slow_parties;
 mod star;
 mod steps;

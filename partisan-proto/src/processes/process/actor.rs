@@ -187,7 +187,7 @@ pub enum Effect {
     Act(ProcessAct),
     /// Send a message ([`Command::Send`](crate::Command::Send)), best effort.
     Send(Send),
-    /// Broadcast a message ([`Command::Broadcast`](crate::Command::Broadcast)), best effort.
+    /// Broadcast a message ([`Command::Broadcast`](crate::Command::Broadcast)).
     Broadcast(Broadcast),
     /// Register the process under a name ([`Command::Register`](crate::Command::Register)). If that
     /// fails, end the process with [`ExitReason::Other`] and the text of the error.
@@ -350,7 +350,7 @@ impl<'a> ActorContext<'a> {
         true
     }
 
-    /// Broadcasts a message, best effort.
+    /// Broadcasts a message. Under backpressure it waits in the process's queue of effects.
     pub fn broadcast(&mut self, broadcast: Broadcast) {
         self.effects.push(Effect::Broadcast(broadcast));
     }
@@ -415,8 +415,8 @@ impl<'a> ActorContext<'a> {
     }
 
     /// Subscribes to the broadcasts of a handler. They arrive as messages from their senders, and
-    /// are dropped while the mailbox is full. If the node does not have the handler, or the
-    /// application stores its broadcasts, this process exits with a reason that says so.
+    /// are dropped while the mailbox is full, which [`Signal::BroadcastsMissed`] reports. If the node does
+    /// not have the handler, or the application stores its broadcasts, this process exits with a reason that says so.
     pub fn subscribe(&mut self, handler: HandlerId) {
         self.act(ProcessAct::Subscribe(handler));
     }

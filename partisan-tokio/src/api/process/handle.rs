@@ -405,7 +405,8 @@ impl Process {
 
     /// Subscribes to a handler's future broadcasts, which arrive as messages from their senders.
     /// If the mailbox is full, the broadcast is dropped and counted
-    /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)).
+    /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)). The process learns of each
+    /// loss by [`Signal::BroadcastsMissed`](crate::Signal::BroadcastsMissed).
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stored`] if the application stores these
