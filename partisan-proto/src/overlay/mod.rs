@@ -34,7 +34,7 @@
 //!
 //! # What the caller must do
 //!
-//! - After each call that takes `now`, perform every [`Output`] of [`Overlay::poll_output`], in
+//! - After each call that takes `now`, and after [`Overlay::set_congested`], perform every [`Output`] of [`Overlay::poll_output`], in
 //!   order.
 //! - Call [`Overlay::on_wake`] at [`Overlay::wake_at`].
 //! - Deliver each peer's messages intact, reliably and in FIFO order. A lost, duplicated or

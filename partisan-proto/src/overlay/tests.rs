@@ -273,7 +273,7 @@ fn a_cache_of_broadcasts_waits_for_a_congested_neighbor_and_further_ones_are_ref
     let mut net = Net::joined(0, 2, full_mesh);
     assert_eq!(net.broadcast_receivers(0), [0, 1]);
     net.call(0, |it, _| it.set_congested(&name(1), true));
-    let payload = bytes::Bytes::from(alloc::vec![7; 1 << 20]);
+    let payload = Bytes::from(alloc::vec![7; 1 << 20]);
     let mut send = || net.call(0, |it, now| it.broadcast(now, payload.clone()));
     assert_eq!(core::iter::from_fn(|| send().ok()).count(), 19);
     assert_eq!(send(), Err(CommandError::QueueFull(name(1).id())));

@@ -55,7 +55,11 @@ impl Engine {
         if pins.weight >= capacity + INITIAL_WINDOW {
             return self.slowest_link(routes, me).map(|link| link.bottleneck(me));
         }
-        self.can_senders_wait.then(|| self.backlogged_link(me))?.map(|link| link.bottleneck(me))
+        let backlogged = self.can_senders_wait.then(|| self.backlogged_link(me))??;
+        // A lane that is closed, or cut by an injected partition, may stay so until the sender goes on.
+        let channel = self.handlers.channel(handler);
+        let lane = routes.lane(backlogged.node, channel, Some(me.node.as_u64()), 0, |_| 0);
+        lane.is_ok().then(|| backlogged.bottleneck(me))
     }
 
     /// A link with unsent messages of this node, if no eager link has taken them all. A sender that can

@@ -308,7 +308,12 @@ impl Engine {
         let waits_for = if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
-            self.merges.first_unforwarded(origin).map(|_| cx.me.instance.node)
+            // Messages that a store has not validated use up the credit too.
+            let is_store_slow = self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4;
+            self.merges
+                .first_unforwarded(origin)
+                .filter(|_| is_store_slow)
+                .map(|_| cx.me.instance.node)
         };
         (window.saturating_sub(held), waits_for)
     }

@@ -34,12 +34,27 @@ impl Engine {
         hash: Option<u64>,
     ) {
         let config = &cx.config.broadcast;
-        let seen = self.seen.get_or_insert(first.origin, cx.now, config, &mut self.counters);
+        if !self.seen.has_room_for(first.origin, config) {
+            self.forget_origins(cx);
+        }
+        let seen = self.seen.get_or_insert(first.origin, cx.now);
         seen.insert((first.sequence, last), hash, cx.now);
         let abandoned = seen.limit_gaps(config.max_gaps, &mut self.counters);
         if abandoned > 0 {
             self.report_missed(cx, alloc::vec![(first.origin, abandoned)], None);
         }
+    }
+
+    /// Makes room for further origins, by forgetting those that were active longest ago.
+    fn forget_origins(&mut self, cx: &Context<'_>) {
+        for origin in self.seen.evict_origins(cx.me.instance) {
+            self.counters.forgotten_origins += 1;
+            if let Some(mut flow) = self.remove_flow(origin) {
+                self.cache.release(MessageId { origin, sequence: u64::MAX }, &mut flow.pins);
+            }
+        }
+        // If one of them sends again, its earlier messages must not count as lost.
+        self.joined_at = cx.now;
     }
 
     /// Records a run that this node has broadcast, or received for the first time.

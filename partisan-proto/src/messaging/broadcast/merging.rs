@@ -23,7 +23,7 @@ use core::slice;
 use super::backlog::Backlog;
 use super::engine::Engine;
 use super::handlers::Handlers;
-use crate::config::BroadcastConfig;
+use crate::config::{BroadcastConfig, CacheConfig};
 use crate::interface::{Context, Merged, QuestionId, SubscriberState};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{HandlerId, Instance, Instant, MessageId, NodeId};
@@ -79,6 +79,12 @@ impl Merges {
     pub(super) fn first_unforwarded(&self, origin: Instance) -> Option<u64> {
         let first = self.unforwarded_ids.range(MessageId { origin, sequence: 0 }..).next()?;
         (first.origin == origin).then_some(first.sequence)
+    }
+
+    /// The weight that all messages that wait for validation will have in the cache.
+    pub(super) const fn unforwarded_weight(&self) -> u64 {
+        self.unforwarded_bytes as u64
+            + self.unforwarded.len() as u64 * CacheConfig::MESSAGE_OVERHEAD
     }
 
     fn take_unforwarded(&mut self, serial: u64) -> Option<Unforwarded> {

@@ -56,18 +56,14 @@ impl Seen {
         self.0.get_mut(&origin)
     }
 
-    /// The record of an origin, which is created if necessary. At `max_origins` this evicts others.
-    pub(super) fn get_or_insert(
-        &mut self,
-        origin: Instance,
-        now: Instant,
-        config: &BroadcastConfig,
-        counters: &mut BroadcastCounters,
-    ) -> &mut Origin {
-        if self.0.len() >= config.max_origins && !self.0.contains_key(&origin) {
-            counters.forgotten_origins += self.evict_origins();
-        }
+    /// The record of an origin, which is created if necessary.
+    pub(super) fn get_or_insert(&mut self, origin: Instance, now: Instant) -> &mut Origin {
         self.0.entry(origin).or_insert_with(|| Origin { last_active: now, ..Origin::default() })
+    }
+
+    /// Whether there is a record of an origin, or room for one.
+    pub(super) fn has_room_for(&self, origin: Instance, config: &BroadcastConfig) -> bool {
+        self.0.len() < config.max_origins || self.0.contains_key(&origin)
     }
 
     /// Records that an origin's messages from `first` on are new to this node. A mere announcement
@@ -78,11 +74,10 @@ impl Seen {
         now: Instant,
         config: &BroadcastConfig,
     ) -> Option<&mut Origin> {
-        if self.0.len() >= config.max_origins && !self.0.contains_key(&first.origin) {
+        if !self.has_room_for(first.origin, config) {
             return None;
         }
-        let new = || Origin { last_active: now, ..Origin::default() };
-        let origin = self.0.entry(first.origin).or_insert_with(new);
+        let origin = self.get_or_insert(first.origin, now);
         origin.first_heard.get_or_insert(first.sequence);
         Some(origin)
     }
@@ -146,17 +141,14 @@ impl Seen {
         senders.into_iter().rev().map(|(_, id)| id).collect()
     }
 
-    /// Evicts the least recently active eighth of the origins, and returns how many. Evicting in
-    /// bulk amortizes the cost of sorting them all.
-    fn evict_origins(&mut self) -> u64 {
-        let mut oldest: Vec<_> =
-            self.0.iter().map(|(id, origin)| (origin.last_active, *id)).collect();
+    /// Evicts the least recently active eighth of the origins other than `me`, and returns them.
+    /// Evicting in bulk amortizes the cost of sorting them all.
+    pub(super) fn evict_origins(&mut self, me: Instance) -> Vec<Instance> {
+        let others = self.0.iter().filter(|(id, _)| **id != me);
+        let mut oldest: Vec<_> = others.map(|(id, origin)| (origin.last_active, *id)).collect();
         oldest.sort_unstable();
         oldest.truncate((oldest.len() / 8).max(1));
-        for (_, id) in &oldest {
-            self.0.remove(id);
-        }
-        oldest.len() as u64
+        oldest.into_iter().map(|(_, id)| id).inspect(|id| _ = self.0.remove(id)).collect()
     }
 }
 
@@ -278,9 +270,9 @@ mod tests {
         MessageId { origin, sequence }
     }
 
-    fn insert(seen: &mut Seen, id: MessageId, config: &BroadcastConfig) {
+    fn insert(seen: &mut Seen, id: MessageId) {
         let now = Instant::from_secs(id.origin.node.as_u64());
-        let origin = seen.get_or_insert(id.origin, now, config, &mut BroadcastCounters::default());
+        let origin = seen.get_or_insert(id.origin, now);
         origin.insert((id.sequence, id.sequence), None, now);
     }
 
@@ -299,24 +291,21 @@ mod tests {
     fn a_new_incarnation_accepts_known_messages_and_remembers_them() {
         let mut seen = Seen::default();
         let config = BroadcastConfig::default();
-        insert(&mut seen, id(1, 1), &config);
+        insert(&mut seen, id(1, 1));
         seen.start_incarnation(&config);
         assert!(!seen.contains(id(1, 1)) && !seen.is_uniform(id(1, 1), 2));
-        insert(&mut seen, id(1, 2), &config);
+        insert(&mut seen, id(1, 2));
         assert!(seen.was_seen_before_rejoin(id(1, 1)) && !seen.was_seen_before_rejoin(id(1, 2)));
         seen.start_incarnation(&config);
         assert!(seen.was_seen_before_rejoin(id(1, 2)) && !seen.contains(id(1, 2)));
     }
 
     #[test]
-    fn least_recently_active_origins_are_evicted_first() {
+    fn least_recently_active_origins_are_evicted_first_but_never_this_node() {
         let mut seen = Seen::default();
-        let config = BroadcastConfig { max_origins: 16, ..BroadcastConfig::default() };
-        for node in 0..40 {
-            insert(&mut seen, id(node, 1), &config);
-            assert!(seen.0.len() <= 16);
-        }
-        assert!(seen.contains(id(39, 1)) && !seen.contains(id(0, 1)));
+        (0..17).for_each(|node| insert(&mut seen, id(node, 1)));
+        assert_eq!(seen.evict_origins(id(0, 1).origin), [1, 2].map(|node| id(node, 1).origin));
+        assert!(seen.contains(id(0, 1)) && !seen.contains(id(1, 1)));
     }
 
     #[test]

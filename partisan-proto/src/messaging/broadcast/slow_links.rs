@@ -28,6 +28,8 @@ use crate::wire::{FlowStatus, StatusKind};
 const GRACE: Duration = Duration::from_secs(2);
 /// How long a neighbor may leave a poll unanswered, or have no open lane, whatever the minimum rate.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
+/// The same on a transport with one stream per peer, while the poll may be queued behind payloads.
+const MAX_QUEUED_SILENCE: Duration = Duration::from_secs(60);
 
 /// Measures how fast a neighbor receives.
 #[derive(Debug, Default, Hash)]
@@ -63,6 +65,8 @@ struct Demand {
     min_link_rate: u64,
     max_frame: u64,
     is_behind: bool,
+    /// Whether statuses share one stream with the payloads, as in an `Overlay`.
+    has_one_lane: bool,
 }
 
 /// The bytes that a rate amounts to in a span of time.
@@ -94,6 +98,7 @@ impl Meter {
         self.in_flight = self.in_flight.saturating_sub(arrived);
         if arrived > 0 {
             self.arrived_at = now;
+            self.silence = Duration::ZERO;
         }
         self.polled_at.take_if(|_| status.kind == StatusKind::Reply);
     }
@@ -134,28 +139,29 @@ impl Link {
     /// Updates the meter for one tick. Returns whether the neighbor is skipped from now on.
     fn judge(&mut self, demand: Demand) -> bool {
         let meter = &mut self.meter;
-        let has_sent_data =
-            core::mem::replace(&mut meter.last_arrived, self.arrived) < self.arrived;
-        // On a transport with one stream, the reply may be queued behind the neighbor's own payloads.
-        if meter.polled_at.is_some() && has_sent_data {
-            return false;
-        }
         let is_stalled = core::mem::take(&mut meter.is_lane_down) || meter.polled_at.is_some();
         meter.silence = if is_stalled { meter.silence + demand.elapsed } else { Duration::ZERO };
-        let grace = GRACE + 2 * self.round_trip.unwrap_or_default();
+        let arrived = self.arrived - core::mem::replace(&mut meter.last_arrived, self.arrived);
+        // Its reply may be queued behind its own payloads, so those count in its favor.
+        if demand.has_one_lane && meter.polled_at.is_some() && arrived > 0 {
+            meter.deficit = meter.deficit.saturating_sub(arrived);
+            meter.silence = Duration::ZERO;
+        }
         if meter.is_skipped {
             meter.is_skipped = !meter.has_recovered(demand) && (demand.is_behind || is_stalled);
             return false;
         }
         // A neighbor that has stopped responding cannot excuse itself any longer.
-        let is_mute = demand.is_behind && meter.silence > TICK;
-        let rate = demand.rate.or(is_mute.then_some(demand.min_link_rate));
+        let is_poll_queued = demand.has_one_lane && meter.in_flight > 0;
+        let is_mute = demand.is_behind && meter.silence > TICK && !is_poll_queued;
+        let rate = demand.rate.or_else(|| is_mute.then_some(demand.min_link_rate));
         let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
         meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
-        let tolerated =
-            bytes_in(grace, rate.unwrap_or_default()).saturating_add(2 * demand.max_frame);
-        meter.is_skipped =
-            meter.deficit >= tolerated.max(1) || meter.silence >= MAX_SILENCE + grace - GRACE;
+        let round_trips = 2 * self.round_trip.unwrap_or_default();
+        let tolerated = bytes_in(GRACE + round_trips, rate.unwrap_or_default());
+        let tolerated = tolerated.saturating_add(2 * demand.max_frame).max(1);
+        let max_silence = if is_poll_queued { MAX_QUEUED_SILENCE } else { MAX_SILENCE };
+        meter.is_skipped = meter.deficit >= tolerated || meter.silence >= max_silence + round_trips;
         meter.is_warned = !meter.is_skipped && meter.deficit > tolerated / 2;
         if meter.is_skipped {
             meter.deficit = 0;
@@ -202,7 +208,15 @@ impl Engine {
             let is_alone = backlog.iter().all(|origin| kept_up.contains(origin));
             let rate = has_own_backlog.then(|| min_link_rate / if is_alone { 1 } else { sharers });
             let is_behind = !backlog.is_empty();
-            if link.judge(Demand { elapsed, rate, min_link_rate, max_frame, is_behind }) {
+            let has_one_lane = cx.routes.has_one_lane();
+            if link.judge(Demand {
+                elapsed,
+                rate,
+                min_link_rate,
+                max_frame,
+                is_behind,
+                has_one_lane,
+            }) {
                 has_skipped = true;
                 self.counters.skipped += 1;
                 cx.notify(Notification::BroadcastReceiverSkipped { node: link.node });

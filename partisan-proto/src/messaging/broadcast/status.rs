@@ -19,7 +19,7 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 /// The same during a graceful shutdown, which waits for the last acknowledgments.
 const SHUTDOWN_TICK: Duration = Duration::from_millis(10);
 /// A new link gets the progress of this many origins, the most recently active ones.
-const MAX_INITIAL_ORIGINS: usize = 256;
+const MAX_INITIAL_ORIGINS: usize = 2_048;
 
 impl Link {
     /// Whether the neighbor's progress with an origin matters even if none of its messages is pinned:
@@ -187,6 +187,12 @@ impl Engine {
         let nodes: Vec<_> = self.links.nodes().collect();
         nodes.iter().for_each(|node| self.send_unsent(cx, *node));
         self.judge_links(cx, elapsed);
+        // With one stream per peer, polls wait behind payloads, so a receiver reports without being asked.
+        if cx.routes.has_one_lane() {
+            let flows = self.flows.all.iter().filter(|(origin, _)| **origin != cx.me.instance);
+            let moving = flows.filter(|(_, flow)| flow.busy_at.is_some() && flow.unreported > 0);
+            self.flows.changed.extend(moving.map(|(origin, _)| *origin));
+        }
         let mut is_needed = self.check_refusals(cx, elapsed) || !self.flows.consumers.is_empty();
         is_needed |= self.poll_links(cx);
         self.retire_flows(cx);

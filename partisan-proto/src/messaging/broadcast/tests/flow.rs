@@ -115,6 +115,34 @@ fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages()
 }
 
 #[test]
+fn senders_that_can_wait_get_a_whole_cache_during_an_injected_partition() {
+    let mut net = cluster(&[(0, 1)], |_| {});
+    net.peers[0].engine_mut().can_senders_wait = true;
+    let other = net.id(1);
+    net.nodes[0].routes.partition(vec![other]);
+    let ids = fill(&mut net, 0, usize::MAX);
+    assert_eq!(ids.len(), ACCEPTED);
+    net.nodes[0].routes.partition(Vec::new());
+    assert_nothing_is_lost(&mut net, &ids);
+}
+
+#[test]
+fn forgetting_origins_blocks_no_sender_and_leaves_nothing_pinned() {
+    let mut net = cluster(&LINE, |broadcast| broadcast.max_origins = 16);
+    net.broadcast(0);
+    net.advance(SECOND);
+    for origin in 100..140 {
+        net.forge_message(0, 1, super::net::message(origin, 1));
+        net.advance(ms(50));
+    }
+    let ids = send_for(&mut net, 0, 2 * ACCEPTED, 5 * SECOND);
+    assert_eq!(ids.len(), 2 * ACCEPTED);
+    assert_nothing_is_lost(&mut net, &ids);
+    net.advance(400 * SECOND);
+    assert!(net.all().iter().all(|node| held_bytes(&net, *node) == 0));
+}
+
+#[test]
 fn a_full_subscriber_holds_back_a_distant_origin_for_any_time() {
     let mut net = cluster(&LINE, |_| {});
     set_subscriber(&mut net, 3, SubscriberState::Full);
@@ -194,6 +222,7 @@ fn a_stalled_neighbor_is_skipped_and_named_but_those_before_it_are_not() {
         let skipped = Notification::BroadcastReceiverSkipped { node: net.id(3) };
         assert_eq!(net.peers[2].notifications, [skipped]);
         net.filter = Box::new(|_, _, _| true);
+        net.lose_lane(2, 3);
         net.advance(10 * SECOND);
         assert_eq!(skipped_by(&net, 2), [0; 0], "it has caught up");
     }
