@@ -581,6 +581,7 @@ impl Connections {
             | Change::WrongPeer { .. }
             | Change::Identified { .. }
             | Change::HeardOf { .. }
+            | Change::Flushing
             | Change::Partitioned
             | Change::LaneOpened { .. }
             | Change::LaneClosed { .. }

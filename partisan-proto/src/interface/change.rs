@@ -244,6 +244,9 @@ pub enum Change {
         /// [`CloseReason::Left`] or [`CloseReason::Removed`].
         reason: CloseReason,
     },
+    /// [`Change::Stopping`] follows, which closes all connections. Until then, frames can still be
+    /// queued on them.
+    Flushing,
     /// This node is shutting down gracefully. Notify all peers.
     Stopping,
 

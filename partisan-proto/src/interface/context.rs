@@ -119,6 +119,7 @@ impl Context<'_> {
     /// Carries out [`Command::Stop`](crate::Command::Stop).
     pub(crate) fn stop(&mut self, ticket: Ticket) {
         self.me.stopping = true;
+        self.change(Change::Flushing);
         self.change(Change::Stopping);
         self.notify(Notification::Stopped);
         self.reply(ticket, Ok(Answer::Done));

@@ -109,6 +109,7 @@
 //! - If the destination name is not registered, the value is dropped. To give a receiver time to
 //!   start, it is retried until `delivery.expire_after` has passed since the receiving node first
 //!   heard from the sender.
+//! - A graceful shutdown queues the waiting values regardless of windows and backpressure.
 //! - The last value can arrive twice if the sender raises its incarnation before the acknowledgment
 //!   arrives, which happens after its clock was set back.
 //!
@@ -297,6 +298,7 @@ impl Deliveries {
                 let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
                 peers.into_iter().for_each(|node| self.on_drained(cx, transport, node));
             }
+            Change::Flushing => self.send_last_values(cx),
             Change::Stopping => self.end(cx, &CommandError::Stopping),
             Change::Reborn { .. } => self.end(cx, &CommandError::Left),
             _ => {}

@@ -80,6 +80,24 @@ impl Deliveries {
         }
     }
 
+    /// Queues the pending message of each place before the connections close. Windows and
+    /// backpressure no longer apply, because no acknowledgment would arrive in time, and each place
+    /// adds only one message.
+    pub(super) fn send_last_values(&mut self, cx: &mut Context<'_>) {
+        let window = usize::MAX;
+        for (to, Outgoing { newest, .. }) in self.outgoing.iter() {
+            for (lane, frame) in
+                newest.unsent().into_iter().filter_map(|it| newest.frame(it, window))
+            {
+                let bytes = frame.payload_frame_len();
+                match cx.routes.lane(*to, lane.channel, lane.key, bytes, |_| 0) {
+                    Ok(connection) => cx.send_on(connection, frame),
+                    Err(_) => self.counters.expired += 1,
+                }
+            }
+        }
+    }
+
     /// Handles a message of a monotonic channel.
     pub(crate) fn receive_newest(
         &mut self,

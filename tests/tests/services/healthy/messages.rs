@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::run::{CAUSAL, LATEST, Run};
 use super::tally::Message;
-use crate::support::{MILLISECOND, Outcome, name, pass};
+use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Method {
@@ -53,7 +53,16 @@ pub(super) async fn latest(run: Arc<Run>) -> Outcome {
     run.play((), |run, sender| send(run, sender, Method::Send, options.clone())).await;
     run.check_deliveries(|_, _| false);
     run.check_order(|_, _| true);
-    let applies = |sender, _| !run.was_cut_short(sender);
+    // A shutdown waits one second for a session to open, which takes up to twelve round trips.
+    let has_slow_dials = 24 * run.plan.latency > SECOND;
+    let is_undialed = |sender: usize, receiver: usize| {
+        let tally = run.tally();
+        has_slow_dials
+            && !run.are_neighbors(sender, receiver)
+            && tally.flows[receiver][sender].arrived.is_empty()
+            && tally.shutdowns[sender].is_some_and(|it| it.duration >= SECOND)
+    };
+    let applies = |sender, receiver| !run.was_cut_short(sender) && !is_undialed(sender, receiver);
     run.check_flows("the last value arrives", applies, |flow| {
         let last = flow.accepted.last();
         let arrived = flow.arrived.last();

@@ -192,3 +192,12 @@ fn unsupported_combinations_are_refused() {
     send_monotonic(&mut net, 0, 7, None, 1);
     assert!(matches!(replies(&mut net)[..], [Err(CommandError::UnknownNode(_))]));
 }
+
+#[test]
+fn a_graceful_shutdown_sends_the_value_that_waits_behind_a_full_window() {
+    let mut net = cluster(2);
+    (1..=200).for_each(|number| send_monotonic(&mut net, 0, 1, Some(1), number));
+    net.command(0, Command::Stop);
+    net.run_for(SECOND);
+    assert_eq!(delivered(&mut net, 1).last(), Some(&200));
+}
