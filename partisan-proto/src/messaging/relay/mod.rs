@@ -371,11 +371,15 @@ impl Relay {
             }
             match sent {
                 Ok(()) => outcome = Ok(()),
-                // Prefer a temporary error. The message is too large only if it is too large for
-                // all neighbors.
-                Err(error) => match failed {
-                    None | Some(CommandError::PayloadTooLarge { .. }) => failed = Some(error),
-                    Some(_) => {}
+                // Prefer an error after which the sender waits and retries. The message is too large
+                // only if it is too large for all neighbors.
+                Err(error) => match (&failed, &error) {
+                    (Some(CommandError::QueueFull(_) | CommandError::LaneDown(_)), _) => {}
+                    (None | Some(CommandError::PayloadTooLarge { .. }), _)
+                    | (_, CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
+                        failed = Some(error);
+                    }
+                    (Some(_), _) => {}
                 },
             }
         }

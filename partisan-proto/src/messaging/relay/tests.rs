@@ -469,6 +469,17 @@ fn a_full_queue_on_the_path_is_reported_and_the_path_is_kept() {
     assert_eq!(world.texts(2), ["1", "3"]);
 }
 
+/// A manager may keep a neighbor for a while after its session has closed.
+#[test]
+fn a_flood_waits_for_a_full_neighbor_although_another_is_disconnected() {
+    for (disconnected, full) in [(1, 2), (2, 1)] {
+        let mut world = World::new(4, &[(0, 1), (0, 2), (1, 3), (2, 3)]);
+        world.net.nodes[0].routes.down(id(disconnected));
+        world.full.insert((0, full));
+        assert_eq!(world.send(0, 3, "1"), Err(CommandError::QueueFull(id(full))));
+    }
+}
+
 #[test]
 fn messages_do_not_cross_an_injected_partition() {
     let mut world = World::new(3, &line(3));
