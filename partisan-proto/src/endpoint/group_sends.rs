@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::Endpoint;
 use super::handles::{Outcome, RequestHandle};
-use crate::interface::{Send, SpawnOptions};
+use crate::interface::{Event, Send, SpawnOptions};
 use crate::processes::Input;
 use crate::services::client::{Group, Request, ServiceError, check_fan_out};
 use crate::services::groups::{
@@ -79,8 +79,9 @@ impl GroupSends {
 
 /// Messages for groups.
 impl Endpoint {
-    /// Sends a message to every member of a group. Each node gets one copy, which is relayed if
-    /// necessary. Like any plain message, it may be lost when a connection fails.
+    /// Sends a message to every member of a group. Each node gets one copy, which waits for a
+    /// session on demand or else is relayed. Like any plain message, it may be lost when a
+    /// connection fails.
     ///
     /// If a member applies backpressure, its copy waits for up to five seconds. The outcome is
     /// [`ServiceError::Full`] while 4,096 messages or 16 MiB are pending for the group.
@@ -253,7 +254,8 @@ impl Endpoint {
     /// Returns `false` if the copy must wait. `is_behind` means that an earlier copy is pending.
     fn send_copy(&mut self, ticket: Ticket, recipient: &Recipient, is_behind: bool) -> bool {
         // If the send has already completed, its copy is discarded.
-        let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
+        let Some(GroupSend { fanout, group, deadline, .. }) = self.group_sends.all.get(&ticket)
+        else {
             return true;
         };
         let to = recipient.process.node;
@@ -261,8 +263,16 @@ impl Endpoint {
         let channel = group.channel();
         let payload = fanout.copy(recipient).clone();
         let copy = Send { to, channel, key: None, destination, relay: true, payload };
+        let routes = self.node.routes();
+        let lacks_session = to != self.node.instance().node && routes.awaits_session(to);
+        let waited = OFFER_PATIENCE.saturating_sub(deadline.since(self.now));
+        let wait = fanout.wait_for_session(to, routes, Some(OFFER_PATIENCE));
+        let must_wait = is_behind || lacks_session && wait.is_some_and(|wait| waited < wait);
+        if lacks_session {
+            self.feedback.push_back(Event::SessionPreferred { node: to });
+        }
         let sent =
-            if is_behind { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
+            if must_wait { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
         let Some(send) = self.group_sends.all.get_mut(&ticket) else { return true };
         // After a retryable error the copy waits, except that an offer skips a recipient that is
         // itself a member.

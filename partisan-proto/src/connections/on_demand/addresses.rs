@@ -46,6 +46,9 @@ pub(super) struct Entry {
     lookups: u32,
     /// How many attempts to open a session have failed since the node's last sign of life.
     pub(super) failures: u32,
+    /// Whether any attempt has failed since the last session. A node behind a firewall gives signs
+    /// of life, and still cannot be dialed.
+    pub(super) has_failed: bool,
     /// Whether the directory has declared the node dead since its last sign of life.
     pub(super) is_dead: bool,
 }

@@ -65,7 +65,8 @@ impl Connections {
             return;
         }
         state.failed.remove(&node);
-        cx.routes.set_gate(node, Some(Gate::Closed));
+        let has_failed = state.addresses.get(node).is_some_and(|entry| entry.has_failed);
+        cx.routes.set_gate(node, Some(if has_failed { Gate::Retrying } else { Gate::Closed }));
         if state.demands.len() >= MAX_DEMANDS {
             return cx.on_demand(Step::Failed(node, ReachError::TooManySessions));
         }
@@ -102,7 +103,9 @@ impl Connections {
             return false;
         };
         state.counters.failed += 1;
-        let failures = &mut state.addresses.entry(cx.config, node).failures;
+        let entry = state.addresses.entry(cx.config, node);
+        entry.has_failed = true;
+        let failures = &mut entry.failures;
         let is_first_failure = *failures == 0;
         let delay = FAILURE_BACKOFF * (1 << (*failures).min(2));
         // Reaching the local session limit is not the peer's fault, so it does not count.

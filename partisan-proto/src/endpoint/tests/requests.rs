@@ -3,6 +3,7 @@
 use alloc::string::String;
 
 use super::*;
+use crate::config::{ManagerConfig, OnDemandConfig, StaticConfig};
 use crate::endpoint::group_sends::MAX_SENDS;
 use crate::services::client::{GlobalName, Group, Leases, Request, ServiceError, Topic};
 use crate::services::groups::{GroupCall, GroupServer, MemberChange};
@@ -70,6 +71,26 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
     net.run_for(SECOND);
     assert_eq!(net[1].node().process(process.serial), None);
     assert_eq!([0, 1].map(|it| net[it].requests.handles.len()), [0, 0]);
+}
+
+#[test]
+fn a_group_message_opens_a_session_on_demand_instead_of_being_relayed() {
+    let mut net = cluster(3, |_, options| {
+        options.config.manager = ManagerConfig::Static(StaticConfig::default());
+        options.config.on_demand = OnDemandConfig::enabled();
+    });
+    let group = Group::new("room 1").unwrap();
+    let now = net.now();
+    let member = net[2].listen(now, group.messages::<String>()).unwrap();
+    run_request(&mut net, 1, group.count()).unwrap();
+    net.run_for(10 * SECOND);
+
+    let now = net.now();
+    let sent = net[1].send_to_group(now, &group, "hello");
+    assert_eq!(outcome(&mut net, 1, &sent).unwrap().sent, 1);
+    net.run_for(SECOND);
+    assert!(net[1].node().routes().session(net[2].id()).is_some());
+    assert!(matches!(net[2].receive(member.id()), Some(Input::Message { .. })));
 }
 
 #[test]

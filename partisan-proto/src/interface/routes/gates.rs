@@ -20,6 +20,8 @@ pub(super) struct Gates {
 pub(crate) enum Gate {
     /// Senders wait, so that they cannot overtake messages that are already queued.
     Closed,
+    /// As `Closed`, for a node with which the last attempt to open a session failed.
+    Retrying,
     /// Senders fail, because the last attempt to open a session failed.
     Failed(ReachError),
     /// One of the two nodes is at its session limit. Publications are relayed, and other senders
@@ -101,7 +103,13 @@ impl Routes {
 
     #[inline]
     pub(crate) fn is_paused(&self, node: NodeId) -> bool {
-        self.gate(node) == Some(Gate::Closed)
+        matches!(self.gate(node), Some(Gate::Closed | Gate::Retrying))
+    }
+
+    /// Whether a sender that could relay should wait for a session with `node` instead, because
+    /// nothing suggests that it will fail to open.
+    pub(crate) fn expects_session(&self, node: NodeId) -> bool {
+        self.awaits_session(node) && matches!(self.gate(node), None | Some(Gate::Closed))
     }
 
     pub(crate) fn is_at_session_limit(&self, node: NodeId) -> bool {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{MemberReply, MemberRequest, Recipient, SendOutcome};
+use crate::interface::Routes;
 use crate::types::{Duration, NodeId, ProcessId, ProcessName};
 
 /// How long a sender waits for the receipts of an offer, unless it has a deadline of its own.
@@ -16,7 +17,9 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 /// 1. Ask the group server of this node [`Fanout::request`], and pass its reply to
 ///    [`Fanout::on_reply`].
 /// 2. Send each recipient its [`Fanout::copy`], relayed where necessary, and call
-///    [`Fanout::on_sent`]. If there is no room, [`Fanout::on_full`] decides.
+///    [`Fanout::on_sent`]. If there is no room, [`Fanout::on_full`] decides. If there is no session,
+///    report [`Event::SessionPreferred`](crate::Event::SessionPreferred), and wait for as long as
+///    [`Fanout::wait_for_session`] says.
 /// 3. While [`Fanout::awaits_receipts`], pass messages to [`Fanout::on_message`], until the
 ///    deadline.
 #[derive(Clone, Debug)]
@@ -71,6 +74,24 @@ impl Fanout {
             Some(offer) if !recipient.is_member => offer,
             _ => &self.payload,
         }
+    }
+
+    /// How long a copy for another node waits for a session on demand, counted from the start of a
+    /// send with this timeout. `None` if it should be sent or relayed now. Ask again whenever the
+    /// routes change.
+    ///
+    /// Relays apply no backpressure, so they would drop most of a burst that is sent during the
+    /// dial. An offer does not wait, because its receipts reveal a loss.
+    #[must_use]
+    pub fn wait_for_session(
+        &self,
+        to: NodeId,
+        routes: &Routes,
+        timeout: Option<Duration>,
+    ) -> Option<Duration> {
+        // Half of the time remains for the relay. The dial has a timeout of its own.
+        let wait = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
+        (self.offer.is_none() && routes.expects_session(to)).then_some(wait)
     }
 
     /// Handles a full queue. Returns `true` if the copy must wait for room, and `false` if its

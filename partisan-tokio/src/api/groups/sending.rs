@@ -1,6 +1,7 @@
 //! Sending a message to all members of a group.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Group, GroupError, not_understood};
 use crate::api::pubsub::{Backend, Fake};
-use crate::{Input, SendError, SendOptions};
+use crate::{Input, Node, NodeId, SendError, SendOptions};
 
 impl Group {
     /// Like [`Group::send_with`], on the default channel and without a deadline. Returns the number
@@ -27,8 +28,9 @@ impl Group {
         Ok(self.send_with(message, &SendOptions::default()).await?.sent)
     }
 
-    /// Sends a message to every process of the group. Each node gets one copy, which is relayed if
-    /// necessary. Like any plain message, it may be lost if a connection fails.
+    /// Sends a message to every process of the group. Each node gets one copy. Like any plain
+    /// message, it waits for a session on demand, and may be lost if a connection fails. If no
+    /// session can open, it is relayed, and a relay drops what exceeds its send queue.
     ///
     /// A member with a full mailbox blocks the other members on its node, and eventually applies
     /// backpressure to the sender, until it leaves or the deadline in `options` expires.
@@ -113,7 +115,7 @@ impl Group {
             if node.could_overtake(&destination) {
                 Box::pin(node.in_order()).await;
             }
-            let options = options.clone().with_destination(destination);
+            let options = options.clone().with_destination(destination).relay();
             match node.try_send_bytes(recipient.process.node, fanout.copy(&recipient), &options) {
                 Ok(()) => fanout.on_sent(&recipient, true),
                 // The queue is full, and the fanout skips this recipient instead of waiting.
@@ -143,7 +145,12 @@ impl Group {
         options: &SendOptions,
     ) -> Option<bool> {
         let node = self.pubsub.node().ok()?;
-        let options = options.clone().relay();
+        let mut options = options.clone().relay();
+        let began = Instant::now();
+        await_session(node, fanout, to.process.node, options.timeout()).await;
+        if let Some(timeout) = options.timeout() {
+            options = options.deadline(timeout.saturating_sub(began.elapsed()));
+        }
         let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
         // While the send is blocked, check periodically whether the recipient has left.
         while let Some(query) = fanout.recheck(to) {
@@ -155,5 +162,25 @@ impl Group {
             }
         }
         Some(send.await.is_ok())
+    }
+}
+
+/// Requests a session on demand if there is none, and waits for as long as the fanout says.
+async fn await_session(node: &Node, fanout: &Fanout, to: NodeId, deadline: Option<Duration>) {
+    let began = Instant::now();
+    while to != node.id() {
+        // Subscribe first, so that a change right after reading the routes is not missed.
+        let mut version = node.driver.version.subscribe();
+        let wait = {
+            let routes = &node.driver.published.load().routes;
+            if routes.awaits_session(to) {
+                node.driver.prefer_session(to);
+            }
+            fanout.wait_for_session(to, routes, deadline)
+        };
+        let Some(left) = wait.and_then(|wait| wait.checked_sub(began.elapsed())) else { return };
+        if !matches!(timeout(left, version.changed()).await, Ok(Ok(()))) {
+            return;
+        }
     }
 }

@@ -1,10 +1,11 @@
 //! Group messages while a member is stalled, has left or is dead.
 
-use partisan_tokio::{Group, Node, Process, SendOptions, SpawnOptions};
+use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
+use partisan_tokio::{Config, Group, Node, Process, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::{growth_of_traffic, run};
+use super::{growth_of_traffic, run, run_with};
 use crate::support::{MILLISECOND, SECOND, pass};
 
 async fn member(node: &Node, mailbox: usize) -> Process {
@@ -108,6 +109,55 @@ fn group_messages_are_relayed_when_only_the_direct_link_is_lost() {
         assert!(!from.is_connected(to.id()));
         assert_eq!(timeout(SECOND / 10, group.send(&())).await??, 1);
         timeout(SECOND, member.receive()).await?.ok_or("ended")?;
+        Ok(())
+    });
+}
+
+/// The static manager with sessions on demand. Of three nodes, the second is the only neighbor of the
+/// others.
+fn line_with_sessions() -> Config {
+    let manager = ManagerConfig::Static(StaticConfig::default());
+    Config { manager, on_demand: OnDemandConfig::enabled(), ..Config::default() }
+}
+
+#[test]
+fn a_burst_waits_for_a_session_on_demand_instead_of_overflowing_a_relay() {
+    run_with(line_with_sessions(), 3, async |network, cluster| {
+        let group = cluster.node(0).group("g").await?;
+        let mut member = member(cluster.node(2), 1 << 10).await;
+        pass(5 * SECOND).await;
+        network.slow(cluster.node(1).id(), cluster.node(2).id(), Some(1_000_000));
+        let message = "x".repeat(10_000);
+        for _ in 0..200 {
+            assert_eq!(group.send(&message).await?, 1);
+        }
+        for _ in 0..200 {
+            timeout(SECOND, member.receive()).await?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn only_the_first_group_message_waits_for_a_node_that_cannot_be_dialed() {
+    run_with(line_with_sessions(), 3, async |network, cluster| {
+        let group = cluster.node(0).group("g").await?;
+        let mut member = member(cluster.node(2), 1 << 10).await;
+        pass(5 * SECOND).await;
+        network.cut(cluster.node(0).id(), cluster.node(2).id());
+        // With a deadline, half of it remains for the relay.
+        let options = SendOptions::default().deadline(2 * SECOND);
+        assert_eq!(timeout(2 * SECOND, group.send_with(&(), &options)).await??.sent, 1);
+        assert_eq!(group.send(&()).await?, 1);
+        for _ in 0..60 {
+            pass(SECOND / 2).await;
+            let began = Instant::now();
+            assert_eq!(group.send(&()).await?, 1);
+            assert!(began.elapsed() < SECOND / 2);
+        }
+        for _ in 0..62 {
+            timeout(SECOND, member.receive()).await?;
+        }
         Ok(())
     });
 }
