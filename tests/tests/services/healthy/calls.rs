@@ -172,14 +172,15 @@ impl From<RequestError> for Reason {
 
 impl From<KeyedError> for Reason {
     fn from(error: KeyedError) -> Self {
-        use KeyedError::{Failed, NotRunning, Starting, Timeout, TooManyWaiting, Unreachable};
         match error {
-            Timeout => Self::Timeout,
-            Failed(Failure::Overloaded)
-            | TooManyWaiting
-            | NotRunning
-            | Starting
-            | Unreachable(_) => Self::Refused(error.to_string()),
+            KeyedError::Timeout => Self::Timeout,
+            // The last four say where the request waited when it timed out.
+            KeyedError::Failed(Failure::Overloaded)
+            | KeyedError::TooManyWaiting
+            | KeyedError::NoMajority
+            | KeyedError::NotRunning
+            | KeyedError::Starting
+            | KeyedError::Unreachable(_) => Self::Refused(error.to_string()),
             _ => Self::Other(error.to_string()),
         }
     }

@@ -49,12 +49,10 @@ pub(super) async fn topic(run: Arc<Run>) -> Outcome {
             || format!("n{receiver} has lost {lost}, and is told {missed} and {gaps} gaps");
         run.ledger.check("a loss is reported", missed >= lost || gaps > 0, report);
         run.ledger.check("`Missed` reports no more than is lost", missed <= lost, report);
-        // A goodbye that is more than a second late causes a gap.
-        run.ledger.check(
-            "only a shutdown causes a gap",
-            gaps == 0 || run.plan.has_shutdown(),
-            report,
-        );
+        // A goodbye that is more than a second late causes a gap, and so may a relay that overflows.
+        let is_safe = |sender: &usize| run.avoids_lossy_relays(*sender, receiver);
+        let may_have_gap = run.plan.has_shutdown() || !run.plan.senders.iter().all(is_safe);
+        run.ledger.check("no gap is needless", gaps == 0 || may_have_gap, report);
     }
     Ok(())
 }
