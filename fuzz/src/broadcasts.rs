@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use arbitrary::Arbitrary;
 use partisan_proto::config::{HandlerOptions, StoreConfig};
-use partisan_proto::wire::{BroadcastMessage, ControlMessage, Frame, PlumtreeMessage};
+use partisan_proto::wire::{BroadcastMessage, ControlMessage, Custom, Frame, PlumtreeMessage};
 use partisan_proto::{
     Action, Broadcast, Command, Config, ConnectionId, Duration, Event, ExchangeSelector, HandlerId,
-    HandlerName, Incarnation, MessageId, QuestionId, Response, Ticket,
+    HandlerName, Incarnation, Instance, MessageId, NodeId, QuestionId, Response, Ticket,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};
@@ -26,6 +27,40 @@ const HANDLERS: [&str; 3] = ["default", "store", "unknown"];
 pub(crate) struct Script {
     heartbeats: bool,
     steps: Vec<Step>,
+    /// Forged statuses of flow control, each with the index of the step that it follows.
+    statuses: Vec<(u8, Status)>,
+}
+
+/// A node's progress with the messages of one origin, as a peer reports it.
+#[derive(Debug, Arbitrary)]
+struct Status {
+    receiver: bool,
+    kind: u8,
+    /// Selects the origin.
+    origin: bool,
+    numbers: [Number; 8],
+    push: Option<bool>,
+    is_busy: bool,
+}
+
+/// A number that is likely to be near a real sequence number, or near the limit.
+#[derive(Clone, Copy, Debug, Arbitrary)]
+enum Number {
+    Low(u8),
+    High(u8),
+    Any(u64),
+}
+
+/// The wire format of a status: its kind, two byte counters, and the progress by origin.
+#[derive(Serialize, Deserialize)]
+struct WireStatus(u8, u64, u64, Vec<WireProgress>);
+
+type WireProgress =
+    (Instance, u64, Option<u64>, u64, Option<NodeId>, Option<bool>, bool, Option<WireTraffic>);
+type WireTraffic = (u64, u64, Vec<(HandlerId, u64)>);
+
+impl Custom for WireStatus {
+    const NAME: &str = "partisan.flow";
 }
 
 #[derive(Debug, Arbitrary)]
@@ -90,12 +125,14 @@ pub(crate) fn run(script: &Script) -> Outcome {
     harness.arena.nodes[0].node.enable_broadcast_batches();
     harness.arena.join(false);
     (0..80).for_each(|_| harness.arena.proceed());
-    for step in script.steps.iter().take(MAX_STEPS) {
+    for (index, step) in script.steps.iter().take(MAX_STEPS).enumerate() {
         let before = harness.arena.actions.len();
         harness.apply(step);
         let single = !matches!(step, Step::Wait(_) | Step::Run(_));
         let actions = harness.arena.actions.len() - before;
         assert!(!single || actions <= MAX_ACTIONS, "{actions} actions follow from {step:?}");
+        let is_due = |(after, _): &&(u8, Status)| usize::from(*after) % script.steps.len() == index;
+        script.statuses.iter().filter(is_due).for_each(|(_, status)| harness.report(status));
         harness.collect(before);
     }
     harness.arena.end()
@@ -140,6 +177,23 @@ impl Harness {
             Step::Leave(which) => self.command(*which, Command::Leave),
             Step::Join(which) => self.arena.join(*which),
         }
+    }
+
+    fn report(&mut self, status: &Status) {
+        let Status { receiver, kind, origin, numbers, push, is_busy } = *status;
+        let [new_bytes, link_bytes, received, oldest, credit, first, age, last] =
+            numbers.map(|number| match number {
+                Number::Low(it) => u64::from(it % 16),
+                Number::High(it) => u64::MAX - u64::from(it % 4),
+                Number::Any(it) => it,
+            });
+        let origin = self.arena.nodes[usize::from(origin)].node.instance();
+        let waits_for = (credit == 0).then_some(origin.node);
+        let traffic = Some((first, age, vec![(handler_of(kind), last)]));
+        let progress = (origin, received, Some(oldest), credit, waits_for, push, is_busy, traffic);
+        let status = WireStatus(kind % 4, new_bytes, link_bytes, vec![progress]);
+        let message = ControlMessage::custom(&status).expect("a short status");
+        self.receive(usize::from(receiver), 0, Frame::Control(message));
     }
 
     fn command(&mut self, which: bool, command: Command) {

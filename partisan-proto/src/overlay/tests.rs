@@ -26,6 +26,8 @@ struct Net {
     sent: u64,
     /// The probability that a message is lost, and also the probability that it is duplicated.
     fault_probability: f64,
+    /// The slow links, by sender and receiver: their bytes per second, and when they are idle again.
+    slow_links: BTreeMap<(usize, usize), (u32, Instant)>,
     stored: BTreeMap<usize, Bytes>,
     /// The outputs that the network does not handle itself, each with its node.
     seen: Vec<(usize, Output)>,
@@ -45,6 +47,7 @@ impl Net {
             in_flight: BTreeMap::new(),
             sent: 0,
             fault_probability: 0.0,
+            slow_links: BTreeMap::new(),
             stored: BTreeMap::new(),
             seen: Vec::new(),
         };
@@ -109,7 +112,11 @@ impl Net {
 
     fn send(&mut self, from: usize, to: usize, message: &[u8]) {
         let [is_lost, is_repeated] = [(); 2].map(|()| self.random.chance(self.fault_probability));
-        let delay = Duration::from_millis(1 + (from * to * 7 + from + to) as u64 % 50);
+        let mut delay = Duration::from_millis(1 + (from * to * 7 + from + to) as u64 % 50);
+        if let Some((rate, idle_at)) = self.slow_links.get_mut(&(from, to)) {
+            *idle_at = self.now.max(*idle_at) + SECOND * message.len() as u32 / *rate;
+            delay += idle_at.since(self.now);
+        }
         for _ in 0..usize::from(!is_lost) + usize::from(is_repeated) {
             self.sent += 1;
             self.in_flight.insert((self.now + delay, self.sent), (from, to, message.to_vec()));
@@ -333,4 +340,46 @@ fn a_link_that_never_comes_up_times_out_and_is_retried() {
     [5, 7].into_iter().for_each(|second| overlay.on_wake(Instant::from_secs(second)));
     let [connect, disconnect] = [Output::Connect, Output::Disconnect].map(|output| output(name(1)));
     assert_eq!(outputs(&mut overlay), [connect.clone(), disconnect, connect]);
+}
+
+/// Node 0 broadcasts as fast as it may, while node 2 receives at `rate` and keeps sending short
+/// broadcasts of its own. Returns the network, and for how long node 0 was sending.
+fn flood_beside_a_slow_link(rate: u32, count: usize, payload: usize) -> (Net, Duration) {
+    let mut net = Net::joined(1, 3, |_, options| {
+        options.config.broadcast.cache.bytes = 4 << 20;
+        options.config.broadcast.cache.messages = 100;
+    });
+    net.broadcast_receivers(0);
+    net.slow_links.extend([0, 1].map(|from| ((from, 2), (rate, net.now))));
+    net.seen.clear();
+    let began = net.now;
+    let payload = Bytes::from(vec![7; payload]);
+    for _ in 0..count {
+        while net.call(0, |it, now| it.broadcast(now, payload.clone())).is_err() {
+            net.call(2, |it, now| it.broadcast(now, "")).unwrap();
+            net.run_for(SECOND / 10);
+        }
+    }
+    let took = net.now.since(began);
+    (net, took)
+}
+
+fn count_payloads(net: &Net, node: usize) -> usize {
+    let is_payload = |it: &Output| matches!(it, Output::Deliver(it) if !it.payload.is_empty());
+    net.seen.iter().filter(|(at, output)| *at == node && is_payload(output)).count()
+}
+
+#[test]
+fn a_link_above_the_minimum_rate_loses_nothing_although_polls_wait_behind_payloads() {
+    let (mut net, _) = flood_beside_a_slow_link(400_000, 300, 100_000);
+    net.run_for(40 * SECOND);
+    assert_eq!([1, 2].map(|node| count_payloads(&net, node)), [300; 2]);
+}
+
+#[test]
+fn a_slow_node_is_skipped_although_its_own_broadcasts_arrive() {
+    let (mut net, took) = flood_beside_a_slow_link(30_000, 300, 50_000);
+    assert!(took < 90 * SECOND, "at its rate, this would take 500 s, and it took {took:?}");
+    net.run_for(5 * SECOND);
+    assert_eq!(count_payloads(&net, 1), 300);
 }

@@ -177,10 +177,12 @@ fn a_suspended_node_is_told_of_its_loss_within_ten_seconds() {
             let took = send(cluster.node(0).clone(), 200).await;
             pass(pause - took).await;
             simulation.network().resume(cluster.node(SLOW).id());
+            // It first has to notice that its sessions have ended.
+            pass(ms(500)).await;
             while cluster.node(SLOW).neighbors().is_empty() {
                 pass(ms(100)).await;
             }
-            pass(10 * SECOND + if pause > 10 * SECOND { MINUTE / 2 } else { Duration::ZERO }).await;
+            pass(10 * SECOND).await;
             for (received, missed) in [loud.read(), of_process.read()] {
                 assert!(missed > 0 && received + missed == 200, "{received} {missed}");
             }
