@@ -190,7 +190,6 @@ impl Connections {
         // A session on demand does not complete a probe, because the manager cannot see it.
         peer.is_probed = peer.is_probed && is_outside_overlay;
         peer.wants_lanes = peer.is_persistent || every_lane;
-        let is_connector = origin != Origin::Accepted;
         let counts = negotiate(&cx.config.channels, &spec);
         let overlay_state =
             if is_outside_overlay { OverlayState::Outside } else { OverlayState::Inside };
@@ -198,7 +197,7 @@ impl Connections {
             instance,
             local_incarnation: cx.me.instance.incarnation,
             epoch,
-            is_connector,
+            is_connector: origin != Origin::Accepted,
             opened_at: addresses.for_lanes,
             began: cx.now,
             round_trip: None,

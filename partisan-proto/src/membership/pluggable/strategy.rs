@@ -152,7 +152,7 @@ pub trait Strategy: fmt::Debug + Send {
     fn join(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, _node: NodeId) {}
 
     /// Called after [`Strategy::peer_up`] or [`Strategy::join`] if the peer is only a
-    /// [seed](crate::Manager::join_seed), which the application has not joined. Does nothing by
+    /// [seed](crate::membership::Manager::join_seed), which the application has not joined. Does nothing by
     /// default.
     fn on_seed(&mut self, _node: NodeId) {}
 
