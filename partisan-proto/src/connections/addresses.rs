@@ -11,10 +11,6 @@ use super::{Connections, Origin, Peer, Slot, Stage};
 use crate::interface::DialError;
 use crate::types::{Address, CloseReason, ConnectionId, NodeSpec, Refusal};
 
-/// One in this many redials uses only the advertised addresses, because some other program may now
-/// accept connections at the address of the last session.
-const ADVERTISED_ONLY_INTERVAL: u32 = 4;
-
 /// The addresses that a new session has shown to work.
 pub(super) struct WorkingAddresses {
     /// Where this node dialed the session, unless that is exactly what the peer advertises.
@@ -63,7 +59,11 @@ impl Connections {
         let for_redials = if spec.addresses().is_empty() {
             requested
         } else if is_given {
-            dialed.clone().filter(is_unadvertised)
+            // An advertised host name is resolved anew for each dial, in case the peer moves.
+            dialed
+                .clone()
+                .filter(is_unadvertised)
+                .filter(|_| requested.is_some_and(|it| is_unadvertised(&it)))
         } else {
             let unmoved = peer.filter(|peer| peer.spec.addresses() == spec.addresses());
             unmoved.and_then(|peer| peer.fallback_addresses.clone())
@@ -88,8 +88,8 @@ impl Peer {
 
     /// The addresses for a dial of the membership connection.
     pub(super) fn addresses(&self) -> Arc<[Address]> {
-        let skips_fallback =
-            self.failures > 0 && self.failures.is_multiple_of(ADVERTISED_ONLY_INTERVAL);
+        // Some other program may now accept connections at the address of the last session.
+        let skips_fallback = !self.failures.is_multiple_of(2);
         match (self.spec.addresses(), &self.fallback_addresses) {
             ([], Some(fallback)) => fallback.clone(),
             (advertised, Some(fallback)) if !skips_fallback => {

@@ -66,7 +66,7 @@ pub(super) struct HelloOptions {
     pub(super) expected: Option<NodeId>,
     /// Whether to offer TLS.
     pub(super) tls: bool,
-    /// The `DIALS_*` flags of an on-demand dial, or 0.
+    /// The `DIALS_*` flags of an on-demand dial, those of an acceptor, or 0.
     pub(super) dial_kind: u32,
 }
 

@@ -216,7 +216,8 @@ impl Connections {
             Err(Abort::Refuse(Refusal::StaleIncarnation(_))) if tls => {}
             verdict => verdict?,
         }
-        let opening = HelloOptions { tls, ..self.hello_options(slot) };
+        let opening =
+            HelloOptions { tls, dial_kind: self.acceptor_flags(cx), ..self.hello_options(slot) };
         let ours = hello(cx, Role::Acceptor, &opening, self.nonces.draw());
         self.send_hello(cx, id, ours.clone());
         Ok(ours)
@@ -234,6 +235,7 @@ impl Connections {
         check_local_incarnation(cx, ours)?;
         self.check_peer_hello(cx, theirs)?;
         let slot = self.dialed_slot(id, theirs)?;
+        self.check_departure(id, theirs).map_err(Abort::Refuse)?;
         if theirs.channel != ours.channel || theirs.lane != ours.lane {
             return Err(Abort::Misbehaved(Misbehaviour::OutOfTurn));
         }

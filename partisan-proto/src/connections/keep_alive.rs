@@ -36,6 +36,9 @@ use crate::types::{Duration, Instant};
 /// The round trip is measured again when no ping was sent for this many idle timeouts.
 const MEASURE_AFTER_IDLE: u32 = 10;
 
+/// Half the range of [`KeepAlive::peer_pinged`], in seconds.
+const HALF_WRAP: u8 = 128;
+
 /// The keep-alive state of one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeepAlive {
@@ -113,7 +116,7 @@ impl KeepAlive {
     pub(super) const fn new(now: Instant, dialed: bool, watch: Watch) -> Self {
         let flags = if dialed { DIALED } else { 0 };
         // Start half a wraparound ago, so that the peer's first ping does not look frequent.
-        let peer_pinged = second(now).wrapping_add(128);
+        let peer_pinged = second(now).wrapping_add(HALF_WRAP);
         Self {
             last_received: now,
             pinged: now,
@@ -159,7 +162,9 @@ impl KeepAlive {
         let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
         self.peer_pinged = second(now);
         self.flags &= !PING_REPEATED;
-        if self.watch == Watch::Lane && since < self.timing(config).idle.as_secs() / 4 * 3 {
+        // With a longer idle timeout, `due` would not run often enough to prevent a wraparound.
+        let idle = self.timing(config).idle.as_secs();
+        if self.watch == Watch::Lane && since < idle / 4 * 3 && idle < u64::from(HALF_WRAP / 2) {
             self.flags |= PING_REPEATED;
         }
         // A dialer that watches closely always pings first, so alternating pings do not indicate a
@@ -240,6 +245,10 @@ impl KeepAlive {
         now: Instant,
         last_received_on_lanes: Instant,
     ) -> Due {
+        // An old ping must not wrap around and look recent.
+        if self.watch == Watch::Lane && second(now).wrapping_sub(self.peer_pinged) >= HALF_WRAP {
+            self.peer_pinged = second(now).wrapping_add(HALF_WRAP);
+        }
         let idle_deadline = self.idle_deadline(config);
         if self.attempts == 0 && now < idle_deadline {
             // The connection is not idle, so ping only if the round trip is unknown or stale.
@@ -338,6 +347,22 @@ mod tests {
             keep_alive.on_received(at(70)) && !keep_alive.on_received(at(70)),
             "trusted again, once"
         );
+    }
+
+    #[test]
+    fn only_a_ping_soon_after_another_shows_that_a_lane_is_unheard() {
+        let config = KeepAliveConfig::default();
+        let mut lane = KeepAlive::new(Instant::ZERO, false, Watch::Lane);
+        // Data arrives all the time. The early pings come where a clock modulo 256 would mislead.
+        for seconds in 1..=412 {
+            lane.on_received(at(seconds));
+            if [135, 400, 412].contains(&seconds) {
+                lane.on_ping(&config, at(seconds));
+            } else if seconds % 30 == 0 {
+                lane.due(&config, at(seconds), NEVER);
+            }
+            assert_eq!(lane.is_unheard(&config, at(seconds)), seconds == 412, "at {seconds} s");
+        }
     }
 
     #[test]

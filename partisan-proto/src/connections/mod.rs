@@ -31,6 +31,7 @@
 //! connection also closes the other lanes.
 
 mod addresses;
+mod departure;
 mod dial;
 mod flow;
 mod handshake;
@@ -131,6 +132,7 @@ pub struct Connections {
     flushed: Option<u32>,
     /// `None` if sessions on demand are disabled.
     on_demand: Option<Box<OnDemand>>,
+    departure: departure::Departure,
     pub(crate) rtt: RttEstimator,
 }
 
@@ -307,6 +309,7 @@ impl Connections {
             last_silent: None,
             flushed: None,
             on_demand: None,
+            departure: Default::default(),
             rtt: RttEstimator::default(),
         }
     }

@@ -176,7 +176,6 @@ impl Connections {
         let is_outside_overlay = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
         let reached = self.cancel_other_dials(cx, &spec, (id, origin), is_outside_overlay);
         let every_lane = is_outside_overlay || reached.is_some_and(|(_, wants_lanes)| wants_lanes);
-        let contact = reached.map(|(contact, _)| contact);
 
         let secret = self.auth(id).map_or(0, |auth| auth.secret);
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
@@ -223,8 +222,9 @@ impl Connections {
             cx.routes.set_overlay(node, false);
             cx.on_demand(interface::Step::Up(interface::Peer { instance, spec, epoch }));
         } else {
+            self.departure.last_connected_as = Some(cx.me.instance.incarnation);
             cx.notify(Notification::NodeUp { instance, spec: spec.clone(), epoch });
-            cx.change(Change::PeerUp { instance, spec, epoch, contact });
+            cx.change(Change::PeerUp { instance, spec, epoch, contact: reached.map(|(id, _)| id) });
         }
         self.on_lane_opened(cx, Slot::membership(node), id);
         self.dial_missing_lanes(cx, node);

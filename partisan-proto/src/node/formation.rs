@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::Node;
+use super::parts::Parts;
 use crate::interface::{Command, Event, Outbox};
 use crate::types::{Address, ConnectionId, Instant, Ticket};
 
@@ -17,7 +18,8 @@ impl Node {
     /// [discovery](crate::driver::discovery) have listed. The reply is as for [`Event::Command`].
     ///
     /// A client keeps a seed only if it needs that server. A [`Command::TryJoin`] of a seed does not
-    /// wait for lanes, does not affect readiness, and ends early when a node is removed.
+    /// wait for lanes, does not affect readiness, ends early when a node is removed, and does not
+    /// bring back a node that has left.
     pub fn join_seed(&mut self, now: Instant, ticket: Ticket, command: Command, out: &mut Outbox) {
         self.now = self.now.max(now);
         let is_join = matches!(
@@ -27,6 +29,7 @@ impl Node {
         self.run(out, None, |parts, cx| {
             if is_join && !cx.me.stopping && !parts.is_leaving() {
                 parts.transport.manager.join_seed(cx, ticket, command);
+                parts.update_discovered();
             } else {
                 parts.dispatch(cx, Event::Command { ticket, command });
             }
@@ -49,5 +52,13 @@ impl Node {
         let more = faults.count();
         all.extend((more > 0).then(|| format!("lanes to {more} more peers are failing")));
         all
+    }
+}
+
+impl Parts<'_> {
+    /// Tells the connections which joins only discovery wants, after a command may have changed that.
+    pub(super) fn update_discovered(&mut self) {
+        let joins = self.transport.manager.joins().into_iter().filter(|join| join.is_discovered);
+        self.transport.connections.set_discovered(joins.map(|join| join.contact).collect());
     }
 }

@@ -341,7 +341,10 @@ impl Parts<'_> {
             // Defer only plain joins. Joins that await a result come from discovery, and the leave
             // must cancel them.
             Command::Join(_) if self.is_leaving() => self.wait_for_leave(cx, ticket, command),
-            _ => self.transport.manager.command(cx, ticket, command),
+            _ => {
+                self.transport.manager.command(cx, ticket, command);
+                self.update_discovered();
+            }
         }
     }
 

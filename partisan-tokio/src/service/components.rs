@@ -3,12 +3,15 @@
 
 use std::net::SocketAddr;
 
+use partisan_proto::{Address, Command, Contact};
+
 use super::ServiceError;
 use super::control::Host;
 use super::control::socket::Control;
 use super::plan::Plan;
-use crate::discovery::Discovery;
-use crate::{DiscoveryConfig, HttpOptions, HttpServer, Node};
+use crate::discovery::{Discovery, Task};
+use crate::driver::event_loop::LoopRequest;
+use crate::{DiscoveryConfig, HttpOptions, HttpServer, Node, NodeError};
 
 /// The running components. They stop when this is dropped.
 #[derive(Debug)]
@@ -17,6 +20,8 @@ pub(crate) struct Components {
     http: Option<HttpServer>,
     /// Each provider stops when it is dropped.
     discovery: Vec<Discovery>,
+    /// The discovery of each host name in the `join` setting.
+    names: Vec<(Address, Discovery)>,
 }
 
 impl Components {
@@ -29,7 +34,19 @@ impl Components {
             None => None,
         };
         let discovery = discover(&host.node, &plan.settings.driver.discovery)?;
-        Ok(Self { control, http, discovery })
+        Ok(Self { control, http, discovery, names: Vec::new() })
+    }
+
+    /// Joins one entry of the `join` setting. A host name may stand for several nodes, so each of its
+    /// addresses is joined too.
+    pub(crate) async fn join(&mut self, node: &Node, address: &Address) -> Result<(), NodeError> {
+        let command = Command::Join(Contact::at(address.clone()));
+        let reply = node.driver.ask_loop(|reply| LoopRequest::JoinSeed(command, reply)).await;
+        reply.ok_or(NodeError::Stopped)??;
+        if matches!(address.host, partisan_proto::Host::Name(_)) {
+            self.names.push((address.clone(), Task::once(&node.driver, address.clone()).spawn()));
+        }
+        Ok(())
     }
 
     pub(crate) fn http_addresses(&self) -> &[SocketAddr] {
@@ -40,6 +57,7 @@ impl Components {
     /// If a change fails, the component and its settings in `old` stay as they were.
     pub(crate) async fn change(&mut self, host: &Host, old: &mut Plan, new: &Plan) -> Vec<String> {
         let mut changes = Vec::new();
+        self.names.retain(|(address, _)| new.join.contains(address));
         if old.control != new.control {
             let opened = new.control.as_deref().map(|path| Control::open(path, host.clone()));
             changes.push(match opened.transpose() {

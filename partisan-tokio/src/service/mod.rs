@@ -25,7 +25,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use partisan_proto::{Address, Command, CommandError, Contact};
+use partisan_proto::CommandError;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinHandle;
 
@@ -36,7 +36,6 @@ use crate::api::Node;
 use crate::api::leases::Leases;
 use crate::api::simulated::Terminable;
 use crate::config::discovery::DiscoveryConfig;
-use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::EventStream;
 use crate::io::TaskKind;
 use crate::telemetry::ReadyGuard;
@@ -322,28 +321,16 @@ async fn open(host: &Host, plan: &Plan) -> Result<(Option<Leases>, Components), 
         Some(options) => Some(host.node.leases(options).await.map_err(ServiceError::Leases)?),
         None => None,
     };
-    let components = Components::open(host, plan).await?;
+    let mut components = Components::open(host, plan).await?;
     if let Some(deadline) = plan.options.exit_deadline.filter(|_| plan.options.owns_process()) {
         watchdog::spawn(host.stop.clone(), deadline).await?;
     }
     for address in &plan.join {
-        match join_seed(&host.node, address).await {
+        match components.join(&host.node, address).await {
             // A self-join is not an error, because all nodes may share one list of contacts.
             Ok(()) | Err(NodeError::Command(CommandError::SelfJoin)) => {}
             Err(error) => host.operator.tell(&format!("cannot join {address}: {error}")),
         }
     }
     Ok((leases, components))
-}
-
-/// Joins one entry of the `join` setting. A host name may stand for several nodes, so each of its
-/// addresses is joined too.
-async fn join_seed(node: &Node, address: &Address) -> Result<(), NodeError> {
-    let command = Command::Join(Contact::at(address.clone()));
-    let reply = node.driver.ask_loop(|reply| LoopRequest::JoinSeed(command, reply)).await;
-    reply.ok_or(NodeError::Stopped)??;
-    if matches!(address.host, partisan_proto::Host::Name(_)) {
-        crate::discovery::Task::once(&node.driver, address.clone()).spawn().detach();
-    }
-    Ok(())
 }

@@ -6,7 +6,6 @@ use partisan_proto::config::ManagerConfig;
 
 use super::components::Components;
 use super::control::Host;
-use super::join_seed;
 use super::plan::Plan;
 use crate::{Config, Node, NodeError, Settings};
 
@@ -27,7 +26,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     };
     let mut notes = Vec::new();
     for address in new.join.iter().filter(|address| !plan.join.contains(address)) {
-        notes.push(match join_seed(&host.node, address).await {
+        notes.push(match components.join(&host.node, address).await {
             Ok(()) => format!("joining {address}"),
             // All nodes may share one list of contacts, which then includes this node.
             Err(NodeError::Command(CommandError::SelfJoin)) => continue,

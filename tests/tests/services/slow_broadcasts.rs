@@ -94,7 +94,7 @@ fn throttle(simulation: &Simulation, cluster: &LocalCluster, bytes_per_second: u
 }
 
 async fn assert_metric_names(node: &Node, metric: &str, named: &Node) {
-    let series = format!("{metric}{{peer=\"{}\"}} 1", named.spec().name());
+    let series = format!("{metric}{{node=\"{}\",peer=\"{}\"}} 1", node.name(), named.name());
     let text = node.metrics_text().await;
     assert!(text.contains(&series), "no {series} in {text}");
 }

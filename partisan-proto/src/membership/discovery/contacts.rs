@@ -26,6 +26,8 @@ const REJOIN_DELAY: Duration = Duration::from_secs(3600);
 /// In a full mesh, a contact that no member advertises is rechecked after this times the number of
 /// such contacts.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// A host name counts as a node's own once it has led to that node so many times in a row.
+pub(super) const MAX_REPEATS: u8 = 12;
 
 /// The contacts from the last successful lookup, and the join state of each.
 #[derive(Clone, Debug)]
@@ -37,6 +39,8 @@ pub(super) struct Contacts {
     departed: OrderedSet<NodeId>,
     /// No join begins before this time.
     paused_until: Instant,
+    /// Whether lookups no longer add contacts.
+    is_closed: bool,
 }
 
 /// Whether and how soon a known contact is joined again.
@@ -56,6 +60,8 @@ struct Entry {
     recheck: Recheck,
     /// The last node that left the cluster while this contact led to it.
     left: Option<NodeId>,
+    /// How many rechecks in a row have reached the same node.
+    repeats: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,9 +80,9 @@ enum State {
         id: NodeId,
         seen: Instant,
     },
-    /// The contact is the node `id`, which left or was removed. It has to rejoin by itself.
+    /// The contact is a node that left or was removed. It has to rejoin by itself.
     Left {
-        id: NodeId,
+        id: Option<NodeId>,
     },
 }
 
@@ -108,16 +114,33 @@ enum Family {
 pub(super) enum JoinOutcome {
     Joined(NodeId),
     ThisNode,
+    /// The contact says that it has left its cluster.
+    Left,
     Failed,
 }
 
 impl Contacts {
     pub(super) fn new(mode: Mode) -> Self {
-        Self { mode, all: Vec::new(), departed: OrderedSet::new(), paused_until: Instant::ZERO }
+        Self {
+            mode,
+            all: Vec::new(),
+            departed: OrderedSet::new(),
+            paused_until: Instant::ZERO,
+            is_closed: false,
+        }
     }
 
     /// Replaces the contacts with the [`usable`] ones of a new lookup, keeping known states.
-    pub(super) fn replace(&mut self, found: Vec<Contact>) {
+    ///
+    /// [`Mode::Once`] takes no new contacts after a connected node's lookup has returned none. The
+    /// name may later stand for another cluster, while a dead address keeps the discovery running.
+    pub(super) fn replace(&mut self, mut found: Vec<Contact>, is_connected: bool) {
+        let is_known = |contact: &Contact| self.index_of(contact).is_some();
+        let is_closed = self.is_closed || (is_connected && found.iter().all(is_known));
+        if self.mode == Mode::Once && is_closed {
+            found.retain(is_known);
+            self.is_closed = true;
+        }
         let with_state = |contact| match self.index_of(&contact) {
             Some(index) => self.all[index].clone(),
             None => Entry::new(contact),
@@ -129,6 +152,7 @@ impl Contacts {
     pub(super) fn reset(&mut self) {
         self.all = self.all.drain(..).map(|entry| Entry::new(entry.contact)).collect();
         self.departed.clear();
+        self.is_closed = false;
     }
 
     /// Updates which contacts are this node itself or one of its members, and schedules rechecks.
@@ -158,7 +182,7 @@ impl Contacts {
                 (State::ThisNode | State::Joining { .. }, _) => entry.state,
                 (_, Some(id)) => State::Node { id, seen: now },
                 // A join revealed the ID, although no member has the contact's name or address.
-                (State::Node { id, .. } | State::Left { id }, None)
+                (State::Node { id, .. } | State::Left { id: Some(id) }, None)
                     if members.contains_key(&id) =>
                 {
                     State::Node { id, seen: now }
@@ -176,7 +200,10 @@ impl Contacts {
             };
             let lists_each_member =
                 members.len() > 1 && listed[entry.family() as usize] >= members.len();
-            let is_presumed = |owner| lists_each_member && has_host_name(&entry.contact, owner);
+            let is_presumed = |owner| {
+                (lists_each_member || entry.repeats >= MAX_REPEATS)
+                    && has_host_name(&entry.contact, owner)
+            };
             if !is_local && advertiser.is_none() && owner.is_some_and(|owner| !is_presumed(owner)) {
                 unadvertised.push(index);
             }
@@ -248,7 +275,15 @@ impl Contacts {
         let Some(index) = self.index_of(contact) else { return };
         let entry = &mut self.all[index];
         let is_recheck = core::mem::replace(&mut entry.recheck, Recheck::No) == Recheck::Running;
+        entry.repeats = match (entry.state, outcome) {
+            (State::Node { id, .. }, JoinOutcome::Joined(node)) if id == node => {
+                entry.repeats.saturating_add(1)
+            }
+            (State::ThisNode, JoinOutcome::ThisNode) => entry.repeats.saturating_add(1),
+            _ => 0,
+        };
         entry.state = match (entry.state, outcome) {
+            (State::Joining { .. }, JoinOutcome::Left) => State::Left { id: None },
             (State::Joining { failures }, JoinOutcome::Failed) => {
                 let backoff = match self.mode {
                     Mode::Once => MIN_JOIN_INTERVAL,
@@ -259,7 +294,7 @@ impl Contacts {
             (state, _) if !is_recheck && !matches!(state, State::Joining { .. }) => state,
             (_, JoinOutcome::Joined(id)) => State::Node { id, seen: now },
             (_, JoinOutcome::ThisNode) => State::ThisNode,
-            (state, JoinOutcome::Failed) => state,
+            (state, JoinOutcome::Failed | JoinOutcome::Left) => state,
         };
     }
 
@@ -276,7 +311,7 @@ impl Contacts {
             self.departed.insert(node);
         }
         for entry in self.all.iter_mut().filter(|entry| entry.node() == Some(node)) {
-            entry.state = State::Left { id: node };
+            entry.state = State::Left { id: Some(node) };
             entry.left = Some(node);
         }
     }
@@ -336,7 +371,7 @@ impl Contacts {
 
 impl Entry {
     const fn new(contact: Contact) -> Self {
-        Self { contact, state: State::NEW, recheck: Recheck::No, left: None }
+        Self { contact, state: State::NEW, recheck: Recheck::No, left: None, repeats: 0 }
     }
 
     /// The other node that this contact leads to, unless that has left.

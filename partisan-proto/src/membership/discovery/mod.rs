@@ -33,7 +33,8 @@
 //! - A dial to the member that advertises it has reached another node.
 //!
 //! A host name cannot be compared with an IP address. Such a contact counts as the member's own if
-//! the provider lists as many contacts as there are members.
+//! the provider lists as many contacts as there are members, or once twelve rechecks in a row have
+//! reached that member.
 //!
 //! A contact is not rechecked while it might lead to a node that has left or was removed.
 //!
@@ -272,7 +273,7 @@ impl Discovery {
             return self.on_failure(now, "no address was found".into());
         }
         let known = self.contacts.get_or_insert_with(|| Contacts::new(self.mode));
-        known.replace(contacts);
+        known.replace(contacts, self.stage == Stage::Joined);
         if self.mode == Mode::Once && self.stage == Stage::Joined && known.is_complete() {
             self.end();
         }
@@ -318,6 +319,9 @@ impl Discovery {
                     last: Some(JoinError::Refused(Refusal::SelfConnection)),
                 },
             ) => JoinOutcome::ThisNode,
+            Err(CommandError::JoinTimeout {
+                last: Some(JoinError::Refused(Refusal::NotMember(_))),
+            }) => JoinOutcome::Left,
             _ => JoinOutcome::Failed,
         };
         self.end_join(now, index, outcome);

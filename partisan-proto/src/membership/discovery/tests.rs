@@ -2,7 +2,7 @@
 
 use alloc::{format, vec};
 
-use super::contacts::{JOIN_DEADLINE, RECHECK_INTERVAL};
+use super::contacts::{JOIN_DEADLINE, MAX_REPEATS, RECHECK_INTERVAL};
 use super::*;
 use crate::config::{Channels, HyParViewConfig};
 use crate::types::{Epoch, Instance};
@@ -353,5 +353,34 @@ fn a_name_is_not_joined_after_the_application_has_canceled_its_join() {
     driver
         .discovery
         .on_notification(&Notification::JoinEnded { result: Err(JoinError::Cancelled) });
+    assert_eq!(driver.poll(), [Step::End]);
+}
+
+#[test]
+fn a_host_name_that_always_leads_to_one_member_is_no_longer_rechecked() {
+    let mut driver = Driver::with(&ManagerConfig::default());
+    driver.discovery.on_found(driver.now, vec![Contact::at("a:8".parse().unwrap())], HOUR);
+    driver.set_members(&[3, 4]);
+    for node in [3, 3, 4].into_iter().chain([4; MAX_REPEATS as usize]) {
+        assert_eq!(driver.join_reaches(node, 2 * RECHECK_INTERVAL), Some(8));
+    }
+    assert_eq!(driver.next_join(2 * HOUR), None);
+}
+
+#[test]
+fn a_contact_that_says_it_has_left_is_not_joined_again() {
+    let mut driver = Driver::new([9]);
+    let (id, _) = driver.next_join(SECOND).unwrap();
+    driver.time_out(id, Some(JoinError::Refused(Refusal::NotMember(Incarnation(2)))));
+    assert_eq!(driver.next_join(2 * HOUR), None);
+}
+
+#[test]
+fn a_name_with_a_dead_address_is_not_followed_to_another_cluster() {
+    let found = [1, 3].map(contact);
+    let mut driver = Driver::once(&found);
+    driver.discovery.on_notification(&node_up());
+    driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
+    driver.find([7, 8]);
     assert_eq!(driver.poll(), [Step::End]);
 }

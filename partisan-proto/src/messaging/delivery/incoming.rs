@@ -454,7 +454,7 @@ impl Incoming {
         {
             self.rejected.remove(&sequence);
         }
-        self.ack_pending = self.unreported.len() > 0 || !self.rejected.is_empty();
+        self.ack_pending = !self.unreported.is_empty() || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
     }
 }

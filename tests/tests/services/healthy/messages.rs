@@ -174,7 +174,7 @@ fn on_outcome(
     let window = plan.window.min(plan.count);
     let mut time_needed = plan.time_to_drain(window * plan.senders.len());
     if !run.is_direct(message.sender, receiver) {
-        let round_trips = window.div_ceil(delivery.relay_window as usize);
+        let round_trips = window.div_ceil(delivery.relay_window);
         let hop = 2 * plan.latency + plan.time_to_drain(1);
         time_needed += hop * (round_trips * plan.nodes) as u32;
     }

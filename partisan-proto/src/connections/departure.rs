@@ -1,0 +1,53 @@
+//! Keeps discovery from bringing back a node that has left its cluster or was removed.
+//!
+//! Such a node may keep running, and DNS or a load balancer may keep leading to it. A member that
+//! started later cannot know of the removal. So the node says in its hello that it has left, and a
+//! member that dialed it only on behalf of discovery refuses it. The application can still join it,
+//! and it can join by itself.
+
+use alloc::vec::Vec;
+
+use super::{Connection, Connections, Origin};
+use crate::interface::{Contact, Context};
+use crate::types::{ConnectionId, Incarnation, Refusal};
+use crate::wire::Hello;
+
+/// The hello bit with which an acceptor says that it has left. Nodes before 0.1.6 ignore it.
+const HAS_LEFT: u32 = 1 << 15;
+
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    /// This node's incarnation when its last session in the overlay began.
+    pub(super) last_connected_as: Option<Incarnation>,
+    /// The contacts that only discovery is joining.
+    discovered: Vec<Contact>,
+}
+
+impl Connections {
+    /// Replaces the contacts that only discovery is joining.
+    pub(crate) fn set_discovered(&mut self, contacts: Vec<Contact>) {
+        self.departure.discovered = contacts;
+    }
+
+    /// The flags for this node's hello as an acceptor. A leave or removal starts a new incarnation.
+    pub(super) fn acceptor_flags(&self, cx: &Context<'_>) -> u32 {
+        let current = cx.me.instance.incarnation;
+        let has_left = self.departure.last_connected_as.is_some_and(|last| last < current);
+        if has_left && self.contacts.is_empty() { HAS_LEFT } else { 0 }
+    }
+
+    /// Refuses an acceptor that has left, if only discovery has dialed it. A node that knows no peer
+    /// joins it all the same, because it may be the first node of a new cluster.
+    pub(super) fn check_departure(&self, id: ConnectionId, theirs: &Hello) -> Result<(), Refusal> {
+        if theirs.features & u64::from(HAS_LEFT) != 0
+            && let Some(Origin::ForContact(contact)) =
+                self.table.get(&id).and_then(Connection::origin)
+            && let Some(dial) = self.contacts.get(&contact)
+            && self.departure.discovered.contains(&dial.target)
+            && self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some())
+        {
+            return Err(Refusal::NotMember(theirs.incarnation));
+        }
+        Ok(())
+    }
+}
