@@ -1,12 +1,13 @@
 //! Compares topics, groups and broadcasts from one sender to four nodes with a plain send to each.
+//! In the row `all-send`, each of the five nodes broadcasts to the other four.
 //! Run it with `cargo bench -p partisan-tokio --bench fanout`, or with `-- --quick` for a short
-//! run. Other options: `--only NAME` (`topic`, `group`, `broadcast`), `--size BYTES`, `--rounds N`,
-//! `--millis N`. `--only growth` prints the table of `growth.rs` instead.
+//! run. Other options: `--only NAME` (`topic`, `group`, `broadcast`, `all-send`), `--size BYTES`,
+//! `--rounds N`, `--millis N`. `--only growth` prints the table of `growth.rs` instead.
 //!
 //! Five nodes run in one process and form a full mesh over loopback TCP. The sender has a runtime
 //! with one thread, and the receivers share another. Each round measures every row, and the results
 //! are medians over the rounds. A message counts when a receiver has decoded it. CPU time includes
-//! the kernel.
+//! the kernel. The benchmark fails if a message is lost.
 //!
 //! `docs/performance.md` has the figures.
 
@@ -15,6 +16,7 @@ mod growth;
 mod harness;
 mod rows;
 
+use std::iter;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -23,8 +25,9 @@ use harness::{
     Plan, TIMEOUT, Table, await_peers, figure, join, repeat_until, run_on, runtime, start_node,
     text, usage,
 };
+use partisan_tokio::partisan_proto::config::HandlerOptions;
 use partisan_tokio::{Config, Node};
-use rows::{Row, Sender};
+use rows::{ALL_SEND, Row, Sender};
 use tokio::runtime::Runtime;
 
 const RECEIVERS: usize = 4;
@@ -37,6 +40,13 @@ struct Bench {
     there: Runtime,
     sender: Node,
     receivers: Vec<Node>,
+}
+
+/// The senders and the receivers of one row.
+struct Ends {
+    /// The first runs on the sender's runtime, and any others on that of the receivers.
+    senders: Vec<Sender>,
+    arrivals: Arc<Arrivals>,
 }
 
 /// The delivery counts of one row, summed over all receivers.
@@ -54,7 +64,7 @@ struct Cell {
     rate: f64,
     /// The CPU time for each delivery in nanoseconds: of the sender, and of the receiver.
     cpu: [f64; 2],
-    missed: u64,
+    lost: u64,
 }
 
 fn main() {
@@ -75,8 +85,7 @@ fn table(plan: &Plan, bench: &Bench) {
     let rows = Row::ALL.into_iter().filter(|row| *row == Row::Plain || plan.wants(row.name()));
     let rows: Vec<_> = rows.map(|row| (row, bench.prepare(row))).collect();
     let size = plan.arguments.number("--size").unwrap_or(64);
-    let run =
-        |(sender, arrivals): &(Sender, Arc<Arrivals>)| bench.run(sender, arrivals, size, plan.time);
+    let run = |ends: &Ends| bench.run(ends, size, plan.time);
     let rounds = plan.measure(|| Vec::from_iter(rows.iter().map(|(_, ends)| run(ends))));
     let cpu = |cell: Cell| cell.cpu[0] + cell.cpu[1];
 
@@ -93,20 +102,24 @@ fn table(plan: &Plan, bench: &Bench) {
             figure("sender", 0, rounds.median(|round| round[index].cpu[0])),
             figure("receiver", 0, rounds.median(|round| round[index].cpu[1])),
             figure("ratio", 2, rounds.median(|round| cpu(round[0]) / cpu(round[index]))),
-            figure("missed", 0, rounds.0.iter().map(|round| round[index].missed).sum::<u64>()),
+            figure("lost", 0, rounds.0.iter().map(|round| round[index].lost).sum::<u64>()),
         ]);
     }
+    assert!(rounds.0.iter().flatten().all(|cell| cell.lost == 0), "messages were lost");
 }
 
 impl Bench {
     fn start(receivers: usize) -> Self {
         let here = runtime(1);
         let there = runtime(1);
-        let sender = here.block_on(start_node("sender", Config::default()));
+        let mut config = Config::default();
+        let options = HandlerOptions { deliver_to_sender: false, ..HandlerOptions::default() };
+        config.broadcast.handlers.insert(ALL_SEND.parse().expect("a valid name"), options);
+        let sender = here.block_on(start_node("sender", config.clone()));
         let receivers = there.block_on(async {
             let mut nodes = Vec::new();
             for number in 1..=receivers {
-                let node = start_node(&format!("receiver{number}"), Config::default()).await;
+                let node = start_node(&format!("receiver{number}"), config.clone()).await;
                 join(&node, &sender).await;
                 nodes.push(node);
             }
@@ -118,28 +131,41 @@ impl Bench {
         Self { here, there, sender, receivers }
     }
 
-    fn prepare(&self, row: Row) -> (Sender, Arc<Arrivals>) {
+    fn prepare(&self, row: Row) -> Ends {
         let arrivals = Arc::default();
+        let mut senders = Vec::new();
         for node in &self.receivers {
             self.there.block_on(row.receive(node, Arc::clone(&arrivals)));
         }
-        (self.here.block_on(row.sender(&self.sender, &self.receivers)), arrivals)
+        senders.push(self.here.block_on(row.sender(&self.sender, &self.receivers)));
+        if row == Row::AllSend {
+            self.here.block_on(row.receive(&self.sender, Arc::clone(&arrivals)));
+            let sender = |node| self.there.block_on(row.sender(node, &[]));
+            senders.extend(self.receivers.iter().map(sender));
+        }
+        Ends { senders, arrivals }
     }
 
-    /// Sends for `time`, and waits until each message has arrived or was reported as missed.
-    fn run(&self, sender: &Sender, arrivals: &Arrivals, size: usize, time: Duration) -> Cell {
-        let sender = sender.clone();
-        let message = "x".repeat(size);
+    /// Sends for `time`, and waits until each message has arrived or is lost.
+    fn run(&self, Ends { senders, arrivals }: &Ends, size: usize, time: Duration) -> Cell {
         let cpu_before = self.cpu();
         let began = Instant::now();
-        let sent = run_on(&self.here, async move {
-            repeat_until(began + time, BATCH, || sender.send(&message)).await
-        });
-        let (arrived, missed) = arrivals.take(sent * self.receivers.len() as u64);
-        let rate = arrived as f64 / began.elapsed().as_secs_f64();
+        let runtimes = iter::once(&self.here).chain(iter::repeat(&self.there));
+        let start = |(sender, runtime): (Sender, &Runtime)| {
+            let message = "x".repeat(size);
+            runtime.spawn(async move {
+                repeat_until(began + time, BATCH, || sender.send(&message)).await
+            })
+        };
+        let tasks: Vec<_> = senders.iter().cloned().zip(runtimes).map(start).collect();
+        let join = |task| self.here.block_on(task);
+        let sent: u64 = tasks.into_iter().map(join).map(|sent| sent.expect("no send fails")).sum();
+        let due = sent * self.receivers.len() as u64;
+        let (arrived, last_arrival) = arrivals.take(due);
+        let rate = arrived as f64 / (last_arrival - began).as_secs_f64();
         let cpu = self.cpu();
         let each = |side: usize| (cpu[side] - cpu_before[side]).as_nanos() as f64 / arrived as f64;
-        Cell { rate, cpu: [each(0), each(1)], missed }
+        Cell { rate, cpu: [each(0), each(1)], lost: due - arrived }
     }
 
     /// The CPU time of the sender's thread, and of the receivers' thread.
@@ -158,15 +184,24 @@ impl Arrivals {
         self.missed.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Waits until `expected` messages have arrived or were missed. Returns both counts, and resets
-    /// them.
-    fn take(&self, expected: u64) -> (u64, u64) {
-        let known = || self.arrived.load(Ordering::Relaxed) + self.missed.load(Ordering::Relaxed);
-        let until = Instant::now() + TIMEOUT;
-        while known() < expected && Instant::now() < until {
+    /// Waits until `due` messages have arrived or were missed, or until none arrive anymore. Returns
+    /// how many have arrived, and when the last one did. Resets the counts.
+    fn take(&self, due: u64) -> (u64, Instant) {
+        let mut arrived = self.arrived.load(Ordering::Relaxed);
+        let mut last_arrival = Instant::now();
+        while arrived + self.missed.load(Ordering::Relaxed) < due
+            && last_arrival.elapsed() < TIMEOUT
+        {
             std::thread::sleep(Duration::from_micros(200));
+            let now_arrived = self.arrived.load(Ordering::Relaxed);
+            if now_arrived > arrived {
+                arrived = now_arrived;
+                last_arrival = Instant::now();
+            }
         }
-        assert_eq!(known(), expected, "each message arrives once, or its loss is told");
-        (self.arrived.swap(0, Ordering::Relaxed), self.missed.swap(0, Ordering::Relaxed))
+        self.missed.store(0, Ordering::Relaxed);
+        let arrived = self.arrived.swap(0, Ordering::Relaxed);
+        assert!(arrived <= due, "{arrived} of {due} messages have arrived");
+        (arrived, last_arrival)
     }
 }

@@ -13,6 +13,8 @@ use crate::Arrivals;
 /// The name of the topic and of the group.
 const NAME: &str = "room";
 const HANDLER: &str = "default";
+/// The handler for which all nodes send. It does not deliver to the sender.
+pub(crate) const ALL_SEND: &str = "all-send";
 
 /// A way to reach all receivers. Each applies backpressure from slow receivers to the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub(crate) enum Row {
     /// One member on each node.
     Group,
     Broadcast,
+    /// Every node broadcasts to the other four.
+    AllSend,
 }
 
 /// The sending side of a row.
@@ -32,11 +36,12 @@ pub(crate) enum Sender {
     Plain(Node, Vec<NodeId>),
     Topic(Topic<String>),
     Group(Group),
-    Broadcast(Node),
+    Broadcast(Node, &'static str),
 }
 
 impl Row {
-    pub(crate) const ALL: [Self; 4] = [Self::Plain, Self::Topic, Self::Group, Self::Broadcast];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Plain, Self::Topic, Self::Group, Self::Broadcast, Self::AllSend];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -44,7 +49,12 @@ impl Row {
             Self::Topic => "topic",
             Self::Group => "group",
             Self::Broadcast => "broadcast",
+            Self::AllSend => "all-send",
         }
+    }
+
+    const fn handler(self) -> &'static str {
+        if matches!(self, Self::AllSend) { ALL_SEND } else { HANDLER }
     }
 
     /// Starts the task that counts what arrives at a node.
@@ -82,8 +92,9 @@ impl Row {
                     }
                 })
             }
-            Self::Broadcast => {
-                let mut broadcasts = node.broadcasts(HANDLER, Overflow::Wait).expect("configured");
+            Self::Broadcast | Self::AllSend => {
+                let mut broadcasts =
+                    node.broadcasts(self.handler(), Overflow::Wait).expect("configured");
                 tokio::spawn(async move {
                     while let Some(broadcast) = broadcasts.recv().await {
                         match broadcast {
@@ -109,7 +120,7 @@ impl Row {
                 }
                 Sender::Group(group)
             }
-            Self::Broadcast => Sender::Broadcast(node.clone()),
+            Self::Broadcast | Self::AllSend => Sender::Broadcast(node.clone(), self.handler()),
         }
     }
 }
@@ -125,7 +136,9 @@ impl Sender {
             }
             Self::Topic(topic) => topic.publish(message).await.expect("sent"),
             Self::Group(group) => _ = group.send(message).await.expect("sent"),
-            Self::Broadcast(node) => _ = node.broadcast(HANDLER, message).await.expect("sent"),
+            Self::Broadcast(node, handler) => {
+                _ = node.broadcast(handler, message).await.expect("sent")
+            }
         }
     }
 }

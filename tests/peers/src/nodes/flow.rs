@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{RECEIVERS, keep};
 
-/// Messages from the sender to its receivers.
+/// Messages from the sender to its receivers, or from every node to all others.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
     /// To the first receiver. Partisan sends to a mailbox, and the others publish.
@@ -13,6 +13,8 @@ pub(super) enum Flow {
     Sends,
     /// To all receivers by Plumtree. Only Partisan has this flow.
     Broadcasts,
+    /// From each of the five nodes to the other four. Partisan broadcasts, and the others publish.
+    AllSend,
     /// To 1,000 topics in turn, each with one subscriber on each receiver.
     ManyTopics,
     /// To one topic with 100 subscribers on each receiver.
@@ -23,21 +25,26 @@ pub(super) enum Flow {
 
 impl Flow {
     /// Receivers subscribe in this order, so all subscriptions work once those of the last flow do.
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::OneWay,
         Self::Sends,
         Self::Broadcasts,
+        Self::AllSend,
         Self::ManyTopics,
         Self::ManySubscribers,
         Self::OneTopic,
     ];
 
-    /// The flows that all systems have. The sender tries them in this order.
+    /// The flows of one sender that all systems have. The sender tries them in this order.
     pub(super) const COMMON: [Self; 4] =
         [Self::OneTopic, Self::ManySubscribers, Self::ManyTopics, Self::OneWay];
 
     pub(super) const fn receivers(self) -> usize {
-        if matches!(self, Self::OneWay) { 1 } else { RECEIVERS }
+        match self {
+            Self::OneWay => 1,
+            Self::AllSend => RECEIVERS + 1,
+            _ => RECEIVERS,
+        }
     }
 
     /// The number of subscribers that each topic has on each receiver.

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{CALLERS, Flow, PAYLOAD};
+use super::{CALLERS, Flow, PAYLOAD, RECEIVERS};
 
 /// A sender stays at most about this many messages ahead of its slowest receiver. NATS has no flow
 /// control, and its client drops what exceeds 65,536 messages in a subscription.
@@ -19,6 +19,9 @@ const MIN_WINDOW: u64 = 1 << 10;
 
 /// The number of messages between two checks of the clock and of the receivers.
 const CHECK_EVERY: u64 = 256;
+
+/// When all nodes send, each is told to send this many messages at a time.
+const BURST: u64 = 1 << 10;
 
 /// A message that has not arrived after this time is lost.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,6 +71,30 @@ impl Counter {
     }
 }
 
+/// The task that sends for one node when all nodes send.
+pub(super) struct Bursts(mpsc::UnboundedSender<u64>);
+
+impl Bursts {
+    /// `send` sends one message to all other nodes.
+    pub(super) fn spawn<F: Future<Output = ()> + Send>(
+        send: impl Fn() -> F + Send + 'static,
+    ) -> Self {
+        let (bursts, mut counts) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Some(count) = counts.recv().await {
+                for _ in 0..count {
+                    send().await;
+                }
+            }
+        });
+        Self(bursts)
+    }
+
+    pub(super) fn send(&self, count: u64) {
+        self.0.send(count).expect("no send fails");
+    }
+}
+
 /// Work that can run again and again.
 pub(super) struct Load(Box<dyn Fn(Instant) -> BoxFuture<'static, u64>>);
 
@@ -87,6 +114,22 @@ impl Load {
             _ = timeout(RETRY_INTERVAL, arrived(counters, copies)).await;
         }
         Self(Box::new(move |until| Box::pin(send_until(counters, copies, send, until))))
+    }
+
+    /// Five senders, with one counter each. `send_each` makes each of them send this many messages
+    /// to the others. Returns once all of them reach each other.
+    pub(super) async fn all_send(
+        counters: &'static [Counter],
+        send_each: impl Fn(u64) + Copy + Send + 'static,
+    ) -> Self {
+        let began = Instant::now();
+        while slowest(counters) < RECEIVERS as u64 {
+            assert!(began.elapsed() < TIMEOUT, "a node does not hear all others");
+            counters.iter().for_each(|counter| _ = counter.take());
+            send_each(1);
+            _ = timeout(RETRY_INTERVAL, arrived(counters, RECEIVERS as u64)).await;
+        }
+        Self(Box::new(move |until| Box::pin(all_send_until(counters, send_each, until))))
     }
 
     /// [`CALLERS`] callers. `call` makes one call, and returns the length of the answer.
@@ -129,6 +172,21 @@ async fn send_until<F: Future<Output = ()>>(
     }
     arrived(counters, sent).await;
     sent * counters.len() as u64
+}
+
+async fn all_send_until(counters: &[Counter], send_each: impl Fn(u64), until: Instant) -> u64 {
+    counters.iter().for_each(|counter| _ = counter.take());
+    // The messages that each node is due.
+    let mut due = 0;
+    while Instant::now() < until {
+        send_each(BURST);
+        due += BURST * RECEIVERS as u64;
+        if due > slowest(counters) + WINDOW {
+            arrived(counters, due - WINDOW / 2).await;
+        }
+    }
+    arrived(counters, due).await;
+    due * counters.len() as u64
 }
 
 /// Waits until each receiver has this many messages.

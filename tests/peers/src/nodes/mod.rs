@@ -1,7 +1,8 @@
 //! Compares messages and calls between nodes with those of Zenoh and NATS, over loopback TCP.
 //!
-//! Each system has one sending node and four receiving nodes, without encryption. Each node is an OS
-//! process, whose tokio runtime has one thread for each core. Zenoh and the server of NATS add the
+//! Each system has one sending node and four receiving nodes, without encryption. In one row, all five
+//! send to each other. Each node is an OS process,
+//! whose tokio runtime has one thread for each core. Zenoh and the server of NATS add the
 //! threads that they have by default. Payloads have 64 bytes.
 //!
 //! A message counts when the application at a receiver has it, and a run fails if one is lost. The CPU
@@ -41,7 +42,9 @@ enum Work {
     Calls,
     /// One sender, and each message goes to all receivers.
     FanOut,
-    /// The same by many topics in turn.
+    /// All five nodes send, and each message goes to the other four.
+    AllSend,
+    /// One sender to all receivers, by many topics in turn.
     ManyTopics,
     /// The same by one topic with many subscribers on each receiver.
     ManySubscribers,
@@ -53,6 +56,7 @@ impl Work {
             Self::OneWay => "one way",
             Self::Calls => "calls, 64 callers",
             Self::FanOut => "to four nodes",
+            Self::AllSend => "all five send",
             Self::ManyTopics => "1,000 topics",
             Self::ManySubscribers => "100 subscribers",
         }
@@ -64,6 +68,7 @@ impl From<Flow> for Work {
         match flow {
             Flow::OneWay => Self::OneWay,
             Flow::Sends | Flow::Broadcasts | Flow::OneTopic => Self::FanOut,
+            Flow::AllSend => Self::AllSend,
             Flow::ManyTopics => Self::ManyTopics,
             Flow::ManySubscribers => Self::ManySubscribers,
         }

@@ -1,5 +1,6 @@
 //! NATS: one server, and five clients with a connection each. It is core NATS, without the storage of
-//! JetStream. The clients batch their writes, and skip the check of subjects.
+//! JetStream. The clients batch their writes, skip the check of subjects, and get no echo of
+//! their own messages.
 
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 
 use super::flow::round_robin;
-use super::load::{Counter, Load};
+use super::load::{Bursts, Counter, Load};
 use super::{ECHO, Flow, PAYLOAD, Receivers, Row, Work, keep};
 
 /// Debian installs the program outside the `PATH` of ordinary users.
@@ -73,30 +74,50 @@ pub(super) async fn start(server: &NatsServer) -> (Receivers, Vec<Row>) {
         let load = publications(sender, flow, receivers.counters(flow)).await;
         rows.push(Row { work: flow.into(), name: "nats", load });
     }
+    subscribe(sender, Flow::AllSend, receivers.counter_of_sender()).await;
+    let load = receivers.all_send(bursts(sender)).await;
+    rows.push(Row { work: Work::AllSend, name: "nats", load });
     (receivers, rows)
 }
 
 /// Starts a receiver, which connects to the server at `address`.
-pub(super) async fn receive(address: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
+pub(super) async fn receive(
+    address: &str,
+    index: usize,
+    flows: Vec<(Flow, &'static Counter)>,
+) -> Bursts {
     let client = connect(address).await;
     if index == 0 {
         serve_echo(client).await;
     }
     for (flow, counter) in flows {
-        for name in flow.subscriptions() {
-            let mut subscriber = client.subscribe(name).await.expect("connected");
-            tokio::spawn(async move {
-                while let Some(message) = subscriber.next().await {
-                    counter.on_message(message.payload.len());
-                }
-            });
-        }
+        subscribe(client, flow, counter).await;
     }
     client.flush().await.expect("connected");
+    bursts(client)
+}
+
+async fn subscribe(client: &Client, flow: Flow, counter: &'static Counter) {
+    for name in flow.subscriptions() {
+        let mut subscriber = client.subscribe(name).await.expect("connected");
+        tokio::spawn(async move {
+            while let Some(message) = subscriber.next().await {
+                counter.on_message(message.payload.len());
+            }
+        });
+    }
+}
+
+fn bursts(client: &'static Client) -> Bursts {
+    let subject: &str = Flow::AllSend.names().next().expect("one name").leak();
+    Bursts::spawn(move || async move {
+        let sent = client.publish(Subject::from_static(subject), Bytes::from_static(PAYLOAD));
+        sent.await.expect("connected");
+    })
 }
 
 async fn connect(address: &str) -> &'static Client {
-    let options = ConnectOptions::new().skip_subject_validation(true);
+    let options = ConnectOptions::new().skip_subject_validation(true).no_echo();
     keep(options.connect(address).await.expect("the server listens"))
 }
 

@@ -4,17 +4,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_tokio::partisan_proto::config::HandlerOptions;
 use partisan_tokio::{
     Broadcast, CallOptions, Contact, Input, Node, NodeName, Overflow, Process, ProcessName,
     SendOptions, Settings, SpawnOptions, TopicEvent, WhenFull,
 };
 
 use super::flow::round_robin;
-use super::load::{Counter, Load};
+use super::load::{Bursts, Counter, Load};
 use super::{ECHO, Flow, PAYLOAD, RECEIVERS, Receivers, Row, Work, keep};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const HANDLER: &str = "default";
+/// The handler for which all nodes send. As in the other systems, a node skips its own messages.
+const ALL_SEND: &str = "all-send";
 
 /// Topics are typed, so they also encode and decode. This type takes 64 bytes on the wire.
 type Publication = [f64; 8];
@@ -33,6 +36,10 @@ pub(super) async fn start() -> (Receivers, Vec<Row>) {
             Flow::OneWay => ("partisan", sends(sender, flow, counters).await),
             Flow::Sends => ("partisan, four sends", sends(sender, flow, counters).await),
             Flow::Broadcasts => ("partisan, broadcast", broadcasts(sender, counters).await),
+            Flow::AllSend => {
+                count_broadcasts(sender, ALL_SEND, receivers.counter_of_sender());
+                ("partisan, broadcast", receivers.all_send(bursts(sender)).await)
+            }
             Flow::OneTopic => ("partisan, topic", publications(sender, flow, counters).await),
             _ => ("partisan", publications(sender, flow, counters).await),
         };
@@ -42,7 +49,11 @@ pub(super) async fn start() -> (Receivers, Vec<Row>) {
 }
 
 /// Starts a receiver, which joins the sender at `address`.
-pub(super) async fn receive(address: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
+pub(super) async fn receive(
+    address: &str,
+    index: usize,
+    flows: Vec<(Flow, &'static Counter)>,
+) -> Bursts {
     let node = start_node(receiver_name(index)).await;
     let contact = Contact::at(address.parse().expect("an address"));
     node.sync_join(contact, TIMEOUT).await.expect("it is there");
@@ -52,11 +63,13 @@ pub(super) async fn receive(address: &str, index: usize, flows: Vec<(Flow, &'sta
         for name in flow.subscriptions() {
             match flow {
                 Flow::OneWay | Flow::Sends => count_messages(node, &name, counter),
-                Flow::Broadcasts => count_broadcasts(node, counter),
+                Flow::Broadcasts => count_broadcasts(node, HANDLER, counter),
+                Flow::AllSend => count_broadcasts(node, ALL_SEND, counter),
                 _ => count_publications(node, &name, counter).await,
             }
         }
     }
+    bursts(node)
 }
 
 fn name(local_part: &str) -> NodeName {
@@ -72,7 +85,10 @@ fn echo_name() -> ProcessName {
 }
 
 async fn start_node(name: NodeName) -> &'static Node {
-    keep(Node::start(Settings::new(name)).await.expect("a free port"))
+    let mut settings = Settings::new(name);
+    let options = HandlerOptions { deliver_to_sender: false, ..HandlerOptions::default() };
+    settings.config.broadcast.handlers.insert(ALL_SEND.parse().expect("a valid name"), options);
+    keep(Node::start(settings).await.expect("a free port"))
 }
 
 async fn sends(sender: &'static Node, flow: Flow, counters: &'static [Counter]) -> Load {
@@ -136,18 +152,25 @@ async fn count_publications(node: &Node, name: &str, counter: &'static Counter) 
 }
 
 async fn broadcasts(sender: &'static Node, counters: &'static [Counter]) -> Load {
-    let send = move || async move {
-        let payload = Bytes::from_static(PAYLOAD);
-        sender.broadcast_bytes(HANDLER, Bytes::new(), payload).await.expect("sent");
-    };
-    Load::messages(counters, Flow::Broadcasts, send).await
+    Load::messages(counters, Flow::Broadcasts, move || broadcast(sender, HANDLER)).await
 }
 
-fn count_broadcasts(node: &Node, counter: &'static Counter) {
-    let mut broadcasts = node.broadcasts(HANDLER, Overflow::Wait).expect("configured");
+fn bursts(node: &'static Node) -> Bursts {
+    Bursts::spawn(move || broadcast(node, ALL_SEND))
+}
+
+async fn broadcast(node: &Node, handler: &str) {
+    node.broadcast_bytes(handler, Bytes::new(), Bytes::from_static(PAYLOAD)).await.expect("sent");
+}
+
+fn count_broadcasts(node: &Node, handler: &str, counter: &'static Counter) {
+    let mut broadcasts = node.broadcasts(handler, Overflow::Wait).expect("configured");
     tokio::spawn(async move {
-        while let Some(Broadcast::Message(message)) = broadcasts.recv().await {
-            counter.on_message(message.payload().len());
+        while let Some(broadcast) = broadcasts.recv().await {
+            match broadcast {
+                Broadcast::Message(message) => counter.on_message(message.payload().len()),
+                Broadcast::Missed(count) => panic!("{count} broadcasts are lost"),
+            }
         }
     });
 }

@@ -1,4 +1,4 @@
-//! Zenoh: five sessions in peer mode, without a router.
+//! Zenoh: five sessions in peer mode, which form a full mesh without a router.
 //!
 //! It is set up for throughput without loss: declared publishers that block instead of dropping, and
 //! callbacks that run on the threads that read the connections. Messages and queries are batched,
@@ -10,44 +10,69 @@ use tokio::sync::oneshot;
 use zenoh::bytes::ZBytes;
 use zenoh::qos::CongestionControl;
 use zenoh::query::{ConsolidationMode, Query, Reply};
+use zenoh::sample::Locality;
 use zenoh::{Config, Session, Wait};
 
 use super::flow::round_robin;
-use super::load::{Counter, Load};
-use super::{ECHO, Flow, PAYLOAD, Receivers, Row, Work, keep};
+use super::load::{Bursts, Counter, Load};
+use super::{ECHO, Flow, PAYLOAD, RECEIVERS, Receivers, Row, Work, keep};
 
 /// Starts the sender and its receivers.
 pub(super) async fn start() -> (Receivers, Vec<Row>) {
-    let endpoint = free_endpoint();
-    let sender = open(std::slice::from_ref(&endpoint), &[]).await;
-    let receivers = Receivers::start("zenoh", &endpoint);
+    let endpoints = free_endpoints();
+    let sender = open(&endpoints[..1], &[]).await;
+    let receivers = Receivers::start("zenoh", &endpoints.join(","));
     let mut rows = vec![Row { work: Work::Calls, name: "zenoh", load: queries(sender).await }];
     for flow in Flow::COMMON {
         let load = publications(sender, flow, receivers.counters(flow)).await;
         rows.push(Row { work: flow.into(), name: "zenoh", load });
     }
+    subscribe(sender, Flow::AllSend, receivers.counter_of_sender()).await;
+    let load = receivers.all_send(bursts(sender).await).await;
+    rows.push(Row { work: Work::AllSend, name: "zenoh", load });
     (receivers, rows)
 }
 
-/// Starts a receiver, which connects to the sender at `endpoint`.
-pub(super) async fn receive(endpoint: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
-    let session = open(&[], &[endpoint.to_owned()]).await;
+/// Starts a receiver, which connects to the sender and to the earlier receivers. `endpoints` lists
+/// those of all nodes, with commas between them.
+pub(super) async fn receive(
+    endpoints: &str,
+    index: usize,
+    flows: Vec<(Flow, &'static Counter)>,
+) -> Bursts {
+    let endpoints: Vec<_> = endpoints.split(',').map(str::to_owned).collect();
+    let (earlier, own_and_later) = endpoints.split_at(index + 1);
+    let session = open(&own_and_later[..1], earlier).await;
     if index == 0 {
         session.declare_queryable(ECHO).callback(echo).background().await.expect("declared");
     }
     for (flow, counter) in flows {
-        for key in flow.subscriptions() {
-            let subscriber = session.declare_subscriber(key);
-            let subscriber =
-                subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
-            subscriber.background().await.expect("declared");
-        }
+        subscribe(session, flow, counter).await;
+    }
+    bursts(session).await
+}
+
+async fn subscribe(session: &Session, flow: Flow, counter: &'static Counter) {
+    for key in flow.subscriptions() {
+        let subscriber = session.declare_subscriber(key);
+        let subscriber =
+            subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
+        subscriber.background().await.expect("declared");
     }
 }
 
-fn free_endpoint() -> String {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    format!("tcp/{}", free.expect("a free port"))
+async fn bursts(session: &'static Session) -> Bursts {
+    let key: &str = Flow::AllSend.names().next().expect("one name").leak();
+    let publisher = session.declare_publisher(key).congestion_control(CongestionControl::Block);
+    let publisher = keep(publisher.allowed_destination(Locality::Remote).await.expect("declared"));
+    let payload = keep(ZBytes::from(PAYLOAD));
+    Bursts::spawn(move || async move { publisher.put(payload.clone()).wait().expect("sent") })
+}
+
+/// One endpoint for each node.
+fn free_endpoints() -> [String; RECEIVERS + 1] {
+    let listeners = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    listeners.map(|listener| format!("tcp/{}", listener.local_addr().expect("it is bound")))
 }
 
 /// Opens a session that uses these endpoints and looks for no others.
