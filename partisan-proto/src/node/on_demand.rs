@@ -94,10 +94,11 @@ impl Waiting {
 }
 
 impl Services {
-    /// Whether anything is waiting for a session, or a call frame is queued under backpressure.
+    /// Whether anything is waiting for a session, or a call frame or a monotonic value is queued
+    /// under backpressure.
     pub(super) fn has_unsent(&self) -> bool {
-        self.get().is_some_and(|OptionalComponents { waiting, calls, .. }| {
-            !waiting.queues.is_empty() || calls.table.has_unsent()
+        self.get().is_some_and(|OptionalComponents { waiting, calls, deliveries, .. }| {
+            !waiting.queues.is_empty() || calls.table.has_unsent() || deliveries.has_unsent_values()
         })
     }
 }

@@ -388,6 +388,11 @@ impl Deliveries {
         self.outgoing.get(&node).is_some_and(|outgoing| !outgoing.is_empty())
     }
 
+    /// Whether a value of a monotonic channel is not in flight yet, and its node may be reachable.
+    pub(crate) fn has_unsent_values(&self) -> bool {
+        self.outgoing.values().any(|it| it.unreachable.is_none() && it.newest.has_unsent())
+    }
+
     /// The nodes that need a direct session, because their pending messages cannot be relayed.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = NodeId> {
         self.outgoing.iter().filter(|(_, outgoing)| outgoing.has_direct()).map(|(node, _)| *node)

@@ -134,11 +134,11 @@ fn an_older_origin_gets_its_acknowledgments_as_ihaves() {
     send_fast(&mut net, 1_024);
     net.advance(ms(20));
     let to_origin = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 0));
-    let acknowledged = to_origin.filter_map(|(_, _, message)| match message {
+    let mut acknowledged = to_origin.filter_map(|(_, _, message)| match message {
         PlumtreeMessage::IHave(list) => Some(list[0].id.sequence),
         _ => None,
     });
-    assert_eq!(acknowledged.last(), Some(1_024));
+    assert_eq!(acknowledged.next_back(), Some(1_024));
 }
 
 /// Generates the next message as (origin, offset from the previous sequence number, hops).
