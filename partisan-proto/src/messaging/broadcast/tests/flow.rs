@@ -132,7 +132,9 @@ fn forgetting_origins_blocks_no_sender_and_leaves_nothing_pinned() {
     net.broadcast(0);
     net.advance(SECOND);
     for origin in 100..140 {
+        // A node does not forward a message to the neighbor from which it came.
         net.forge_message(0, 1, super::net::message(origin, 1));
+        net.forge_message(1, 0, super::net::message(origin, 1));
         net.advance(ms(50));
     }
     let ids = send_for(&mut net, 0, 2 * ACCEPTED, 5 * SECOND);
