@@ -128,7 +128,7 @@ fn messages_to_a_wrong_handler_are_reported() {
 fn a_message_with_two_identifiers_is_reported() {
     // Setting a bit changes each identifier only once. A message that got a new identifier at every
     // hop would circulate forever.
-    let change = |message: &mut BroadcastMessage| message.id.sequence |= 1 << 20;
+    let change = |message: &mut BroadcastMessage| message.id.sequence |= 1 << 10;
     assert!(violations(move |sent| rewrite(sent, change)).contains(&ViolationKind::Altered));
 }
 
