@@ -33,7 +33,7 @@ impl Connections {
     pub(super) fn acceptor_flags(&self, cx: &Context<'_>) -> u32 {
         let current = cx.me.instance.incarnation;
         let has_left = self.departure.last_connected_as.is_some_and(|last| last < current);
-        if has_left && self.contacts.is_empty() { HAS_LEFT } else { 0 }
+        if has_left { HAS_LEFT } else { 0 }
     }
 
     /// Refuses an acceptor that has left, if only discovery has dialed it. A node that knows no peer

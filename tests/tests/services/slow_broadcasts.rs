@@ -103,12 +103,12 @@ async fn assert_metric_names(node: &Node, metric: &str, named: &Node) {
 fn a_slow_subscriber_paces_the_sender_and_is_named() {
     sweep(async |simulation| {
         let cluster = start(&simulation, |_| {}).await?;
-        let slow = subscribe(cluster.node(SLOW), "default", Duration::ZERO, 4 * SECOND);
+        let slow = subscribe(cluster.node(SLOW), "default", Duration::ZERO, SECOND);
         let sender = tokio::spawn(send(cluster.node(0).clone(), 150));
-        pass(30 * SECOND).await;
+        pass(10 * SECOND).await;
         assert_metric_names(cluster.node(0), "broadcasts_held_back_by", cluster.node(SLOW)).await;
-        assert!(sender.await? > MINUTE);
-        pass(10 * MINUTE).await;
+        assert!(sender.await? > 40 * SECOND);
+        pass(2 * MINUTE).await;
         assert_eq!(slow.read(), (150, 0));
         Ok(())
     });
@@ -155,7 +155,12 @@ fn a_link_is_waited_for_only_above_the_minimum_rate() {
             }
             pass(2 * MINUTE).await;
             let (received, missed) = slow.read();
-            assert_eq!((received + missed, missed == 0), (COUNT, is_waited_for), "at {rate}");
+            assert_eq!(missed == 0, is_waited_for, "at {rate}");
+            // `Missed` is an upper bound: a message that was in flight may arrive after its report.
+            assert!(
+                (COUNT..COUNT + CAPACITY).contains(&(received + missed)),
+                "{received} {missed}"
+            );
             assert_eq!(fast.read(), (COUNT, 0));
             Ok(())
         });

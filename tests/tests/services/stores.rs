@@ -84,6 +84,15 @@ fn config(max_questions: usize) -> Config {
     config
 }
 
+/// A sender may run ahead of a store by its cache and one MiB. Here that is 20 of the returned payload.
+fn small_window() -> (Config, Bytes) {
+    let payload = Bytes::from(vec![7; 64 << 10]);
+    let mut config = config(16);
+    config.broadcast.cache.messages = 4;
+    config.broadcast.cache.bytes = 4 * payload.len();
+    (config, payload)
+}
+
 /// Starts three nodes in a line, so that the first reaches the third only through the second.
 async fn line(simulation: &Simulation, mut config: Config) -> Outcome<LocalCluster> {
     config.manager = ManagerConfig::Static(StaticConfig::default());
@@ -258,10 +267,14 @@ fn a_merge_that_succeeds_after_its_timeout_is_not_reported_as_missed() {
 #[test]
 fn a_slow_store_applies_backpressure_to_the_sender() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = cluster_with(&simulation, 2, config(16)).await?;
+        let (config, payload) = small_window();
+        let cluster = cluster_with(&simulation, 2, config).await?;
         let store = Store::slow(20 * MILLISECOND);
         let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
-        write(cluster.node(0), 400, MILLISECOND).await?;
+        for number in 0..400 {
+            let key = Bytes::from(number.to_string());
+            cluster.node(0).broadcast_bytes(HANDLER, key, payload.clone()).await?;
+        }
         assert!(store.len() > 300, "the store has {} when the sender is done", store.len());
         pass(5 * SECOND).await;
         assert_eq!(store.len(), 400);
@@ -363,7 +376,8 @@ fn broadcasts_evicted_from_all_caches_during_a_partition_are_reported_as_missed(
 fn a_slow_store_behind_an_endpoint_applies_backpressure_and_gets_everything() {
     const COUNT: usize = 400;
     let mut network = Network::default();
-    (0..2).for_each(|_| _ = network.start(|options| options.config = config(16)).unwrap());
+    let (config, payload) = small_window();
+    (0..2).for_each(|_| _ = network.start(|options| options.config = config.clone()).unwrap());
     let now = network.now();
     network[0].join(now, Contact::at(Network::address(1))).unwrap();
     network.run_for(SECOND);
@@ -375,7 +389,7 @@ fn a_slow_store_behind_an_endpoint_applies_backpressure_and_gets_everything() {
     for _ in 0..2 * COUNT {
         let now = network.now();
         for _ in 0..5.min(COUNT - sent) {
-            let broadcast = Broadcast { handler, key: "key".into(), payload: "value".into() };
+            let broadcast = Broadcast { handler, key: "key".into(), payload: payload.clone() };
             sent += usize::from(network[0].broadcast(now, broadcast).is_ok());
         }
         for event in network.events(1) {

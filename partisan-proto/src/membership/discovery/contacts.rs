@@ -200,10 +200,10 @@ impl Contacts {
             };
             let lists_each_member =
                 members.len() > 1 && listed[entry.family() as usize] >= members.len();
-            let is_presumed = |owner| {
-                (lists_each_member || entry.repeats >= MAX_REPEATS)
-                    && has_host_name(&entry.contact, owner)
-            };
+            // A balancer leads a node to itself for as long as it is the only one.
+            let is_constant = members.len() > 1 && entry.repeats >= MAX_REPEATS;
+            let is_presumed =
+                |owner| (lists_each_member || is_constant) && has_host_name(&entry.contact, owner);
             if !is_local && advertiser.is_none() && owner.is_some_and(|owner| !is_presumed(owner)) {
                 unadvertised.push(index);
             }

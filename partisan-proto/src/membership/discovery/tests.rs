@@ -368,6 +368,16 @@ fn a_host_name_that_always_leads_to_one_member_is_no_longer_rechecked() {
 }
 
 #[test]
+fn a_node_without_members_keeps_rechecking_a_host_name_that_leads_to_itself() {
+    let mut driver = Driver::with(&ManagerConfig::default());
+    driver.discovery.on_found(driver.now, vec![Contact::at("a:8".parse().unwrap())], HOUR);
+    for _ in 0..3 * MAX_REPEATS {
+        let (id, _) = driver.next_join(2 * RECHECK_INTERVAL).unwrap();
+        driver.discovery.on_reply(driver.now, id, &Err(CommandError::SelfJoin));
+    }
+}
+
+#[test]
 fn a_contact_that_says_it_has_left_is_not_joined_again() {
     let mut driver = Driver::new([9]);
     let (id, _) = driver.next_join(SECOND).unwrap();

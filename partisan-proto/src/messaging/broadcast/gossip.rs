@@ -47,14 +47,16 @@ impl Engine {
 
     /// Makes room for further origins, by forgetting those that were active longest ago.
     fn forget_origins(&mut self, cx: &Context<'_>) {
-        for origin in self.seen.evict_origins(cx.me.instance) {
+        for (last_active, origin) in self.seen.evict_origins(cx.me.instance) {
+            // If it sends again, its earlier messages must not count as lost. Neighbors date them
+            // later than this node did, by the delays on the way.
+            let horizon = last_active + cx.config.broadcast.max_graft_timeout;
+            self.joined_at = self.joined_at.max(horizon.min(cx.now));
             self.counters.forgotten_origins += 1;
             if let Some(mut flow) = self.remove_flow(origin) {
                 self.cache.release(MessageId { origin, sequence: u64::MAX }, &mut flow.pins);
             }
         }
-        // If one of them sends again, its earlier messages must not count as lost.
-        self.joined_at = cx.now;
     }
 
     /// Records a run that this node has broadcast, or received for the first time.

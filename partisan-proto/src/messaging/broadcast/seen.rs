@@ -141,14 +141,15 @@ impl Seen {
         senders.into_iter().rev().map(|(_, id)| id).collect()
     }
 
-    /// Evicts the least recently active eighth of the origins other than `me`, and returns them.
-    /// Evicting in bulk amortizes the cost of sorting them all.
-    pub(super) fn evict_origins(&mut self, me: Instance) -> Vec<Instance> {
+    /// Evicts the least recently active eighth of the origins other than `me`, and returns them with
+    /// their last activity. Evicting in bulk amortizes the cost of sorting them all.
+    pub(super) fn evict_origins(&mut self, me: Instance) -> Vec<(Instant, Instance)> {
         let others = self.0.iter().filter(|(id, _)| **id != me);
         let mut oldest: Vec<_> = others.map(|(id, origin)| (origin.last_active, *id)).collect();
         oldest.sort_unstable();
         oldest.truncate((oldest.len() / 8).max(1));
-        oldest.into_iter().map(|(_, id)| id).inspect(|id| _ = self.0.remove(id)).collect()
+        oldest.iter().for_each(|(_, id)| _ = self.0.remove(id));
+        oldest
     }
 }
 
@@ -304,7 +305,8 @@ mod tests {
     fn least_recently_active_origins_are_evicted_first_but_never_this_node() {
         let mut seen = Seen::default();
         (0..17).for_each(|node| insert(&mut seen, id(node, 1)));
-        assert_eq!(seen.evict_origins(id(0, 1).origin), [1, 2].map(|node| id(node, 1).origin));
+        let evicted = [1, 2].map(|node| (Instant::from_secs(node), id(node, 1).origin));
+        assert_eq!(seen.evict_origins(id(0, 1).origin), evicted);
         assert!(seen.contains(id(0, 1)) && !seen.contains(id(1, 1)));
     }
 
