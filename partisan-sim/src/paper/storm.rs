@@ -74,6 +74,8 @@ pub(super) fn experiments(seed: u64, options: &Options) -> impl Iterator<Item = 
 pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
     let mut config = config::hyparview();
     config.broadcast.handlers.insert(store::handler_name(), store::options());
+    // A window is as large as a cache, and the default one would hold the whole storm in flight.
+    config.broadcast.cache.bytes = config.broadcast.cache.messages * PAYLOAD;
     let mut bed = TestBed::new(seed, config, messages, findings);
     if kind != Storm::Even {
         bed.slow_down();

@@ -39,6 +39,10 @@ impl Engine {
         }
         let seen = self.seen.get_or_insert(first.origin, cx.now);
         seen.insert((first.sequence, last), hash, cx.now);
+        // An origin waits for none of its own messages, even if it has skipped reused numbers.
+        if first.origin == cx.me.instance {
+            seen.skip_to(last);
+        }
         let abandoned = seen.limit_gaps(config.max_gaps, &mut self.counters);
         if abandoned > 0 {
             self.report_missed(cx, alloc::vec![(first.origin, abandoned)], None);

@@ -245,10 +245,10 @@ impl Broadcasts {
     }
 
     /// Whether a custom message is a status of flow control. An older node's custom manager might use
-    /// the same name.
+    /// the same name. A session that is closing has no route any more, but still receives.
     pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
         matches!(message, ControlMessage::Custom(custom) if *custom.name == *FlowStatus::NAME.as_bytes())
-            && routes.has_feature(from, FEATURE_BROADCAST_FLOW)
+            && (routes.has_feature(from, FEATURE_BROADCAST_FLOW) || routes.peer(from).is_none())
     }
 
     /// Handles a message for which [`Broadcasts::is_status`] holds.

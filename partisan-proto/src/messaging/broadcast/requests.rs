@@ -237,6 +237,11 @@ impl Engine {
         }
         for origin in self.missing.origins() {
             self.withdraw_offer(cx, node, origin, (0, u64::MAX));
+            // After a restart, it might rely on this node in turn.
+            if let Some((_, source)) = self.seen.get_mut(origin).and_then(|it| it.expected.as_mut())
+            {
+                source.take_if(|source| *source == node);
+            }
             if let Some(gap) = self.missing.get_mut(origin) {
                 gap.offers.retain(|offer| offer.node != node);
             }

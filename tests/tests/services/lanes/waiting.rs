@@ -121,9 +121,11 @@ fn broadcasts_are_paced_when_two_handlers_alternate() {
         a.broadcast("default", &()).await?;
         pass(30 * SECOND).await;
         simulation.network().slow(a.id(), b.id(), Some(500_000));
+        // Together they exceed the first window of a sender.
+        let payload = "x".repeat(1_000);
         let began = simulation.elapsed();
         for number in 0..COUNT {
-            a.broadcast(["default", "other"][number % 2], &number).await?;
+            a.broadcast(["default", "other"][number % 2], &payload).await?;
         }
         let took = simulation.elapsed() - began;
         assert!(took >= Duration::from_millis(15), "{COUNT} broadcasts in {took:?}");
