@@ -66,7 +66,7 @@ pub struct JoinInfo {
     pub attempts: u32,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<JoinError>,
-    /// Whether only [discovery](crate::driver::discovery) has asked for the join.
+    /// Whether only discovery has asked for the join.
     pub is_discovered: bool,
 }
 
