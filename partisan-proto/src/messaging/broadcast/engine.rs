@@ -64,6 +64,8 @@ pub(super) struct Engine {
     pub(super) next_tick_at: Option<Instant>,
     /// When a link may get its next dose of unsent messages.
     pub(super) next_dose_at: Option<Instant>,
+    /// How many bytes a link gets from the cache at a time.
+    pub(super) dose: u64,
     /// The deadline to which [`BroadcastTimer::Graft`] is set.
     next_due: Option<Instant>,
     /// The connections whose send queues are at capacity.
@@ -116,6 +118,7 @@ impl Engine {
             joined_at,
             next_tick_at: None,
             next_dose_at: None,
+            dose: super::pushing::DOSE,
             next_due: None,
             congested,
             questions: Questions::default(),

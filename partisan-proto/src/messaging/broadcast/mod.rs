@@ -278,7 +278,11 @@ impl Broadcasts {
 
     /// Records which traffic classes of a connection's send queue are at capacity.
     pub(crate) fn set_room(&mut self, connection: ConnectionId, room: Room) {
-        let engine = self.engine.as_mut();
+        let mut engine = self.engine.as_mut();
+        // A dose far above a fair share of the send queue would crowd out other traffic.
+        if let Some(engine) = engine.as_mut().filter(|_| room.share_kib > 0) {
+            engine.dose = (2 * (u64::from(room.share_kib) << 10)).min(pushing::DOSE);
+        }
         let congested = engine.map_or(&mut self.congested, |engine| &mut engine.congested);
         congested.retain(|(other, _)| *other != connection);
         if room.full != 0 {
@@ -288,7 +292,11 @@ impl Broadcasts {
 
     /// Continues sending to a neighbor, because one of its lanes or handlers may have capacity again.
     pub(crate) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.step(cx, |engine, cx| engine.send_unsent(cx, node));
+        self.step(cx, |engine, cx| {
+            // The driver has reported the lane, so the next dose need not wait for that.
+            engine.links.get_mut(node).into_iter().for_each(|link| link.next_dose_at = None);
+            engine.send_unsent(cx, node);
+        });
     }
 
     /// Records whether the subscribers of a handler hold its senders back.

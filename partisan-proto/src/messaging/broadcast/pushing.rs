@@ -16,9 +16,9 @@ use crate::wire::{
     BroadcastMessage, FEATURE_BROADCAST_BATCHES, Frame, MAX_BATCH_BYTES, MAX_BROADCAST_HEADER,
 };
 
-/// How many bytes a link gets from the cache at a time. The node learns that a lane is full only
+/// The most that a link gets from the cache at a time. The node learns that a lane is full only
 /// after its driver has queued them.
-const DOSE: u64 = 512 << 10;
+pub(super) const DOSE: u64 = 512 << 10;
 /// The delay before the next dose, which lets the driver report the lane first.
 const DOSE_INTERVAL: Duration = Duration::from_micros(1);
 
@@ -231,7 +231,7 @@ impl Engine {
         origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
         let mut served = Vec::new();
         let mut bytes = 0;
-        while bytes < DOSE
+        while bytes < self.dose
             && let Some(origin) = origins.pop_front()
         {
             if let Some(sent) = self.send_next_unsent(cx, node, origin) {
@@ -242,7 +242,7 @@ impl Engine {
         }
         if let Some(link) = self.links.get_mut(node) {
             link.last_served = served.last().copied().or(link.last_served);
-            link.next_dose_at = (bytes >= DOSE).then_some(cx.now + DOSE_INTERVAL);
+            link.next_dose_at = (bytes >= self.dose).then_some(cx.now + DOSE_INTERVAL);
             self.next_dose_at = self.next_dose_at.or(link.next_dose_at);
         }
         if !has_flow_control(cx.routes, node) {
