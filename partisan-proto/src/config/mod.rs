@@ -5,6 +5,7 @@
 //! (`"10s"`, `"1500ms"`). Unknown keys are errors. [`Config::validate`] checks the ranges and
 //! combinations of values. A [`Node`](crate::Node) with an invalid configuration does not start.
 
+mod backoff;
 mod broadcast;
 mod call;
 mod client_server;
@@ -167,9 +168,10 @@ pub struct ConnectionsConfig {
     #[doc(alias = "min_backoff")]
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
-    /// The maximum backoff between two dials. Default 30 s.
+    /// The maximum backoff between two dials. Default [`AUTO_BACKOFF`](Self::AUTO_BACKOFF), written
+    /// `"auto"`: 5 s in a full mesh, and 30 s under other managers.
     #[doc(alias = "max_backoff")]
-    #[serde(with = "duration_text")]
+    #[serde(with = "backoff")]
     pub retry_most: Duration,
     /// When two nodes learn of each other, one of them dials immediately. The other waits this long
     /// for that connection before it dials too. Default 2 s.
@@ -199,7 +201,7 @@ impl Default for ConnectionsConfig {
             dial_timeout: Duration::from_secs(1),
             handshake_timeout: Duration::from_secs(5),
             retry_least: Duration::from_secs(1),
-            retry_most: Duration::from_secs(30),
+            retry_most: Self::AUTO_BACKOFF,
             dial_grace: Duration::from_secs(2),
             keep_alive: KeepAliveConfig::default(),
             max_frame: 16 << 20,

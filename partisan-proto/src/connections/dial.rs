@@ -347,20 +347,20 @@ impl Connections {
 
     /// Schedules the next dial: immediately if `failures` is 0, otherwise after a backoff.
     pub(super) fn dial_later(&mut self, cx: &mut Context<'_>, slot: Slot, failures: u32) {
-        let wait = self.backoff(cx, failures);
+        let wait = self.backoff(cx, failures, cx.config.max_dial_backoff());
         cx.set_timer(slot.timer(), wait);
     }
 
     /// Returns the capped exponential backoff. Jitter scales it to between 50% and 100%, so that
     /// nodes that lost the same peer do not all redial it at the same moment.
-    fn backoff(&mut self, cx: &Context<'_>, failures: u32) -> Duration {
+    pub(super) fn backoff(&mut self, cx: &Context<'_>, failures: u32, max: Duration) -> Duration {
         let Some(doublings) = failures.checked_sub(1) else {
             return Duration::ZERO;
         };
         let config = &cx.config.connections;
         let doublings = if Bug::NoBackOff.is_planted() { 0 } else { doublings };
         let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
-        let max_delay = config.retry_least.saturating_mul(factor).min(config.retry_most);
+        let max_delay = config.retry_least.saturating_mul(factor).min(max);
         max_delay / 2 + self.random.up_to(max_delay / 2)
     }
 
@@ -430,7 +430,7 @@ impl Connections {
     }
 
     fn dial_contact_later(&mut self, cx: &mut Context<'_>, id: ContactId, failures: u32) {
-        let wait = self.backoff(cx, failures);
+        let wait = self.backoff(cx, failures, cx.config.max_dial_backoff());
         cx.set_timer(Timer::DialContact(id.0), wait);
     }
 

@@ -31,6 +31,11 @@ use crate::wire::{
     MIN_FRAME_LIMIT,
 };
 
+/// How often a lane is reopened at most within the minimum backoff. Without this limit, one that is
+/// reset whenever it opens would be redialed in a tight loop. A growing backoff would do harm,
+/// because a lane that is reset now and then still carries messages.
+const MAX_LANE_REDIALS: u32 = 10;
+
 /// A session with a peer.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -66,6 +71,8 @@ pub(super) struct Lane {
     pub(super) number: u8,
     pub(super) state: LaneState,
     pub(super) failures: u32,
+    /// When it last opened.
+    opened_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,6 +293,7 @@ impl Connections {
         if let Some(lane) = session.lane_mut(slot) {
             lane.state = LaneState::Open(id);
             lane.failures = 0;
+            lane.opened_at = cx.now;
         }
         // Reset the channel's load counters, or the new lane would attract all traffic.
         for lane in session.lanes.iter().filter(|lane| lane.channel == channel) {
@@ -331,6 +339,7 @@ impl Connections {
             return self.close_session(cx, slot.node, reason);
         }
         let is_connector = session.is_connector;
+        let opened_at = session.lane(slot).map_or(Instant::ZERO, |lane| lane.opened_at);
         mark_lost(cx, session, slot);
         if said_goodbye.is_none() && self.defer_lane_close(cx, slot.node, connection) {
             return;
@@ -338,7 +347,10 @@ impl Connections {
         cx.change(Change::LaneClosed { node: slot.node, connection });
         match said_goodbye {
             Some(_) => self.close_if_drained(cx, slot.node),
-            None if is_connector => self.dial_without_backoff(cx, slot),
+            None if is_connector => {
+                let interval = cx.config.connections.retry_least / MAX_LANE_REDIALS;
+                cx.set_timer(slot.timer(), interval.saturating_sub(cx.now.since(opened_at)));
+            }
             None => {}
         }
     }
@@ -415,7 +427,8 @@ impl Connections {
         }
         let config = &cx.config.connections;
         // A long-lived session resets the backoff.
-        if cx.now.since(session.began) >= config.retry_most {
+        let lifetime = cx.now.since(session.began);
+        if lifetime >= config.max_session_backoff() {
             peer.failures = 0;
         }
         let failures = peer.failures;
@@ -426,7 +439,11 @@ impl Connections {
             // counts as a failed dial. Some peers accept a connection and close it immediately, for
             // example because they run a different membership manager.
             _ if reason.is_on_purpose() || failures > 0 => {
-                self.dial_later(cx, Slot::membership(node), failures + 1);
+                let max_dial_backoff = cx.config.max_dial_backoff();
+                let is_brief = lifetime < max_dial_backoff;
+                let max = if is_brief { config.max_session_backoff() } else { max_dial_backoff };
+                let wait = self.backoff(cx, failures + 1, max);
+                cx.set_timer(Slot::membership(node).timer(), wait);
             }
             _ if session.is_connector => self.dial_without_backoff(cx, Slot::membership(node)),
             // The peer dialed the session, so give it time to redial first.
@@ -555,7 +572,13 @@ fn lanes(counts: &[(ChannelId, u8)]) -> Vec<Lane> {
     let missing = |(channel, count): &(ChannelId, u8)| {
         let channel = *channel;
         let state = LaneState::Missing;
-        (0..*count).map(move |number| Lane { channel, number, state, failures: 0 })
+        (0..*count).map(move |number| Lane {
+            channel,
+            number,
+            state,
+            failures: 0,
+            opened_at: Instant::ZERO,
+        })
     };
     // With the exact capacity: `collect` would reserve more.
     let mut lanes = Vec::with_capacity(counts.iter().map(|(_, count)| usize::from(*count)).sum());

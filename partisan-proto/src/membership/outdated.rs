@@ -56,7 +56,7 @@ impl GossipedIncarnation {
     /// The rejection that the gossip amounts to, unless a duplicate may be alive. `duplicate` is
     /// when one was last detected. Only dials detect it, so the wait exceeds the maximum backoff.
     pub(crate) fn refusal(self, cx: &Context<'_>, duplicate: Option<Instant>) -> Option<Refusal> {
-        let memory = cx.config.connections.retry_most.saturating_add(DUPLICATE_MEMORY);
+        let memory = cx.config.connections.max_session_backoff().saturating_add(DUPLICATE_MEMORY);
         let is_unique = duplicate.is_none_or(|heard_at| cx.now.since(heard_at) >= memory);
         (is_unique && self.known < Incarnation::MAX)
             .then_some(Refusal::StaleIncarnation(self.known))

@@ -34,6 +34,7 @@
 //! crash, although they are cut off from the network and the disk.
 
 mod frames;
+mod lasting;
 mod machines;
 mod notes;
 mod panics;
@@ -46,6 +47,7 @@ mod tally;
 mod test_server;
 mod trouble;
 
+pub use lasting::LastingFault;
 pub use report::{Failure, FailureKind};
 pub use rush::{Rush, RushReport};
 pub use service_faults::ServiceFault;

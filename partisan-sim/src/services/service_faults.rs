@@ -8,8 +8,8 @@ use partisan_tokio::{NodeId, NodeName, SendOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Simulation;
 use super::trouble::duration_suffix;
+use super::{LastingFault, Simulation};
 use crate::draw::{Label, Stream};
 use crate::picture::sequence::Category;
 
@@ -57,11 +57,15 @@ pub enum ServiceFault {
     /// anti-entropy can recover what it misses. Unlike the other classes, it occurs in every run.
     /// It is not in [`ServiceFault::ALL`], so list it explicitly.
     Absence,
+    /// One link or all links of a node have one of the [`LastingFault::TYPICAL`], from the first
+    /// tenth of the span until its end. It occurs in every run. It is not in [`ServiceFault::ALL`],
+    /// so list it explicitly.
+    Lasting,
 }
 
 impl ServiceFault {
-    /// All classes except [`Suspend`](Self::Suspend) and [`Absence`](Self::Absence). A later
-    /// release may add classes, which changes the runs of tests that use this constant.
+    /// All classes except [`Suspend`](Self::Suspend), [`Absence`](Self::Absence) and
+    /// [`Lasting`](Self::Lasting). A later release may add classes, which changes the runs of tests that use this constant.
     pub const ALL: &'static [Self] = &[
         Self::Pause,
         Self::Stop,
@@ -92,12 +96,13 @@ pub(super) fn plan_service_faults(
     let mut plan = Vec::new();
     for &class in classes {
         let mut stream = Stream::new(seed, Label::Faults, FIRST_STREAM + class as u64);
-        // Each class occurs in half of the runs, except for `Absence`, which occurs in all.
-        if nodes == 0 || (class != ServiceFault::Absence && stream.one_in(2)) {
+        // Each class occurs in half of the runs, except for these, which occur in all.
+        let is_certain = matches!(class, ServiceFault::Absence | ServiceFault::Lasting);
+        if nodes == 0 || (!is_certain && stream.one_in(2)) {
             continue;
         }
         let count = match class {
-            ServiceFault::RollingRestart | ServiceFault::Absence => 1,
+            ServiceFault::RollingRestart | ServiceFault::Absence | ServiceFault::Lasting => 1,
             // At least one fault, and up to one more for every 15 seconds.
             _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
         };
@@ -106,6 +111,8 @@ pub(super) fn plan_service_faults(
             let node = stream.below(nodes);
             let duration = stream.span(Duration::from_millis(10), Duration::from_secs(20));
             let random = Stream::new(stream.next_u64(), Label::Faults, 0);
+            let (at, duration) =
+                if class == ServiceFault::Lasting { (at / 10, span) } else { (at, duration) };
             plan.push((at, Planned { class, node, span: duration.min(span - at), random }));
         }
     }
@@ -152,6 +159,13 @@ impl Planned {
                 let margin = self.random.span(MIN_ABSENCE_MARGIN, 2 * MIN_ABSENCE_MARGIN);
                 simulation.isolate_past_cache_expiry(name, &nodes, margin).await;
             }
+            ServiceFault::Lasting => {
+                let (fault, peers) = self.choose_lasting(&nodes);
+                let names: Vec<_> = peers.iter().map(|peer| peer.as_str()).collect();
+                note(&format!("has {fault:?} on its links to {}", names.join(", ")));
+                let peers: Vec<_> = peers.iter().map(|peer| peer.id()).collect();
+                simulation.degrade(fault, id, &peers, span).await;
+            }
             ServiceFault::RollingRestart => {
                 simulation.note_fault(class, "all machines restart in turn");
                 simulation.restart_in_turn().await;
@@ -183,6 +197,16 @@ impl Planned {
                 simulation.flood(id, &others, speed, span).await;
             }
         }
+    }
+
+    /// Chooses a lasting fault, and one or all of the faulty node's peers.
+    fn choose_lasting<'a>(&mut self, nodes: &'a [NodeName]) -> (LastingFault, Vec<&'a NodeName>) {
+        let fault = LastingFault::TYPICAL[self.random.below(LastingFault::TYPICAL.len())];
+        let mut peers: Vec<_> = nodes.iter().filter(|peer| **peer != nodes[self.node]).collect();
+        if !peers.is_empty() && self.random.one_in(2) {
+            peers = vec![peers[self.random.below(peers.len())]];
+        }
+        (fault, peers)
     }
 
     /// Chooses the random nodes to which the faulty node sends bulk data.

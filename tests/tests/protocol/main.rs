@@ -12,6 +12,7 @@ mod determinism;
 mod discovery;
 mod explore;
 mod faults;
+mod flaky_node;
 mod forgetting;
 mod groups;
 mod hyparview_restarts;

@@ -38,6 +38,7 @@
 //! `healthy` loads a cluster without faults by each way to send, and checks that what is accepted
 //! arrives. See its module docs.
 //! `formation` starts clusters in many kinds of deployments, and checks that each becomes one.
+//! `gray` judges the service while one link or host is bad.
 //!
 //! `stores` uses application stores that are slow, late or failing, and checks that each one either
 //! receives every broadcast or is notified of the loss.
@@ -53,6 +54,7 @@ mod everything;
 mod faults;
 mod flow;
 mod formation;
+mod gray;
 mod healthy;
 mod keyed;
 mod lag;

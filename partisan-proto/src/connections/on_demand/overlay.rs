@@ -272,7 +272,7 @@ impl Connections {
         send(cx, node, OnDemandMessage::Released);
         open_channels(session)
             .for_each(|channel| cx.notify(Notification::ChannelDown { node, channel }));
-        let has_lasted = cx.now.since(session.began) >= cx.config.connections.retry_most;
+        let has_lasted = cx.now.since(session.began) >= cx.config.connections.max_session_backoff();
         let instance = peer.instance;
         let epoch = peer.epoch;
         let reason = CloseReason::NotWanted;

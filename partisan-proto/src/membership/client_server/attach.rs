@@ -13,6 +13,9 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{Entry, StableHasher, StarMessage, StarPiece};
 
+/// A session is *brief* if it ends within this many minimum backoffs.
+const BRIEF_SESSION_BACKOFFS: u32 = 10;
+
 /// The dial state of each known server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempts(OrderedMap<NodeId, Attempt>);
@@ -23,6 +26,10 @@ struct Attempt {
     is_dialing: bool,
     /// The failed dials since the last session. The loss of that session counts as one.
     failures: u32,
+    /// When the present session was chosen to stay.
+    attached_at: Option<Instant>,
+    /// How many sessions in a row were brief. Each doubles the backoff, like a failed dial.
+    brief_sessions: u32,
     /// The end of the backoff: the server is not dialed before this time.
     retry_at: Option<Instant>,
     /// The spec of the last session with the server, if the member set has a different one. After
@@ -103,7 +110,9 @@ impl ClientServer {
         // Keep the server if the application joined it, or if this client needs or prefers it.
         if joining || (lacks_server && !self.awaits_better_servers(from)) || is_move {
             self.attached_servers.insert(from);
-            self.attempts.0.remove(&from);
+            let attempt = self.attempts.0.entry(from).or_default();
+            let brief_sessions = attempt.brief_sessions;
+            *attempt = Attempt { attached_at: Some(cx.now), brief_sessions, ..Attempt::default() };
             out.push(Outcome::Keep { instance, spec });
         } else {
             out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
@@ -177,7 +186,16 @@ impl ClientServer {
         }
         if self.is_server(node) {
             let attempt = self.attempts.0.entry(node).or_default();
-            let factor = 1u32.checked_shl(attempt.failures).unwrap_or(u32::MAX);
+            if let Some(attached_at) = attempt.attached_at.take() {
+                let min_lifetime = self.config.retry_least.saturating_mul(BRIEF_SESSION_BACKOFFS);
+                let is_brief = cx.now.since(attached_at) < min_lifetime;
+                attempt.brief_sessions =
+                    if is_brief { attempt.brief_sessions.saturating_add(1) } else { 0 };
+            }
+            // One brief session is no pattern yet.
+            let doublings =
+                attempt.failures.saturating_add(attempt.brief_sessions.saturating_sub(1));
+            let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
             attempt.is_dialing = false;
             attempt.failures = attempt.failures.saturating_add(1);
             let backoff = self.config.retry_least.saturating_mul(factor);

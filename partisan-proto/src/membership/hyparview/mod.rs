@@ -279,6 +279,7 @@ impl HyParView {
         };
         let (state, known): (_, KnownNode) = (peer.state, peer.introduction().into());
         let released = self.has_released(node);
+        let has_lasted = self.has_lasted(cx.now, peer);
         if state == State::Active {
             self.count_loss(cx.now);
         }
@@ -304,7 +305,7 @@ impl HyParView {
                 // Suspect a failure, unless the peer dropped this node in an X-BOT exchange.
                 if !released {
                     self.passive.suspect(node);
-                    self.schedule_checks();
+                    self.on_link_failed(cx.now, has_lasted);
                     // The lost node's other neighbors now have free slots too.
                     self.search.joined_in_burst = false;
                 }

@@ -342,6 +342,7 @@ impl HyParView {
             return;
         };
         peer.state = State::Active;
+        peer.linked_at = cx.now;
         let instance = peer.instance();
         let spec = peer.spec.clone();
         self.count_gain(cx.now);

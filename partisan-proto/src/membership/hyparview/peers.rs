@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use crate::types::compact::{give_back, make_room};
-use crate::types::{Epoch, Incarnation, Instance, NodeId, NodeSpec, Tag};
+use crate::types::{Epoch, Incarnation, Instance, Instant, NodeId, NodeSpec, Tag};
 use crate::wire::Introduction;
 
 /// The state of the neighbor protocol with one peer.
@@ -57,12 +57,14 @@ pub(super) struct Peer {
     /// How many disconnects the peer has sent to this node within the session.
     pub(super) seen: u32,
     pub(super) state: State,
+    /// When the peer last became a neighbor.
+    pub(super) linked_at: Instant,
 }
 
 impl Peer {
     pub(super) fn new(instance: Instance, spec: Arc<NodeSpec>, epoch: Epoch, state: State) -> Self {
         let Instance { node, incarnation } = instance;
-        Self { node, incarnation, spec, epoch, sent: 0, seen: 0, state }
+        Self { node, incarnation, spec, epoch, sent: 0, seen: 0, state, linked_at: Instant::ZERO }
     }
 
     pub(super) const fn instance(&self) -> Instance {

@@ -13,6 +13,9 @@
 //! - An isolated node, one without any neighbor, sends high-priority requests from the start. After
 //!   the passive view it tries its address book and the contacts of earlier joins.
 //!
+//! A node whose links keep failing soon after they are made *pauses* its search, because each of its
+//! requests splits a healthy link. Only a link that has lasted resets that backoff.
+//!
 //! A node that has just joined enters a short *fast search* phase. When many nodes join at once,
 //! the others are searching at the same time and still have free slots.
 //!
@@ -25,13 +28,17 @@ use core::hash::Hash;
 
 use super::HyParView;
 use super::passive::KnownNode;
-use super::peers::{Purpose, State};
+use super::peers::{Peer, Purpose, State};
 use crate::interface::{Context, Timer};
 use crate::types::planted::Bug;
 use crate::types::{CloseReason, Instant, NodeId};
 
 /// The promotion interval is doubled at most this many times.
 const MAX_DOUBLINGS: u8 = 3;
+/// A link has lasted once it is this many promotion intervals old.
+const STABLE_LINK_INTERVALS: u32 = 2;
+/// The pause of a node whose links keep failing is at most this many promotion intervals.
+const MAX_PAUSE_INTERVALS: usize = 4;
 /// If the overlay extends beyond a node's neighbors, a shuffle from a non-neighbor is expected
 /// within this many shuffle intervals.
 const CLIQUE_TIMEOUT_SHUFFLES: u32 = 6;
@@ -59,6 +66,10 @@ pub(super) struct Search {
     pub(super) failed_searches: u8,
     /// When the fast search phase ends.
     pub(super) fast_search_until: Instant,
+    /// How many links have failed since this node last had one that lasted.
+    brief_links: u8,
+    /// No search sends a request before this time.
+    paused_until: Instant,
 }
 
 impl HyParView {
@@ -170,6 +181,23 @@ impl HyParView {
         }
     }
 
+    pub(super) fn has_lasted(&self, now: Instant, neighbor: &Peer) -> bool {
+        let min_age = self.config.promotion_interval.saturating_mul(STABLE_LINK_INTERVALS);
+        now.since(neighbor.linked_at) >= min_age
+    }
+
+    /// Handles the unexpected loss of a neighbor. Pauses the search once more than a whole view of
+    /// links has failed early, and for longer with each further view.
+    pub(super) fn on_link_failed(&mut self, now: Instant, has_lasted: bool) {
+        let is_stable = has_lasted || self.peers.active().any(|peer| self.has_lasted(now, peer));
+        let brief_links = if is_stable { 0 } else { self.search.brief_links.saturating_add(1) };
+        let views = usize::from(brief_links.saturating_sub(1)) / self.config.active_size;
+        let intervals = views.min(MAX_PAUSE_INTERVALS) as u32;
+        self.search.brief_links = brief_links;
+        self.search.paused_until = now + self.config.promotion_interval.saturating_mul(intervals);
+        self.schedule_checks();
+    }
+
     /// Handles a peer that connected and disconnected without a request, as in a liveness check. An
     /// isolated node restarts its search to try that peer. To avoid a reconnect loop, it does not
     /// if the current search has already tried the peer.
@@ -194,7 +222,7 @@ impl HyParView {
 
     /// Sends enough requests to fill the active view, at most `parallel_requests` at a time.
     pub(super) fn refill(&mut self, cx: &mut Context<'_>) {
-        if cx.me.stopping || Bug::NoPromotion.is_planted() {
+        if cx.me.stopping || cx.now < self.search.paused_until || Bug::NoPromotion.is_planted() {
             return;
         }
         while self.missing() > 0
@@ -249,6 +277,9 @@ impl HyParView {
 
     /// Handles [`Timer::Promote`]: starts the next periodic search.
     pub(super) fn on_promote_timer(&mut self, cx: &mut Context<'_>) {
+        if cx.now < self.search.paused_until {
+            return cx.timers.set(Timer::Promote, self.search.paused_until);
+        }
         let interval = self.config.promotion_interval;
         let referred_key = cx.me.instance.node;
         let is_fast = self.is_in_fast_search(cx.now);

@@ -17,7 +17,7 @@ const STARTING: &str = "this voter gives no votes or no fencing tokens yet";
 impl<N: Display> Overview<N> {
     /// What needs attention, the most serious first: [warnings](Overview::warnings),
     /// [problems](Overview::problems), voters that are missing or starting, keyed servers that
-    /// cannot run, keys that fail or are overloaded, topics with a [recent](Loss::is_recent) loss,
+    /// cannot run, hosts on probation or behind a dead link, keys that fail or are overloaded, topics with a [recent](Loss::is_recent) loss,
     /// and receivers that are [behind](Mailbox::is_behind).
     #[must_use]
     #[doc(alias = "alerts")]
@@ -31,6 +31,8 @@ impl<N: Display> Overview<N> {
             .chain(voters)
             .chain(starting.map(String::from))
             .chain(self.keyed.iter().filter_map(keyed))
+            .chain(self.keyed.iter().filter_map(on_probation))
+            .chain(self.keyed.iter().filter_map(detours))
             .chain(self.keyed.iter().filter_map(failing))
             .chain(self.keyed.iter().filter_map(|keyed| overloaded(keyed, &self.mailboxes.fullest)))
             .chain(list("subscribers missed publications in the last minute", losses))
@@ -56,6 +58,17 @@ fn keyed<N>(keyed: &Keyed<N>) -> Option<String> {
         Role::Host | Role::Client | Role::Leaving => return None,
     };
     Some(format!("{}: {problem}", keyed.kind))
+}
+
+fn on_probation<N: Display>(keyed: &Keyed<N>) -> Option<String> {
+    let head =
+        format!("{}: on probation after repeated crashes or losses of the quorum", keyed.kind);
+    list(&head, keyed.on_probation.iter().map(N::to_string))
+}
+
+fn detours<N: Display>(keyed: &Keyed<N>) -> Option<String> {
+    let paths = keyed.detours.iter().map(|it| format!("to {} through {}", it.host, it.relay));
+    list(&format!("{}: the link is down, so calls take a detour", keyed.kind), paths)
 }
 
 fn failing<N>(keyed: &Keyed<N>) -> Option<String> {

@@ -11,9 +11,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{KeyedCalls, Overview};
+use super::{Detour, KeyedCalls, Overview};
 use crate::built_in::FULL_OVERVIEW;
-use crate::types::{Failure, write_whole};
+use crate::types::{Failure, NodeId, write_whole};
 
 /// Statistics of the shards and servers of one kind on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,8 @@ pub struct ShedCounts {
 type Details = (Vec<String>, Vec<Option<KeyedDetails>>);
 /// The fields that nodes of 0.1.4 and later append: the warnings, and the calls of each kind.
 type Extension = (Vec<String>, Vec<Option<KeyedCalls>>);
+/// The field that nodes of 0.1.6 and later append: the probations and the detours of each kind.
+type Faults = Vec<(Vec<NodeId>, Vec<Detour>)>;
 
 impl Overview {
     /// Encodes the reply of the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
@@ -60,8 +62,11 @@ impl Overview {
     pub fn write(&self, function: &str) -> Result<Bytes, Failure> {
         let keyed: Vec<_> = self.keyed.iter().map(|keyed| keyed.details).collect();
         let calls: Vec<_> = self.keyed.iter().map(|keyed| &keyed.calls).collect();
+        let faults: Vec<_> = self.keyed.iter().map(|it| (&it.on_probation, &it.detours)).collect();
         let written = match function {
-            FULL_OVERVIEW => write_whole(&(self, &self.problems, keyed, &self.warnings, calls)),
+            FULL_OVERVIEW => {
+                write_whole(&(self, &self.problems, keyed, &self.warnings, calls, faults))
+            }
             _ => write_whole(self),
         };
         written.map_err(|_| Failure::AnswerTooLarge)
@@ -80,10 +85,18 @@ impl Overview {
         let ((problems, keyed), rest) = postcard::take_from_bytes::<Details>(rest)?;
         overview.problems = problems;
         overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
+        if rest.is_empty() {
+            return Ok(overview);
+        }
+        let ((warnings, calls), rest) = postcard::take_from_bytes::<Extension>(rest)?;
+        overview.warnings = warnings;
+        overview.keyed.iter_mut().zip(calls).for_each(|(it, calls)| it.calls = calls);
         if !rest.is_empty() {
-            let (warnings, calls): Extension = postcard::from_bytes(rest)?;
-            overview.warnings = warnings;
-            overview.keyed.iter_mut().zip(calls).for_each(|(it, calls)| it.calls = calls);
+            for (keyed, faults) in
+                overview.keyed.iter_mut().zip(postcard::from_bytes::<Faults>(rest)?)
+            {
+                (keyed.on_probation, keyed.detours) = faults;
+            }
         }
         Ok(overview)
     }

@@ -31,7 +31,9 @@ pub use calls::{CallStats, FailingKey, KeyedCalls, SlowKey};
 pub use details::{KeyedDetails, ShedCounts};
 pub use mailboxes::{Mailbox, Mailboxes, Receiver, Total};
 pub(crate) use services::Losses;
-pub use services::{Group, Groups, Keyed, Leases, Loss, Role, Router, Topic, Topics, Voter};
+pub use services::{
+    Detour, Group, Groups, Keyed, Leases, Loss, Role, Router, Topic, Topics, Voter,
+};
 
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -142,6 +142,23 @@ pub struct Keyed<N = NodeId> {
     /// `None` for a node before 0.1.4.
     #[serde(default, with = "super::details")]
     pub calls: Option<KeyedCalls>,
+    /// The hosts that take no shards for now, because they keep crashing or losing their quorum.
+    /// Empty for a node before 0.1.6.
+    #[serde(default = "Vec::new", with = "super::details")]
+    pub on_probation: Vec<N>,
+    /// The hosts that this node reaches only through another node.
+    #[serde(default = "Vec::new", with = "super::details")]
+    pub detours: Vec<Detour<N>>,
+}
+
+/// The path of keyed calls to a host whose link with this node is dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Detour<N = NodeId> {
+    /// The host.
+    pub host: N,
+    /// The node that forwards the calls.
+    pub relay: N,
 }
 
 /// The router of a node for one kind of keyed servers.
@@ -166,7 +183,7 @@ pub enum Role {
     /// The node would host shards, but cannot reach a quorum of the voters.
     #[doc(alias = "no quorum")]
     CutOff,
-    /// The node only calls, or is drained.
+    /// The node only calls, is drained, or is on standby.
     Client,
     /// The node stops or leaves, and hands its shards over.
     Leaving,
@@ -270,10 +287,26 @@ impl<N> Leases<N> {
 
 impl Keyed {
     pub(super) fn with_names<N>(self, name: impl Fn(NodeId) -> N) -> Keyed<N> {
-        let Self { kind, role, shards, servers, waiting, failed, routers, details, calls } = self;
+        let Self { kind, role, shards, servers, waiting, failed, routers, details, calls, .. } =
+            self;
         let router = |Router { node, role, proposed }| Router { node: name(node), role, proposed };
         let routers = routers.into_iter().map(router).collect();
-        Keyed { kind, role, shards, servers, waiting, failed, routers, details, calls }
+        let on_probation = self.on_probation.into_iter().map(&name).collect();
+        let detour = |Detour { host, relay }| Detour { host: name(host), relay: name(relay) };
+        let detours = self.detours.into_iter().map(detour).collect();
+        Keyed {
+            kind,
+            role,
+            shards,
+            servers,
+            waiting,
+            failed,
+            routers,
+            details,
+            calls,
+            on_probation,
+            detours,
+        }
     }
 }
 

@@ -42,6 +42,8 @@ fn keyed(kind: &str, role: Role, other: Role) -> Keyed {
         routers,
         details: None,
         calls: None,
+        on_probation: Vec::new(),
+        detours: Vec::new(),
     }
 }
 
@@ -123,6 +125,23 @@ fn kinds_are_sorted_and_bounded() {
     (0..50).rev().for_each(|kind| overview.add_server(Instant::ZERO, &Kind(kind)));
     let kinds = overview.keyed.iter().map(|keyed| keyed.kind.parse::<usize>().unwrap());
     assert!(kinds.eq(0..MAX_KINDS));
+}
+
+#[test]
+fn probations_and_detours_are_concerns_that_only_the_full_overview_carries() {
+    let [host, relay] = [2, 3].map(NodeId::from_u64);
+    let detours = vec![Detour { host, relay }];
+    let rooms =
+        Keyed { on_probation: vec![relay], detours, ..keyed("rooms", Role::Host, Role::Host) };
+    let overview = Overview { keyed: vec![rooms], ..Overview::default() };
+    let carried = |function| Overview::read(&overview.write(function).unwrap()).unwrap();
+    assert_eq!(carried(FULL_OVERVIEW), overview);
+    assert_eq!(carried(OVERVIEW).keyed[0].detours, []);
+    let expected = [
+        "rooms: on probation after repeated crashes or losses of the quorum: n3",
+        "rooms: the link is down, so calls take a detour: to n2 through n3",
+    ];
+    assert_eq!(overview.with_names(|node| format!("n{}", node.as_u64())).concerns(), expected);
 }
 
 #[test]

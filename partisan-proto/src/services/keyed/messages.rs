@@ -8,6 +8,8 @@
 //!         | 03  `HostRequest`               to a router, since 0.1.3
 //!         | 04  keys                        to a router, since 0.1.4: "restart these"; the answer is a `bool`
 //!         | 05                              to a router, since 0.1.4: "you are in a crash loop"
+//!         | 06  node                        to a router, since 0.1.6: "probe this node"; the answer is an `Option<Presence>`
+//!         | 07  key  timeout  call          to a router, since 0.1.6: a `KeyedCall` that is taking a detour
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -30,7 +32,7 @@ use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
 use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
 use crate::types::{
-    Bounded, CallError, Duration, ExitReason, ProcessId, ReplyTo, read_whole, write_behind,
+    Bounded, CallError, Duration, ExitReason, NodeId, ProcessId, ReplyTo, read_whole, write_behind,
     write_whole,
 };
 
@@ -40,6 +42,8 @@ const QUESTION: u8 = 2;
 const HOST: u8 = 3;
 const RESTART: u8 = 4;
 const PROBATION: u8 = 5;
+const PROBE_OF: u8 = 6;
+const RELAYED: u8 = 7;
 /// The encoding of [`Request::Probation`].
 pub(super) const PROBATION_REQUEST: &[u8] = &[PROBATION];
 /// The maximum number of keys in a [`Request::Restart`].
@@ -94,6 +98,10 @@ pub(super) enum Request {
     Restart(Bounded<String, MAX_RESTART_BATCH>),
     /// The sender has seen this node crash repeatedly: see [`standby`](super::standby).
     Probation,
+    /// The sender cannot reach the router of this node, and looks for a [detour](super::detours).
+    ProbeOf(NodeId),
+    /// A call that has come by a detour, and must not take another.
+    Relayed(KeyedCall<Bytes>),
 }
 
 /// A control request from a router to another router or to a shard.
@@ -137,7 +145,7 @@ impl Presence {
         self.version >= Self::FIRST_VERSION
     }
 
-    /// Whether a host is [ready](super::standby). This struct's wire format is frozen, so a router
+    /// Whether a router is [ready](super::standby). This struct's wire format is frozen, so a router
     /// adds [`Presence::FIRST_VERSION`] to its version whenever its readiness changes. Routers
     /// before 0.1.4 never do, and so count as ready.
     pub(super) const fn is_ready(&self) -> bool {
@@ -145,9 +153,14 @@ impl Presence {
         changes.is_multiple_of(2)
     }
 
-    /// Sets the role, and for a host its readiness. Returns whether either has changed.
+    /// Whether a router that is no host would be one, but for its probation.
+    pub(super) const fn is_on_probation(&self) -> bool {
+        matches!(self.role, Role::Client | Role::CutOff) && !self.is_ready()
+    }
+
+    /// Sets the role and the readiness. Returns whether either has changed.
     pub(super) fn update(&mut self, role: Role, is_ready: bool) -> bool {
-        let step = if role == Role::Host && self.is_ready() != is_ready {
+        let step = if self.is_ready() != is_ready {
             Self::FIRST_VERSION
         } else {
             u64::from(self.role != role)
@@ -187,23 +200,36 @@ impl Request {
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         Some(match payload {
             [] => Self::Probe,
-            [CALL, rest @ ..] => {
-                let ((key, timeout), call) = postcard::take_from_bytes(rest).ok()?;
-                Self::Call(KeyedCall { key, timeout, call: [&[CALL], call].concat().into() })
-            }
+            [CALL, rest @ ..] => Self::Call(KeyedCall::read(rest)?),
             [QUESTION, rest @ ..] => Self::Question(read_whole(rest).ok()?),
             [HOST, rest @ ..] => Self::Host(read_whole(rest).ok()?),
             [RESTART, rest @ ..] => Self::Restart(read_whole(rest).ok()?),
             [PROBATION] => Self::Probation,
+            [PROBE_OF, rest @ ..] => Self::ProbeOf(read_whole(rest).ok()?),
+            [RELAYED, rest @ ..] => Self::Relayed(KeyedCall::read(rest)?),
             _ => return None,
         })
     }
 }
 
 impl KeyedCall<Bytes> {
-    /// The inverse of [`Request::read`].
+    fn read(body: &[u8]) -> Option<Self> {
+        let ((key, timeout), call) = postcard::take_from_bytes(body).ok()?;
+        Some(Self { key, timeout, call: [&[CALL], call].concat().into() })
+    }
+
+    /// Encodes a [`Request::Call`].
     pub(super) fn write(&self) -> Bytes {
-        let head = write_behind(&[CALL], &(&self.key, self.timeout)).unwrap_or_default();
+        self.write_as(CALL)
+    }
+
+    /// Encodes a [`Request::Relayed`].
+    pub(super) fn write_relayed(&self) -> Bytes {
+        self.write_as(RELAYED)
+    }
+
+    fn write_as(&self, tag: u8) -> Bytes {
+        let head = write_behind(&[tag], &(&self.key, self.timeout)).unwrap_or_default();
         [&head, &self.call[1..]].concat().into()
     }
 }
@@ -224,13 +250,18 @@ impl Question {
 pub(crate) fn is_question(request: &[u8]) -> bool {
     matches!(
         super::local::as_nested(request).unwrap_or(request),
-        [] | [QUESTION | RESTART | PROBATION, ..]
+        [] | [QUESTION | RESTART | PROBATION | PROBE_OF, ..]
     )
 }
 
 /// Encodes a [`Request::Restart`].
 pub(super) fn write_restart(keys: &[String]) -> Bytes {
     write_behind(&[RESTART], &keys).unwrap_or_default()
+}
+
+/// Encodes a [`Request::ProbeOf`].
+pub(super) fn write_probe_of(node: NodeId) -> Bytes {
+    write_behind(&[PROBE_OF], &node).unwrap_or_default()
 }
 
 pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {
@@ -243,6 +274,15 @@ pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
         Ok(reply) => [&[OK], &reply[..]].concat().into(),
         Err(error) => write_whole(&Found::Err(error)).unwrap_or_default(),
     }
+}
+
+/// The inverse of [`write_outcome`]. An error that does not decode may be of a call that has run.
+pub(super) fn read_outcome(answer: &Bytes) -> Result<Bytes, KeyedError> {
+    if answer.first() == Some(&OK) {
+        return Ok(answer.slice(1..));
+    }
+    let error = read_whole::<Found>(answer).ok().and_then(Result::err);
+    Err(error.unwrap_or_else(|| KeyedError::Decode("an unknown error of another router".into())))
 }
 
 /// Decodes the error in a router's answer to a [`KeyedCall`], for reports. Successful calls are

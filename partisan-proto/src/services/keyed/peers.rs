@@ -7,18 +7,20 @@ use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use super::agenda::Agenda;
+use super::detours::{Detour, Detours, PROBE_TIMEOUT};
 use super::host_list::HostList;
-use super::messages::{PROBATION_REQUEST, Presence, QUESTION_TIMEOUT, Question};
+use super::messages::{PROBATION_REQUEST, Presence, QUESTION_TIMEOUT, Question, answer};
 use super::standby::RecentStarts;
 use crate::interface::{NodeFilter, ReachNews, Server, Signal};
 use crate::processes::ActorContext;
-use crate::processes::overview::Role;
+use crate::processes::overview::{self, Role};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CallError, CloseReason, CommandError, Duration, Failure, Instant, NodeId, ProcessId,
-    ProcessName, ReachError, read_whole,
+    ProcessName, ReachError, ReplyTo, read_whole,
 };
 
 /// The delay before a node is probed again, after a failed call or the exit of its router.
@@ -29,7 +31,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// A router probes each node that connects. It sends its presence to each router that answers, and
 /// again after each change, so that a router which starts later is found without polling. In a full
 /// mesh that covers all routers. With sessions on demand, a [`HostList`] adds the hosts that are not
-/// neighbors.
+/// neighbors. [`Detours`] add those behind a dead link.
 #[derive(Debug)]
 pub(super) struct Peers {
     name: ProcessName,
@@ -37,6 +39,9 @@ pub(super) struct Peers {
     /// The neighbors, each with its router if it has one.
     neighbors: OrderedMap<NodeId, Option<Peer>>,
     host_list: Option<HostList>,
+    detours: Detours,
+    /// The probes that this router is making for others, by the numbers of their calls.
+    probes_for_others: OrderedMap<u64, ReplyTo>,
     recent_starts: RecentStarts,
     /// The nodes that had a session on demand when this one began to leave. Their calls may be in flight.
     callers: Vec<NodeId>,
@@ -73,6 +78,8 @@ impl Peers {
             me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
             neighbors: OrderedMap::new(),
             host_list: None,
+            detours: Detours::new(),
+            probes_for_others: OrderedMap::new(),
             recent_starts: RecentStarts::default(),
             callers: Vec::new(),
             calls: OrderedMap::new(),
@@ -90,12 +97,53 @@ impl Peers {
         };
         let neighbors = self.neighbors.values().flatten().map(|peer| peer.presence);
         let listed = self.host_list.iter().flat_map(HostList::all);
-        neighbors.chain(listed.filter(is_indirect)).chain([self.me])
+        let remote = self.detours.all().map(|detour| detour.host);
+        let remote = remote.filter(|host| self.presence_of(host.router.node).is_none());
+        neighbors.chain(listed.filter(is_indirect)).chain(remote).chain([self.me])
     }
 
     /// Returns the routers of the other nodes that take shards.
     pub(super) fn other_hosts(&self) -> impl Iterator<Item = Presence> {
         self.all().filter(|other| other.role == Role::Host && other.router != self.me.router)
+    }
+
+    /// Returns the nodes that would take shards, but for their probation.
+    pub(super) fn on_probation(&self) -> Vec<NodeId> {
+        self.all().filter(Presence::is_on_probation).map(|it| it.router.node).collect()
+    }
+
+    /// Describes the detours that this router uses.
+    pub(super) fn detours(&self) -> Vec<overview::Detour> {
+        let describe =
+            |Detour { relay, host }| overview::Detour { host: host.router.node, relay: relay.node };
+        self.detours.all().map(describe).collect()
+    }
+
+    /// Returns the router through which calls for a host must go, if they cannot go directly.
+    pub(super) fn relay_to(&self, host: NodeId) -> Option<ProcessId> {
+        self.detours.get(host).map(|detour| detour.relay)
+    }
+
+    /// Looks for a detour to the node of a process that has not answered, unless that node is
+    /// connected or known to be dead.
+    pub(super) fn seek_detour(&mut self, now: Instant, process: ProcessId) {
+        let node = process.node;
+        if node != self.me.router.node
+            && !self.neighbors.contains_key(&node)
+            && !self.is_dead(process)
+        {
+            self.detours.seek(now, node);
+        }
+    }
+
+    /// Probes the router of `node` for another router, and passes its presence on.
+    pub(super) fn probe_for(&mut self, cx: &mut ActorContext<'_>, asker: ReplyTo, node: NodeId) {
+        let Some(presence) = self.presence_of(node) else {
+            return answer(cx, asker, &None::<Presence>);
+        };
+        let timeout = Some(cx.rtt().dial(PROBE_TIMEOUT));
+        let call = cx.call(Server::Process(presence.router.into()), Bytes::new(), timeout);
+        self.probes_for_others.insert(call, asker);
     }
 
     /// Whether a node is a neighbor and runs a router.
@@ -142,9 +190,7 @@ impl Peers {
 
     /// Probes a host that may be dead, unless the directory will report its death.
     pub(super) fn suspect(&mut self, now: Instant, node: NodeId) {
-        if self.needs_probes(node)
-            && !self.calls.values().any(|call| *call == (node, Purpose::Probe))
-        {
+        if self.needs_probes(node) && !self.is_probing(node) {
             self.probes.add(now, node);
         }
     }
@@ -163,10 +209,10 @@ impl Peers {
             }
             None => list.on_message(now, &mut self.me, payload),
         };
-        changed.into_iter().for_each(|node| self.on_changed(node));
+        changed.into_iter().for_each(|node| self.on_changed(now, node));
     }
 
-    /// Announces the role of this router, and whether it is a ready host, if either has changed.
+    /// Announces the role and the readiness of this router, if either has changed.
     pub(super) fn set_role(&mut self, cx: &mut ActorContext<'_>, role: Role, is_ready: bool) {
         if !self.me.update(role, is_ready) {
             return;
@@ -213,8 +259,8 @@ impl Peers {
             }
             None => {}
         }
-        if is_new {
-            self.on_changed(router.node);
+        if self.detours.on_reached(router.node) || is_new {
+            self.on_changed(cx.now(), router.node);
         }
     }
 
@@ -228,8 +274,12 @@ impl Peers {
                 self.host_list.iter_mut().for_each(|list| list.on_node_up(now));
             }
             Signal::NodeDown { instance, reason } => {
+                let lost = self.presence_of(instance.node).filter(|it| it.role == Role::Host);
                 self.forget_neighbor(cx, instance.node);
                 self.neighbors.remove(&instance.node);
+                if let Some(host) = lost.filter(|_| !reason.is_on_purpose()) {
+                    self.seek_detour(now, host.router);
+                }
                 if *reason != CloseReason::NotWanted {
                     self.suspect(now, instance.node);
                 }
@@ -255,6 +305,11 @@ impl Peers {
             Signal::Answer { number, result } => {
                 if let Some((node, purpose)) = self.calls.remove(number) {
                     self.on_answer(cx, node, purpose, result);
+                } else if let Some(asker) = self.probes_for_others.remove(number) {
+                    answer(cx, asker, &read_reply::<Presence>(result));
+                } else {
+                    let presence = || read_reply::<Option<Presence>>(result).flatten();
+                    self.has_changed |= self.detours.on_answer(now, *number, presence);
                 }
             }
             _ => {}
@@ -266,6 +321,14 @@ impl Peers {
         while let Some(node) = self.probes.take(cx) {
             if self.neighbors.contains_key(&node) || self.needs_probes(node) {
                 self.call(cx, node, Purpose::Probe, Bytes::new());
+            }
+        }
+        let neighbors = self.neighbors.values().flatten().map(|peer| peer.presence);
+        let relays = neighbors.filter(|it| it.role != Role::Leaving).map(|it| it.router);
+        for host in self.detours.run(cx, relays) {
+            // In a full mesh the node redials by itself. A session on demand needs a call.
+            if self.can_be_dialed() && !self.is_probing(host) {
+                self.call(cx, host, Purpose::Probe, Bytes::new());
             }
         }
     }
@@ -292,6 +355,10 @@ impl Peers {
     fn needs_probes(&self, node: NodeId) -> bool {
         node != self.me.router.node
             && self.host_list.as_ref().is_some_and(|list| list.is_outside_directory(node))
+    }
+
+    fn is_probing(&self, node: NodeId) -> bool {
+        self.calls.values().any(|call| *call == (node, Purpose::Probe))
     }
 
     /// Calls the router of a node by its name.
@@ -337,21 +404,24 @@ impl Peers {
         if let Some(list) = self.host_list.as_mut().filter(|list| list.is_outside_directory(node)) {
             // A node that is cut off from the voters tells no others: the fault is probably its own.
             list.declare_dead(now, node, self.me.role != Role::CutOff);
-            self.on_changed(node);
+            self.on_changed(now, node);
         }
     }
 
     fn forget_neighbor(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if let Some(peer) = self.neighbors.get_mut(&node).and_then(Option::take) {
             cx.demonitor(peer.monitor);
-            self.on_changed(node);
+            self.on_changed(cx.now(), node);
         }
     }
 
     /// Records that the router of a node has come, gone or changed its role. Cached routes to it
     /// become stale if it is leaving or gone.
-    fn on_changed(&mut self, node: NodeId) {
+    fn on_changed(&mut self, now: Instant, node: NodeId) {
         self.has_changed = true;
+        if self.is_leaving(node) || !self.is_neighbor(node) {
+            self.detours.on_relay_lost(now, node);
+        }
         if self.is_leaving(node) {
             self.recent_starts.on_graceful_shutdown(node);
         }
@@ -359,4 +429,9 @@ impl Peers {
             self.stale.push(node);
         }
     }
+}
+
+/// Decodes the reply to a call. `None` if the call has failed.
+fn read_reply<T: DeserializeOwned>(result: &Result<Bytes, CallError>) -> Option<T> {
+    read_whole(result.as_ref().ok()?).ok()
 }

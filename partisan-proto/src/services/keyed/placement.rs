@@ -191,7 +191,12 @@ impl Placement {
     /// Handles the signals that concern nodes, routers and the shards of this node. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.peers.on_signal(cx, signal);
-        self.standing.on_signal(signal);
+        let had_quorum = self.standing.is_good();
+        match self.standing.on_signal(signal) {
+            Some(false) if had_quorum => self.standby.on_quorum_lost(cx.now()),
+            Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
+            _ => {}
+        }
         match signal {
             Signal::NodeUp { .. } => self.standby.on_node_up(cx.now()),
             Signal::NotSpawned { error: CommandError::Stopping, .. } => self.leave(cx),
@@ -220,7 +225,11 @@ impl Placement {
         self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.is_due(cx, *at));
         let before = self.peers.me.role;
         let role = self.role(cx);
-        self.peers.set_role(cx, role, self.standby.is_ready(cx.now()));
+        let is_ready = match role {
+            Role::Host => self.standby.is_ready(cx.now()),
+            _ => !self.standby.is_on_probation(cx.now()),
+        };
+        self.peers.set_role(cx, role, is_ready);
         self.peers.broadcast(cx);
         let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
         if is_new {
@@ -242,14 +251,13 @@ impl Placement {
     /// Returns the role to announce. A host that is drained or on standby counts as a client.
     /// Unlike a node that leaves, it still gets calls for its servers.
     fn role(&mut self, cx: &mut ActorContext<'_>) -> Role {
-        let has_ready_host = || self.peers.other_hosts().any(|host| host.is_ready());
         if self.is_leaving && self.serves_until.is_none() {
             Role::Leaving
         } else if self.is_leaving || self.is_drained || self.kind.is_none() {
             Role::Client
         } else if !self.standing.is_good() {
             Role::CutOff
-        } else if self.standby.can_host(cx, has_ready_host) {
+        } else if self.standby.can_host(cx, || self.peers.all()) {
             Role::Host
         } else {
             Role::Client

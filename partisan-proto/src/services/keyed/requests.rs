@@ -1,6 +1,7 @@
 //! A router's pending requests. Each waits until its key's server is located, and is then forwarded
 //! to it.
 
+mod detour;
 pub(super) mod hedge;
 mod route;
 
@@ -91,6 +92,10 @@ struct Call {
     deadline: Instant,
     /// The number of the last call to the server.
     sent: Option<u64>,
+    /// Whether it has come from another router, by a detour.
+    is_relayed: bool,
+    /// Whether its outcome goes into the router's statistics.
+    is_counted: bool,
     _permit: Permit,
 }
 
@@ -101,6 +106,17 @@ enum Open {
     Locate(String, ProcessId),
     /// The call or the monitor of an entry.
     Entry(u64, ProcessId),
+    /// The call of an entry, to a relay.
+    Detour(u64),
+}
+
+/// Where a call comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    /// Whether the handler of a keyed server has made it.
+    pub(super) is_nested: bool,
+    /// Whether another router has sent it on a detour.
+    pub(super) is_relayed: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,21 +173,25 @@ impl Requests {
         cx: &mut ActorContext<'_>,
         reply_to: ReplyTo,
         KeyedCall { key, timeout, call: payload }: KeyedCall<Bytes>,
-        is_nested: bool,
+        Source { is_nested, is_relayed }: Source,
     ) {
+        // The caller's own router counts a relayed call.
+        let is_counted = !is_relayed && self.uncounted != Some(reply_to.caller());
         if cx.is_abandoned(&reply_to) {
-            return self.count_cancel(reply_to);
+            return self.count_cancel(is_counted);
         }
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
-            Err(error) => self.answer(cx, reply_to, &key, Err(error)),
+            Err(error) => self.answer(cx, reply_to, &key, Err(error), is_counted),
             Ok(_permit) => {
                 self.calls += 1;
                 self.bytes += payload.len();
                 let deadline = cx.now() + timeout;
-                let call = Some(Call { reply_to, payload, deadline, sent: None, _permit });
-                self.add(cx.now(), Entry { key, call, tries: 0, is_nested });
+                let sent = None;
+                let call =
+                    Call { reply_to, payload, deadline, sent, is_relayed, is_counted, _permit };
+                self.add(cx.now(), Entry { key, call: Some(call), tries: 0, is_nested });
                 self.sweep_later(cx);
             }
         }
@@ -217,7 +237,7 @@ impl Requests {
                 asked.node == node && peers.is_dead(*asked)
             }
             // The call may have run, so it must not be repeated elsewhere.
-            Open::Entry(..) => false,
+            Open::Entry(..) | Open::Detour(_) => false,
         };
         let hopeless = self.open.iter().filter(|(_, open)| is_hopeless(open));
         for number in hopeless.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -237,7 +257,7 @@ impl Requests {
     /// router's exit instead.
     pub(super) fn fail_waiting(&mut self, cx: &mut ActorContext<'_>) {
         for open in self.open.values() {
-            if let Open::Entry(id, _) = open {
+            if let Open::Entry(id, _) | Open::Detour(id) = open {
                 self.entries.remove(id);
             }
         }
@@ -258,6 +278,7 @@ impl Requests {
         };
         if let (Open::Find(_, asked), Signal::Answer { result: Err(_), .. }) = (&open, &signal) {
             placement.peers.suspect(cx.now(), asked.node);
+            placement.peers.seek_detour(cx.now(), *asked);
         }
         let peers = &placement.peers;
         match (open, signal) {
@@ -279,6 +300,9 @@ impl Requests {
             }
             (Open::Entry(id, server), Signal::Answer { result, .. }) => {
                 self.on_answer(cx, id, server, result);
+            }
+            (Open::Detour(id), Signal::Answer { result, .. }) => {
+                self.on_relay_answer(cx, id, result)
             }
             (Open::Entry(id, server), _) => {
                 let Some(entry) = self.entries.get(&id) else { return };
@@ -312,7 +336,8 @@ impl Requests {
 
     /// Sends an entry to its server, or lets it wait for one.
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, id: u64) {
-        let Some(Entry { key, is_nested, call, .. }) = self.entries.get(&id) else { return };
+        let Some(entry) = self.entries.get(&id) else { return };
+        let Entry { key, is_nested, call, .. } = entry;
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
         // For a restart, the location may be that of the server that has ended.
@@ -321,6 +346,13 @@ impl Requests {
         }
         let shard = shard_of(key);
         let route = self.routes.entry(shard).or_default();
+        // The search is backing off, so a call that waited for it would be delayed.
+        if let Some(KeyedError::Unreachable(host)) =
+            route.error.as_ref().filter(|_| route.is_searching)
+            && let Some(relay) = peers.relay_to(*host).filter(|_| entry.can_take_detour())
+        {
+            return self.send_to_relay(cx, id, relay);
+        }
         let waiting = route.keys.entry(key.clone()).or_default();
         waiting.entries.insert(id);
         waiting.is_nested |= is_nested;
@@ -550,8 +582,8 @@ impl Requests {
     /// Drops a call whose caller has gone, and withdraws it from its server.
     fn forget(&mut self, cx: &mut ActorContext<'_>, id: u64) {
         self.stop_waiting(id);
-        let Some((_, Call { reply_to, sent, .. })) = self.remove(id) else { return };
-        self.count_cancel(reply_to);
+        let Some((_, Call { sent, is_counted, .. })) = self.remove(id) else { return };
+        self.count_cancel(is_counted);
         if let Some(number) = sent.filter(|number| self.open.remove(number).is_some()) {
             cx.abandon(number);
         }
@@ -572,7 +604,7 @@ impl Requests {
 
     fn finish(&mut self, cx: &mut ActorContext<'_>, id: u64, outcome: Result<Bytes, KeyedError>) {
         if let Some((key, call)) = self.remove(id) {
-            self.answer(cx, call.reply_to, &key, outcome);
+            self.answer(cx, call.reply_to, &key, outcome, call.is_counted);
         }
     }
 
@@ -586,9 +618,8 @@ impl Requests {
         Some((key, call))
     }
 
-    /// Counts a canceled call, unless the driver keeps the statistics for its caller.
-    fn count_cancel(&mut self, call: ReplyTo) {
-        if self.uncounted != Some(call.caller()) {
+    fn count_cancel(&mut self, is_counted: bool) {
+        if is_counted {
             self.stats.lock().on_cancel();
         }
     }
@@ -599,9 +630,10 @@ impl Requests {
         to: ReplyTo,
         key: &str,
         outcome: Result<Bytes, KeyedError>,
+        is_counted: bool,
     ) {
         match &outcome {
-            _ if self.uncounted == Some(to.caller()) => {}
+            _ if !is_counted => {}
             Ok(_) => self.stats.lock().on_successes(1),
             Err(error) => self.stats.lock().on_failure(cx.now(), key, error.clone()),
         }

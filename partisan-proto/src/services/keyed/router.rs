@@ -13,8 +13,8 @@ use super::agenda::Alarm;
 use super::local::{RESTART, as_nested};
 use super::messages::{HostRequest, Question, Request, answer, unpack_error};
 use super::placement::Placement;
-use super::requests::Requests;
 use super::requests::hedge::HEDGE;
+use super::requests::{Requests, Source};
 use super::restarts::Restarts;
 use super::shared::{Hosted, KeyedCounts, Kind, REPORT_INTERVAL};
 use super::standby::Standby;
@@ -168,10 +168,13 @@ impl KeyRouter {
     fn on_request(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, payload: &[u8]) {
         let nested = as_nested(payload);
         let Some(placement) = &mut self.placement else { return };
+        let source = Source { is_nested: nested.is_some(), is_relayed: false };
         match Request::read(nested.unwrap_or(payload)) {
-            Some(Request::Call(call)) => {
-                self.requests.on_call(cx, reply_to, call, nested.is_some())
+            Some(Request::Call(call)) => self.requests.on_call(cx, reply_to, call, source),
+            Some(Request::Relayed(call)) => {
+                self.requests.on_call(cx, reply_to, call, Source { is_relayed: true, ..source });
             }
+            Some(Request::ProbeOf(node)) => placement.peers.probe_for(cx, reply_to, node),
             Some(Request::Probe) => answer(cx, reply_to, &placement.peers.me),
             Some(Request::Question(Question::Tell(presence))) => {
                 placement.peers.on_presence(cx, presence);
@@ -204,7 +207,7 @@ impl KeyRouter {
                 answer(cx, reply_to, &is_taken);
             }
             Some(Request::Probation) => {
-                placement.standby.on_probation(cx.now());
+                placement.standby.on_crash_loop(cx.now());
                 answer(cx, reply_to, &());
             }
             _ => cx.reply(reply_to, Err(Failure::NotUnderstood)),
@@ -377,6 +380,8 @@ impl Actor for KeyRouter {
             failed: 0,
             calls: None,
             routers: placement.routers(),
+            on_probation: placement.peers.on_probation(),
+            detours: placement.peers.detours(),
             details: Some(KeyedDetails {
                 is_drained: placement.is_drained(),
                 moving: self.counts.moving(),

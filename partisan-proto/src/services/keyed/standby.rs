@@ -1,29 +1,36 @@
 //! Keeps a host that may not last from taking shards, as long as a ready host can have them.
 //!
 //! The shards of a crashed host are unavailable until their leases expire. So a host stays on
-//! *standby* while it is not ready, for one of two reasons:
+//! *standby* while it is not ready, for one of three reasons:
 //!
 //! - Its application is still starting, and may fail to.
 //! - It is in a crash loop. A node does not remember its crashes, so its peers count them, and put it
 //!   on *probation*.
+//! - Its network is unreliable: it has lost its quorum again soon after it had regained it. It then
+//!   puts itself on probation. A single outage begins none.
 //!
 //! If no ready host exists, as in a cold start, all hosts take shards. They keep them when one
-//! becomes ready, because the others are about to follow.
+//! becomes ready, because the others are about to follow. The same holds if many hosts keep losing
+//! their quorum, because the fault is then probably at the voters.
 
 use alloc::boxed::Box;
 use core::fmt;
 
 use super::agenda::Alarm;
+use super::messages::Presence;
 use crate::processes::ActorContext;
+use crate::processes::overview::Role;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId};
 
-/// A node that has run for this long is not in a crash loop.
+/// A node is stable once it has run, or has kept its quorum, for this long.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// How many short runs in a row make a crash loop.
 const MAX_SHORT_RUNS: u32 = 2;
 /// How long after its first session a host that is not ready waits to discover a ready one.
 const DISCOVERY_TIME: Duration = Duration::from_secs(1);
+/// A host that took shards during its probation keeps them if that ends within this time.
+const MAX_LAG: Duration = Duration::from_secs(10);
 /// How often a host on standby checks whether it is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -32,10 +39,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Standby {
     /// Tells whether the application has started. `None` once it has.
     has_started: Option<Box<dyn Fn() -> bool + Send>>,
+    /// When the probation for a crash loop ends.
     probation_ends: Option<Instant>,
+    quorum: QuorumHistory,
     first_session_at: Option<Instant>,
     is_hosting: bool,
     alarm: Alarm,
+}
+
+/// What a host remembers of the losses of its quorum.
+#[derive(Debug, Default)]
+struct QuorumHistory {
+    /// The losses since the quorum was last stable.
+    losses: u32,
+    /// When the quorum will count as stable. `None` while it is lost.
+    stable_at: Option<Instant>,
 }
 
 /// The nodes that have started within [`STABLE_AFTER`], and have not begun a graceful shutdown.
@@ -61,35 +79,80 @@ impl Standby {
     }
 
     /// Begins the probation. Every peer reports the crash loop, but only the first report counts.
-    pub(super) fn on_probation(&mut self, now: Instant) {
+    pub(super) fn on_crash_loop(&mut self, now: Instant) {
         if self.probation_ends.is_none() {
             self.probation_ends = Some(now + STABLE_AFTER);
             self.is_hosting = false;
         }
     }
 
-    pub(super) fn is_ready(&self, now: Instant) -> bool {
-        self.has_started.is_none() && self.probation_ends.is_none_or(|end| end <= now)
+    pub(super) fn on_quorum_lost(&mut self, now: Instant) {
+        let was_stable = self.quorum.stable_at.take().is_some_and(|at| at <= now);
+        self.quorum.losses = if was_stable { 1 } else { self.quorum.losses.saturating_add(1) };
+        self.is_hosting &= !self.quorum.is_unstable(now);
     }
 
-    /// Whether this node should take shards: it is ready, or it has had time to find a ready host
-    /// and knows none. Once true, that holds until a probation begins. While false, sets a timer to
-    /// check again.
-    pub(super) fn can_host(
+    pub(super) fn on_quorum_reached(&mut self, now: Instant) {
+        self.quorum.stable_at = Some(now + STABLE_AFTER);
+    }
+
+    pub(super) fn is_on_probation(&self, now: Instant) -> bool {
+        self.is_in_crash_loop(now) || self.quorum.is_unstable(now)
+    }
+
+    pub(super) fn is_ready(&self, now: Instant) -> bool {
+        self.has_started.is_none() && !self.is_on_probation(now)
+    }
+
+    /// Whether this node should take shards: it is ready, or it has had time to find ready hosts
+    /// among the `routers`, and knows too few. Until it is ready, sets a timer to check again.
+    pub(super) fn can_host<R: Iterator<Item = Presence>>(
         &mut self,
         cx: &mut ActorContext<'_>,
-        has_ready_host: impl FnOnce() -> bool,
+        routers: impl FnOnce() -> R,
     ) -> bool {
         let now = cx.now();
         self.has_started.take_if(|has_started| has_started());
-        let knows_hosts =
-            self.first_session_at.is_none_or(|at| now.since(at) >= cx.rtt().dial(DISCOVERY_TIME));
-        self.is_hosting =
-            self.is_hosting || self.is_ready(now) || (knows_hosts && !has_ready_host());
-        if !self.is_hosting {
+        // A host with an unreliable network may have taken shards only because it saw no other.
+        let is_far_from_stable = self.quorum.is_unstable(now + MAX_LAG);
+        if self.is_ready(now) || (self.is_hosting && !is_far_from_stable) {
+            self.is_hosting = true;
+        } else {
+            let discovery_time = cx.rtt().dial(DISCOVERY_TIME);
+            let knows_hosts =
+                self.first_session_at.is_none_or(|at| now.since(at) >= discovery_time);
+            let me = cx.me();
+            self.is_hosting =
+                knows_hosts && self.is_needed(now, routers().filter(|it| it.router != me));
+        }
+        if !self.is_hosting || self.is_on_probation(now) {
             self.alarm.is_due(cx, now + POLL_INTERVAL);
         }
         self.is_hosting
+    }
+
+    fn is_in_crash_loop(&self, now: Instant) -> bool {
+        self.probation_ends.is_some_and(|end| now < end)
+    }
+
+    /// Whether too few of the other routers are ready hosts. If only its quorum is at fault, this
+    /// node stands by only while they outnumber those that are not ready, which they could not
+    /// replace otherwise.
+    fn is_needed(&self, now: Instant, others: impl Iterator<Item = Presence>) -> bool {
+        let mut ready = 0;
+        let mut not_ready = 0;
+        for router in others {
+            ready += usize::from(router.role == Role::Host && router.is_ready());
+            not_ready += usize::from(!router.is_ready());
+        }
+        let may_crash = self.has_started.is_some() || self.is_in_crash_loop(now);
+        ready == 0 || (!may_crash && ready <= not_ready)
+    }
+}
+
+impl QuorumHistory {
+    fn is_unstable(&self, now: Instant) -> bool {
+        self.losses > 1 && self.stable_at.is_none_or(|at| now < at)
     }
 }
 
@@ -120,7 +183,46 @@ impl RecentStarts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::processes::testing::process;
     use crate::types::Serial;
+
+    /// A host that reaches its quorum at the first of these seconds, loses it at the next, and so on.
+    fn after_changes(seconds: &[u64]) -> Standby {
+        let mut standby = Standby::default();
+        for (index, second) in seconds.iter().enumerate() {
+            match index % 2 {
+                0 => standby.on_quorum_reached(Instant::from_secs(*second)),
+                _ => standby.on_quorum_lost(Instant::from_secs(*second)),
+            }
+        }
+        standby
+    }
+
+    #[test]
+    fn only_a_quorum_that_is_lost_again_soon_begins_a_probation() {
+        let is_on_probation =
+            |changes, at| after_changes(changes).is_on_probation(Instant::from_secs(at));
+        assert!(!is_on_probation(&[0, 5, 200], 200));
+        assert!(!is_on_probation(&[0, 5, 10, 40, 45], 45));
+        assert!(is_on_probation(&[0, 5, 10, 39], 1_000), "it lasts while the quorum is lost");
+        assert!(is_on_probation(&[0, 5, 10, 39, 45], 74));
+        assert!(!is_on_probation(&[0, 5, 10, 39, 45], 75));
+        assert!(is_on_probation(&[0, 5, 10, 39, 45, 70, 71], 100), "each loss renews it");
+    }
+
+    #[test]
+    fn a_host_on_probation_takes_shards_unless_most_others_are_ready() {
+        let standby = after_changes(&[0, 1, 2, 3, 4]);
+        let is_needed = |readiness: &[bool]| {
+            let others = readiness.iter().map(|is_ready| {
+                let version = Presence::FIRST_VERSION * if *is_ready { 1 } else { 2 };
+                Presence { router: process(2, 1), version, role: Role::Host }
+            });
+            standby.is_needed(Instant::from_secs(5), others)
+        };
+        assert!(is_needed(&[]) && is_needed(&[false]) && is_needed(&[true, false]));
+        assert!(!is_needed(&[true]) && !is_needed(&[true, true, false]));
+    }
 
     #[test]
     fn only_consecutive_short_runs_that_crash_are_a_crash_loop() {

@@ -51,9 +51,11 @@ impl Standing {
 
     /// Handles the answer to a check. The quorum counts as lost after two failures in a row, or at
     /// once if a voter has other options. A change of connections brings the next check forward.
-    pub(super) fn on_signal(&mut self, signal: &Signal) {
+    ///
+    /// Returns whether the quorum counts as reachable, if the signal was such an answer.
+    pub(super) fn on_signal(&mut self, signal: &Signal) -> Option<bool> {
         self.is_suspected |= matches!(signal, Signal::NodeUp { .. } | Signal::NodeDown { .. });
-        let Some(reply) = self.check.and_then(|check| check.answer(signal)) else { return };
+        let reply = self.check?.answer(signal)?;
         self.cause = match reply {
             Ok(LeaseReply::OtherOptions(voter)) => Some(KeyedError::OtherOptions(voter)),
             _ => None,
@@ -62,6 +64,7 @@ impl Standing {
         self.is_good = !has_failed || self.is_good && !self.has_failed && self.cause.is_none();
         self.has_failed = has_failed;
         self.check = None;
+        Some(self.is_good)
     }
 
     /// Begins a check if one is due. `unheld` is the name of a lease that nobody acquires.

@@ -46,6 +46,26 @@ fn a_neighbor_that_is_lost_twice_is_redialed_only_in_the_next_search() {
 }
 
 #[test]
+fn a_node_whose_links_keep_failing_early_pauses_its_search_until_one_has_lasted() {
+    let interval = config().promotion_interval;
+    let mut machine = with_neighbors(config(), 0);
+    let mut is_searching_after_failure = |number, lifetime| {
+        connect(&mut machine, number);
+        machine.run(|manager, cx| manager.activate(cx, id(number)));
+        machine.pass(lifetime);
+        let output = machine.down(instance(&spec(number), INCARNATION));
+        let asked = dialed(&output);
+        machine.run(|manager, _| asked.iter().for_each(|node| drop(manager.peers.remove(*node))));
+        !asked.is_empty()
+    };
+    for number in 1..=config().active_size {
+        assert!(is_searching_after_failure(number, Duration::ZERO));
+    }
+    assert!(!is_searching_after_failure(20, Duration::ZERO));
+    assert!(is_searching_after_failure(21, 2 * interval));
+}
+
+#[test]
 fn a_peer_that_disconnects_deliberately_is_not_redialed_immediately() {
     for reason in [CloseReason::Requested, CloseReason::Stopped, CloseReason::NotWanted] {
         let mut machine = with_neighbors(config(), 1);

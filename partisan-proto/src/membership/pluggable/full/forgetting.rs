@@ -262,7 +262,7 @@ impl Full {
     /// Caches the time and the grace period for `admit`, which has no `Context` to read them from.
     pub(super) fn update_clock(&mut self, cx: &Context<'_>) {
         self.clock = cx.now;
-        self.grace_period = cx.config.connections.retry_most.saturating_mul(2);
+        self.grace_period = cx.config.connections.max_session_backoff().saturating_mul(2);
     }
 }
 

@@ -76,6 +76,13 @@ impl Requests {
         process: ProcessId,
         named_by: NodeId,
     ) {
+        if let Some(relay) = peers.relay_to(process.node) {
+            self.divert(cx, shard, relay);
+            let route = self.routes.entry(shard).or_default();
+            // The requests that remain wait until the link works or the shard moves.
+            let error = KeyedError::Unreachable(process.node);
+            return route.search_later(cx.now(), &mut self.agenda, shard, error);
+        }
         let route = self.routes.entry(shard).or_default();
         // Choose the error to report if no answer comes. `named_by` has just answered, so a silent
         // process there must be a shard that is waiting for votes.

@@ -1,6 +1,7 @@
 //! Unit tests of each process. Tests on whole nodes are in the simulators and in `partisan-tokio`.
 
 mod activation;
+mod detours;
 mod moving;
 mod placement;
 mod router;

@@ -4,9 +4,9 @@ use super::*;
 use crate::processes::description::Payload;
 use crate::types::{Channels, Instance, NodeName, NodeSpec};
 
-type Outcome = Result<u8, KeyedError>;
+pub(super) type Outcome = Result<u8, KeyedError>;
 
-fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
+pub(super) fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
     let call = KeyedCall { key: key.into(), timeout: SECOND, call: 9 };
     solo.request(ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap())
 }

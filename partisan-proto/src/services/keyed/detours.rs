@@ -1,0 +1,153 @@
+//! Detours to hosts that this node cannot reach, although other nodes can.
+//!
+//! A router that loses a host asks its neighbors, one at a time, to probe that host. The first one
+//! that gets an answer becomes the *relay*: it routes the calls for that host, and never takes a
+//! detour with them. The probe is repeated until the host can be reached directly again. It also
+//! carries the host's presence, so both ends of a dead link keep agreeing with all other nodes on
+//! the owner of each shard.
+//!
+//! No call takes a detour to a dead host, because that host answers no probe. Routers before 0.1.6
+//! refuse to probe, so they never become relays.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use super::agenda::Agenda;
+use super::messages::{Presence, QUESTION_TIMEOUT, write_probe_of};
+use crate::interface::Server;
+use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
+use crate::types::{Duration, Instant, NodeId, ProcessId};
+
+/// The interval between two probes through a relay.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a relay waits for the answer to its probe, on a fast network.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay before the next neighbor is asked, while requests wait for the host.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The detours of one router, and its searches for them.
+#[derive(Debug)]
+pub(super) struct Detours {
+    hosts: OrderedMap<NodeId, Search>,
+    agenda: Agenda<NodeId>,
+}
+
+/// A path to a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Detour {
+    pub(super) relay: ProcessId,
+    /// The host's presence, as the relay last heard it.
+    pub(super) host: Presence,
+}
+
+#[derive(Debug)]
+struct Search {
+    found: Option<Detour>,
+    /// The router that was asked last. The search goes on with the next higher node.
+    asked: Option<ProcessId>,
+    /// The number of the call to it, until that is answered.
+    call: Option<u64>,
+    /// When the next probe is due.
+    due: Instant,
+    /// Whether the host has been missed since the last probe began.
+    is_wanted: bool,
+}
+
+impl Detours {
+    pub(super) const fn new() -> Self {
+        Self { hosts: OrderedMap::new(), agenda: Agenda::new() }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Detour> {
+        self.hosts.values().filter_map(|search| search.found)
+    }
+
+    pub(super) fn get(&self, host: NodeId) -> Option<Detour> {
+        self.hosts.get(&host)?.found
+    }
+
+    /// Asks one more neighbor for a detour to a host, unless one is known.
+    pub(super) fn seek(&mut self, now: Instant, host: NodeId) {
+        let search = self.hosts.entry(host).or_insert_with(|| {
+            self.agenda.add(now, host);
+            Search { found: None, asked: None, call: None, due: now, is_wanted: true }
+        });
+        search.is_wanted = true;
+    }
+
+    /// Ends the detour or the search for a host that has answered directly. Returns whether there
+    /// was a detour.
+    pub(super) fn on_reached(&mut self, host: NodeId) -> bool {
+        let Some(search) = self.hosts.remove(&host) else { return false };
+        self.agenda.remove(search.due, host);
+        search.found.is_some()
+    }
+
+    /// Looks for other relays in place of one that is leaving or gone.
+    pub(super) fn on_relay_lost(&mut self, now: Instant, relay: NodeId) {
+        for (&host, search) in &mut self.hosts {
+            if search.asked.is_some_and(|asked| asked.node == relay) {
+                search.is_wanted |= search.found.take().is_some();
+                search.call = None;
+                self.agenda.reschedule(&mut search.due, now, || host);
+            }
+        }
+    }
+
+    /// Handles the outcome of a call, if that was a probe. `presence` is `None` if the host did not
+    /// answer. Returns whether a detour has changed.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Instant,
+        number: u64,
+        presence: impl FnOnce() -> Option<Presence>,
+    ) -> bool {
+        let mut searches = self.hosts.iter_mut();
+        let Some((&node, search)) = searches.find(|(_, search)| search.call == Some(number)) else {
+            return false;
+        };
+        let host = presence().filter(|host| host.router.node == node);
+        let found = search.asked.zip(host).map(|(relay, host)| Detour { relay, host });
+        let before = mem::replace(&mut search.found, found);
+        let delay = match (before, found) {
+            (_, Some(_)) => PROBE_INTERVAL,
+            (Some(_), None) => Duration::ZERO,
+            (None, None) => RETRY_DELAY,
+        };
+        search.is_wanted |= before.is_some();
+        search.call = None;
+        self.agenda.reschedule(&mut search.due, now + delay, || node);
+        before != found
+    }
+
+    /// Sends the probes that are due. `relays` lists the routers that can be asked, by ascending
+    /// node. Returns the hosts whose detours are being checked.
+    pub(super) fn run(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        relays: impl Iterator<Item = ProcessId> + Clone,
+    ) -> Vec<NodeId> {
+        let mut checked = Vec::new();
+        while let Some(host) = self.agenda.take(cx) {
+            let Some(search) = self.hosts.get_mut(&host) else { continue };
+            // Starting after this node spreads the searches of all nodes over all relays.
+            let last = search.asked.unwrap_or_else(|| cx.me()).node;
+            let mut others = relays.clone().filter(|relay| relay.node != host);
+            let is_wanted = mem::take(&mut search.is_wanted);
+            search.asked = match search.found {
+                Some(Detour { relay, .. }) => Some(relay),
+                None if !is_wanted => None,
+                None => others.clone().find(|relay| relay.node > last).or_else(|| others.next()),
+            };
+            let Some(relay) = search.asked else {
+                self.hosts.remove(&host);
+                continue;
+            };
+            checked.extend(search.found.map(|_| host));
+            let relay = Server::Process(relay.into());
+            search.call = Some(cx.call(relay, write_probe_of(host), Some(QUESTION_TIMEOUT)));
+        }
+        checked
+    }
+}
