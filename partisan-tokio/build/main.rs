@@ -1,5 +1,6 @@
-//! Finds the version that the program shows, and prepares the manual for rustdoc.
+//! Finds the version that the program shows, and prepares the manual and the guides for rustdoc.
 
+mod guides;
 mod manual;
 mod version;
 
@@ -7,4 +8,5 @@ fn main() {
     println!("cargo::rerun-if-changed=build");
     version::export();
     manual::generate();
+    guides::generate();
 }

@@ -16,20 +16,21 @@ pub(crate) fn generate() {
         if let Some(module) = module_of(file)
             && let Ok(page) = fs::read_to_string(Path::new("manual").join(file))
         {
-            modules += &format!("#[doc = {:?}]\npub mod {module} {{}}\n", for_rustdoc(&page));
+            modules +=
+                &format!("#[doc = {:?}]\npub mod {module} {{}}\n", redirect_links(&page, target));
         }
     }
     let folder = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
     fs::write(Path::new(&folder).join("manual.rs"), modules).expect("OUT_DIR is writable");
 }
 
-fn module_of(file: &str) -> Option<String> {
+pub(crate) fn module_of(file: &str) -> Option<String> {
     let is_name = |name: &&str| name.bytes().all(|it| it.is_ascii_lowercase() || it == b'-');
     Some(file.strip_suffix(".md").filter(is_name)?.replace('-', "_"))
 }
 
-/// Redirects the relative links of a page.
-fn for_rustdoc(page: &str) -> String {
+/// Replaces the file of each link of a page with its `target`.
+pub(crate) fn redirect_links(page: &str, target: fn(&str) -> String) -> String {
     let mut parts = page.split("](");
     let mut text = String::from(parts.next().unwrap_or_default());
     for part in parts {

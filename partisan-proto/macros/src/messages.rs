@@ -1,7 +1,7 @@
 //! Generates the enums of the calls and the replies of an interface, and their encoding.
 
 use proc_macro2::{Span, TokenStream};
-use quote::{format_ident, quote, quote_spanned};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Ident, ItemTrait, Type};
@@ -31,7 +31,8 @@ impl Interface {
             #[allow(missing_docs, clippy::enum_variant_names, clippy::large_enum_variant)]
         };
         let call_derives = &self.derives;
-        let calls = self.methods.iter().map(|method| method.call_variant(call));
+        let is_fuzzed = call_derives.iter().any(|derive| mentions(derive, "Arbitrary"));
+        let calls = self.methods.iter().map(|method| method.call_variant(names, is_fuzzed));
         let replies = self.methods.iter().map(|method| method.reply_variant(reply));
         let encodings = self.methods.iter().map(|method| method.encodings(names));
         let call_doc = format!("A call of a method of [`{ident}`].");
@@ -62,13 +63,24 @@ impl Interface {
 
 impl Method {
     /// Always a struct variant, so that a method without arguments can gain one.
-    fn call_variant(&self, call: &Ident) -> TokenStream {
+    fn call_variant(
+        &self,
+        Names { private, call, .. }: &Names<'_>,
+        is_fuzzed: bool,
+    ) -> TokenStream {
         let head = self.variant_head();
         let fields = self.arguments().enumerate().map(|(index, argument)| {
             let Argument { name, wire_name, ty, serde } = argument;
             let encoding = argument.is_binary().then(|| self.encoding(index, ty).attribute(call));
             let default = argument.needs_default().then(|| quote!(#[serde(default)]));
-            quote!(#[serde(rename = #wire_name #(, #serde)*)] #encoding #default #name: #ty)
+            // `Bytes` does not implement `Arbitrary`.
+            let generator = (is_fuzzed && mentions(ty, "Bytes")).then(|| {
+                quote!(#[arbitrary(with = |input: &mut arbitrary::Unstructured<'_>| {
+                    use #private::Fallback as _;
+                    input.arbitrary().map(<#private::Typed<#ty>>::__convert)
+                })])
+            });
+            quote!(#[serde(rename = #wire_name #(, #serde)*)] #encoding #default #generator #name: #ty)
         });
         quote!(#head { #(#fields),* },)
     }
@@ -139,6 +151,12 @@ impl Encoding<'_> {
             }
         }
     }
+}
+
+/// Whether a piece of code contains this identifier.
+fn mentions(code: &impl ToTokens, name: &str) -> bool {
+    let text = code.to_token_stream().to_string();
+    text.split(|it: char| !it.is_alphanumeric() && it != '_').any(|word| word == name)
 }
 
 /// Implements `Serialize` and `Deserialize` for both enums in the self-describing format. With

@@ -13,6 +13,7 @@ mod describe;
 mod environment;
 mod event;
 mod held;
+pub(crate) mod marked;
 mod neighbors;
 mod notification;
 mod on_demand;

@@ -7,6 +7,7 @@ use core::mem;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use crate::types::ordered::OrderedMap;
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId, RequestId, Ticket, TimerId};
 
 /// Identifies a timer by its task. Each timer has at most one deadline, so setting it reschedules
@@ -135,9 +136,9 @@ impl BroadcastTimer {
 
 const _: () = assert!(size_of::<(Instant, Timer)>() <= 32);
 
-/// Up to this many timers, the queue is searched linearly. That is as fast as an index, which would
-/// double the timer memory of an idle node.
-const MAX_UNINDEXED: usize = 32;
+/// Up to this many timers are kept in a short queue that is searched linearly. That is as fast as
+/// [`Many`], which would double the timer memory of an idle node.
+const MAX_FEW: usize = 32;
 
 /// How many entries a small queue grows by. Doubling its capacity would waste up to half of the
 /// timer memory of an idle node.
@@ -146,11 +147,9 @@ const GROWTH: usize = 2;
 /// The active timers, ordered by deadline and then by the order in which they were set.
 #[derive(Clone, Debug, Default)]
 pub struct Timers {
-    /// In ascending order. The next timer is at the front.
-    queue: VecDeque<(Instant, Timer)>,
-    /// The deadlines of all timers in the queue, or `None` if there are few timers. Used for
-    /// look-up only, because the iteration order of a hash table is not deterministic.
-    index: Option<Box<HashMap<Timer, Instant, FixedState>>>,
+    /// In ascending order. The next timer is at the front. Empty while `many` holds the timers.
+    few: VecDeque<(Instant, Timer)>,
+    many: Option<Box<Many>>,
     /// The timer that fired last, if it has not been set again. Setting it needs no search.
     fired: Option<Timer>,
     /// A mask of the active timers' [bits](Timer::bit). On every event, components query timers
@@ -158,110 +157,130 @@ pub struct Timers {
     bits: u32,
 }
 
+/// The timers of a node that has many. Each operation takes logarithmic time.
+#[derive(Clone, Debug, Default)]
+struct Many {
+    queue: OrderedMap<Rank, Timer>,
+    /// Used for look-up only, because the iteration order of a hash table is not deterministic.
+    ranks: HashMap<Timer, Rank, FixedState>,
+    last_number: u64,
+}
+
+/// A deadline, and a number that grows each time a timer is set.
+type Rank = (Instant, u64);
+
 impl Timers {
     /// Sets `timer` to `at`. If the timer is already active, it moves. A timer at
     /// [`Instant::FAR_FUTURE`] never fires.
     pub fn set(&mut self, timer: Timer, at: Instant) {
+        let has_just_fired = self.fired.take_if(|fired| *fired == timer).is_some();
+        if let Some(many) = &mut self.many {
+            self.bits |= timer.bit().unwrap_or(0);
+            return many.set(timer, at);
+        }
         // A timer that has just fired is not in the queue, so it needs no search.
-        if self.fired == Some(timer) {
-            self.fired = None;
-        } else if let Some(position) = self.position(timer) {
+        if !has_just_fired && let Some(position) = self.position(timer) {
             // Fast path: some timers are reset for every message, almost always to the same
             // deadline.
-            let is_last_at_deadline =
-                self.queue.get(position + 1).is_none_or(|(next, _)| *next > at);
-            if self.queue[position].0 == at && is_last_at_deadline {
+            let is_last_at_deadline = self.few.get(position + 1).is_none_or(|(next, _)| *next > at);
+            if self.few[position].0 == at && is_last_at_deadline {
                 return;
             }
-            self.queue.remove(position);
+            self.few.remove(position);
         }
         // Insert the timer after those with the same deadline. Most timers go to the end.
-        let goes_last = self.queue.back().is_none_or(|(due, _)| *due <= at);
+        let goes_last = self.few.back().is_none_or(|(due, _)| *due <= at);
         let position = match goes_last {
-            true => self.queue.len(),
-            false => self.queue.partition_point(|(due, _)| *due <= at),
+            true => self.few.len(),
+            false => self.few.partition_point(|(due, _)| *due <= at),
         };
-        if self.queue.len() == self.queue.capacity() && self.index.is_none() {
-            self.queue.reserve_exact(GROWTH);
+        if self.few.len() == self.few.capacity() {
+            self.few.reserve_exact(GROWTH);
         }
-        self.queue.insert(position, (at, timer));
+        self.few.insert(position, (at, timer));
         self.bits |= timer.bit().unwrap_or(0);
-        if let Some(index) = &mut self.index {
-            index.insert(timer, at);
-        } else if self.queue.len() > MAX_UNINDEXED {
-            let all = self.queue.iter().map(|(at, timer)| (*timer, *at));
-            self.index = Some(Box::new(all.collect()));
+        if self.few.len() > MAX_FEW {
+            let many = self.many.insert(Box::default());
+            mem::take(&mut self.few).into_iter().for_each(|(at, timer)| many.set(timer, at));
         }
     }
 
-    /// The index of a timer in the queue, if it is active.
+    fn may_be_active(&self, timer: Timer) -> bool {
+        timer.bit().is_none_or(|bit| self.bits & bit != 0)
+    }
+
+    /// The index of a timer in the short queue, if it is there.
     fn position(&self, timer: Timer) -> Option<usize> {
-        if timer.bit().is_some_and(|bit| self.bits & bit == 0) {
+        if !self.may_be_active(timer) {
             return None;
         }
-        let Some(index) = &self.index else {
-            // Compare the variants first. Most differ, and comparing the fields takes much longer.
-            // Search the two slices of the ring, because its iterator is slower.
-            let kind = mem::discriminant(&timer);
-            let is_match = |(_, other): &_| mem::discriminant(other) == kind && *other == timer;
-            let (front, back) = self.queue.as_slices();
-            let search_back =
-                || back.iter().position(is_match).map(|position| front.len() + position);
-            return front.iter().position(is_match).or_else(search_back);
-        };
-        let at = *index.get(&timer)?;
-        let first = self.queue.partition_point(|(due, _)| *due < at);
-        let offset = self.queue.range(first..).position(|(_, other)| *other == timer);
-        offset.map(|position| first + position)
+        // Compare the variants first. Most differ, and comparing the fields takes much longer.
+        // Search the two slices of the ring, because its iterator is slower.
+        let kind = mem::discriminant(&timer);
+        let is_match = |(_, other): &_| mem::discriminant(other) == kind && *other == timer;
+        let (front, back) = self.few.as_slices();
+        let search_back = || back.iter().position(is_match).map(|position| front.len() + position);
+        front.iter().position(is_match).or_else(search_back)
     }
 
-    /// Updates the index after a timer has left the queue, and returns unused memory.
+    /// Updates the mask after a timer has left its queue, and returns unused memory.
     fn unset(&mut self, timer: Timer) {
         self.bits &= !timer.bit().unwrap_or(0);
-        if let Some(index) = &mut self.index {
-            index.remove(&timer);
-            if self.queue.len() <= MAX_UNINDEXED / 2 {
-                self.index = None;
-            }
+        if let Some(many) = self.many.take_if(|many| many.queue.len() <= MAX_FEW / 2) {
+            self.few = many.iter().collect();
         }
-        let is_small = self.index.is_none();
-        let spare_capacity = self.queue.capacity() - self.queue.len();
-        if is_small && spare_capacity > 2 * GROWTH {
-            self.queue.shrink_to(self.queue.len() + GROWTH);
+        if self.few.capacity() - self.few.len() > 2 * GROWTH {
+            self.few.shrink_to(self.few.len() + GROWTH);
         }
     }
 
     /// Stops `timer`. Returns whether it was active.
     pub fn cancel(&mut self, timer: Timer) -> bool {
-        let Some(position) = self.position(timer) else {
-            return false;
-        };
-        self.queue.remove(position);
-        self.unset(timer);
-        true
+        let was_active = self.may_be_active(timer)
+            && match &mut self.many {
+                Some(many) => many.cancel(timer),
+                None => {
+                    self.position(timer).and_then(|position| self.few.remove(position)).is_some()
+                }
+            };
+        if was_active {
+            self.unset(timer);
+        }
+        was_active
     }
 
     /// The deadline of `timer`, if it is active.
     #[must_use]
     pub fn due(&self, timer: Timer) -> Option<Instant> {
-        self.position(timer).map(|position| self.queue[position].0)
+        match &self.many {
+            Some(many) if self.may_be_active(timer) => many.ranks.get(&timer).map(|(at, _)| *at),
+            _ => self.position(timer).map(|position| self.few[position].0),
+        }
     }
 
     /// The next timer and its deadline.
     #[must_use]
     pub fn next(&self) -> Option<(Instant, Timer)> {
-        self.queue.front().copied()
+        let of_many =
+            || self.many.as_ref()?.queue.first_key_value().map(|((at, _), timer)| (*at, *timer));
+        self.few.front().copied().or_else(of_many)
     }
 
     /// Removes and returns the next timer whose deadline is not after `now`.
     pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
-        let (at, timer) = *self.queue.front()?;
+        let (at, timer) = self.next()?;
         // Time saturates at `FAR_FUTURE`, so a timer that fired there would be rescheduled to the
         // same instant and loop forever.
         if at > now || at == Instant::FAR_FUTURE {
             return None;
         }
-        self.queue.pop_front();
+        match &mut self.many {
+            Some(many) => {
+                many.queue.pop_first();
+                many.ranks.remove(&timer);
+            }
+            None => _ = self.few.pop_front(),
+        }
         self.unset(timer);
         self.fired = Some(timer);
         Some(timer)
@@ -270,18 +289,43 @@ impl Timers {
     /// The number of active timers.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.queue.len()
+        self.many.as_ref().map_or(self.few.len(), |many| many.queue.len())
     }
 
     /// Whether no timer is active.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
+        self.len() == 0
     }
 
     /// All active timers, ordered by deadline.
     pub fn iter(&self) -> impl Iterator<Item = (Instant, Timer)> {
-        self.queue.iter().copied()
+        self.few.iter().copied().chain(self.many.iter().flat_map(|many| many.iter()))
+    }
+}
+
+impl Many {
+    fn set(&mut self, timer: Timer, at: Instant) {
+        let next = (at, self.last_number + 1);
+        let rank = self.ranks.entry(timer).or_insert(next);
+        if *rank != next {
+            // The same fast path as in the short queue.
+            let (due, number) = *rank;
+            if due == at && self.queue.range((at, number + 1)..next).next().is_none() {
+                return;
+            }
+            self.queue.remove(&mem::replace(rank, next));
+        }
+        self.last_number += 1;
+        self.queue.insert(next, timer);
+    }
+
+    fn cancel(&mut self, timer: Timer) -> bool {
+        self.ranks.remove(&timer).and_then(|rank| self.queue.remove(&rank)).is_some()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Instant, Timer)> {
+        self.queue.iter().map(|((at, _), timer)| (*at, *timer))
     }
 }
 
@@ -312,8 +356,8 @@ mod tests {
         assert_eq!(timers.due(Timer::Gossip), Some(Instant::FAR_FUTURE));
     }
 
-    /// Enough timers for the index.
-    const KEYS: u64 = 2 * MAX_UNINDEXED as u64;
+    /// Enough timers to need [`Many`].
+    const KEYS: u64 = 2 * MAX_FEW as u64;
     /// Some timers that exist once per node.
     const SINGLE: [Timer; 4] = [
         Timer::Promote,
@@ -360,7 +404,7 @@ mod tests {
             12 => (0..KEYS, 0..20u64).prop_map(|(timer, at)| Step::Set(timer, at)),
             2 => (0..KEYS).prop_map(Step::Cancel),
             1 => (0..20u64).prop_map(Step::Pop),
-            // Rarely pop many timers at once, so that the index is created and removed.
+            // Rarely pop many timers at once, so that the timers change their queue.
             1 => Just(Step::PopAll),
         ]
     }
@@ -407,9 +451,9 @@ mod tests {
                 let next = next.map(|(at, _, timer)| (Instant::from_nanos(*at), key(*timer)));
                 prop_assert_eq!(timers.next(), next);
                 prop_assert_eq!(timers.len(), naive.len());
-                let indexed = timers.index.as_ref().map(|index| index.len());
+                let indexed = timers.many.as_ref().map(|many| many.ranks.len());
                 prop_assert!(indexed.is_none_or(|indexed| indexed == timers.len()));
-                prop_assert!(timers.len() <= MAX_UNINDEXED || indexed.is_some());
+                prop_assert!(timers.len() <= MAX_FEW || indexed.is_some());
             }
         }
     }

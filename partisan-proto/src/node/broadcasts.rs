@@ -49,7 +49,7 @@ impl Node {
 
     /// The processes that subscribe to a handler.
     pub fn broadcast_subscribers(&self, handler: HandlerId) -> impl Iterator<Item = ProcessAt> {
-        self.services.get().into_iter().flat_map(move |parts| parts.processes.listeners(handler))
+        self.optional.get().into_iter().flat_map(move |parts| parts.processes.listeners(handler))
     }
 
     /// Lets this node send, receive and deliver a burst of broadcasts as one

@@ -6,8 +6,8 @@ use core::ops::DerefMut;
 use bytes::Bytes;
 
 use super::Node;
+use super::optional::OptionalComponents;
 use super::parts::Parts;
-use super::services::OptionalComponents;
 use crate::config::Config;
 use crate::connections::Connections;
 use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Signal, Timer};
@@ -53,7 +53,7 @@ impl NodeCalls {
 impl Node {
     /// Whether more signals for this peer can be queued behind the calls that are waiting.
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
-        let Some(parts) = self.services.get() else { return true };
+        let Some(parts) = self.optional.get() else { return true };
         let table = &parts.calls.table;
         let has_room = |route: CallRoute| table.can_queue_follower(route, Share::Signals);
         parts.waiting.has_room(peer)
@@ -65,14 +65,14 @@ impl Node {
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn is_library_process(&self, process: Serial) -> bool {
-        self.services.get().is_some_and(|parts| parts.processes.is_of_library(process))
+        self.optional.get().is_some_and(|parts| parts.processes.is_of_library(process))
     }
 }
 
 impl Parts<'_> {
     /// Whether a message can be queued behind the calls that are waiting for its lane.
     pub(super) fn has_room_behind_calls(&self, cx: &Context<'_>, send: &Send) -> bool {
-        let table = self.services.get().map(|parts| &parts.calls.table);
+        let table = self.optional.get().map(|parts| &parts.calls.table);
         let Some(table) = table.filter(|table| table.blocked_routes().next().is_some()) else {
             return true;
         };
@@ -91,7 +91,7 @@ impl Parts<'_> {
         cx: &mut Context<'_>,
         rule: impl FnOnce(&mut Calls<Step<'_, '_>>),
     ) {
-        self.services.get_or_create(cx).apply_to_calls(cx, self.transport.connections, rule);
+        self.optional.get_or_create(cx).apply_to_calls(cx, self.transport.connections, rule);
     }
 }
 

@@ -62,7 +62,7 @@ impl Node {
     /// Whether the node is waiting for its keyed servers to exit: see [`Command::HandOver`].
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        let phase = self.services.get().and_then(|parts| parts.departure.phase);
+        let phase = self.optional.get().and_then(|parts| parts.departure.phase);
         matches!(phase, Some(Phase::Shards { .. }))
     }
 }
@@ -80,7 +80,7 @@ impl Departure {
 impl Parts<'_> {
     /// Handles [`Command::HandOver`].
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
-        self.services.get_or_create(cx).departure.is_final = true;
+        self.optional.get_or_create(cx).departure.is_final = true;
         self.broadcast.begin_shutdown(cx);
         self.begin_departure(cx);
         cx.reply(ticket, Ok(Answer::Done));
@@ -103,7 +103,7 @@ impl Parts<'_> {
 
     /// Whether a [`Command::Leave`] is waiting for the handover.
     pub(super) fn is_leaving(&self) -> bool {
-        self.services.get().is_some_and(|parts| !parts.departure.commands.is_empty())
+        self.optional.get().is_some_and(|parts| !parts.departure.commands.is_empty())
     }
 
     /// Queues a command until the handover is complete, and starts the handover if necessary.
@@ -113,7 +113,7 @@ impl Parts<'_> {
         ticket: Ticket,
         command: Command,
     ) {
-        let commands = &mut self.services.get_or_create(cx).departure.commands;
+        let commands = &mut self.optional.get_or_create(cx).departure.commands;
         commands.push((ticket, command));
         match commands.len() > MAX_COMMANDS {
             true => self.finish_departure(cx),
@@ -122,7 +122,7 @@ impl Parts<'_> {
     }
 
     pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        let parts = self.services.get_or_create(cx);
+        let parts = self.optional.get_or_create(cx);
         if parts.processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
@@ -133,7 +133,7 @@ impl Parts<'_> {
 
     /// Advances the handover to its next phase if the current one is complete.
     pub(super) fn continue_departure(&mut self, cx: &mut Context<'_>) {
-        let parts = self.services.get_or_create(cx);
+        let parts = self.optional.get_or_create(cx);
         let departure = &mut parts.departure;
         let processes = &parts.processes;
         let Some(phase) = departure.phase else { return };
@@ -151,7 +151,7 @@ impl Parts<'_> {
             Phase::Shards { .. } if !self.is_leaving() => return self.finish_departure(cx),
             Phase::Shards { .. } => {
                 self.notify_servers(cx, Notice::Leaving);
-                Phase::Holders { until: cx.now + self.services.grace }
+                Phase::Holders { until: cx.now + self.optional.grace }
             }
             Phase::Holders { until } => {
                 let is_late = cx.now >= until;
@@ -170,13 +170,13 @@ impl Parts<'_> {
                 }
             }
         };
-        self.services.get_or_create(cx).departure.phase = Some(next);
+        self.optional.get_or_create(cx).departure.phase = Some(next);
         cx.timers.set(Timer::HandOver, cx.now + POLL_INTERVAL);
     }
 
     /// Completes the handover in progress, and runs the commands that were waiting for it.
     pub(super) fn finish_departure(&mut self, cx: &mut Context<'_>) {
-        let Some(parts) = self.services.get_mut() else { return };
+        let Some(parts) = self.optional.get_mut() else { return };
         let is_final = parts.departure.is_final;
         let Departure { commands, .. } =
             mem::replace(&mut parts.departure, Departure { is_final, ..Departure::default() });
@@ -192,8 +192,8 @@ impl Parts<'_> {
     }
 
     fn begin_departure(&mut self, cx: &mut Context<'_>) {
-        let until = cx.now + self.services.grace;
-        let phase = &mut self.services.get_or_create(cx).departure.phase;
+        let until = cx.now + self.optional.grace;
+        let phase = &mut self.optional.get_or_create(cx).departure.phase;
         if phase.is_none() {
             *phase = Some(Phase::Shards { until });
             self.notify_servers(cx, Notice::HandOver);
@@ -203,7 +203,7 @@ impl Parts<'_> {
 
     fn notify_servers(&mut self, cx: &mut Context<'_>, notice: Notice) {
         let node = cx.me.instance.node;
-        let birth = self.services.birth();
+        let birth = self.optional.birth();
         let with_leases = notice != Notice::HandOver;
         for process in self.servers(with_leases) {
             // Before a handover, report the open sessions on demand to the server.
@@ -218,14 +218,14 @@ impl Parts<'_> {
         if notice != Notice::Left {
             let with_leases = false;
             let routers = self.servers(with_leases).into_iter().collect();
-            self.services.get_or_create(cx).departure.unconfirmed = routers;
+            self.optional.get_or_create(cx).departure.unconfirmed = routers;
         }
     }
 
     /// Returns the servers that hand over shards, and also the lease server if `with_leases` is
     /// set.
     fn servers(&self, with_leases: bool) -> Vec<Serial> {
-        let names = self.services.get().into_iter().flat_map(|parts| parts.processes.names());
+        let names = self.optional.get().into_iter().flat_map(|parts| parts.processes.names());
         let is_selected = |name: &str| {
             Declaration::of_server(name)
                 .is_some_and(|service| service.hands_over || with_leases && service.receives_votes)
@@ -236,7 +236,7 @@ impl Parts<'_> {
     /// Asks each lease holder once to exit, or kills it if `is_late` is set. Returns `true` if
     /// there were no holders.
     fn stop_holders(&mut self, cx: &mut Context<'_>, is_late: bool) -> bool {
-        let parts = self.services.get_or_create(cx);
+        let parts = self.optional.get_or_create(cx);
         let holders = parts.processes.holders();
         for &holder in &holders {
             if is_late && parts.processes.is_alive(holder) {
@@ -252,7 +252,7 @@ impl Parts<'_> {
     /// connection counts too, because a multithreaded driver queues its own calls outside the node.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
         let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
-        self.services.has_unsent()
+        self.optional.has_unsent()
             || connections.any(|it| self.transport.connections.is_congested(it))
     }
 }

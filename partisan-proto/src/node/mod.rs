@@ -11,10 +11,10 @@ mod calls;
 mod departure;
 mod formation;
 mod on_demand;
+mod optional;
 mod parts;
 pub mod process_host;
 pub mod readiness;
-mod services;
 mod transport;
 
 use alloc::boxed::Box;
@@ -23,8 +23,8 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::panic::AssertUnwindSafe;
 
+use self::optional::{Optional, OptionalComponents};
 use self::parts::Parts;
-use self::services::{OptionalComponents, Services};
 use self::transport::NodeTransport;
 use crate::config::{Config, Encryption, Secret};
 use crate::connections::{ConnectionInfo, Connections, Counters, PeerInfo};
@@ -62,7 +62,7 @@ pub struct Node {
     me: Me,
     questions: QuestionId,
     broadcast: Broadcasts,
-    services: Services,
+    optional: Optional,
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     previous_run: Incarnation,
 }
@@ -98,7 +98,7 @@ impl Node {
             questions: QuestionId::default(),
             manager,
             broadcast: Broadcasts::new(&seed),
-            services: Services::new(incarnation),
+            optional: Optional::new(incarnation),
             previous_run,
             config,
         };
@@ -164,7 +164,7 @@ impl Node {
     /// [leaves](crate::Command::Leave). The default is
     /// [`PROCESS_GRACE`](crate::processes::host::PROCESS_GRACE).
     pub const fn set_process_grace(&mut self, grace: Duration) {
-        self.services.grace = grace;
+        self.optional.grace = grace;
     }
 
     /// Replaces the shared secrets for new connections. Existing connections stay open. A driver
@@ -191,9 +191,9 @@ impl Node {
         step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
     ) {
         let Self { now, config, me, timers, routes, neighbors, questions, .. } = self;
-        let Self { connections, manager, broadcast, services, .. } = self;
+        let Self { connections, manager, broadcast, optional, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
-        let mut parts = Parts { transport, broadcast, services };
+        let mut parts = Parts { transport, broadcast, optional };
         let now = *now;
         let actions = &mut out.actions;
         let changes = &mut out.changes;
@@ -211,7 +211,7 @@ impl Node {
             receivers,
         };
         // Actions of earlier steps have already been checked for ordering.
-        if let Some(optional) = parts.services.get_mut() {
+        if let Some(optional) = parts.optional.get_mut() {
             optional.calls.ordered = cx.actions.len();
         }
         let first_action = cx.actions.len();
@@ -288,7 +288,7 @@ impl Node {
     /// nothing (`partitions/0` of Partisan's HyParView manager).
     #[must_use]
     pub fn partitions(&self) -> Vec<(PartitionId, NodeId)> {
-        self.services.get().map(|parts| parts.partitions.list()).unwrap_or_default()
+        self.optional.get().map(|parts| parts.partitions.list()).unwrap_or_default()
     }
 
     /// The state of the connection to a peer: its session, its last failure, its round-trip time.
@@ -307,15 +307,15 @@ impl Node {
     /// The node's cumulative counters since it started.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        let services = self.services.get();
+        let optional = self.optional.get();
         Counters {
             membership: self.manager.counters(),
             broadcast: self.broadcast.counters(),
-            relay: services.map(|parts| parts.relay.counters()).unwrap_or_default(),
-            calls: services.map(|parts| parts.calls.table.all_counters()).unwrap_or_default(),
-            delivery: services.map(|parts| parts.deliveries.counters()).unwrap_or_default(),
-            partitions_refused: services.map_or(0, |parts| parts.partitions.refused()),
-            leases_lost: services.map_or(0, |parts| parts.processes.leases_lost()),
+            relay: optional.map(|parts| parts.relay.counters()).unwrap_or_default(),
+            calls: optional.map(|parts| parts.calls.table.all_counters()).unwrap_or_default(),
+            delivery: optional.map(|parts| parts.deliveries.counters()).unwrap_or_default(),
+            partitions_refused: optional.map_or(0, |parts| parts.partitions.refused()),
+            leases_lost: optional.map_or(0, |parts| parts.processes.leases_lost()),
             ..self.connections.counters()
         }
     }
@@ -325,14 +325,14 @@ impl Node {
     /// server.
     #[must_use]
     pub fn votes_from(&self) -> Option<Instant> {
-        self.services.get()?.processes.lease_condition()?.votes_from
+        self.optional.get()?.processes.lease_condition()?.votes_from
     }
 
     /// Whether this node can hold [leases](crate::processes::leases). `None` if it runs no lease
     /// server.
     #[must_use]
     pub fn lease_status(&self) -> Option<&crate::interface::LeaseStatus> {
-        Some(&self.services.get()?.processes.lease_condition()?.status)
+        Some(&self.optional.get()?.processes.lease_condition()?.status)
     }
 
     /// This node's current links in the broadcast tree of `root`
@@ -373,8 +373,8 @@ impl Node {
     /// All processes of this node, by number (`processes/0`).
     pub fn processes(&self) -> impl Iterator<Item = ProcessId> {
         let node = self.me.instance.node;
-        let birth = self.services.birth();
-        let serials = self.services.get().into_iter().flat_map(|parts| parts.processes.list());
+        let birth = self.optional.birth();
+        let serials = self.optional.get().into_iter().flat_map(|parts| parts.processes.list());
         serials.map(move |serial| ProcessId { node, birth, serial })
     }
 
@@ -383,7 +383,7 @@ impl Node {
     #[must_use]
     pub const fn own_process(&self) -> ProcessId {
         let node = self.me.instance.node;
-        let birth = self.services.birth();
+        let birth = self.optional.birth();
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
@@ -398,47 +398,47 @@ impl Node {
     /// Information about a process of this node (`process_info/1`).
     #[must_use]
     pub fn process(&self, process: Serial) -> Option<ProcessInfo> {
-        self.services.get()?.processes.info(self.me.instance.node, process)
+        self.optional.get()?.processes.info(self.me.instance.node, process)
     }
 
     /// The process that is registered at this node under this name (`whereis/1`).
     #[must_use]
     pub fn whereis(&self, name: &ProcessName) -> Option<ProcessId> {
         let node = self.me.instance.node;
-        let birth = self.services.birth();
-        let serial = self.services.get()?.processes.named(name)?;
+        let birth = self.optional.birth();
+        let serial = self.optional.get()?.processes.named(name)?;
         Some(ProcessId { node, birth, serial })
     }
 
     /// All registered names, ascending, with their processes (`registered/0`).
     pub fn registered(&self) -> impl Iterator<Item = (&ProcessName, Serial)> {
-        self.services.get().into_iter().flat_map(|parts| parts.processes.names())
+        self.optional.get().into_iter().flat_map(|parts| parts.processes.names())
     }
 
     /// Counts the processes, and their monitors, links and other resources.
     #[must_use]
     pub fn process_counts(&self) -> ProcessCounts {
-        self.services.get().map(|parts| parts.processes.counts()).unwrap_or_default()
+        self.optional.get().map(|parts| parts.processes.counts()).unwrap_or_default()
     }
 
     /// How many sent messages wait for their acknowledgement, and how many received messages wait
     /// here for messages that must be delivered first.
     #[must_use]
     pub fn deliveries(&self) -> (usize, usize) {
-        self.services.get().map(|parts| parts.deliveries.counts()).unwrap_or_default()
+        self.optional.get().map(|parts| parts.deliveries.counts()).unwrap_or_default()
     }
 
     /// Returns the number of outgoing calls that await a reply, and the number of incoming requests
     /// that await one.
     #[must_use]
     pub fn calls(&self) -> (usize, usize) {
-        self.services.get().map(|parts| parts.calls.table.counts()).unwrap_or_default()
+        self.optional.get().map(|parts| parts.calls.table.counts()).unwrap_or_default()
     }
 
     /// The lanes on which requests or replies are queued under backpressure. A driver that bypasses
     /// the node must pause its messages on these lanes, or they would overtake the queued ones.
     pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::ConnectionId> {
-        let routes = self.services.get().map(|parts| parts.calls.table.blocked_routes());
+        let routes = self.optional.get().map(|parts| parts.calls.table.blocked_routes());
         routes.into_iter().flatten().map(|route| route.connection)
     }
 
@@ -446,7 +446,7 @@ impl Node {
     /// session on demand.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
-        self.services.has_unsent()
+        self.optional.has_unsent()
     }
 
     /// All timers that are set, in the order in which they will fire.
@@ -473,7 +473,7 @@ impl Node {
         }
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
-        self.services.inspect(&self.config, |parts| {
+        self.optional.inspect(&self.config, |parts| {
             let OptionalComponents {
                 relay,
                 partitions,

@@ -10,8 +10,8 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use super::optional::{Optional, OptionalComponents};
 use super::parts::Parts;
-use super::services::{OptionalComponents, Services};
 use crate::connections::{Need, Users};
 use crate::interface::declaration::is_publication;
 use crate::interface::{
@@ -93,7 +93,7 @@ impl Waiting {
     }
 }
 
-impl Services {
+impl Optional {
     /// Whether anything is waiting for a session, or a call frame or a monotonic value is queued
     /// under backpressure.
     pub(super) fn has_unsent(&self) -> bool {
@@ -103,7 +103,7 @@ impl Services {
     }
 }
 
-impl Users for Services {
+impl Users for Optional {
     fn need(&self, node: NodeId) -> bool {
         self.get().is_some_and(
             |OptionalComponents { processes, calls, deliveries, waiting, .. }| {
@@ -123,26 +123,26 @@ impl Users for Services {
 impl Parts<'_> {
     /// Handles a change that concerns sessions on demand.
     pub(super) fn on_demand(&mut self, cx: &mut Context<'_>, step: &Step) {
-        let Self { transport, broadcast, services } = self;
+        let Self { transport, broadcast, optional } = self;
         match step {
             Step::SessionRequested { connection, is_for_leases, can_relay } => {
                 transport.connections.on_demand_request(
                     cx,
-                    *services,
+                    *optional,
                     *connection,
                     *is_for_leases,
                     *can_relay,
                 );
             }
             Step::Up(peer) => {
-                let Some(parts) = services.get_mut() else { return };
+                let Some(parts) = optional.get_mut() else { return };
                 parts.processes.on_sessions_changed(cx);
                 parts.deliveries.on_change(cx, transport, &peer.up());
             }
             Step::Down(peer, reason) => {
                 let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
                 broadcast.on_change(cx, &down);
-                let Some(parts) = services.get_mut() else { return };
+                let Some(parts) = optional.get_mut() else { return };
                 // With a reason, the session was lost. Without one, it was idle and closed by
                 // agreement, so no message was lost.
                 if reason.is_some() {
@@ -164,7 +164,7 @@ impl Parts<'_> {
                 let down = peer.down(CloseReason::NotWanted);
                 transport.manager.change(cx, &down);
                 broadcast.on_change(cx, &down);
-                let Some(parts) = services.get_mut() else { return };
+                let Some(parts) = optional.get_mut() else { return };
                 parts.relay.on_change(cx, transport, &down);
                 parts.processes.notify_node_down(
                     cx,
@@ -173,9 +173,9 @@ impl Parts<'_> {
                     CloseReason::NotWanted,
                 );
             }
-            Step::Replaced(node) => transport.connections.release_unless_used(cx, *services, *node),
+            Step::Replaced(node) => transport.connections.release_unless_used(cx, *optional, *node),
             Step::Outdated(known) => transport.connections.notify_outdated(cx, *known),
-            Step::Poll(node) => transport.connections.poll(cx, *services, *node),
+            Step::Poll(node) => transport.connections.poll(cx, *optional, *node),
             Step::Opened(node) => self.complete_demand(cx, *node, None),
             Step::Failed(node, reason) => self.complete_demand(cx, *node, Some(*reason)),
             Step::Wanted(node) => self.demand(cx, *node, Need::Required),
@@ -193,7 +193,7 @@ impl Parts<'_> {
     /// Handles a [`report_death`](crate::processes::host::report_death), which the process encodes
     /// as a timer.
     pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
-        let processes = self.services.processes(cx);
+        let processes = self.optional.processes(cx);
         // Acknowledge the report by firing its timer immediately.
         if processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
@@ -228,7 +228,7 @@ impl Parts<'_> {
         if send.relay {
             // Queue a relayed message behind waiting publications for the same destination, because
             // a topic's watermark must not overtake the publications that it counts.
-            let (queue, _) = self.services.get()?.waiting.queues.get(&send.to)?;
+            let (queue, _) = self.optional.get()?.waiting.queues.get(&send.to)?;
             let is_ahead = |entry: &Entry| {
                 matches!(entry, Entry::Message(it)
                     if it.destination == send.destination && is_publication(&it.payload))
@@ -247,7 +247,7 @@ impl Parts<'_> {
         if !self.transport.connections.abandon_preferred_demand(cx, node) {
             return;
         }
-        for entry in self.services.get_or_create(cx).waiting.take(node) {
+        for entry in self.optional.get_or_create(cx).waiting.take(node) {
             if let Entry::Message(send) = entry
                 && self.send(cx, send).is_err()
             {
@@ -263,7 +263,7 @@ impl Parts<'_> {
         send: Send,
         need: Need,
     ) -> Result<Answer, CommandError> {
-        let waiting = &self.services.get_or_create(cx).waiting;
+        let waiting = &self.optional.get_or_create(cx).waiting;
         if !waiting.has_room(send.to) || waiting.bytes >= MAX_TOTAL_BYTES {
             self.demand(cx, send.to, need);
             return Err(CommandError::QueueFull(send.to));
@@ -281,7 +281,7 @@ impl Parts<'_> {
         send: SendReliable,
     ) {
         let config = &cx.config.delivery;
-        let parts = self.services.get_or_create(cx);
+        let parts = self.optional.get_or_create(cx);
         let Waiting { causal, causal_bytes, .. } = &mut parts.waiting;
         if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
             return parts.deliveries.send(cx, &mut self.transport, ticket, send);
@@ -304,7 +304,7 @@ impl Parts<'_> {
     }
 
     fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry, need: Need) {
-        self.services.get_or_create(cx).waiting.push(node, entry);
+        self.optional.get_or_create(cx).waiting.push(node, entry);
         match cx.routes.awaits_session(node) {
             true => self.demand(cx, node, need),
             false => self.release(cx, node),
@@ -324,19 +324,19 @@ impl Parts<'_> {
         if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
             if is_first_failure && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
-                self.services.processes(cx).notify_possible_loss(cx, node);
+                self.optional.processes(cx).notify_possible_loss(cx, node);
             }
             // The other reasons, such as a session limit, do not suggest that the node is down.
             if matches!(reason, ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_))
             {
-                self.services.processes(cx).notify_services(cx, ReachNews::Unreachable(node));
+                self.optional.processes(cx).notify_services(cx, ReachNews::Unreachable(node));
             }
-            if let Some(parts) = self.services.get_mut() {
+            if let Some(parts) = self.optional.get_mut() {
                 parts.processes.on_unreachable(cx, &mut self.transport, node);
                 parts.deliveries.on_unreachable(node, reason);
             }
         }
-        if self.services.get().is_some() {
+        if self.optional.get().is_some() {
             self.release(cx, node);
             self.want_sessions_soon(cx);
         }
@@ -345,7 +345,7 @@ impl Parts<'_> {
     /// Flushes a node's queue: sends each entry, or fails it if there is no session.
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
-        for entry in self.services.get_or_create(cx).waiting.take(node) {
+        for entry in self.optional.get_or_create(cx).waiting.take(node) {
             match entry {
                 Entry::Message(Send { channel, key, destination, payload, .. }) => {
                     // Bypass backpressure from the lane and the receiver, because the node has
@@ -357,7 +357,7 @@ impl Parts<'_> {
                     }
                 }
                 Entry::Signal(lane, signal) => {
-                    _ = self.services.processes(cx).signal(cx, node, lane, signal)
+                    _ = self.optional.processes(cx).signal(cx, node, lane, signal)
                 }
                 Entry::Call => self.calls(cx, |calls| _ = calls.resume_next(node)),
             }
@@ -365,14 +365,14 @@ impl Parts<'_> {
         if dropped > 0 {
             self.transport.connections.count_dropped(dropped);
             cx.notify(Notification::MessagesDropped { node, count: dropped });
-            self.services.processes(cx).notify_possible_loss(cx, node);
+            self.optional.processes(cx).notify_possible_loss(cx, node);
         }
         self.on_drained(cx, node);
         self.release_causal(cx);
     }
 
     fn release_causal(&mut self, cx: &mut Context<'_>) {
-        let parts = self.services.get_or_create(cx);
+        let parts = self.optional.get_or_create(cx);
         while let Some((since, ticket, mut send)) = parts.waiting.causal.pop_front() {
             // Stop at the first message that lacks a session, because later ones depend on it.
             if awaits_session(cx, send.to) {
@@ -395,7 +395,7 @@ impl Parts<'_> {
     /// Requests the sessions that are retried after failures: those with voters, and with the
     /// receivers of acknowledged messages.
     pub(super) fn want_sessions(&mut self, cx: &mut Context<'_>) {
-        let Some(parts) = self.services.get() else { return };
+        let Some(parts) = self.optional.get() else { return };
         let wanted = parts.processes.voters().iter().copied().chain(parts.deliveries.wanted());
         // A session counts as missing until all its lanes have opened.
         let is_missing = |node: &NodeId| *node != cx.me.instance.node && !cx.routes.was_full(*node);
@@ -424,7 +424,7 @@ impl Parts<'_> {
         };
         let all: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
         // Removing actions has shifted the indices, so reset the start of the ordering check.
-        if let Some(parts) = self.services.get_mut() {
+        if let Some(parts) = self.optional.get_mut() {
             parts.calls.ordered = cx.actions.len();
         }
         for action in &all {

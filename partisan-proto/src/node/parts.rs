@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use super::services::Services;
+use super::optional::Optional;
 use super::transport::NodeTransport;
 use crate::connections::{Need, Source};
 use crate::interface::{
@@ -24,14 +24,14 @@ use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessag
 pub(super) struct Parts<'a> {
     pub(super) transport: NodeTransport<'a>,
     pub(super) broadcast: &'a mut Broadcasts,
-    pub(super) services: &'a mut Services,
+    pub(super) optional: &'a mut Optional,
 }
 
 impl Parts<'_> {
     /// Finishes a step: propagates its changes, and keeps its frames from overtaking queued calls.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
         self.propagate_changes(cx);
-        if let Some(optional) = self.services.get_mut() {
+        if let Some(optional) = self.optional.get_mut() {
             optional.keep_order(cx, self.transport.connections);
         }
     }
@@ -51,12 +51,12 @@ impl Parts<'_> {
         self.transport.manager.change(cx, change);
         self.broadcast.on_change(cx, change);
         // Only a relay request needs the optional components. Fresh ones ignore other changes.
-        let services = match change {
-            Change::Relay(_) => Some(self.services.get_or_create(cx)),
-            _ => self.services.get_mut(),
+        let optional = match change {
+            Change::Relay(_) => Some(self.optional.get_or_create(cx)),
+            _ => self.optional.get_mut(),
         };
-        if let Some(services) = services {
-            services.on_change(cx, &mut self.transport, change);
+        if let Some(optional) = optional {
+            optional.on_change(cx, &mut self.transport, change);
         }
     }
 
@@ -101,7 +101,7 @@ impl Parts<'_> {
             }
             Event::Reseeded { seed } => {
                 self.transport.connections.reseed(&seed);
-                self.services.reseed(seed);
+                self.optional.reseed(seed);
             }
             Event::Process { process, act } => self.on_process_act(cx, process, *act),
             Event::Command { ticket, command } => self.on_command(cx, ticket, command),
@@ -127,7 +127,7 @@ impl Parts<'_> {
     fn flush(&mut self, cx: &mut Context<'_>, connection: ConnectionId) {
         let Some(node) = self.transport.connections.peer_of(connection) else { return };
         self.on_drained(cx, node);
-        if self.services.get().is_some() {
+        if self.optional.get().is_some() {
             self.transport.connections.set_flushing(true);
             self.calls(cx, |calls| calls.flush());
             self.transport.connections.set_flushing(false);
@@ -136,11 +136,11 @@ impl Parts<'_> {
 
     /// Resumes sending to a peer, because one of its lanes or receivers has capacity again.
     pub(super) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        if let Some(services) = self.services.get_mut() {
+        if let Some(optional) = self.optional.get_mut() {
             self.transport.connections.set_flushing(true);
-            services.deliveries.on_drained(cx, &mut self.transport, node);
+            optional.deliveries.on_drained(cx, &mut self.transport, node);
             self.transport.connections.set_flushing(false);
-            services.processes.on_drained(cx, &mut self.transport, node);
+            optional.processes.on_drained(cx, &mut self.transport, node);
         }
     }
 
@@ -159,7 +159,7 @@ impl Parts<'_> {
     fn on_frame(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
         let Source { peer, connection, channel } = source;
         let route = CallRoute { peer: peer.node, connection };
-        let Self { transport, broadcast, services } = self;
+        let Self { transport, broadcast, optional } = self;
         match frame {
             Frame::Control(message) => self.on_control_message(cx, peer, message),
             Frame::App { destination, payload } => {
@@ -170,7 +170,7 @@ impl Parts<'_> {
             Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
             Frame::Relayed { header, payload } => {
                 let by = (peer.node, channel);
-                services.relay(cx).on_frame(cx, transport, by, *header, payload);
+                optional.relay(cx).on_frame(cx, transport, by, *header, payload);
             }
             Frame::Request { header, payload } => {
                 self.calls(cx, |calls| calls.on_request(route, *header, payload));
@@ -179,15 +179,15 @@ impl Parts<'_> {
                 self.calls(cx, |calls| calls.on_reply(route, *header, payload));
             }
             Frame::Newest { header, payload } => {
-                services.deliveries(cx).receive_newest(cx, (peer, channel), *header, payload);
+                optional.deliveries(cx).receive_newest(cx, (peer, channel), *header, payload);
             }
             Frame::Reliable { header, payload } => {
                 let is_relayed = false;
-                services.deliveries(cx).receive(cx, (peer, channel, is_relayed), *header, payload);
+                optional.deliveries(cx).receive(cx, (peer, channel, is_relayed), *header, payload);
             }
             Frame::Signal(message) => match *message {
                 ProcessMessage::Down { monitor, reason } => {
-                    services.processes(cx).receive_on_lane(cx, peer, monitor, reason);
+                    optional.processes(cx).receive_on_lane(cx, peer, monitor, reason);
                 }
                 ProcessMessage::Abandon { birth, request } => {
                     self.calls(cx, |calls| calls.on_abandon(peer.node, birth, request));
@@ -203,7 +203,7 @@ impl Parts<'_> {
                         || cx.routes.session(peer.node).is_none() =>
                 {
                     let by = (peer, connection);
-                    services.processes(cx).receive_in_order(cx, transport, by, signal);
+                    optional.processes(cx).receive_in_order(cx, transport, by, signal);
                 }
                 _ => transport.connections.misbehaved(cx, connection, Misbehaviour::WrongChannel),
             },
@@ -222,21 +222,21 @@ impl Parts<'_> {
         let transport = &mut self.transport;
         match message {
             ControlMessage::Plumtree(message) => self.broadcast.receive(cx, from, message),
-            ControlMessage::Relay(message) => self.services.relay(cx).receive(cx, from, message),
+            ControlMessage::Relay(message) => self.optional.relay(cx).receive(cx, from, message),
             ControlMessage::Acknowledge(acknowledgement) => {
-                self.services.deliveries(cx).acknowledged(cx, transport, from, &acknowledgement);
+                self.optional.deliveries(cx).acknowledged(cx, transport, from, &acknowledgement);
             }
             ControlMessage::Process(message) => {
-                self.services.processes(cx).receive(cx, transport, from, *message);
+                self.optional.processes(cx).receive(cx, transport, from, *message);
             }
             ControlMessage::Lease(message) => {
                 transport.connections.on_lease_traffic(
                     cx,
-                    self.services,
+                    self.optional,
                     from.node,
                     message.is_answer,
                 );
-                self.services.processes(cx).on_lease_message(cx, from.node, *message);
+                self.optional.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
             ControlMessage::Flow(message) => {
@@ -246,10 +246,10 @@ impl Parts<'_> {
                 }
             }
             ControlMessage::Partition(message) => {
-                self.services.partitions(cx).receive(cx, from, message);
+                self.optional.partitions(cx).receive(cx, from, message);
             }
             ControlMessage::OnDemand(message) => {
-                transport.connections.on_demand_message(cx, self.services, from.node, *message);
+                transport.connections.on_demand_message(cx, self.optional, from.node, *message);
             }
             status if Broadcasts::is_status(cx.routes, from.node, &status) => {
                 self.broadcast.receive_status(cx, from.node, status);
@@ -276,19 +276,19 @@ impl Parts<'_> {
             }
             Command::SendReliable(send) => self.send_reliable(cx, ticket, *send),
             Command::CausalPast(label) => {
-                let result = self.services.deliveries(cx).causal_past(cx, label);
+                let result = self.optional.deliveries(cx).causal_past(cx, label);
                 cx.reply(ticket, result);
             }
             Command::RecallCausalPast { label, past } => {
-                let result = self.services.deliveries(cx).recall_causal_past(cx, label, &past);
+                let result = self.optional.deliveries(cx).recall_causal_past(cx, label, &past);
                 cx.reply(ticket, result);
             }
             Command::InjectPartition { ttl } => {
-                let result = self.services.partitions(cx).inject(cx, ttl).map(Answer::Partition);
+                let result = self.optional.partitions(cx).inject(cx, ttl).map(Answer::Partition);
                 cx.reply(ticket, result);
             }
             Command::ResolvePartition(id) => {
-                self.services.partitions(cx).resolve(cx, id);
+                self.optional.partitions(cx).resolve(cx, id);
                 cx.reply(ticket, Ok(Answer::Done));
             }
             Command::Disconnect(node) => {
@@ -304,19 +304,19 @@ impl Parts<'_> {
                 cx.reply(ticket, Ok(Answer::Cancelled(cancelled)));
             }
             Command::Spawn { process, options } => {
-                let result = self.services.processes(cx).spawn(cx, process, options);
+                let result = self.optional.processes(cx).spawn(cx, process, options);
                 cx.reply(ticket, result.map(|()| Answer::Done));
             }
             Command::Register { name, process } => {
-                let result = self.services.processes(cx).register(cx, process, name);
+                let result = self.optional.processes(cx).register(cx, process, name);
                 cx.reply(ticket, result.map(|()| Answer::Done));
             }
             Command::Unregister(name) => {
-                let result = self.services.processes(cx).unregister(&name);
+                let result = self.optional.processes(cx).unregister(&name);
                 cx.reply(ticket, result.map(|()| Answer::Done));
             }
             Command::CancelTimer(timer) => {
-                let left = self.services.processes(cx).cancel_timer(cx, timer);
+                let left = self.optional.processes(cx).cancel_timer(cx, timer);
                 cx.reply(ticket, Ok(Answer::TimeLeft(left)));
             }
             Command::ReadTimer(timer) => {
@@ -356,8 +356,8 @@ impl Parts<'_> {
         ticket: Ticket,
         command: Command,
     ) {
-        if let Some(services) = self.services.get_mut() {
-            services.deliveries.acknowledge_all(cx);
+        if let Some(optional) = self.optional.get_mut() {
+            optional.deliveries.acknowledge_all(cx);
             if matches!(command, Command::Stop) {
                 self.calls(cx, |calls| calls.flush_followers());
             }
@@ -388,7 +388,7 @@ impl Parts<'_> {
                 return Ok(Answer::Done);
             }
             SendPath::Monotonic => {
-                return self.services.deliveries(cx).send_newest(cx, &mut self.transport, send);
+                return self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }
             // The session is not open yet, so either queue the message for it or relay it.
             SendPath::Lane if cx.routes.awaits_session(to) => match self.need_of(cx, &send) {
@@ -413,7 +413,7 @@ impl Parts<'_> {
                 let Send { to, channel, key, destination, payload, .. } = send;
                 let cargo = RelayedFrame::Message;
                 let parcel = Parcel { to, channel, key, cargo, destination, payload };
-                self.services.relay(cx).send(cx, &mut self.transport, parcel).map(Answer::Relayed)
+                self.optional.relay(cx).send(cx, &mut self.transport, parcel).map(Answer::Relayed)
             }
             Ok(()) if !self.has_room_behind_calls(cx, &send) => Err(CommandError::QueueFull(to)),
             Ok(()) => {
@@ -428,7 +428,7 @@ impl Parts<'_> {
     pub(super) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(id) => {
-                self.transport.connections.on_keep_alive_timer(cx, self.services, id)
+                self.transport.connections.on_keep_alive_timer(cx, self.optional, id)
             }
             Timer::EndHandshake(_)
             | Timer::Dial(..)
@@ -452,24 +452,24 @@ impl Parts<'_> {
             }
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             Timer::Process(timer) => {
-                if let Some(late) = self.services.processes(cx).on_timer(cx, timer) {
+                if let Some(late) = self.optional.processes(cx).on_timer(cx, timer) {
                     self.send_late(cx, late);
                 }
             }
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
-                self.services.deliveries(cx).on_timer(cx, &mut self.transport, timer);
+                self.optional.deliveries(cx).on_timer(cx, &mut self.transport, timer);
             }
-            Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
+            Timer::Lease => self.optional.processes(cx).on_lease_timer(cx, &mut self.transport),
             Timer::Flush(connection) => {
                 if self.transport.connections.resume_flush(connection) {
                     self.flush(cx, connection);
                 }
             }
-            Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
+            Timer::OnDemand(node) => self.transport.connections.poll(cx, self.optional, node),
             Timer::Addresses => self.broadcast_address(cx),
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
             // Without sessions on demand, this timer only checks that the voters are known.
-            Timer::WantSessions => self.services.processes(cx).warn_if_voter_unknown(cx),
+            Timer::WantSessions => self.optional.processes(cx).warn_if_voter_unknown(cx),
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }
@@ -488,7 +488,7 @@ impl Parts<'_> {
                 self.calls(cx, |calls| calls.abandon(RequestId { owner: process, number }));
             }
             ProcessAct::Call { number, server, payload, timeout, lane } => {
-                let parts = self.services.get_or_create(cx);
+                let parts = self.optional.get_or_create(cx);
                 if parts.processes.is_alive(process) {
                     if parts.processes.is_of_library(process) {
                         parts.calls.table.add_library_process(process);
@@ -502,7 +502,7 @@ impl Parts<'_> {
             ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx.config, handler) => {
                 let text = format!("this node delivers no broadcasts of handler {handler}");
                 let reason = ExitReason::other(text.as_bytes()).unwrap_or(ExitReason::NoProcess);
-                let processes = self.services.processes(cx);
+                let processes = self.optional.processes(cx);
                 if processes.is_alive(process) {
                     processes.kill(cx, &mut self.transport, process, reason);
                 }
@@ -518,7 +518,7 @@ impl Parts<'_> {
             {
                 self.on_death_report(cx, TimerId { owner: process, number }, payload);
             }
-            act => self.services.processes(cx).act(cx, &mut self.transport, process, act),
+            act => self.optional.processes(cx).act(cx, &mut self.transport, process, act),
         }
     }
 

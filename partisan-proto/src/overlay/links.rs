@@ -20,9 +20,11 @@ use bytes::BytesMut;
 use super::Output;
 use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, DecodeError, NodeId, NodeName, Random, Seed};
-use crate::wire::{Decoded, Frame, decode, encode};
+use crate::wire::{ControlMessage, Decoded, Frame, decode, encode};
 
 const HEADER_LENGTH: usize = 9;
+/// How many names of former peers are kept, for the notifications that mention them.
+const MAX_FORMER_PEERS: usize = 256;
 
 /// The links of a node, and the connections on them.
 #[derive(Debug)]
@@ -30,6 +32,8 @@ pub(super) struct Links {
     /// The link to each peer. Every link has at least one connection.
     links: OrderedMap<NodeId, Link>,
     peers: OrderedMap<ConnectionId, NodeId>,
+    /// The peers whose links have closed, the latest last.
+    former: VecDeque<NodeName>,
     /// The last connection number used. It starts at a random value, so that a restarted node does
     /// not accept messages that were meant for its previous run.
     next_number: u32,
@@ -119,7 +123,13 @@ impl Stream {
 impl Links {
     pub(super) fn new(seed: &Seed) -> Self {
         let next_number = Random::fork(seed, "links").below(u32::MAX as usize) as u32;
-        Self { links: OrderedMap::new(), peers: OrderedMap::new(), next_number, accepted: 0 }
+        Self {
+            links: OrderedMap::new(),
+            peers: OrderedMap::new(),
+            former: VecDeque::new(),
+            next_number,
+            accepted: 0,
+        }
     }
 
     /// Adds a connection that this node dials. Returns whether its link is up already.
@@ -136,6 +146,25 @@ impl Links {
         self.add(connection, peer, self.next_number).is_up
     }
 
+    /// Tests a link on which a dial still waits, because the transport may have kept it and then
+    /// does not report it as up. The peer answers a message for an unknown connection with a reset,
+    /// and any message proves that the link is up.
+    pub(super) fn probe(&mut self, connection: ConnectionId, output: &mut VecDeque<Output>) {
+        let link = self.peers.get(&connection).and_then(|peer| self.links.get(peer));
+        if let Some(link) = link.filter(|link| !link.is_up) {
+            self.next_number = self.next_number.wrapping_add(1);
+            let frame = Some(Frame::Control(ControlMessage::Ping { id: 0 }));
+            let probe =
+                Message { is_from_dialer: true, number: self.next_number, sequence: 0, frame };
+            output.push_back(Output::Send(link.peer.clone(), probe.encode()));
+        }
+    }
+
+    pub(super) fn name_of(&self, node: NodeId) -> Option<&NodeName> {
+        let former = || self.former.iter().find(|name| name.id() == node);
+        self.links.get(&node).map(|link| &link.peer).or_else(former)
+    }
+
     /// Marks a link as up. Returns the dialed connections that were waiting for it.
     pub(super) fn on_up(&mut self, peer: NodeId) -> Vec<ConnectionId> {
         let Some(link) = self.links.get_mut(&peer).filter(|link| !link.is_up) else {
@@ -147,7 +176,7 @@ impl Links {
 
     /// Removes a link. Returns whether it was up, and its connections.
     pub(super) fn on_down(&mut self, peer: NodeId) -> (bool, Vec<ConnectionId>) {
-        let Some(link) = self.links.remove(&peer) else { return (false, Vec::new()) };
+        let Some(link) = self.remove_link(peer) else { return (false, Vec::new()) };
         let connections: Vec<_> = link.streams.iter().map(|stream| stream.connection).collect();
         connections.iter().for_each(|connection| _ = self.peers.remove(connection));
         (link.is_up, connections)
@@ -180,7 +209,7 @@ impl Links {
         link.streams.retain(|stream| stream.connection != connection);
         if link.streams.is_empty() {
             output.push_back(Output::Disconnect(link.peer.clone()));
-            self.links.remove(&peer);
+            self.remove_link(peer);
         }
     }
 
@@ -222,6 +251,16 @@ impl Links {
             }
             (None, None) => Arrival::Ignored,
         }
+    }
+
+    fn remove_link(&mut self, peer: NodeId) -> Option<Link> {
+        let link = self.links.remove(&peer)?;
+        self.former.retain(|name| *name != link.peer);
+        if self.former.len() == MAX_FORMER_PEERS {
+            self.former.pop_front();
+        }
+        self.former.push_back(link.peer.clone());
+        Some(link)
     }
 
     fn add(&mut self, connection: ConnectionId, peer: &NodeName, number: u32) -> &mut Link {

@@ -40,8 +40,8 @@
 //! - Deliver each peer's messages intact, reliably and in FIFO order. A lost, duplicated or
 //!   reordered message closes the session with that peer. The overlay opens a new one if it still
 //!   needs it.
-//! - Report a failed link or peer with [`Overlay::on_link_down`]. If your transport has no failure
-//!   detection, enable `connections.keep_alive` instead.
+//! - Report a failed link or peer with [`Overlay::on_link_down`]. The overlay also finds silent
+//!   links by pings. If your transport detects those itself, you may disable `connections.keep_alive`.
 //!
 //! # Choosing a manager
 //!
@@ -81,6 +81,7 @@ use bytes::Bytes;
 
 use self::address::address_of;
 use self::links::{Arrival, Links, Message};
+use self::parts::probe_timer;
 use crate::config::{BroadcastConfig, Config, ManagerConfig};
 use crate::connections::Connections;
 use crate::interface::{
@@ -92,7 +93,7 @@ use crate::membership::start::NodeOptions;
 use crate::messaging::broadcast::Broadcasts;
 use crate::types::{
     CloseReason, CommandError, ConfigError, DecodeError, HandlerId, Incarnation, Instance, Instant,
-    NodeName, NodeSpec, OpenError, Seed, Tag, Ticket,
+    NodeId, NodeName, NodeSpec, OpenError, Seed, Tag, Ticket,
 };
 use crate::wire::BroadcastMessage;
 
@@ -112,8 +113,7 @@ pub struct OverlayOptions {
     /// The last [`Output::Store`] of the previous start, if any.
     pub snapshot: Option<Snapshot>,
     /// An overlay reads `manager`, `broadcast`, `connections`, `cluster` and the secrets. The peers
-    /// of the static manager need no addresses. The default is a full mesh without keep-alive
-    /// pings.
+    /// of the static manager need no addresses. The default is a full mesh.
     pub config: Config,
 }
 
@@ -121,9 +121,14 @@ impl OverlayOptions {
     /// Options without tags or stored state.
     #[must_use]
     pub fn new(name: NodeName, incarnation: Incarnation, seed: Seed) -> Self {
-        let mut config = Config::default();
-        config.connections.keep_alive.enabled = false;
-        Self { name, incarnation, seed, tags: Vec::new(), snapshot: None, config }
+        Self {
+            name,
+            incarnation,
+            seed,
+            tags: Vec::new(),
+            snapshot: None,
+            config: Config::default(),
+        }
     }
 
     /// Validates the options, and derives the addresses of this node and its static peers from
@@ -150,12 +155,14 @@ impl OverlayOptions {
 pub enum Output {
     /// Open a link to this peer, unless one exists. Then call [`Overlay::on_link_up`], or
     /// [`Overlay::on_link_down`] if that fails. A connectionless transport calls `on_link_up`
-    /// immediately. Without either call, the attempt fails after `connections.handshake_timeout`.
+    /// immediately. Without either call, the overlay tests the link with one message after
+    /// `connections.dial_timeout`, and the attempt fails after `connections.handshake_timeout`.
     Connect(NodeName),
     /// Send this message to a peer, or drop it if the link is down. It has at most 64 KiB, unless
     /// it carries a longer broadcast.
     Send(NodeName, Vec<u8>),
-    /// The overlay no longer needs the link. You may close it once its messages have been sent.
+    /// The overlay no longer needs the link. You may close it once its messages have been sent,
+    /// or keep it.
     Disconnect(NodeName),
     /// A broadcast, delivered at most once to each node, including its sender. A node that is
     /// partitioned or clearly slow may miss it, and then gets [`Notification::BroadcastsMissed`].
@@ -314,6 +321,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
     pub fn on_link_up(&mut self, now: Instant, peer: &NodeName) {
         self.set_time(now);
         for connection in self.links.on_up(peer.id()) {
+            self.environment.timers.cancel(probe_timer(connection));
             self.step(|parts, cx| parts.connections.on_opened(cx, connection));
         }
     }
@@ -324,6 +332,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.set_time(now);
         let (was_up, connections) = self.links.on_down(peer.id());
         for connection in connections {
+            self.environment.timers.cancel(probe_timer(connection));
             self.step(|parts, cx| match was_up {
                 true => parts.connections.on_closed(cx, connection, CloseReason::Broken),
                 false => parts.connections.open_failed(cx, connection, OpenError::Unreachable),
@@ -355,7 +364,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
     pub fn on_wake(&mut self, now: Instant) {
         self.set_time(now);
         while let Some(timer) = self.environment.timers.pop_due(self.environment.now) {
-            self.step(|parts, cx| parts.on_timer(cx, timer));
+            self.on_timer(timer);
         }
     }
 
@@ -380,6 +389,18 @@ impl<M: Manager + ?Sized> Overlay<M> {
     #[must_use]
     pub const fn neighbors(&self) -> &Neighbors {
         &self.environment.neighbors
+    }
+
+    /// Returns the name of a node that a notification or a broadcast identifies by its hash.
+    ///
+    /// An overlay knows its own name, those of its members and links, and those of the last 256
+    /// peers whose links have closed. Under a partial view, the sender of a broadcast may be none of
+    /// them, so put its name into the payload if the receivers need it.
+    #[must_use]
+    pub fn name_of(&self, node: NodeId) -> Option<NodeName> {
+        let me = Some(&self.environment.me.spec).filter(|spec| spec.id() == node);
+        let known = me.map(|spec| spec.name()).or_else(|| self.links.name_of(node));
+        known.cloned().or_else(|| Some(self.manager.member(node)?.spec.name().clone()))
     }
 
     /// This node's identifier and its current incarnation.

@@ -39,6 +39,13 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.run_until_idle();
     }
 
+    pub(super) fn on_timer(&mut self, timer: Timer) {
+        match timer {
+            Timer::Flush(connection) => self.links.probe(connection, &mut self.output),
+            _ => self.step(|parts, cx| parts.on_timer(cx, timer)),
+        }
+    }
+
     fn run_until_idle(&mut self) {
         while !(self.environment.changes.is_empty() && self.environment.actions.is_empty()) {
             let cx = &mut self.environment.context();
@@ -67,11 +74,18 @@ impl<M: Manager + ?Sized> Overlay<M> {
                     Some(_) => {
                         let timeout = cx.config.connections.handshake_timeout;
                         cx.set_timer(Timer::EndHandshake(connection), timeout);
+                        cx.set_timer(
+                            probe_timer(connection),
+                            cx.config.connections.dial_timeout.min(timeout / 2),
+                        );
                     }
                 }
             }
             Action::Send { connection, frame } => links.send(connection, Some(frame), output),
-            Action::Close { connection, .. } => links.close(connection, output),
+            Action::Close { connection, .. } => {
+                cx.timers.cancel(probe_timer(connection));
+                links.close(connection, output);
+            }
             Action::DeliverBroadcast(message) => output.push_back(Output::Deliver(message)),
             Action::Notify(notification) => output.push_back(Output::Notify(notification)),
             Action::Reply { ticket, result } => output.push_back(Output::Reply(ticket, result)),
@@ -117,7 +131,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
         }
     }
 
-    pub(super) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
+    fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(connection) => {
                 self.connections.on_keep_alive_timer(cx, &NoUsers, connection);
@@ -170,6 +184,11 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
         };
         cx.reply(ticket, result);
     }
+}
+
+/// The timer that tests the link of a dial. Overlays have no send queues, so they need it for nothing else.
+pub(super) const fn probe_timer(connection: ConnectionId) -> Timer {
+    Timer::Flush(connection)
 }
 
 /// Derives the address of a contact from its name, if it has one.

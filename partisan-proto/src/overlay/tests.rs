@@ -28,6 +28,8 @@ struct Net {
     fault_probability: f64,
     /// The slow links, by sender and receiver: their bytes per second, and when they are idle again.
     slow_links: BTreeMap<(usize, usize), (u32, Instant)>,
+    /// Whether the transport ignores `Connect`, because it has kept the link.
+    keeps_links: bool,
     stored: BTreeMap<usize, Bytes>,
     /// The outputs that the network does not handle itself, each with its node.
     seen: Vec<(usize, Output)>,
@@ -48,6 +50,7 @@ impl Net {
             sent: 0,
             fault_probability: 0.0,
             slow_links: BTreeMap::new(),
+            keeps_links: false,
             stored: BTreeMap::new(),
             seen: Vec::new(),
         };
@@ -97,6 +100,7 @@ impl Net {
         while let Some(output) = overlay.poll_output() {
             let number = |peer: &NodeName| peer.as_str().parse::<usize>().unwrap();
             match output {
+                Output::Connect(_) if self.keeps_links => {}
                 Output::Connect(peer) if self.nodes[number(&peer)].is_some() => {
                     overlay.on_link_up(now, &peer);
                 }
@@ -223,10 +227,7 @@ fn plumtree_sends_nothing_without_broadcasts() {
 #[test]
 fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
     for seed in 0..6 {
-        let mut net = Net::joined(seed, 12, |node, options| {
-            hyparview(node, options);
-            options.config.connections.keep_alive.enabled = true;
-        });
+        let mut net = Net::joined(seed, 12, hyparview);
         net.fault_probability = 0.05;
         for sender in 0..6 {
             // The broadcast may be refused, because the sender may have lost all its neighbors.
@@ -238,6 +239,26 @@ fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
         net.run_for(90 * SECOND);
         assert_eq!(net.broadcast_receivers(5), net.live(), "seed {seed}");
     }
+}
+
+#[test]
+fn a_transport_may_keep_a_link_after_a_disconnect() {
+    let mut net = Net::joined(0, 2, full_mesh);
+    net.keeps_links = true;
+    net.call(0, |it, now| it.command(now, Command::Disconnect(name(1).id())));
+    net.run_for(10 * SECOND);
+    assert!(net.seen.contains(&(0, Output::Disconnect(name(1)))));
+    assert_eq!(net.broadcast_receivers(0), [0, 1]);
+}
+
+#[test]
+fn a_silent_link_is_detected_by_default_and_its_peer_keeps_its_name() {
+    let mut net = Net::joined(0, 6, hyparview);
+    net.nodes[1] = None;
+    net.run_for(12 * SECOND);
+    assert!(net.has_seen(0, "PingTimeout"));
+    let names = [0, 1, 2, 9].map(|node| net.node(0).name_of(name(node).id()));
+    assert_eq!(names, [Some(name(0)), Some(name(1)), Some(name(2)), None]);
 }
 
 #[test]

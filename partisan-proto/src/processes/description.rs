@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::behaviour::{Protocol, SystemRequest};
 use super::envelope::{self, RequestKind};
-use super::marked::Mark;
 use super::report::shown;
+use crate::interface::marked::Mark;
 use crate::types::read_whole;
 
 /// Describes a process: see [`Actor::describe`](super::Actor::describe). The default describes an

@@ -72,7 +72,6 @@
 pub mod behaviour;
 pub mod description;
 mod envelope;
-pub(crate) mod marked;
 pub(crate) mod names;
 pub(crate) mod offer;
 pub mod overview;

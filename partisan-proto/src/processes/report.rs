@@ -188,6 +188,22 @@ pub enum Report {
         /// How many wait for admission.
         waiting: usize,
     },
+    /// Calls to a kind without a concurrency limit keep timing out in its handlers or starts. This
+    /// is reported at most once a minute.
+    #[non_exhaustive]
+    KeysNeedLimit {
+        /// The kind of the servers.
+        kind: String,
+    },
+    /// Calls from other keyed servers, which are exempt from a stated limit, exceed it by themselves.
+    /// This is reported at most once a minute.
+    #[non_exhaustive]
+    LimitBypassed {
+        /// The kind of the called servers.
+        kind: String,
+        /// Its stated limit.
+        limit: usize,
+    },
     /// A node stops before it could restart all keys that had a timer set.
     TimersDropped {
         /// The kind of the servers.
@@ -232,6 +248,8 @@ impl Report {
             | Self::KeyHangs { .. }
             | Self::KeysOverloaded { .. }
             | Self::KeysAtLimit { .. }
+            | Self::KeysNeedLimit { .. }
+            | Self::LimitBypassed { .. }
             | Self::TimersDropped { .. }
             | Self::ShardWaits { .. } => Severity::Warning,
             Self::ChildEnded { reason, .. } if reason.is_orderly() => Severity::Warning,
@@ -261,6 +279,8 @@ impl Report {
             Self::KeysKilled { .. } => "keys_killed",
             Self::KeysOverloaded { .. } => "keys_overloaded",
             Self::KeysAtLimit { .. } => "keys_at_limit",
+            Self::KeysNeedLimit { .. } => "keys_need_limit",
+            Self::LimitBypassed { .. } => "limit_bypassed",
             Self::TimersDropped { .. } => "timers_dropped",
             Self::ShardMoved { .. } => "shard_moved",
             Self::ShardWaits { .. } => "shard_waits",
@@ -282,6 +302,8 @@ impl Report {
             | Self::KeysKilled { kind, .. }
             | Self::KeysOverloaded { kind, .. }
             | Self::KeysAtLimit { kind, .. }
+            | Self::KeysNeedLimit { kind }
+            | Self::LimitBypassed { kind, .. }
             | Self::TimersDropped { kind, .. }
             | Self::ShardMoved { kind, .. }
             | Self::ShardWaits { kind, .. } => Some(kind),
@@ -335,6 +357,17 @@ impl Report {
                     None => write!(f, "it is at its stated limit of {limit}"),
                 }
             }
+            Self::KeysNeedLimit { kind } => write!(
+                f,
+                "calls to `{kind}` keep timing out in its handlers or starts; if they share a database, \
+                 state its limit with `KeyedOptions::max_concurrency`, so that an overload sheds only \
+                 the excess"
+            ),
+            Self::LimitBypassed { kind, limit } => write!(
+                f,
+                "`{kind}` runs more than its limit of {limit} handlers for calls from keyed servers, \
+                 which are exempt so that they cannot deadlock; give the calling kind a limit too"
+            ),
             Self::TimersDropped { kind, keys } => write!(
                 f,
                 "no other host took {keys} keys of `{kind}` that had a timer set; they start again \
@@ -415,6 +448,8 @@ impl fmt::Display for Report {
             | Self::KeysKilled { .. }
             | Self::KeysOverloaded { .. }
             | Self::KeysAtLimit { .. }
+            | Self::KeysNeedLimit { .. }
+            | Self::LimitBypassed { .. }
             | Self::TimersDropped { .. }
             | Self::ShardMoved { .. }
             | Self::ShardWaits { .. } => self.fmt_keyed(f),

@@ -7,7 +7,7 @@
 //! topics  -> groups     and which topic servers are
 //! ```
 //!
-//! The layers below know a service only through its entry in [`DECLARATIONS`]. The public paths of the
+//! The layers below know a service only through its entry in `interface::declaration`. The public paths of the
 //! services are in [`processes`](crate::processes), which re-exports them.
 
 pub mod client;
@@ -19,12 +19,7 @@ mod receiver_poll;
 pub(crate) mod startup;
 pub mod topics;
 
-use crate::interface::declaration::Declaration;
 use crate::processes::description::Meaning;
-
-/// What each service asks of the layers below.
-pub(crate) const DECLARATIONS: &[Declaration] =
-    &[topics::DECLARATION, groups::DECLARATION, leases::DECLARATION, keyed::DECLARATION];
 
 /// Extracts the application's value from a message of a service, for simulator reports.
 pub(crate) fn describe(message: &[u8]) -> Option<Meaning<'_>> {

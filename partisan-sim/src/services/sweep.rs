@@ -197,19 +197,7 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
-        if let Some(lines) = number_in(LINES_VAR) {
-            sweep = sweep.lines(lines);
-        }
-        if let Some(filter) = std::env::var(FILTER_VAR).ok().filter(|it| !it.is_empty()) {
-            sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER_VAR}: {error}"));
-        }
-        sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
-        if let Some(failure) = sweep.first_failure(test) {
-            if let Some(file) = std::env::var_os(PICTURE_VAR) {
-                let written = std::fs::write(&file, failure.picture.standalone());
-                written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-            }
+        if let Some(failure) = self.first_failure(test) {
             let more = format!(
                 "for more, add: {PICTURE_VAR}=run.svg {LINES_VAR}=200 {LIBRARY_VAR}=1 {FILTER_VAR}='from=2s kind=call'"
             );
@@ -219,7 +207,32 @@ impl Sweep {
 
     /// Runs the test with each seed until one fails. Returns the failure with the smallest seed.
     /// Returns a [`FailureKind::Difference`] only if no seed fails in another way.
+    ///
+    /// It reads the same environment variables as [`Sweep::run`].
+    #[track_caller]
     pub fn first_failure<F, T, E>(&self, test: F) -> Option<Failure>
+    where
+        F: Fn(Simulation) -> T + Sync,
+        T: Future<Output = Result<(), E>>,
+        E: fmt::Display,
+    {
+        let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
+        if let Some(lines) = number_in(LINES_VAR) {
+            sweep = sweep.lines(lines);
+        }
+        if let Some(filter) = std::env::var(FILTER_VAR).ok().filter(|it| !it.is_empty()) {
+            sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER_VAR}: {error}"));
+        }
+        sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
+        let failure = sweep.search(test)?;
+        if let Some(file) = std::env::var_os(PICTURE_VAR) {
+            let written = std::fs::write(&file, failure.picture.standalone());
+            written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        }
+        Some(failure)
+    }
+
+    fn search<F, T, E>(&self, test: F) -> Option<Failure>
     where
         F: Fn(Simulation) -> T + Sync,
         T: Future<Output = Result<(), E>>,

@@ -438,6 +438,9 @@ impl World {
     /// Handles the next event that is due by `until`. Returns `false` if there is none; the clock
     /// is then at `until`.
     pub fn advance(&mut self, until: Instant) -> bool {
+        if let Some(trace) = self.trace.as_mut().filter(|_| !self.violations.is_empty()) {
+            trace.on_violation();
+        }
         let Some((at, happening)) = self.queue.pop_until(until) else {
             self.now = self.now.max(until);
             return false;

@@ -29,6 +29,7 @@ pub struct Trace {
     filter: Option<Filter>,
     /// The number of lines dropped because the buffer was full.
     dropped: usize,
+    has_ended: bool,
     pub(crate) show_message: Option<ShowMessage>,
 }
 
@@ -42,6 +43,7 @@ impl Trace {
             node,
             filter: None,
             dropped: 0,
+            has_ended: false,
             show_message: None,
         }
     }
@@ -49,6 +51,11 @@ impl Trace {
     /// Keeps the lines from which [`Trace::report`] chooses `count`.
     pub(crate) fn for_report(count: usize, node: Option<usize>, filter: Filter) -> Self {
         Self { filter: Some(filter), ..Self::new(count.max(MAX_REPORTED), node) }
+    }
+
+    /// Ends the trace of a report, because its last lines must show what led to the violation.
+    pub(crate) const fn on_violation(&mut self) {
+        self.has_ended = self.filter.is_some();
     }
 
     /// The recorded lines, oldest first.
@@ -90,7 +97,7 @@ impl Trace {
             filter.has_time_and_kind(now.since(Instant::ZERO), kind) && filter.has_node(node)
         };
         let is_of_other = self.node.is_some() && node.is_some() && self.node != node;
-        if is_of_other || !self.filter.as_ref().is_none_or(passes) {
+        if self.has_ended || is_of_other || !self.filter.as_ref().is_none_or(passes) {
             return;
         }
         if self.lines.len() >= self.max_lines {

@@ -3,9 +3,9 @@
 //! [`newcomers`] is for those who never wrote Erlang, [`erlang`] for those who did.
 
 pub mod erlang {
-    #![doc = include_str!("erlang.md")]
+    #![doc = include_str!(concat!(env!("OUT_DIR"), "/erlang.md"))]
 }
 
 pub mod newcomers {
-    #![doc = include_str!("newcomers.md")]
+    #![doc = include_str!(concat!(env!("OUT_DIR"), "/newcomers.md"))]
 }

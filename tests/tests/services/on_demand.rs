@@ -239,3 +239,40 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
         Ok(())
     });
 }
+
+/// Some node always lacks a neighbor here, so it keeps connecting to others that decline.
+#[test]
+#[ignore = "long tier"]
+fn an_idle_cluster_with_topics_and_keys_holds_no_sessions_on_demand() {
+    Sweep::new(0..tier::pick(1, 3)).once().run(async |simulation: Simulation| -> Outcome {
+        const IDLE_NODES: usize = 15;
+        let idle = Duration::from_secs(60);
+        let cluster = start_unjoined(&simulation, IDLE_NODES, partial_view(idle)).await?;
+        join_as_tree(&cluster, IDLE_NODES, IDLE).await?;
+        let mut handles = Vec::new();
+        for node in cluster.nodes() {
+            let subscriber = node.topic::<u8>("news").await?.subscribe().await?;
+            handles.push((
+                subscriber,
+                Keyed::<Constant<u8>>::client(node, KeyedOptions::new("k")?).await?,
+            ));
+        }
+        pass(3 * idle).await;
+        let mut samples = Vec::new();
+        for _ in 0..60 {
+            pass(Duration::from_secs(1)).await;
+            let mut sessions = 0;
+            for node in cluster.nodes() {
+                let metrics = node.metrics_text().await;
+                let gauge =
+                    metrics.lines().find(|it| it.starts_with("partisan_on_demand_sessions"));
+                sessions +=
+                    gauge.and_then(|it| it.rsplit(' ').next()).ok_or("no gauge")?.parse::<u32>()?;
+            }
+            samples.push(sessions);
+        }
+        // A sample may catch a session while it closes.
+        assert!(samples.iter().filter(|sessions| **sessions > 0).count() <= 12, "{samples:?}");
+        Ok(())
+    });
+}

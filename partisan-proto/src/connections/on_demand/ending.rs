@@ -26,6 +26,9 @@ use crate::wire::{Frame, OnDemandMessage};
 /// The minimum idle time before a session can be evicted, and the idle timeout of a session that
 /// the overlay has released. It gives the senders that waited for a new session time to start.
 const MIN_IDLE_TIME: Duration = Duration::from_millis(50);
+/// Use within this time after the overlay has released a session does not keep it open. Services greet
+/// each new neighbor, and those calls may still be in flight when it turns out to be none.
+const RELEASE_GRACE: Duration = Duration::from_secs(1);
 /// How often the node samples an unused session within `on_demand.idle`.
 const SAMPLES_PER_IDLE_TIMEOUT: u32 = 4;
 const MAX_BACKOFF_DOUBLINGS: u32 = 8;
@@ -40,8 +43,8 @@ pub(super) struct Usage {
     /// The session's send count at the last sample, or `None` before the first.
     sent: Option<u64>,
     next_sample: Instant,
-    /// The overlay has dropped the session, and it has not been used since.
-    is_released: bool,
+    /// When the overlay dropped the session, unless it has been used after [`RELEASE_GRACE`].
+    released_at: Option<Instant>,
     /// How many close proposals have failed since the last use. Each doubles the delay before the
     /// next, because the peer needs the session and will propose the close itself when it is done.
     refusals: u32,
@@ -72,7 +75,7 @@ impl Usage {
             used_at,
             sent: None,
             next_sample,
-            is_released: false,
+            released_at: None,
             refusals: 0,
             round: 0,
             markers: (0, 0),
@@ -84,7 +87,13 @@ impl Usage {
         self.used_at = now;
         self.sent = None;
         self.next_sample = now;
-        self.is_released = true;
+        self.released_at = Some(now);
+    }
+
+    /// Records use by either node. A released session is an ordinary one again once `grace` has passed.
+    fn note_use(&mut self, now: Instant, grace: Duration) {
+        self.used_at = now;
+        self.released_at.take_if(|at| now.since(*at) >= grace);
     }
 
     /// Whether both nodes have sent `Drained`.
@@ -117,7 +126,7 @@ impl Connections {
             && self.live_session(node).is_some_and(|session| !session.is_for_leases)
             && self.bounded_sessions() > config.max_sessions;
         let entry = self.usage_of(node)?;
-        let is_urgent = entry.is_released || is_over_limit;
+        let is_urgent = entry.released_at.is_some() || is_over_limit;
         // Each rejected proposal doubles the idle timeout.
         let idle_timeout = if is_urgent {
             (MIN_IDLE_TIME * (1 << entry.refusals)).min(config.idle)
@@ -179,10 +188,10 @@ impl Connections {
         let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
         let has_sent = entry.sent.replace(sent).is_some_and(|before| before != sent);
         let is_used = has_sent || self.is_needed(cx, users, node);
+        let grace = self.rtt.get().dial(RELEASE_GRACE);
         let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
         if is_used {
-            entry.used_at = cx.now;
-            entry.is_released = false;
+            entry.note_use(cx.now, grace);
             entry.refusals = 0;
             entry.next_sample = entry.next_sample.min(cx.now + cx.config.on_demand.idle);
         }
@@ -313,11 +322,11 @@ impl Connections {
 
     /// Resumes a session after either node has rejected its close.
     pub(super) fn on_busy(&mut self, cx: &mut Context<'_>, node: NodeId, round: u64) {
+        let grace = self.rtt.get().dial(RELEASE_GRACE);
         let Some(entry) = self.usage_of(node).filter(|entry| entry.round == round) else { return };
         entry.round += 1;
         let Some(ending) = entry.ending.take() else { return };
-        entry.used_at = cx.now;
-        entry.is_released = false;
+        entry.note_use(cx.now, grace);
         entry.refusals = (entry.refusals + 1).min(MAX_BACKOFF_DOUBLINGS);
         // Report the lane closes that `defer_lane_close` withheld.
         for connection in ending.closed {

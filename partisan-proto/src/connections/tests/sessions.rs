@@ -193,16 +193,17 @@ fn a_new_incarnation_replaces_the_old_one() {
     net.add(&config, 1, TestManager::default());
     net.add(&config, 1, TestManager::keeping(spec(0, &config)));
     net.run_for(Duration::from_secs(1));
-    // Node 1 restarts before node 0 notices that its connections were reset.
-    net.mute.push(1);
-    net.crash(1);
-    net.cut(|_, _| false);
-    net.mute.clear();
+    // Node 1 restarts before node 0 notices that its connections are dead.
+    net.vanish(1);
     net.start(1, &config, 2, TestManager::keeping(spec(0, &config)));
     net.run_for(Duration::from_secs(3));
     assert!(net.joined(0, 1));
     assert_eq!(net.node(0).routes().peer(net.id(1)).unwrap().instance.incarnation.0, 2);
-    assert_eq!(ups_and_downs(&net.take_notes(0)), [true, false, true]);
+    let notes = net.take_notes(0);
+    assert_eq!(ups_and_downs(&notes), [true, false, true]);
+    let is_replaced =
+        |note: &_| matches!(note, Notification::NodeDown { reason: CloseReason::Replaced, .. });
+    assert!(notes.iter().any(is_replaced), "{notes:?}");
 }
 
 #[test]

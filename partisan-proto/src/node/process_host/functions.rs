@@ -112,7 +112,7 @@ impl ProcessHost {
 
     /// Gives the node the trace context of the call that an event makes.
     pub(super) fn pass_trace(&mut self, node: &mut Node, event: &Event) {
-        let Some(parts) = node.services.get_mut() else { return };
+        let Some(parts) = node.optional.get_mut() else { return };
         parts.calls.trace = None;
         if let Event::Process { process, act } = event
             && let ProcessAct::Call { number, .. } = **act
@@ -124,7 +124,7 @@ impl ProcessHost {
 
     /// Notifies each server process of its requests that are no longer pending.
     pub(super) fn notify_ended_requests(&mut self, node: &mut Node) {
-        let Some(parts) = node.services.get_mut() else { return };
+        let Some(parts) = node.optional.get_mut() else { return };
         for ended in parts.calls.table.take_ended() {
             if let Some(process) = self.processes.get_mut(&ended.server) {
                 process.runner.callers.on_end(&ended);
@@ -151,7 +151,7 @@ impl ProcessHost {
     /// Registers a new request and its caller's deadline with the server process. Returns `false`
     /// if load shedding rejects the request.
     fn admit_request(&mut self, node: &Node, process: Serial, request: ReplyTo) -> bool {
-        let wait = node.services.get().and_then(|parts| parts.calls.table.wait_of(&request));
+        let wait = node.optional.get().and_then(|parts| parts.calls.table.wait_of(&request));
         let server_and_wait = self.processes.get_mut(&process).zip(wait);
         server_and_wait.is_none_or(|(process, (wait, tally))| {
             process.runner.callers.admits((request, request.node == self.me.node), wait, tally)

@@ -89,9 +89,11 @@ pub trait Transport {
 #[doc(hidden)]
 pub mod __private {
     pub use alloc::string::String;
+    use alloc::vec::Vec;
     use core::fmt::Debug;
     use core::marker::PhantomData;
 
+    use bytes::Bytes;
     pub use serde;
     use serde::{Deserializer, Serializer};
 
@@ -167,7 +169,48 @@ pub mod __private {
         }
     }
 
+    /// A type with [`Bytes`] in it, which a fuzzer cannot generate, and the type that it generates instead.
+    pub trait Fuzzed {
+        type Generated;
+
+        fn convert(generated: Self::Generated) -> Self;
+    }
+
+    impl Fuzzed for Bytes {
+        type Generated = Vec<u8>;
+
+        fn convert(generated: Vec<u8>) -> Self {
+            generated.into()
+        }
+    }
+
+    impl<T: Fuzzed> Fuzzed for Option<T> {
+        type Generated = Option<T::Generated>;
+
+        fn convert(generated: Self::Generated) -> Self {
+            generated.map(T::convert)
+        }
+    }
+
+    impl<T: Fuzzed> Fuzzed for Vec<T> {
+        type Generated = Vec<T::Generated>;
+
+        fn convert(generated: Self::Generated) -> Self {
+            generated.into_iter().map(T::convert).collect()
+        }
+    }
+
+    impl<T: Fuzzed> Typed<T> {
+        pub fn __convert(generated: T::Generated) -> T {
+            T::convert(generated)
+        }
+    }
+
     pub trait Fallback<T> {
+        fn __convert(generated: T) -> T {
+            generated
+        }
+
         fn __write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error>
         where
             T: Sendable,

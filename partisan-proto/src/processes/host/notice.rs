@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::interface::Delivery;
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::types::{ChannelId, Duration, NodeId, ProcessId, ProcessName, Target};
 use crate::wire::{Destination, ProcessAt};
 

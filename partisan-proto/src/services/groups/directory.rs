@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::messages::{is_router_name, router_name};
 use super::records::Change;
 use super::{GroupServer, Place, TOPIC_GROUP};
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::types::ordered::OrderedSet;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 

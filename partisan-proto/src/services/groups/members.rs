@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{GROUP_NAMES, GroupCounts, Recipient};
+use crate::interface::marked::Mark;
 use crate::processes::behaviour::{Never, Protocol};
-use crate::processes::marked::Mark;
 use crate::types::{Bounded, NodeId, NotWritten, ProcessId, ProcessName, read_whole, write_whole};
 
 /// The maximum length of the value of a member, in bytes.

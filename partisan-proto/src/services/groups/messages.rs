@@ -14,13 +14,10 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{Place, RecordState, ServerRun, Value};
+use crate::interface::declaration::services::groups::{OFFER, SERVER_MARK as MARK};
 use crate::processes::description::{Meaning, MessageKind};
-use crate::processes::marked::Mark;
 use crate::types::{NodeId, ProcessId, ProcessName, Serial};
 
-const MARK: Mark = Mark::new(*b"gn");
-/// The index of [`MemberMessage::Offer`], which follows the mark on the wire.
-const OFFER: u8 = 2;
 const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const FORWARDER_PREFIX: &str = "partisan.courier.";
@@ -112,11 +109,6 @@ impl MemberMessage {
     pub(super) fn read(payload: &[u8]) -> Option<Self> {
         MARK.read(payload)
     }
-}
-
-/// Whether a payload is a [`MemberMessage::Offer`], without decoding it.
-pub(super) fn is_offer(payload: &[u8]) -> bool {
-    matches!(MARK.split(payload), Some((OFFER, _)))
 }
 
 /// The message of the application in a [`MemberMessage::Offer`].

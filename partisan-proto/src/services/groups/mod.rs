@@ -89,7 +89,6 @@
 //! from each owner.
 
 mod catch_up;
-mod declaration;
 mod digests;
 pub(super) mod directory;
 mod discovery;
@@ -111,7 +110,6 @@ mod tests;
 mod values;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
-pub(super) use declaration::DECLARATION;
 pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
@@ -134,18 +132,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use crate::interface::declaration::services::groups::NEWS_HANDLER;
+pub use crate::interface::declaration::services::groups::{GROUP_HANDLER, GROUP_SERVER, NAME_LOST};
 use crate::processes::names::Namespace;
 use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
-
-/// The name under which each node runs its [`GroupServer`].
-pub const GROUP_SERVER: &str = "partisan-groups";
-
-/// The broadcast handler of the group servers. Every node has it.
-pub const GROUP_HANDLER: &str = "partisan-groups";
-
-/// The broadcast handler for messages that servers before 0.1.3 cannot read. Their nodes lack this
-/// handler, so they forward its messages without delivering them.
-pub(crate) const NEWS_HANDLER: &str = "partisan-news";
 
 /// The group that all topic servers join. It is hidden from the lists and counts of groups.
 const TOPIC_GROUP: &str = "partisan.topics";
@@ -158,9 +148,6 @@ const CLUSTER_NAMES: Namespace = Namespace::reserving(messages::is_announcement)
 /// The maximum number of group memberships and cluster names on one node, in total. The same limit
 /// applies separately to watches.
 pub const MAX_JOINED: usize = 1 << 20;
-
-/// The exit reason of the process that loses a conflict over a cluster name.
-pub const NAME_LOST: &str = "another process of the cluster has the same name";
 
 /// A request to the group server of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

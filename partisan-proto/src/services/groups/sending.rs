@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::GROUP_NAMES;
 use super::messages::MemberMessage;
 use crate::interface::Signal;
-use crate::processes::marked::Mark;
+use crate::interface::marked::Mark;
 use crate::processes::offer::ROOM_NUMBER;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};

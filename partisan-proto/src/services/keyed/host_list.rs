@@ -17,15 +17,14 @@ use serde::{Deserialize, Serialize};
 use super::agenda::Alarm;
 use super::messages::Presence;
 use crate::interface::Broadcast;
+use crate::interface::declaration::services::keyed::HOST_HANDLER;
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
 use crate::services::groups::directory::{Directory, Service, Update};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Duration, HandlerId, Instant, NodeId, ProcessId, ProcessName};
 
-/// The broadcast handler of [`HostNews`].
-pub(super) const HOST_HANDLER: &str = "partisan.hosts";
 const MARK: Mark = Mark::new(*b"kh");
 /// The most routers in the list. Further hosts are known only to their neighbors.
 const MAX_LISTED: usize = 8_192;

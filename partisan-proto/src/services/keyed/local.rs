@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 
+use crate::interface::declaration::services::keyed::NESTED;
+pub(super) use crate::interface::declaration::services::keyed::{CHECK, as_nested, is_check};
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::types::ProcessId;
 
-/// Marks the message and the timer that make a server check its work. Nothing follows.
-pub(super) const CHECK: Mark = Mark::new(*b"kl");
 /// Marks the message with which a router tells a shard whether to move. A `bool` follows.
 pub(super) const MOVE: Mark = Mark::new(*b"km");
 /// Marks the message with which a server tells its shard that it waits for a renewal. Nothing follows.
@@ -21,8 +21,6 @@ pub(super) const RENEW: Mark = Mark::new(*b"kr");
 pub(super) const ADMITTED: Mark = Mark::new(*b"ka");
 /// Marks the message with which a shard tells its router to [restart](super::restarts) a key. The key follows.
 pub(super) const RESTART: Mark = Mark::new(*b"kt");
-/// Marks a nested request. The request follows.
-const NESTED: Mark = Mark::new(*b"kn");
 
 /// Marks a request for the router of this node as made by the handler of a keyed server; for drivers. See
 /// [`Actor::is_keyed_server`](crate::processes::Actor::is_keyed_server).
@@ -33,18 +31,7 @@ pub fn nested_request(request: &[u8]) -> Bytes {
     [&NESTED.write(&())[..], request].concat().into()
 }
 
-/// Returns the content of a nested request. `None` for any other.
-#[inline]
-pub(super) fn as_nested(payload: &[u8]) -> Option<&[u8]> {
-    NESTED.split(payload).map(|((), request)| request)
-}
-
 /// Tells a shard to move once its servers have no work in progress, or cancels the move.
 pub(super) fn set_moving(cx: &mut ActorContext<'_>, shard: ProcessId, is_moving: bool) {
     cx.send(&shard.into(), MOVE.write(&is_moving));
-}
-
-/// Whether a timer is a keyed server's watchdog, which is exempt from the node's limit on timers.
-pub(crate) fn is_check(payload: &[u8]) -> bool {
-    CHECK.read(payload) == Some(())
 }

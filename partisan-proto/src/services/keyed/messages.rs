@@ -26,10 +26,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{KeyedError, ShardId, check_key};
 use crate::interface::Server;
+use crate::interface::declaration::services::keyed::{PROBATION, PROBE_OF, QUESTION, RESTART};
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Never, Protocol};
 use crate::processes::description::{Decoder, Meaning, MessageKind, Payload};
-use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
 use crate::types::{
     Bounded, CallError, Duration, ExitReason, NodeId, ProcessId, ReplyTo, read_whole, write_behind,
@@ -38,11 +39,7 @@ use crate::types::{
 
 /// The first byte of a call to any behavior.
 const CALL: u8 = 0;
-const QUESTION: u8 = 2;
 const HOST: u8 = 3;
-const RESTART: u8 = 4;
-const PROBATION: u8 = 5;
-const PROBE_OF: u8 = 6;
 const RELAYED: u8 = 7;
 /// The encoding of [`Request::Probation`].
 pub(super) const PROBATION_REQUEST: &[u8] = &[PROBATION];
@@ -243,15 +240,6 @@ impl Question {
     pub(super) fn ask(&self, cx: &mut ActorContext<'_>, process: ProcessId) -> u64 {
         cx.call(Server::Process(process.into()), self.write(), Some(QUESTION_TIMEOUT))
     }
-}
-
-/// Whether a router's request is internal, as opposed to an application call that it forwards.
-#[inline]
-pub(crate) fn is_question(request: &[u8]) -> bool {
-    matches!(
-        super::local::as_nested(request).unwrap_or(request),
-        [] | [QUESTION | RESTART | PROBATION | PROBE_OF, ..]
-    )
 }
 
 /// Encodes a [`Request::Restart`].

@@ -119,8 +119,7 @@
 //! then gets a new grace period, unless the node is shutting down.
 //!
 //! **Admission control.** The servers of a kind often share a database. Each host paces their stops, and
-//! limits their starts and handlers: to a [stated limit](KeyedOptions::max_concurrency), or
-//! [automatically](KeyedOptions::automatic_limits) once an overload has made all calls of a method fail.
+//! keeps their starts and handlers to a [stated limit](KeyedOptions::max_concurrency), if there is one.
 //!
 //! **There are no casts.** A location may be out of date, and only the answer to a call tells the
 //! caller so. A cast to a server that has stopped would be lost silently. So every request costs a
@@ -130,7 +129,6 @@ mod activation;
 mod activity;
 mod admission;
 mod agenda;
-mod declaration;
 mod detours;
 mod direct;
 mod error;
@@ -156,11 +154,8 @@ mod tests;
 mod work;
 
 pub use admission::SharedLimits;
-pub(super) use declaration::DECLARATION;
 pub(crate) use direct::{Attempt, DirectCalls, Verdict};
 pub use error::KeyedError;
-use local::is_check;
-use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
 pub use router::KeyRouter;
 pub use shared::KeyedCounts;
@@ -180,14 +175,13 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 
 use self::activity::{Activity, Tenure};
+pub use crate::interface::declaration::services::keyed::KEYED_PREFIX;
 use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
 use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
 
 /// Added to a call's timeout, so that the router's more specific error arrives first.
 pub(super) const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 
-/// The prefix of router names and of the names of shard leases.
-pub const KEYED_PREFIX: &str = "partisan-keyed-";
 /// The number of shards of each kind of server.
 pub const SHARDS: usize = 1 << u8::BITS;
 /// The longest key, in bytes.
@@ -222,7 +216,8 @@ pub struct KeyedOptions {
     max_concurrency: Option<usize>,
     /// The name under which kinds share `max_concurrency`.
     pool: Option<String>,
-    has_automatic_limits: bool,
+    /// `None` by default, which turns on only the throttle for blocked threads.
+    automatic_limits: Option<bool>,
     clocks: ReadClocks,
 }
 
@@ -321,7 +316,7 @@ impl KeyedOptions {
             restarts_for_timers: false,
             max_concurrency: None,
             pool: None,
-            has_automatic_limits: true,
+            automatic_limits: None,
             clocks: ReadClocks::default(),
         };
         options.lease_name(ShardId::MAX)?;
@@ -401,6 +396,9 @@ impl KeyedOptions {
     /// keeps waiting if its timeout is over twice the wait of any call that has timed out. A call
     /// whose server waits to start fails with [`KeyedError::Starting`] at its timeout.
     ///
+    /// Callers that hang up, and handlers that end after their caller has gone, have that effect only
+    /// when they outnumber the queued calls that succeed.
+    ///
     /// Methods share the limit evenly. At three times the capacity of one pool, about 0.9 of that
     /// capacity goes to calls that succeed, from the start of the load spike. Calls succeed again
     /// one timeout after the spike.
@@ -409,7 +407,8 @@ impl KeyedOptions {
     ///
     /// Three kinds of work do not count:
     /// - A call that a handler or `before_start` makes to another key, and the start that it causes.
-    ///   These run in the place of their caller, so they cannot deadlock. Limit the calling kind too.
+    ///   These run in the place of their caller, so they cannot deadlock. Limit the calling kind too:
+    ///   the log warns when such calls alone exceed this limit.
     /// - Methods that have never awaited anything, such as reads from memory.
     /// - `terminate`. Stops are paced separately. They keep to the part of the limit that is spare
     ///   (at least one place), unless a shard or a shutdown is waiting for them, or hung writes
@@ -452,11 +451,17 @@ impl KeyedOptions {
         Self { pool: Some(pool.into()), ..self.max_concurrency(limit) }
     }
 
-    /// Turns the automatic limits on starts and handlers on or off. They are on by default.
+    /// Turns the automatic limits on or off. Prefer a [stated limit](KeyedOptions::max_concurrency),
+    /// because the automatic one has to guess, and can fail calls that would have succeeded.
     ///
-    /// A host limits a method, or the starts of a kind, once their callers time out and none of them
-    /// succeeds any more. It also delays handlers that block all threads. With `false` it does neither.
-    /// A stated limit still applies, and stops are still paced.
+    /// | Setting | Limit on starts and handlers | Throttle for blocked threads |
+    /// |---|---|---|
+    /// | none | off | on |
+    /// | `true` | on | on |
+    /// | `false` | off | off |
+    ///
+    /// With `true`, a host limits a method, or the starts of a kind, once their callers time out and
+    /// none of them succeeds any more. A stated limit always applies, and stops are always paced.
     ///
     /// # When a method is limited
     ///
@@ -504,6 +509,9 @@ impl KeyedOptions {
     /// The limit opens soon after the first success. If that success takes a large part of the
     /// timeout, calls that would have succeeded can fail meanwhile.
     ///
+    /// Healthy work can set the limit too: if starts take longer than the callers' timeout and the
+    /// callers retry, or if most callers hang up. Most calls then fail.
+    ///
     /// A service that gradually gets slower for its own reasons looks like a queue once every call
     /// takes more than half its timeout and a third of them are late at busy keys. Most calls then
     /// fail for two to five timeouts, once, until the host sees that the limit does not help.
@@ -515,7 +523,7 @@ impl KeyedOptions {
     /// the host detects blocked threads only if you set [`KeyedOptions::clocks`].
     #[must_use]
     pub const fn automatic_limits(mut self, are_on: bool) -> Self {
-        self.has_automatic_limits = are_on;
+        self.automatic_limits = Some(are_on);
         self
     }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LeaseReply, LeaseServer};
+use crate::interface::marked::Mark;
 use crate::processes::behaviour::{Never, Protocol, ServerRef};
-use crate::processes::marked::Mark;
 use crate::types::ordered::OrderedSet;
 use crate::types::{NodeId, ProcessId, ProcessName, Target, read_whole};
 

@@ -140,7 +140,6 @@ mod backoff;
 mod bids;
 mod clocks;
 mod conflicts;
-mod declaration;
 mod fences;
 mod highest;
 mod missing;
@@ -157,7 +156,6 @@ mod votes;
 
 pub(crate) use bids::{Bid, HolderCall};
 pub(crate) use clocks::Offset;
-pub(super) use declaration::DECLARATION;
 pub use fences::FenceRequest;
 pub use options::LeaseOptions;
 pub use server::LeaseServer;
@@ -171,10 +169,8 @@ pub use clocks::Clocks;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::interface::declaration::services::leases::LEASE_SERVER;
 use crate::types::{Instant, NodeId, ProcessId, ProcessName};
-
-/// The name under which each node runs its [`LeaseServer`].
-pub const LEASE_SERVER: &str = "partisan-leases";
 
 /// The reserved function with which a driver may offer the [store](LeaseServer::with_store) of a voter.
 pub const FENCE_STORE: &str = "partisan.leases.store";

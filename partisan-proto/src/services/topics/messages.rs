@@ -18,11 +18,9 @@ use serde::{Deserialize, Serialize};
 use super::dialing::NodeAddress;
 use super::rounds::{LinkDigest, Report, Round};
 use super::{TopicName, WhenFull};
-use crate::processes::marked::Mark;
+use crate::interface::declaration::services::topics::SERVER_MARK as MARK;
 use crate::types::{ChannelId, Incarnation, ProcessId, Serial};
 use crate::wire::StableHasher;
-
-const MARK: Mark = Mark::new(*b"tn");
 
 /// Servers since 0.1.3 count their epochs from here, and earlier ones from 1. So a server's first
 /// message shows whether it can read [`ServerMessage::SyncWith`].
@@ -182,10 +180,4 @@ pub(super) struct FeedPath {
     pub(super) channel: ChannelId,
     /// If true, the driver sends the publications. If false, the server does.
     pub(super) is_direct: bool,
-}
-
-/// Whether a payload is a [`ServerMessage`], without decoding it.
-#[inline]
-pub(super) fn is_server_message(payload: &[u8]) -> bool {
-    MARK.is_prefix_of(payload)
 }

@@ -146,7 +146,6 @@
 mod absent;
 mod aggregation;
 mod audiences;
-mod declaration;
 mod dialing;
 mod discovery;
 mod draft;
@@ -166,7 +165,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub(super) use declaration::DECLARATION;
 pub use progress::NODE_PATIENCE;
 pub use server::TopicServer;
 
@@ -185,12 +183,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::interface::declaration::services::topics::EVENT_MARK;
+pub use crate::interface::declaration::services::topics::TOPIC_SERVER;
 use crate::processes::description::{Meaning, MessageKind};
-use crate::processes::marked::Mark;
 use crate::types::{ChannelId, Duration, NotWritten, ProcessId, append, read_whole};
-
-/// The name under which each node runs its [`TopicServer`].
-pub const TOPIC_SERVER: &str = "partisan-topics";
 
 /// The maximum length of the name of a topic, in bytes of UTF-8.
 pub const MAX_TOPIC_NAME: usize = 255;
@@ -217,7 +213,6 @@ pub const MAX_WAITING_BYTES: usize = 64 << 20;
 #[doc(alias = "request timeout")]
 pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
-const EVENT_MARK: Mark = Mark::new(*b"te");
 /// The first byte of a [`TopicEvent::Message`].
 const MESSAGE: u8 = 0;
 

@@ -10,27 +10,11 @@
 
 use bytes::Bytes;
 
-use super::EVENT_MARK;
 use super::messages::{FeedPath, Run, Stamp};
+pub(super) use crate::interface::declaration::services::topics::RECORD_HEAD as HEAD;
+use crate::interface::declaration::services::topics::RECORD_MARK as MARK;
 use crate::processes::mailbox::Load;
 use crate::types::ChannelId;
-
-/// The length of all that precedes the event, in bytes.
-pub(super) const HEAD: usize = 31;
-/// The first byte. No [`ForwarderMessage`](super::messages::ForwarderMessage) begins with it.
-const MARK: u8 = 0x70;
-
-/// Whether an arbitrary message begins with a publication: a record that holds a marked event.
-#[inline]
-pub(super) fn is_publication(payload: &[u8]) -> bool {
-    is_record(payload) && payload.get(HEAD..).is_some_and(|event| EVENT_MARK.is_prefix_of(event))
-}
-
-/// A cheaper [`is_publication`], for a message that is known to be addressed to a forwarder.
-#[inline]
-pub(super) const fn is_record(payload: &[u8]) -> bool {
-    matches!(payload, [MARK, ..])
-}
 
 pub(super) fn write(stamp: Stamp, event: &[u8]) -> Bytes {
     [&head(stamp, event.len()), event].concat().into()

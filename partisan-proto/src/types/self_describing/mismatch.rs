@@ -186,8 +186,7 @@ impl de::Error for Mismatch {
     fn custom<T: fmt::Display>(text: T) -> Self {
         let text = text.to_string();
         let mut mismatch = Self::new(&text, "has a value that its type rejects");
-        // This is serde's message when no variant of an untagged enum matches.
-        mismatch.0.is_rejection = !text.starts_with("data did not match any variant");
+        mismatch.0.is_rejection = true;
         mismatch
     }
 

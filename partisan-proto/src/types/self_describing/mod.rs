@@ -80,8 +80,8 @@ const OPTION: &str = "core::option::Option<";
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// `Some(())` and `Some(None)` arrive as they were sent, unless a `deserialize_with` supplies the
-/// `Some` itself: see below. Nodes before 0.1.5 read them as `None`. serde
+/// `Some(())` and `Some(None)` arrive as they were sent, except under `tag`, `untagged` and `flatten`.
+/// There they arrive as `None`, as in JSON, and as everywhere on nodes before 0.1.5. serde
 /// cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
 /// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
@@ -101,11 +101,10 @@ const OPTION: &str = "core::option::Option<";
 /// the message instead if it has already decoded a nested `SelfDescribing` from bytes. If your own
 /// `Deserialize` decodes nested messages, limit their depth.
 ///
-/// In JSON, an `Option<Option<T>>` needs a `deserialize_with` that supplies the outer `Some`. Here
-/// it does not, but that idiom works in ordinary structs. Avoid it under `tag`, `untagged` or
-/// `flatten`, and for types such as `Option<Box<Option<T>>>` and `Option<Option<Option<T>>>`. There
-/// the receiver may lose the other such values of the message, read `Some(None)` as
-/// `Some(Some(Value::Null))`, choose another untagged variant, or refuse the message.
+/// In JSON, an `Option<Option<T>>` needs a `deserialize_with` that supplies the outer `Some`. That
+/// idiom works here too, and is needed under `tag`, `untagged` and `flatten`. Elsewhere, avoid it for
+/// types such as `Option<Box<Option<T>>>` and `Option<Option<Option<T>>>`: the receiver may lose the
+/// other such values of the message, or refuse it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SelfDescribing<T>(pub T);
 

@@ -222,12 +222,9 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.input.rest.first() == Some(&NULL) && self.input.enter_some(true) {
-            return visitor.visit_some(self.descend()?);
-        }
         match Token::read(&mut self.input.rest)? {
             // Under `tag`, `untagged` and `flatten`, serde accepts a unit as `None`, but not `None`
-            // as a unit.
+            // as a unit. The marks of a `Some` are ignored, because the target may not be an `Option`.
             Token::Null => visitor.visit_unit(),
             Token::Bool(value) => visitor.visit_bool(value),
             // Prefer 64 bits, because most visitors do not accept 128-bit numbers.
@@ -370,10 +367,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 
     /// As in JSON, a flattened map can have keys that are not strings.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.input.rest.first() {
-            Some(&NULL) => self.deserialize_unit(visitor),
-            _ => self.deserialize_any(visitor),
-        }
+        self.deserialize_any(visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -1,6 +1,6 @@
 //! Recovery of a custom overlay: it must reconnect, pass its own check, and heal itself.
 
-use partisan_proto::Duration;
+use partisan_proto::{Duration, Ticket};
 
 use super::{
     IDLE_PERIOD, OPERATOR_INTERVAL, PARTITION_DURATION, RECOVERY_TIMEOUT, has_half_open_connection,
@@ -24,15 +24,13 @@ pub(super) fn settle(
     overlay: CustomOverlay,
     broadcasts: impl Fn(&mut World),
 ) {
-    let mut cluster = Cluster { overlay, departed: None };
+    let mut cluster = Cluster { overlay, departed: None, leave: None };
     cluster.recover(world);
     let live: Vec<usize> = world.live().collect();
     // A join that is still in progress could bring the departed node back.
     let may_leave = wait_for_joins(world) && live.len() > 3;
     cluster.departed = (may_leave && stream.one_in(2)).then(|| live[stream.below(live.len())]);
-    if let Some(node) = cluster.departed {
-        world.leave(node);
-    }
+    cluster.leave = cluster.departed.map(|node| world.leave(node));
     cluster.recover(world);
     broadcasts(world);
     world.run_for(IDLE_PERIOD);
@@ -48,6 +46,8 @@ struct Cluster {
     overlay: CustomOverlay,
     /// The node that has left.
     departed: Option<usize>,
+    /// The command with which it was asked to.
+    leave: Option<Ticket>,
 }
 
 impl Cluster {
@@ -127,6 +127,13 @@ impl Cluster {
     fn report_violations(self, world: &mut World, circumstances: &str) {
         if let Some(mut problem) = self.problem(world).filter(|_| world.violations().is_empty()) {
             problem.explanation.insert_str(0, circumstances);
+            if let Some((node, ticket)) = self.departed.zip(self.leave)
+                && let Some(Err(error)) = world.reply(node, ticket)
+            {
+                let cause =
+                    format!("the manager of node {node} refused `Command::Leave` ({error}), so ");
+                problem.explanation.insert_str(0, &cause);
+            }
             world.report(problem);
         }
     }

@@ -6,6 +6,7 @@ use partisan_proto::wire::{BroadcastMessage, Destination, Frame, ProcessMessage,
 use partisan_proto::{NodeId, Serial};
 
 use super::processes::Receiver;
+use super::values::show_bytes;
 use super::{Content, Recording};
 use crate::picture::frame_name;
 use crate::picture::sequence::Category;
@@ -80,7 +81,10 @@ impl Recording {
         let mut meaning = Meaning::of_message(&message.payload);
         meaning.kind = MessageKind::Broadcast;
         let origin = message.id.origin.node;
-        let remark = (origin != from).then(|| format!("passed on from {origin}"));
+        let key = (!message.key.is_empty()).then(|| format!("key {}", show_bytes(&message.key)));
+        let forwarded = (origin != from).then(|| format!("passed on from {origin}"));
+        let remark =
+            key.into_iter().chain(forwarded).reduce(|key, forwarded| format!("{key}, {forwarded}"));
         Content::of(&meaning, &name).mark_library_if(description.is_library()).with_remark(remark)
     }
 

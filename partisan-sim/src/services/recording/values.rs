@@ -116,6 +116,19 @@ impl Content {
     }
 }
 
+/// Formats bytes of an unknown type, such as the key of a broadcast.
+pub(super) fn show_bytes(bytes: &[u8]) -> String {
+    let kind = MessageKind::Message;
+    let value = Value {
+        kind,
+        receiver: String::new(),
+        bytes: bytes.into(),
+        length: bytes.len(),
+        decoder: None,
+    };
+    value.undecoded().unwrap_or_default()
+}
+
 impl Value {
     fn decoded(&self, types: &Types) -> Option<String> {
         let mut decoders = self.decoder.into_iter().chain(types.of(self.kind, &self.receiver));

@@ -34,8 +34,6 @@ const LAYERS: [&str; 12] = [
     "types",
 ];
 
-/// The only file through which the layers below `processes` see the services.
-const DECLARATIONS: &str = "interface/declaration.rs";
 /// The public paths of the services.
 const SERVICES_IN_PROCESSES: [&str; 5] = [
     "processes::client",
@@ -277,7 +275,7 @@ fn layer_order(source: &Source) -> Complaints {
         None => return Vec::new(),
     };
     // `parts.rs` checks this boundary item by item.
-    let sees_services = folder == "processes" || path == DECLARATIONS;
+    let sees_services = folder == "processes";
     forbidden.retain(|layer| !sees_services || *layer != "services");
     if folder == "node" {
         forbidden.extend(SERVICES_IN_PROCESSES);

@@ -34,7 +34,6 @@ const RUNTIME: &[&str] = &[
     "description",
     "report",
     "envelope",
-    "marked",
 ];
 
 /// The upward imports that are allowed: a file, and the items that it may name.

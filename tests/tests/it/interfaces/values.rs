@@ -143,3 +143,23 @@ fn some_none_round_trips_and_excessive_nesting_is_an_error() {
         Ok(())
     });
 }
+
+#[test]
+fn an_interface_with_bytes_derives_arbitrary() {
+    use arbitrary::{Arbitrary, Unstructured};
+
+    mod own {
+        #[derive(Debug, arbitrary::Arbitrary, serde::Serialize, serde::Deserialize)]
+        pub(super) struct Bytes(pub u8);
+    }
+
+    #[interface]
+    #[derive(Arbitrary)]
+    trait Blobs {
+        async fn put(&self, size: own::Bytes, data: Bytes, parts: Option<Vec<Bytes>>);
+    }
+
+    let BlobsCall::Put { size, data, .. } =
+        BlobsCall::arbitrary(&mut Unstructured::new(&[1; 64])).unwrap();
+    assert!(size.0 == 1 && !data.is_empty());
+}

@@ -120,7 +120,7 @@ impl Shape {
             depth: 0,
             timeout: 5 * SECOND,
             latency: ms(1),
-            options: KeyedOptions::new("accounts").unwrap(),
+            options: KeyedOptions::new("accounts").unwrap().automatic_limits(true),
         }
     }
 
@@ -191,6 +191,13 @@ impl Service {
 
     pub(super) fn counts(&self, host: usize) -> KeyedCounts {
         self.accounts_on(name(host).id()).counts().clone()
+    }
+
+    /// How many warnings the servers of all running nodes have reported.
+    pub(super) fn warnings(&self) -> u64 {
+        let network = self.simulation.network();
+        let nodes = network.nodes().into_iter().filter_map(|name| network.node(name.id()));
+        nodes.map(|node| node.counters().reported_warnings).sum()
     }
 
     /// Adds up one count of all hosts.

@@ -7,8 +7,8 @@
 use alloc::string::String;
 
 use crate::interface::Signal;
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::types::Duration;
 use crate::types::ordered::OrderedMap;
 

@@ -52,6 +52,8 @@ struct Job {
 #[derive(Debug, Default)]
 struct Wait {
     since: Instant,
+    /// The timeout of the due request, as last seen while its caller waited.
+    timeout: Duration,
     ticket: Option<Ticket>,
     /// The place in the queue of the time slice.
     place: Option<Place>,
@@ -131,9 +133,13 @@ impl KeyedProcess {
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
         if time_left == Some(Duration::ZERO) {
+            let wait = self.pacing.wait(now);
+            // A caller that hangs up before its turn wastes nothing of a limit. The margin is for
+            // a remote caller, whose timeout began earlier.
+            let has_hung_up = wait.stage().is_some() && waited < wait.timeout - wait.timeout / 16;
             // Time in the key's own queue is no sign that the whole kind is overloaded.
-            if held_back > waited / 4 {
-                let limit = self.kind.admission.on_expired(self.pacing.wait(now).stage(), waited);
+            if held_back > waited / 4 && !has_hung_up {
+                let limit = self.kind.admission.on_expired(wait.stage(), waited);
                 self.kind.counts.note_shed(limit);
             }
             // The behavior skips the request.
@@ -147,6 +153,7 @@ impl KeyedProcess {
             self.activity().set_used(now);
         }
         let timeout = time_left.map_or(Duration::MAX, |left| left.saturating_add(waited));
+        self.pacing.wait(now).timeout = timeout;
         let (max_wait, limit) =
             self.kind.admission.max_wait(self.pacing.wait(now).stage(), timeout);
         match sheddable.zip(limit) {

@@ -4,8 +4,8 @@
 //! and a few threads. This module is where they meet. A *job* is a start, a handler that awaits
 //! something, or a stop, and holds a [`Ticket`].
 //!
-//! - Starts and handlers share a [`Pool`], which applies the limit that the user has stated, and an
-//!   [automatic] one for each method.
+//! - Starts and handlers share a [`Pool`], which applies the limit that the user has stated, and
+//!   on request an [automatic] one for each method.
 //! - [`Stops`] are always paced.
 //! - Handlers that block their thread share a [`TimeSlice`]. When it is used up, they wait for the
 //!   router's next timer, so the runtime gets to its sockets, heartbeats and lease renewals.
@@ -16,6 +16,7 @@
 //! A nested call runs in the place of its caller, which may hold the last one. So the stated limit does
 //! not apply to it, and a start that it causes takes no ticket.
 
+mod advice;
 mod automatic;
 mod pool;
 mod queue;
@@ -30,6 +31,7 @@ use core::mem;
 use core::ops::Range;
 use core::sync::atomic::Ordering::Relaxed;
 
+use self::advice::Advice;
 pub use self::pool::SharedLimits;
 use self::pool::{MethodId, Pool};
 pub(super) use self::queue::{Place, Priority};
@@ -37,8 +39,9 @@ use self::queue::{Queue, Waiter};
 use self::stops::Stops;
 pub(super) use self::time_slice::MIN_CHARGE;
 use self::time_slice::TimeSlice;
-use super::KeyedOptions;
 use super::local::ADMITTED;
+use super::{KEYED_PREFIX, KeyedOptions};
+use crate::processes::behaviour::Report;
 use crate::processes::call::CallClass;
 use crate::processes::{ActorContext, Offer};
 use crate::types::sync::{AtomicBool, Mutex};
@@ -53,7 +56,7 @@ const SLICE_GAP: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Admission {
     router: ProcessName,
-    has_automatic_limits: bool,
+    throttles_threads: bool,
     state: Mutex<State>,
     /// Locked after `state`. Other kinds may share it.
     pool: Arc<Mutex<Pool>>,
@@ -116,10 +119,11 @@ pub(super) struct Ticket {
 impl Admission {
     pub(super) fn new(options: &KeyedOptions, limits: &SharedLimits) -> Arc<Self> {
         let pool = options.pool.as_ref().map_or_else(Arc::default, |name| limits.pool(name));
-        let kind = pool.lock().join(options.max_concurrency, options.has_automatic_limits);
+        let kind =
+            pool.lock().join(options.max_concurrency, options.automatic_limits == Some(true));
         Arc::new(Self {
             router: options.router.clone(),
-            has_automatic_limits: options.has_automatic_limits,
+            throttles_threads: options.automatic_limits != Some(false),
             state: Mutex::new(State {
                 stops: Stops::new(options.grace, Arc::clone(&limits.writes)),
                 slice: TimeSlice::default(),
@@ -202,11 +206,19 @@ impl Admission {
         self.pool.lock().limits(self.method(stage))
     }
 
-    /// Records that a caller gave up while its job waited, which proves an overload. `stage` is
+    /// Records that a call timed out while its job waited, which proves an overload. `stage` is
     /// `None` if the job waited for a thread. Returns the limit that held it back.
     pub(super) fn on_expired(&self, stage: Option<Stage>, waited: Duration) -> Limit {
         self.with_queue(stage, |queue, limit| {
             queue.on_expired(waited);
+            limit
+        })
+    }
+
+    /// Records that the callers of a queued start have gone. Returns the limit that held it back.
+    pub(super) fn on_start_abandoned(&self, waited: Duration) -> Limit {
+        self.with_queue(Some(Stage::Start), |queue, limit| {
+            queue.on_miss(waited);
             limit
         })
     }
@@ -234,7 +246,7 @@ impl Admission {
 
     /// Charges the time slice for a step that has held its thread between two readings of the steady clock.
     pub(super) fn charge(&self, cx: &mut ActorContext<'_>, step: Range<Duration>) {
-        if self.has_automatic_limits {
+        if self.throttles_threads {
             self.update(cx, |_, state, _| state.slice.charge(step));
         }
     }
@@ -341,8 +353,16 @@ impl Admission {
         self.is_limited.store(pool.max_jobs.is_some() || pool.has_automatic_limit(), Relaxed);
         self.is_slice_in_use.store(state.slice.is_in_use(), Relaxed);
         self.is_polled.store(state.poll_at.is_some(), Relaxed);
+        let advice = pool.advisor.pending.take();
         drop((pool, state));
 
+        if let Some(advice) = advice {
+            let kind = self.router.as_str()[KEYED_PREFIX.len()..].into();
+            cx.report(match advice {
+                Advice::StateLimit => Report::KeysNeedLimit { kind },
+                Advice::LimitCallers { limit } => Report::LimitBypassed { kind, limit },
+            });
+        }
         let me = cx.me();
         if earlier.is_some() {
             // Any message makes the router poll, and set its timer.

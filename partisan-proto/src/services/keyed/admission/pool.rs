@@ -11,6 +11,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::advice::{Advice, Advisor};
 use super::automatic::AutomaticLimit;
 use super::queue::{Place, Queue, Waiter};
 use super::stops::{StatedLimit, Writes};
@@ -40,6 +41,9 @@ pub(super) struct Pool {
     pub(super) max_jobs: Option<usize>,
     /// The jobs that count toward it.
     in_flight: usize,
+    /// The jobs of nested calls, which do not.
+    nested: usize,
+    pub(super) advisor: Advisor,
     /// When a job within the limit last began or ended.
     changed_at: Instant,
     /// How many jobs have begun.
@@ -174,6 +178,11 @@ impl Pool {
         if !id.stage.is_nested() {
             self.changed_at = if is_extra { self.changed_at } else { now };
             self.in_flight += 1;
+            return;
+        }
+        self.nested += 1;
+        if let Some(limit) = self.max_jobs.filter(|limit| self.nested > *limit) {
+            self.advisor.advise(now, Advice::LimitCallers { limit });
         }
     }
 
@@ -219,15 +228,27 @@ impl Pool {
             return;
         };
         let (now, outcome) = end.unwrap_or((self.changed_at, Outcome::Unknown));
-        if !id.stage.is_nested() {
+        if id.stage.is_nested() {
+            self.nested -= 1;
+        } else {
             self.in_flight -= 1;
             self.changed_at = if job.is_extra { self.changed_at } else { now };
         }
         let is_automatic = self.kinds.get(id.kind).is_some_and(|it| it.has_automatic_limits);
         let evidence = if is_automatic { outcome } else { Outcome::Unknown };
         method.automatic.end(now, place.id, &job, evidence);
-        if job.was_queued && matches!(outcome, Outcome::Late { .. }) {
-            method.queue.on_expired(now.since(place.since));
+        let elapsed = now.since(place.since);
+        match outcome {
+            Outcome::InTime => method.queue.on_success(),
+            // A job that takes the whole timeout by itself would have been late without any queue.
+            Outcome::Late { timeout } if job.was_queued && now.since(job.began) < timeout => {
+                method.queue.on_miss(elapsed);
+            }
+            Outcome::Late { .. } | Outcome::Unknown => {}
+        }
+        let has_timed_out = matches!(outcome, Outcome::Late { timeout } if elapsed >= timeout);
+        if has_timed_out && self.max_jobs.is_none() && !method.automatic.is_set() {
+            self.advisor.on_timeout(now);
         }
     }
 

@@ -1,11 +1,17 @@
 //! The order in which waiting jobs are admitted: by priority, and then adaptive LIFO.
 //!
 //! The oldest job goes first, so a burst is served in its order. In an overload, the oldest job is
-//! always about to time out, and serving it wastes the capacity. So once a caller has given up in
+//! always about to time out, and serving it wastes the capacity. So once a call has timed out in
 //! the queue, the newest job goes first, until the queue has been empty.
+//!
+//! A caller may also hang up for its own reasons, and a handler may just be slow. Such *misses* prove
+//! an overload only when they outnumber the successes.
 
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};
+
+/// By how many the recent misses must outnumber the successes.
+const MIN_EXCESS_MISSES: u8 = 4;
 
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
@@ -13,6 +19,8 @@ pub(super) struct Queue {
     waiters: OrderedMap<Place, Waiter>,
     /// In an overload, the longest time that a caller has waited in vain.
     futile_wait: Option<Duration>,
+    /// The misses, less one for each later success.
+    excess_misses: u8,
 }
 
 /// The position of a job in a queue.
@@ -91,7 +99,19 @@ impl Queue {
         was_waiting
     }
 
-    /// Records that a caller gave up after `waited`. The queue counts as overloaded until it is
+    /// Records that a job has waited in vain, although its call may not have timed out.
+    pub(super) fn on_miss(&mut self, waited: Duration) {
+        self.excess_misses = (self.excess_misses + 1).min(MIN_EXCESS_MISSES);
+        if self.excess_misses == MIN_EXCESS_MISSES {
+            self.on_expired(waited);
+        }
+    }
+
+    pub(super) const fn on_success(&mut self) {
+        self.excess_misses = self.excess_misses.saturating_sub(1);
+    }
+
+    /// Records that a call timed out after `waited`. The queue counts as overloaded until it is
     /// empty.
     pub(super) fn on_expired(&mut self, waited: Duration) {
         self.futile_wait = self.futile_wait.max(Some(waited)).filter(|_| !self.is_empty());

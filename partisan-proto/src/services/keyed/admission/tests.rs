@@ -620,6 +620,19 @@ fn a_queue_is_lifo_from_an_expiry_until_it_is_empty() {
 }
 
 #[test]
+fn misses_prove_an_overload_only_if_they_outnumber_the_successes() {
+    let mut queue = Queue::default();
+    queue.push(place(Priority::Normal, 1), WAITER);
+    for _ in 0..100 {
+        queue.on_miss(TIMEOUT);
+        queue.on_success();
+    }
+    assert!(!queue.is_hopeless(TIMEOUT));
+    (0..4).for_each(|_| queue.on_miss(TIMEOUT));
+    assert!(queue.is_hopeless(TIMEOUT));
+}
+
+#[test]
 fn an_exhausted_time_slice_pauses_all_servers_until_it_is_renewed() {
     let mut slice = TimeSlice::default();
     let mut places = [None; 100];

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::route::PendingFind;
 use super::{Open, Requests};
+use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
-use crate::processes::marked::Mark;
 use crate::services::keyed::messages::{Found, QUESTION_TIMEOUT, Question};
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::placement::Placement;

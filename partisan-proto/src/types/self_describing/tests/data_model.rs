@@ -53,6 +53,17 @@ enum Data {
     Map(BTreeMap<Chain, Self>),
 }
 
+fn some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Patch<T> {
+    #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "some", bound(deserialize = "T: Deserialize<'de>"))]
+    field: Option<Option<T>>,
+}
+
 fn data() -> impl Strategy<Value = [Data; 3]> {
     any::<[u8; 96]>()
         .prop_filter_map("too deep", |bytes| Unstructured::new(&bytes).arbitrary().ok())
@@ -101,8 +112,23 @@ fn has_large_number(value: &Value) -> bool {
 proptest! {
     #[test]
     fn every_value_round_trips(data in data(), wide: (Option<u128>, i128)) {
-        assert_round_trips_everywhere(ByText(data));
+        prop_assert_eq!(transcode(ByText(&data)), Ok(ByText(data)));
         prop_assert_eq!(transcode(wide), Ok(wide));
+    }
+
+    #[test]
+    fn under_serde_attributes_values_arrive_as_ciborium_reads_them(depth in 0..4, plain: Option<Option<u8>>, field: Option<Option<u8>>) {
+        fn compare<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: &T) {
+            let payload = write_whole(&SelfDescribing(value)).unwrap();
+            assert_eq!(transcode::<T>(value).ok(), read_by_ciborium(&payload));
+        }
+        let chain = (0..depth).fold(Chain(None), |inner, _| Chain(Some(inner.into())));
+        let values = (chain, plain, Patch { field });
+        let direct = (Chain(None), None, Patch { field });
+        compare(&Tagged::Struct { to: values.clone() });
+        compare(&Tagged::Inner(Plain { to: values.clone() }));
+        compare(&Flat { direct, inner: Plain { to: values.clone() } });
+        compare(&Untagged::Bare(values));
     }
 
     #[test]
@@ -154,19 +180,6 @@ fn some_marks_follow_the_replacements_in_the_tags() {
 
 #[test]
 fn a_deserialize_with_that_supplies_the_outer_some_gets_the_inner_ones() {
-    fn some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<Option<T>, D::Error> {
-        T::deserialize(from).map(Some)
-    }
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Patch<T> {
-        #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
-        #[serde(deserialize_with = "some", bound(deserialize = "T: Deserialize<'de>"))]
-        field: Option<Option<T>>,
-    }
-
     for field in [None, Some(None), Some(Some(7))] {
         assert_round_trips_everywhere(Patch { field });
     }
@@ -174,6 +187,25 @@ fn a_deserialize_with_that_supplies_the_outer_some_gets_the_inner_ones() {
         let beside_a_plain_one = (Patch { field }, Some(None::<u8>));
         assert_eq!(transcode(&beside_a_plain_one), Ok(beside_a_plain_one));
     }
+}
+
+#[test]
+fn a_cleared_field_changes_neither_a_flattened_option_nor_the_untagged_variant() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Update {
+        #[serde(flatten)]
+        patch: Option<Patch<u8>>,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Request {
+        Change(Patch<u8>),
+        Other(Value),
+    }
+
+    let patch = || Patch { field: Some(None) };
+    assert_eq!(transcode(Update { patch: Some(patch()) }), Ok(Update { patch: Some(patch()) }));
+    assert_eq!(transcode(Request::Change(patch())), Ok(Request::Change(patch())));
 }
 
 #[test]

@@ -181,28 +181,31 @@ struct Plain<T> {
     to: T,
 }
 
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged<T> {
+    Struct { to: T },
+    Inner(Plain<T>),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Flat<T> {
+    direct: T,
+    #[serde(flatten)]
+    inner: Plain<T>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged<T> {
+    Bare(T),
+}
+
 /// Asserts that `to` round-trips on its own, in a struct, and under each attribute for which serde
 /// buffers values.
 fn assert_round_trips_everywhere<T: Serialize + DeserializeOwned + Clone + Debug + PartialEq>(
     to: T,
 ) {
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    #[serde(tag = "type")]
-    enum Tagged<T> {
-        Struct { to: T },
-        Inner(Plain<T>),
-    }
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Flat<T> {
-        direct: T,
-        #[serde(flatten)]
-        inner: Plain<T>,
-    }
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    #[serde(untagged)]
-    enum Untagged<T> {
-        Bare(T),
-    }
     fn assert_round_trip<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
         assert_eq!(transcode::<T>(&value), Ok(value));
     }

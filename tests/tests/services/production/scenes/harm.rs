@@ -123,3 +123,34 @@ fn starts_that_are_all_killed_in_an_outage_do_not_delay_later_ones() {
         calls.after(MINUTE).check()
     });
 }
+
+#[test]
+#[ignore = "long tier"]
+fn hang_ups_and_slow_handlers_shed_nothing_under_a_stated_limit() {
+    run(&Shape::new(3_000, DATABASE).with_stated_limit(1), async |service| {
+        deposit(service).await?;
+        // The database needs 3.4 s for the burst.
+        let burst = || CALLERS.call_each(service, 0..1_700, Request::Query(0), 1_700);
+        let impatient = Callers { cancel_after: ms(2_600), ..CALLERS };
+        let (calls, _) = join!(biased; burst(), impatient.call_each(service, 2_000..2_100, Request::Query(0), 100));
+        calls.check()?;
+        let slow = CALLERS.call_each(service, 2_000..2_003, Request::Wait(ms(5_500)), 3);
+        let (_, calls) = join!(biased; slow, async {
+            pass(ms(2_600)).await;
+            burst().await
+        });
+        calls.check()
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn by_default_starts_may_outlast_the_timeout_of_callers_that_retry() {
+    run(
+        &Shape { options: default_options(), ..Shape::new(0, Store::unlimited(7 * SECOND)) },
+        async |service| {
+            let callers = Callers { retries: 2, ..CALLERS };
+            callers.offer(service, 24, |random| (random, Request::Read), pass(MINUTE)).await.check()
+        },
+    );
+}

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
-use partisan_proto::processes::keyed::KeyedCounts;
+use partisan_proto::processes::keyed::{KeyedCounts, KeyedOptions};
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
 use tokio::join;
@@ -36,6 +36,11 @@ fn run(shape: &Shape, scene: impl AsyncFn(&Service) -> Outcome + Sync) {
         service.close();
         Ok(())
     });
+}
+
+/// The options of a program that sets nothing. Those of [`Shape::new`] turn the automatic limit on.
+fn default_options() -> KeyedOptions {
+    KeyedOptions::new("accounts").unwrap()
 }
 
 fn ensure(holds: bool, violation: String) -> Outcome {

@@ -167,14 +167,14 @@ fn a_service_recovers_from_a_stall_of_its_database() {
 
 #[test]
 #[ignore = "long tier"]
-fn without_automatic_limits_nothing_is_shed() {
-    let mut shape = slow_database();
-    shape.options = shape.options.automatic_limits(false);
+fn by_default_nothing_is_shed_and_the_log_advises_a_limit() {
+    let shape = Shape { options: default_options(), ..slow_database() };
     run(&shape, async |service| {
         deposit(service).await?;
         let query = |random| (random % 2_000, Request::Query(random));
         let goodput = CALLERS.offer(service, 300, query, pass(40 * SECOND)).await.goodput(30..40);
         let shed = service.total(KeyedCounts::shed);
+        ensure(service.warnings() > 0, "no warning".into())?;
         ensure(shed == 0 && goodput < 10.0, format!("{shed} were shed, {goodput} of 100 a second"))
     });
 }
@@ -198,5 +198,19 @@ fn nested_calls_and_starts_do_not_deadlock_on_a_limit_of_one() {
     run(&shape, async |service| {
         CALLERS.call_each(service, 0..20, Request::Forward(20), 20).await.check()?;
         PATIENT.call_each(service, 0..9, Request::ForwardByTask(30), 9).await.check()
+    });
+}
+
+#[test]
+fn nested_calls_beyond_a_stated_limit_cause_one_warning() {
+    let options = default_options().max_concurrency(2);
+    run(&Shape { options, ..Shape::new(200, Store::unlimited(ms(100))) }, async |service| {
+        PATIENT.call_each(service, 0..200, Request::Read, 4).await.check()?;
+        ensure(service.warnings() == 0, "a warning without nested calls".into())?;
+        // Each of the three hosts admits two callers, so up to six nested calls meet at one.
+        let forward = |random| (random % 100, Request::Forward(100 + hash(random) % 100));
+        PATIENT.offer(service, 100, forward, pass(2 * SECOND)).await.check()?;
+        let warnings = service.warnings();
+        ensure((1..=3).contains(&warnings), format!("{warnings} warnings on three hosts"))
     });
 }

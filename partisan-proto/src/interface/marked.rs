@@ -18,7 +18,7 @@ impl Mark {
     }
 
     /// Whether a payload begins with any mark.
-    pub(super) fn is_on(payload: &[u8]) -> bool {
+    pub(crate) fn is_on(payload: &[u8]) -> bool {
         matches!(*payload, [_, first, second, ..] if payload.starts_with(&Self::new([first, second]).0))
     }
 

@@ -23,7 +23,7 @@ use crate::types::{Duration, Incarnation, Instant, ProcessName, Seed, Serial};
 /// Creates the optional components on first use. Many nodes in a large overlay never need them, and
 /// store only a pointer.
 #[derive(Debug)]
-pub(super) struct Services {
+pub(super) struct Optional {
     /// The incarnation that the node was started in.
     birth: Incarnation,
     parts: Option<Box<OptionalComponents>>,
@@ -53,7 +53,7 @@ impl OptionalComponents {
     }
 }
 
-impl Services {
+impl Optional {
     pub(super) const fn new(birth: Incarnation) -> Self {
         Self { birth, parts: None, seed: None, grace: PROCESS_GRACE }
     }
@@ -128,12 +128,12 @@ impl Services {
 impl Node {
     /// Whether a process of the application holds a lease.
     pub(crate) fn is_holder(&self, process: Serial) -> bool {
-        self.services.get().is_some_and(|parts| parts.processes.is_holder(process))
+        self.optional.get().is_some_and(|parts| parts.processes.is_holder(process))
     }
 
     /// When a holder is killed unless its lease is renewed. `None` if it does not hold the lease.
     pub(crate) fn kill_time(&self, holder: Serial, name: ProcessName) -> Option<Instant> {
-        self.services.get()?.processes.kill_time(holder, name)
+        self.optional.get()?.processes.kill_time(holder, name)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What the layers below the cluster services must know about them.
 //!
 //! Services run as ordinary actors, but they need some privileges. For example, a lease renewal
-//! must not queue behind application traffic. Each service lists its privileges in a
+//! must not queue behind application traffic. The privileges of each service are listed in a
 //! [`Declaration`], and the lower layers consult those through the functions below instead of
 //! naming a service.
 //!
@@ -9,7 +9,9 @@
 //! thread, without access to a node. And a node that only relays the traffic of a service must
 //! classify it too.
 
-use crate::services::DECLARATIONS;
+pub(crate) mod services;
+
+use self::services::DECLARATIONS;
 use crate::types::{ExitReason, HandlerId};
 use crate::wire::Destination;
 
