@@ -174,7 +174,8 @@ pub enum Command {
     },
     /// Remove a monitor.
     Demonitor(MonitorId),
-    /// Reply to a delivered request.
+    /// Reply to a delivered request. It is no error if the caller has gone. If the reply cannot be
+    /// encoded, the command fails, and so does the call.
     Respond {
         /// The caller, as in the request.
         to: ReplyTo,
@@ -246,7 +247,7 @@ pub enum CommandError {
     /// The connection was lost before the reply arrived. The request may have been executed.
     #[error("the connection to {0} was lost; the request may still have been executed")]
     ConnectionLost(NodeName),
-    /// Backpressure: too many bytes are queued for the node.
+    /// Backpressure: too many bytes are queued for the node, or the mailbox on this node is full.
     #[error("{0} reads too slowly; send again later")]
     Busy(NodeName),
     /// The request timed out. It may have been executed.

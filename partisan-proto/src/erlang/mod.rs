@@ -58,7 +58,7 @@ pub use interface::{
 };
 pub use members::MembershipError;
 pub use message::take_frame;
-pub use node::Node;
+pub use node::{MailboxLoad, Node, Pause};
 pub use notification::{Counters, Notification};
 pub use reference::{RefKind, RemoteRef};
 pub use spec::{NodeSpec, SpecError};

@@ -96,6 +96,15 @@ pub enum Notification {
         /// The reason.
         error: AuthenticationError,
     },
+    /// A mailbox stays full, and the node drops what does not fit. Reported when the count reaches
+    /// a power of two, and with the total once the mailbox has drained.
+    #[non_exhaustive]
+    MailboxOverflow {
+        /// The name of the mailbox.
+        to: String,
+        /// How many messages it has lost since it was last half empty.
+        dropped: u64,
+    },
 }
 
 impl Notification {
@@ -157,6 +166,11 @@ impl fmt::Display for Notification {
                  decline it (`--decline`, `Config::declined`)",
                 called(node.as_ref())
             ),
+            Self::MailboxOverflow { to, dropped } => write!(
+                f,
+                "the mailbox {to} is full, and {dropped} messages for it were dropped; read it faster, \
+                 or raise `Settings::mailbox` and `mailbox_bytes`"
+            ),
             Self::TooManyMonitors(name) => write!(
                 f,
                 "{name} has too many monitors on this node, and old ones end with `system_limit`; \
@@ -200,4 +214,6 @@ pub struct Counters {
     pub monitors_evicted: u64,
     /// Connections whose authentication failed.
     pub unauthenticated: u64,
+    /// Messages that were dropped at a full mailbox.
+    pub overflowed: u64,
 }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::event_loop::{Deliveries, Input};
+use super::event_loop::{Handled, Input};
 use crate::io::Machine;
 use crate::io::network::stream::Stream;
 use crate::io::tls::{Tls, close_reason};
@@ -35,7 +35,6 @@ pub(super) struct Driver {
     pub(super) inputs: mpsc::Sender<Input>,
     /// `None` if connections are not encrypted.
     pub(super) tls: Option<Arc<Tls>>,
-    pub(super) mailbox_patience: Duration,
 }
 
 /// The send queue state that the event loop and the writer share.
@@ -186,8 +185,10 @@ async fn read(
 ) {
     let mut buffer = BytesMut::new();
     let mut reader = FrameReader::new(id);
+    // The frame that waits for a full mailbox.
+    let mut paused = None;
     let reason = loop {
-        let Some(event) = reader.take(&mut buffer, max_frame) else {
+        let Some(event) = paused.take().or_else(|| reader.take(&mut buffer, max_frame)) else {
             // Grow the buffer as data arrives, because the frame's length prefix is untrusted.
             buffer.reserve(CHUNK);
             match from.read_buf(&mut buffer).await {
@@ -205,12 +206,17 @@ async fn read(
         }
         let (done, handled) = oneshot::channel();
         // An error means that the event loop has closed the connection or has stopped.
-        let _ = driver.inputs.send(Input::Received(id, event, done)).await;
-        let Ok((deliveries, next)) = handled.await else {
+        let _ = driver.inputs.send(Input::Received(id, event.clone(), done)).await;
+        let Ok(Handled { next_max_frame, pause }) = handled.await else {
             return discard(from).await;
         };
-        max_frame = next;
-        deliver(deliveries, driver.mailbox_patience).await;
+        max_frame = next_max_frame;
+        if let Some(pause) = pause {
+            // After the timeout, the node drops the message.
+            let _ =
+                tokio::time::timeout(pause.timeout, pause.mailbox.shorter_than(pause.length)).await;
+            paused = Some(event);
+        }
     };
     let _ = driver.inputs.send(Input::Closed(id, reason)).await;
 }
@@ -219,22 +225,6 @@ async fn read(
 async fn discard(mut from: impl AsyncRead + Unpin) {
     let mut buffer = vec![0; CHUNK];
     while let Ok(1..) = from.read(&mut buffer).await {}
-}
-
-/// Delivers messages to their mailboxes. A full mailbox pauses the reader for up to `timeout`.
-async fn deliver(deliveries: Deliveries, timeout: Duration) {
-    for (mailbox, message) in deliveries {
-        if mailbox.send_timeout(message, timeout).await.is_err() {
-            tracing::warn!("a mailbox is full or gone; a message from an Erlang node is dropped");
-        }
-    }
-}
-
-/// Delivers the messages that the node sends to itself, in FIFO order.
-pub(super) async fn deliver_all(mut queued: mpsc::Receiver<Deliveries>, timeout: Duration) {
-    while let Some(deliveries) = queued.recv().await {
-        deliver(deliveries, timeout).await;
-    }
 }
 
 async fn write(

@@ -1,18 +1,18 @@
 //! The task that owns the protocol state machine.
 //!
 //! Handles and connection tasks send it [`Input`]s, and it performs the resulting actions. It never
-//! blocks on a peer. Each connection's reader delivers that connection's messages itself, so a full
-//! mailbox applies backpressure to that connection only.
+//! blocks on a peer. A full mailbox pauses the reader of a connection that has a message for it, and
+//! no other.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::erlang::term::Term;
+use partisan_proto::erlang::term::{Dialect, Term};
 use partisan_proto::erlang::{
-    Action, Answer, Command, CommandError, Delivery, Event, Message, MonitorId, Node, Notification,
-    Outbox,
+    Action, Answer, Command, CommandError, Delivery, Event, MailboxLoad, Message, MonitorId, Node,
+    Notification, Outbox,
 };
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
@@ -21,6 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{Driver, Link, Sent};
 use super::error::NodeError;
+use super::inbox;
 use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
@@ -33,8 +34,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The idle time after which TCP keep-alive probes start.
 const TCP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Received messages, each paired with its destination mailbox.
-pub(super) type Deliveries = Vec<(mpsc::Sender<Received>, Received)>;
 /// The result of a command. For a new monitor, it includes the receiver for the exit reason.
 pub(super) type CommandResult = Result<CommandOutput, CommandError>;
 type CommandOutput = (Answer, Option<oneshot::Receiver<Term>>);
@@ -45,15 +44,30 @@ pub(super) enum Input {
     /// A command, with an optional channel for its result.
     Command(Command, Option<oneshot::Sender<CommandResult>>),
     /// Registers a name with its mailbox.
-    Register(String, mpsc::Sender<Received>, oneshot::Sender<CommandResult>),
+    Register(String, inbox::Sender, oneshot::Sender<CommandResult>),
     Accepted(Stream),
     Opened(ConnectionId, Result<Stream, OpenError>),
     /// The channel binding of a connection with TLS.
     Encrypted(ConnectionId, [u8; 32]),
-    /// A frame, with a channel that returns its deliveries and the size limit of the next frame.
-    Received(ConnectionId, Event, oneshot::Sender<(Deliveries, usize)>),
+    Received(ConnectionId, Event, oneshot::Sender<Handled>),
     Drained(ConnectionId),
     Closed(ConnectionId, CloseReason),
+}
+
+/// What the reader of a connection must know before it goes on.
+#[derive(Debug)]
+pub(super) struct Handled {
+    pub(super) next_max_frame: usize,
+    /// `Some` if the reader must wait, and then pass the same frame again.
+    pub(super) pause: Option<ReaderPause>,
+}
+
+#[derive(Debug)]
+pub(super) struct ReaderPause {
+    pub(super) mailbox: inbox::Sender,
+    /// The length at which the mailbox was full.
+    pub(super) length: usize,
+    pub(super) timeout: Duration,
 }
 
 /// A handle for sending requests to the event loop.
@@ -63,6 +77,7 @@ pub(super) struct Requests {
     pub(super) send_gate: SendGate,
     /// Wakes the senders that wait for a congested send queue to drain.
     pub(super) drained: Arc<Notify>,
+    pub(super) dialect: Dialect,
 }
 
 impl Requests {
@@ -117,8 +132,6 @@ pub(super) struct EventLoop {
     pub(super) started: tokio::time::Instant,
     pub(super) view: watch::Sender<View>,
     pub(super) events: broadcast::Sender<NodeEvent>,
-    /// The messages of this node to itself.
-    pub(super) local: mpsc::Sender<Deliveries>,
     pub(super) state: State,
 }
 
@@ -127,11 +140,11 @@ pub(super) struct EventLoop {
 pub(super) struct State {
     links: OrderedMap<ConnectionId, Link>,
     dialing: OrderedMap<ConnectionId, AbortHandle>,
-    mailboxes: OrderedMap<String, mpsc::Sender<Received>>,
+    mailboxes: OrderedMap<String, inbox::Sender>,
+    /// The mailboxes that may be more than half full, each with its length when its load was last reported.
+    backlogs: OrderedMap<String, usize>,
     replies: OrderedMap<Ticket, oneshot::Sender<CommandResult>>,
     monitors: OrderedMap<MonitorId, oneshot::Sender<Term>>,
-    /// The deliveries that the current event has produced.
-    deliveries: Deliveries,
     closing: JoinSet<()>,
     tickets: u64,
     accepted: u64,
@@ -188,10 +201,30 @@ impl EventLoop {
         Instant::ZERO + self.started.elapsed()
     }
 
-    fn handle(&mut self, event: Event) {
+    /// Passes an event to the node, and performs its actions. Returns the pause that it asks for.
+    fn handle(&mut self, event: Event) -> Option<ReaderPause> {
         let now = self.now();
+        self.report_mailboxes();
         self.node.handle(now, event, &mut self.outbox);
+        let pause = self.node.take_pause().and_then(|pause| {
+            let mailbox = self.state.mailboxes.get(&pause.mailbox)?.clone();
+            let length = *self.state.backlogs.get(&pause.mailbox)?;
+            Some(ReaderPause { mailbox, length, timeout: pause.until.since(now) })
+        });
         self.perform();
+        pause
+    }
+
+    fn report_mailboxes(&mut self) {
+        let State { backlogs, mailboxes, .. } = &mut self.state;
+        backlogs.retain(|name, length| {
+            let mailbox = mailboxes.get(name);
+            // The owner may take messages meanwhile. With the earlier length, a reader then retries at once.
+            *length = mailbox.map_or(0, inbox::Sender::len);
+            let load = mailbox.map_or(MailboxLoad::Low, |mailbox| mailbox.load(&self.settings));
+            self.node.set_mailbox_load(name, load);
+            load != MailboxLoad::Low
+        });
     }
 
     fn on_input(&mut self, input: Input) {
@@ -222,18 +255,18 @@ impl EventLoop {
                         self.link(connection, stream);
                         self.handle(Event::Opened { connection });
                     }
-                    Err(error) => self.handle(Event::OpenFailed { connection, error }),
+                    Err(error) => _ = self.handle(Event::OpenFailed { connection, error }),
                 }
             }
             Input::Encrypted(connection, binding) => {
-                self.handle(Event::Encrypted { connection, binding })
+                self.handle(Event::Encrypted { connection, binding });
             }
             Input::Received(connection, event, done) if self.is_open(connection) => {
-                self.handle(event);
-                let deliveries = std::mem::take(&mut self.state.deliveries);
+                let pause = self.handle(event);
                 // If the frame closed the connection, drop `done` so the reader discards input.
-                if self.is_open(connection) || !deliveries.is_empty() {
-                    let _ = done.send((deliveries, self.node.max_frame(connection)));
+                if self.is_open(connection) {
+                    let _ = done
+                        .send(Handled { next_max_frame: self.node.max_frame(connection), pause });
                 }
             }
             Input::Drained(connection) if self.is_open(connection) => {
@@ -248,13 +281,6 @@ impl EventLoop {
             }
             // The connection was closed while this input was queued.
             Input::Received(..) | Input::Drained(_) => {}
-        }
-        let deliveries = std::mem::take(&mut self.state.deliveries);
-        if !deliveries.is_empty() {
-            // Messages to this node itself have no connection that could apply backpressure.
-            if self.local.try_send(deliveries).is_err() {
-                tracing::warn!("a mailbox is full; a message of this node to itself is dropped");
-            }
         }
     }
 
@@ -379,18 +405,20 @@ impl EventLoop {
             Message::Info(message) => Content::Info(message),
             Message::Cast(message) => Content::Cast(message),
             Message::Call { request, reply_to } => {
-                Content::Call(Call { request, reply_to, requests })
+                Content::Call(Call::new(request, reply_to, requests))
             }
             Message::Rpc { module, function, arguments, reply_to } => {
                 let request = Term::list(arguments);
-                Content::Rpc { module, function, call: Call { request, reply_to, requests } }
+                Content::Rpc { module, function, call: Call::new(request, reply_to, requests) }
             }
             Message::Broadcast { handler, id, payload } => {
                 Content::Broadcast { handler, id, payload }
             }
         };
-        let received = Received { from: delivery.from, content };
-        self.state.deliveries.push((mailbox.clone(), received));
+        mailbox.push(Received { from: delivery.from, content });
+        if mailbox.load(&self.settings) != MailboxLoad::Low {
+            self.state.backlogs.insert(delivery.to, 0);
+        }
     }
 }
 

@@ -4,31 +4,27 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt};
-use partisan_proto::erlang::term::{Term, from_term, to_term};
+use partisan_proto::erlang::term::{Term, from_term};
 use partisan_proto::erlang::{Command, ReplyTo};
 use partisan_proto::types::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
 
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
+use super::inbox;
 
 /// Receives the messages for a registered name. Dropping it unregisters the name, and remote
-/// monitors on the name fire with the reason `normal`.
+/// monitors on the name fire with the reason `normal`, or `{panic, Text}` if its owner has panicked.
 #[derive(Debug)]
 pub struct Mailbox {
     name: String,
-    messages: mpsc::Receiver<Received>,
+    messages: inbox::Receiver,
     requests: Requests,
 }
 
 impl Mailbox {
-    pub(super) const fn new(
-        name: String,
-        messages: mpsc::Receiver<Received>,
-        requests: Requests,
-    ) -> Self {
+    pub(super) const fn new(name: String, messages: inbox::Receiver, requests: Requests) -> Self {
         Self { name, messages, requests }
     }
 
@@ -66,7 +62,7 @@ impl Drop for Mailbox {
         // An empty name means that `end` has already unregistered it.
         if !self.name.is_empty() {
             let name = std::mem::take(&mut self.name);
-            let command = Command::Unregister { name, reason: Term::atom("normal") };
+            let command = Command::Unregister { name, reason: reason_of_drop("normal") };
             self.requests.send_detached(Input::Command(command, None));
         }
     }
@@ -111,15 +107,21 @@ pub enum Content {
     },
 }
 
-/// A request whose caller awaits a reply.
+/// A request whose caller awaits a reply. Dropping it [rejects](Call::reject) the request with the
+/// reason `no_reply`, or `{panic, Text}` if its owner has panicked.
 #[derive(Debug)]
 pub struct Call {
-    pub(super) request: Term,
-    pub(super) reply_to: ReplyTo,
-    pub(super) requests: Requests,
+    request: Term,
+    /// `None` once the call has been answered.
+    reply_to: Option<ReplyTo>,
+    requests: Requests,
 }
 
 impl Call {
+    pub(super) const fn new(request: Term, reply_to: ReplyTo, requests: Requests) -> Self {
+        Self { request, reply_to: Some(reply_to), requests }
+    }
+
     /// The request as a term.
     #[must_use]
     pub const fn term(&self) -> &Term {
@@ -134,14 +136,19 @@ impl Call {
         Ok(from_term(self.request.clone())?)
     }
 
-    /// Sends the reply.
+    /// Sends the reply. As in Erlang, it is no error if the caller has gone.
     ///
     /// # Errors
-    /// [`NodeError`]; [`CommandError::NotConnected`](super::CommandError) if the caller's node is
-    /// gone.
+    /// [`NodeError::Stopped`], or the reply cannot be encoded. The call then fails with
+    /// `{badarg, Text}`.
     pub async fn reply<T: Serialize + ?Sized>(self, reply: &T) -> Result<(), NodeError> {
-        let command = Command::Respond { to: self.reply_to, reply: to_term(reply)? };
-        self.requests.command(command).await.map(|_| ())
+        match self.requests.dialect.to_term(reply) {
+            Ok(reply) => self.answer(|to| Command::Respond { to, reply }).await,
+            Err(error) => {
+                self.reject(tagged_text("badarg", &error)).await?;
+                Err(error.into())
+            }
+        }
     }
 
     /// Rejects the request. If the caller monitors the server, it fails immediately with this
@@ -150,7 +157,33 @@ impl Call {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn reject(self, reason: Term) -> Result<(), NodeError> {
-        let command = Command::Reject { to: self.reply_to, reason };
-        self.requests.command(command).await.map(|_| ())
+        self.answer(|to| Command::Reject { to, reason }).await
     }
+
+    async fn answer(mut self, command: impl FnOnce(ReplyTo) -> Command) -> Result<(), NodeError> {
+        let Some(to) = self.reply_to.take() else { return Ok(()) };
+        self.requests.command(command(to)).await.map(|_| ())
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some(to) = self.reply_to.take() {
+            let command = Command::Reject { to, reason: reason_of_drop("no_reply") };
+            self.requests.send_detached(Input::Command(command, None));
+        }
+    }
+}
+
+/// The exit reason for a handle that is being dropped.
+fn reason_of_drop(usual: &'static str) -> Term {
+    match std::thread::panicking() {
+        true => tagged_text("panic", &"the Rust task has panicked; see the log of its node"),
+        false => Term::atom(usual),
+    }
+}
+
+/// Builds the tuple `{Kind, Text}`.
+pub(super) fn tagged_text(kind: &'static str, text: &impl ToString) -> Term {
+    Term::tuple([Term::atom(kind), Term::text(&text.to_string())])
 }

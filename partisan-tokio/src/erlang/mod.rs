@@ -19,7 +19,7 @@
 //!     while let Some(message) = mailbox.recv().await {
 //!         if let Content::Call(call) = message.content {
 //!             let (_, a, b): (String, i64, i64) = call.request()?;
-//!             call.reply(&(a + b)).await?;
+//!             call.reply(&(i128::from(a) + i128::from(b))).await?;
 //!         }
 //!     }
 //!     Ok::<(), partisan_tokio::erlang::NodeError>(())
@@ -63,6 +63,7 @@
 mod connection;
 mod error;
 mod event_loop;
+mod inbox;
 mod mailbox;
 mod node;
 mod serving;
@@ -82,7 +83,7 @@ pub use crate::api::behaviour::ServerHandle;
 #[doc(no_inline)]
 pub use partisan_proto::{erlang::term::ConvertError, processes::behaviour::Protocol};
 
-pub use partisan_proto::erlang::term::{Atom, Map, Term, from_term, to_term};
+pub use partisan_proto::erlang::term::{Atom, Dialect, Map, Term, from_term, to_term};
 pub use partisan_proto::erlang::{
     Authentication, AuthenticationError, BROADCAST_NAME, Channel, CommandError, Compression,
     Config, Counters, Manager, NodeSpec, Notification, RPC_NAME, RefKind, RemoteRef,

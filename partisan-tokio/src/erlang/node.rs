@@ -7,17 +7,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
-use partisan_proto::erlang::term::{Term, from_term, to_term};
+use partisan_proto::erlang::term::{ConvertError, Term, from_term};
 use partisan_proto::erlang::{
     self, Answer, Command, CommandError, Counters, MonitorId, NodeSpec, Notification, RemoteRef,
 };
 use partisan_proto::types::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, oneshot};
 
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
+use super::inbox;
 use super::mailbox::Mailbox;
 use crate::driver::events::Events;
 use crate::types::watch;
@@ -31,7 +32,6 @@ pub struct Node(pub(super) Arc<Running>);
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) spec: Arc<NodeSpec>,
-    pub(super) mailbox: usize,
     pub(super) requests: Requests,
     pub(super) view: watch::Receiver<View>,
     pub(super) events: broadcast::WeakSender<NodeEvent>,
@@ -174,7 +174,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`]; [`CommandError::NameTaken`].
     pub async fn register(&self, name: &str) -> Result<Mailbox, NodeError> {
-        let (mailbox, messages) = mpsc::channel(self.0.mailbox);
+        let (mailbox, messages) = inbox::channel();
         let register = |reply| Input::Register(name.to_owned(), mailbox, reply);
         self.0.requests.request(register).await?;
         Ok(Mailbox::new(name.to_owned(), messages, self.0.requests.clone()))
@@ -190,7 +190,7 @@ impl Node {
         to: &RemoteRef,
         message: &T,
     ) -> Result<(), NodeError> {
-        let command = || Ok(Command::Send { to: to.clone(), message: to_term(message)? });
+        let command = || Ok(Command::Send { to: to.clone(), message: self.to_term(message)? });
         self.0.requests.command_with_backpressure(command).await.map(|_| ())
     }
 
@@ -205,7 +205,7 @@ impl Node {
         timeout: Duration,
     ) -> Result<(), NodeError> {
         let to = to.clone();
-        let message = to_term(message)?;
+        let message = self.to_term(message)?;
         self.done(Command::SendAcknowledged { to, message, timeout }).await
     }
 
@@ -219,7 +219,7 @@ impl Node {
         to: &RemoteRef,
         message: &T,
     ) -> Result<(), NodeError> {
-        let command = || Ok(Command::Cast { to: to.clone(), message: to_term(message)? });
+        let command = || Ok(Command::Cast { to: to.clone(), message: self.to_term(message)? });
         self.0.requests.command_with_backpressure(command).await.map(|_| ())
     }
 
@@ -234,7 +234,7 @@ impl Node {
         request: &(impl Serialize + ?Sized),
         timeout: Duration,
     ) -> Result<R, NodeError> {
-        let command = Command::Call { to: to.clone(), request: to_term(request)?, timeout };
+        let command = Command::Call { to: to.clone(), request: self.to_term(request)?, timeout };
         self.value(command).await
     }
 
@@ -273,8 +273,8 @@ impl Node {
         payload: &T,
     ) -> Result<(), NodeError> {
         let command = || {
-            let id = to_term(id)?;
-            let payload = to_term(payload)?;
+            let id = self.to_term(id)?;
+            let payload = self.to_term(payload)?;
             Ok(Command::Broadcast { handler: handler.to_owned(), id, payload })
         };
         self.0.requests.command_with_backpressure(command).await.map(|_| ())
@@ -305,6 +305,10 @@ impl Node {
         let mut view = self.0.view.clone();
         // The event loop owns the other end, and drops it when all connections are closed.
         while view.changed().await.is_ok() {}
+    }
+
+    fn to_term<T: Serialize + ?Sized>(&self, value: &T) -> Result<Term, ConvertError> {
+        self.0.requests.dialect.to_term(value)
     }
 
     async fn done(&self, command: Command) -> Result<(), NodeError> {

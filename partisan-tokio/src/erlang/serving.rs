@@ -3,13 +3,13 @@
 use std::future::pending;
 
 use partisan_proto::ExitReason;
-use partisan_proto::erlang::term::{Term, from_term, to_term};
+use partisan_proto::erlang::term::{Term, from_term};
 use partisan_proto::processes::behaviour::{Protocol, Term as Value};
 use partisan_proto::types::Failure;
 use tokio::task::JoinSet;
 
 use super::error::NodeError;
-use super::mailbox::{Call, Content, Mailbox};
+use super::mailbox::{Call, Content, Mailbox, tagged_text};
 use super::node::Node;
 use crate::api::behaviour::ServerHandle;
 use crate::api::calls::RequestError;
@@ -188,13 +188,12 @@ async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: 
     match server.send_request(&request, server.options().no_timeout()).await {
         Ok(pending) => {
             calls.spawn(async move {
-                match pending.answer().await.map(|reply| to_term(&reply)) {
-                    Ok(Ok(reply)) => {
+                match pending.answer().await {
+                    Ok(reply) => {
                         if let Err(error) = call.reply(&reply).await {
-                            tracing::debug!(%error, "an answer to an Erlang node was not sent");
+                            tracing::warn!(%error, "a reply to an Erlang node was not sent");
                         }
                     }
-                    Ok(Err(error)) => refuse(call, tagged_text("badarg", &error)).await,
                     Err(error) => refuse(call, failure_term(&error)).await,
                 }
             });
@@ -236,9 +235,4 @@ fn reason_term(reason: &ExitReason) -> Term {
         ExitReason::Other(bytes) => return Term::Binary(bytes.as_bytes().to_vec()),
     };
     Term::atom(atom)
-}
-
-/// Builds the tuple `{Kind, Text}`.
-fn tagged_text(kind: &'static str, text: &impl ToString) -> Term {
-    Term::tuple([Term::atom(kind), Term::text(&text.to_string())])
 }

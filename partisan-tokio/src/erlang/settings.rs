@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use partisan_proto::erlang::term::Dialect;
 use partisan_proto::erlang::{Channel, Config, Manager};
 
 use crate::io::simulated::SimulatedNetwork;
@@ -30,10 +31,14 @@ pub struct Settings {
     pub tls: Option<TlsFiles>,
     /// The settings of the protocol.
     pub config: Config,
-    /// The capacity of each mailbox, in messages.
+    /// How values are converted to terms. Default: for Erlang, so `None` is `undefined`.
+    pub dialect: Dialect,
+    /// The capacity of each mailbox, in messages. Default 262,144.
     pub mailbox: usize,
-    /// The timeout for delivering to a full mailbox, after which the message is dropped with a
-    /// warning. The connection is not read in the meantime.
+    /// A mailbox is also full once its messages take this much memory. Default 256 MiB.
+    pub mailbox_bytes: usize,
+    /// How long a message waits for a full mailbox, while its connection is not read. Default 5 s.
+    /// After that, whatever does not fit is dropped at once, until the mailbox is half empty.
     #[doc(alias = "mailbox_timeout")]
     pub mailbox_patience: Duration,
     /// The capacity of each connection's send queue, in bytes. Backpressure starts at half of it.
@@ -56,7 +61,9 @@ impl Settings {
             channels: Vec::new(),
             tls: None,
             config: Config::default(),
-            mailbox: 1024,
+            dialect: Dialect::default(),
+            mailbox: 1 << 18,
+            mailbox_bytes: 256 << 20,
             mailbox_patience: Duration::from_secs(5),
             send_queue: 64 << 20,
             flush_timeout: Duration::from_secs(5),

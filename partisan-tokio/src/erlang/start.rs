@@ -8,7 +8,7 @@ use partisan_proto::types::{Host, Instant, NodeName};
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 
-use super::connection::{Driver, deliver_all};
+use super::connection::Driver;
 use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
@@ -102,10 +102,14 @@ impl Node {
         let events = broadcast::Sender::new(EVENT_CAPACITY);
         let send_gate = SendGate::default();
         let receiver = send_gate.guard(receiver);
-        let requests = Requests { inputs: inputs.clone(), send_gate, drained: Arc::default() };
+        let requests = Requests {
+            inputs: inputs.clone(),
+            send_gate,
+            drained: Arc::default(),
+            dialect: settings.dialect,
+        };
         let running = Running {
             spec: Arc::clone(node.spec()),
-            mailbox: settings.mailbox.max(1),
             requests: requests.clone(),
             view: published,
             events: events.downgrade(),
@@ -115,24 +119,11 @@ impl Node {
         if let Some(tls) = &tls {
             helpers.spawn(tls::renew(Arc::clone(tls), |text| tracing::warn!("{text}")));
         }
-        let mailbox_patience = settings.mailbox_patience;
-        let driver = Driver { machine: machine.clone(), inputs, tls, mailbox_patience };
+        let driver = Driver { machine: machine.clone(), inputs, tls };
         let started = tokio::time::Instant::now();
-        let (local, waiting) = mpsc::channel(INPUT_CAPACITY);
-        tokio::spawn(deliver_all(waiting, settings.mailbox_patience));
         let state = State::default();
-        let event_loop = EventLoop {
-            node,
-            outbox,
-            settings,
-            driver,
-            requests,
-            started,
-            view,
-            events,
-            local,
-            state,
-        };
+        let event_loop =
+            EventLoop { node, outbox, settings, driver, requests, started, view, events, state };
         let task = machine.task(TaskKind::Node, event_loop.run(helpers, receiver));
         machine.on_start(tokio::spawn(task).abort_handle());
         Ok(Self(Arc::new(running)))

@@ -2,9 +2,11 @@
 
 mod encryption;
 mod hyparview;
+mod outcomes;
 mod serving;
 mod sharing;
 mod simulated;
+mod sweep;
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::erlang::interface::{Action, Answer, BROADCAST_NAME, CommandError, Delivery, Message};
+use crate::erlang::interface::{Answer, BROADCAST_NAME, CommandError, Delivery, Message};
 use crate::erlang::message::{self, GenMessage, elements, gen_cast};
 use crate::erlang::reference::{RefKind, name_term, node_name};
 use crate::erlang::term::{Atom, Term, TermError};
@@ -107,7 +107,7 @@ impl Node {
         let [_, id, payload, ..] = pushed;
         let message = Message::Broadcast { handler, id, payload };
         let to = BROADCAST_NAME.into();
-        self.actions.push(Action::Deliver(Delivery { to, from, message }));
+        self.deliver(Delivery { to, from, message });
     }
 
     /// Sends a Plumtree message to a peer's broadcast group, with this node appended as the sender.

@@ -13,6 +13,7 @@ mod broadcasts;
 mod connections;
 mod dialing;
 mod dropped;
+mod mailboxes;
 mod membership;
 mod monitors;
 mod peers;
@@ -46,6 +47,8 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Instant, NodeName, Nonces, Random, Seed, Ticket};
 use connections::Connection;
 use dialing::Join;
+use mailboxes::Backlog;
+pub use mailboxes::{MailboxLoad, Pause};
 use membership::{FullMesh, HyParView, Membership};
 use monitors::Owner;
 use peers::Peer;
@@ -77,6 +80,10 @@ pub struct Node {
     joins: Vec<Join>,
 
     names: OrderedSet<String>,
+    /// The mailboxes that are more than half full, by name.
+    backlogs: OrderedMap<String, Backlog>,
+    /// The pause that the last event has caused.
+    pause: Option<Pause>,
     /// Messages from this node to itself.
     local: VecDeque<(RefKind, Term)>,
     requests: OrderedMap<u64, PendingRequest>,
@@ -135,6 +142,8 @@ impl Node {
             peers: OrderedMap::new(),
             joins: Vec::new(),
             names: OrderedSet::new(),
+            backlogs: OrderedMap::new(),
+            pause: None,
             local: VecDeque::new(),
             requests: OrderedMap::new(),
             checks: 0,
@@ -157,6 +166,9 @@ impl Node {
     /// Handles an event. `now` must be monotonic.
     pub fn handle(&mut self, now: Instant, event: Event, outbox: &mut Outbox) {
         self.now = self.now.max(now);
+        self.pause = None;
+        // `set_mailbox_load` may have left a notification.
+        outbox.actions.append(&mut self.actions);
         mem::swap(&mut self.actions, &mut outbox.actions);
         match event {
             Event::Accepted { connection } => self.on_accepted(connection),
@@ -309,19 +321,13 @@ impl Node {
             Incoming::Ping { sender, id, time } => self.on_ping(connection, sender, id, time),
             Incoming::Pong => {}
             Incoming::Forward { to, acknowledge, message } if !connection.is_dialled() => {
-                if let Some((sender, clock)) = acknowledge
-                    && !self.acknowledge(&sender, clock)
-                {
-                    self.counters.duplicates += 1;
-                    return;
-                }
-                self.on_message(from, to, unwrap_envelopes(message));
+                self.on_forwarded(connection, from, to, acknowledge, unwrap_envelopes(message));
             }
             Incoming::Membership(message) if !connection.is_dialled() => {
                 self.on_membership_message(from, &message);
             }
             Incoming::Relay(relayed) if !connection.is_dialled() => {
-                self.on_relayed(from, relayed);
+                self.on_relayed(connection, from, relayed);
             }
             Incoming::Forward { .. } | Incoming::Membership(_) | Incoming::Relay(_) => {
                 self.on_unknown(from, "a connection that this node dialed", &Term::atom("message"));

@@ -202,6 +202,9 @@ impl Node {
         origin: Origin,
     ) -> Result<(), CommandError> {
         if node == self.spec.name() {
+            if origin == Origin::Application && self.pause_for(&to, &content).is_some() {
+                return Err(CommandError::Busy(node.clone()));
+            }
             self.local.push_back((to, content));
             return Ok(());
         }

@@ -1,24 +1,25 @@
 //! Name registration, the dispatch of incoming messages, and replies to them.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use sha2::{Digest, Sha256};
 
 use crate::erlang::interface::{
-    Action, Answer, BROADCAST_NAME, CommandError, Delivery, Message, RPC_NAME, ReplyTo,
+    Answer, BROADCAST_NAME, CommandError, Delivery, Message, RPC_NAME, ReplyTo,
 };
 use crate::erlang::message::{self, GenMessage, MANAGER, MONITOR, RESERVED, alias_in};
 use crate::erlang::reference::{RefKind, RemoteRef};
 use crate::erlang::rpc::{Form, FunctionCall};
 use crate::erlang::term::Term;
-use crate::types::NodeName;
 use crate::types::ordered::OrderedSet;
+use crate::types::{ConnectionId, NodeName};
 
-use super::Node;
 use super::broadcasts::is_plumtree;
 use super::peers::Origin;
+use super::{MailboxLoad, Node};
 
 /// The capacity of a deduplication cache. It only needs to cover a short time, because Erlang nodes
 /// retransmit unacknowledged messages every second and forward broadcasts immediately.
@@ -64,13 +65,39 @@ impl DedupCache {
 }
 
 impl Node {
-    /// Acknowledges a message. Returns whether it is new.
-    pub(super) fn acknowledge(&mut self, sender: &NodeName, clock: Term) -> bool {
-        let is_new = self.seen.insert(sender.as_str(), &clock);
+    /// Handles a message from another node. Acknowledges it on request, unless it is dropped at a
+    /// full mailbox, so that the sender retransmits it.
+    pub(super) fn on_forwarded(
+        &mut self,
+        connection: ConnectionId,
+        from: Option<NodeName>,
+        to: RefKind,
+        acknowledge: Option<(NodeName, Term)>,
+        message: Term,
+    ) {
+        let receipt =
+            acknowledge.map(|(sender, clock)| (scope(connection, &sender, &clock), sender, clock));
+        if let Some((scope, sender, clock)) = &receipt
+            && self.seen.contains(scope, clock)
+        {
+            self.counters.duplicates += 1;
+            return self.acknowledge(sender, clock.clone());
+        }
+        self.pause = self.pause_for(&to, &message);
+        if self.pause.is_some() {
+            return;
+        }
+        if let Some((scope, sender, clock)) = receipt.filter(|_| !self.is_full(&to, &message)) {
+            self.seen.insert(&scope, &clock);
+            self.acknowledge(&sender, clock);
+        }
+        self.on_message(from, to, message);
+    }
+
+    pub(super) fn acknowledge(&mut self, sender: &NodeName, clock: Term) {
         let ack = Term::tuple([Term::atom("ack"), clock]);
         // If the acknowledgment cannot be sent, the sender retransmits and gets one then.
         let _ = self.send_to(sender, message::name(MANAGER), ack, Origin::Protocol);
-        is_new
     }
 
     /// Dispatches a message to a local name or pid.
@@ -102,7 +129,7 @@ impl Node {
                         reply_to: ReplyTo { caller, form: Form::Call(tag) },
                     },
                 };
-                self.actions.push(Action::Deliver(Delivery { to: name, from, message }));
+                self.deliver(Delivery { to: name, from, message });
             }
             _ if is_plumtree(&name, &message) => self.on_plumtree_message(from, &name, message),
             _ if self.config.is_declined(&name) => self.decline(from.as_ref(), message),
@@ -160,7 +187,7 @@ impl Node {
                 let FunctionCall { module, function, arguments } = call;
                 let message = Message::Rpc { module, function, arguments, reply_to };
                 let to = RPC_NAME.into();
-                self.actions.push(Action::Deliver(Delivery { to, from, message }));
+                self.deliver(Delivery { to, from, message });
             }
             _ if reply_to.form == Form::Cast => self.on_undeliverable(from, RPC_NAME),
             _ => {
@@ -169,20 +196,32 @@ impl Node {
         }
     }
 
-    /// Sends a reply, and ignores errors because a disconnected caller does not need it.
+    /// Sends a reply of one of the node's own services.
     pub(super) fn answer(&mut self, to: ReplyTo, reply: Term) {
         let _ = self.respond(to, Ok(reply));
     }
 
+    /// Sends a reply. As in Erlang, it is no error if the caller has gone. If the reply cannot be
+    /// encoded, both sides learn that.
     pub(super) fn respond(
         &mut self,
         to: ReplyTo,
         result: Result<Term, Term>,
     ) -> Result<Answer, CommandError> {
-        if let Some(answer) = to.form.answer(result) {
-            self.send_to(&to.caller.node, to.caller.kind, answer, Origin::Protocol)?;
+        let is_reply = result.is_ok();
+        let Some(answer) = to.form.clone().answer(result) else { return Ok(Answer::Done) };
+        match self.send_to(&to.caller.node, to.caller.kind.clone(), answer, Origin::Protocol) {
+            Err(CommandError::Term(error)) => {
+                if is_reply {
+                    self.reject(
+                        to,
+                        Term::tuple([Term::atom("badarg"), Term::text(&error.to_string())]),
+                    )?;
+                }
+                Err(error.into())
+            }
+            _ => Ok(Answer::Done),
         }
-        Ok(Answer::Done)
     }
 
     /// Rejects a request. For a call, this fires the monitor that the caller set up for it.
@@ -222,7 +261,18 @@ impl Node {
         if !self.names.remove(&name) {
             return Err(CommandError::UnknownName(name));
         }
+        self.set_mailbox_load(&name, MailboxLoad::Low);
         self.on_process_exit(&RefKind::Name(name), reason);
         Ok(Answer::Done)
+    }
+}
+
+/// Names the scope within which a clock identifies a message. The clock of a Rust sender includes
+/// its incarnation. That of an Erlang node starts again when the node does, which this node cannot
+/// tell from a reconnect, so it is unique only on one connection.
+fn scope(connection: ConnectionId, sender: &NodeName, clock: &Term) -> String {
+    match clock.as_tuple() {
+        Some([Term::Integer(_), Term::Integer(_)]) => sender.as_str().into(),
+        _ => format!("{sender} {connection:?}"),
     }
 }

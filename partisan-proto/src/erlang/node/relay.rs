@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::erlang::interface::CommandError;
 use crate::erlang::message::{self, Incoming, Relayed};
 use crate::erlang::term::Term;
-use crate::types::NodeName;
+use crate::types::{ConnectionId, NodeName};
 
 use super::Node;
 use super::peers::Origin;
@@ -30,14 +30,25 @@ impl Node {
 
     /// Delivers or forwards a relayed message. Erlang nodes forward it to many neighbors. This node
     /// picks only one, because otherwise the copies would multiply and flood the network.
-    pub(super) fn on_relayed(&mut self, from: Option<NodeName>, relayed: Relayed) {
+    pub(super) fn on_relayed(
+        &mut self,
+        connection: ConnectionId,
+        from: Option<NodeName>,
+        relayed: Relayed,
+    ) {
         let frame = Incoming::from_term(relayed.frame.clone());
         let Ok(Incoming::Forward { to, acknowledge: None, message }) = frame else {
             return self.on_unknown(from, "the relay", &relayed.frame);
         };
         if relayed.node == *self.spec.name() {
             // `from` is only the last hop. The frame does not name the original sender.
-            return self.on_message(None, to, message::unwrap_envelopes(message));
+            return self.on_forwarded(
+                connection,
+                None,
+                to,
+                None,
+                message::unwrap_envelopes(message),
+            );
         }
         let limit = self.config.max_frame;
         if self.peers.get(&relayed.node).is_some_and(|peer| peer.up) {

@@ -211,6 +211,9 @@ impl Node {
             return Err(CommandError::NotInHyParView(text));
         }
         if to.node == *self.spec.name() {
+            if self.is_full(&to.kind, &content) {
+                return Err(CommandError::Busy(to.node));
+            }
             self.send(&to, content)?;
             self.reply(ticket, Ok(Answer::Done));
             return Ok(());

@@ -7,6 +7,7 @@ mod cluster;
 mod dropped;
 mod faults;
 mod hyparview;
+mod mailboxes;
 mod model;
 mod neighbor_model;
 mod process_model;

@@ -27,7 +27,7 @@ pub(super) use decode::{FORMAT, MAX_PREFIX, UNREAD};
 pub use integer::{BigInteger, MAX_INTEGER};
 pub use map::Map;
 pub use opaque::{Opaque, OpaqueKind};
-pub use serde::{ConvertError, from_term, to_term};
+pub use serde::{ConvertError, Dialect, from_term, to_term};
 
 /// The maximum nesting depth of a term. Deeper terms are neither decoded nor encoded.
 pub const MAX_DEPTH: usize = 256;

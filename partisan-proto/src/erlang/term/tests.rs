@@ -261,3 +261,44 @@ fn otp_29_native_record_round_trips() {
     let nested = [&[131][..], &[67, 0, 0, 0, 1, 0, 119, 0, 119, 0, 119, 0].repeat(MAX_DEPTH + 1)];
     assert_eq!(Term::decode(&nested.concat(), 1 << 20), Err(TermError::TooDeep));
 }
+
+#[test]
+fn the_data_of_elixir_programs_is_read_and_written() {
+    use ::serde::Deserialize;
+    use alloc::string::String;
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct User {
+        name: String,
+        nickname: Option<String>,
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        user: User,
+    }
+
+    let user = |name| {
+        let pid = Term::improper([Term::atom("alice@one")], Term::text("#Pid<0.9.0>"));
+        let entries = [("name", name), ("nickname", Term::atom("nil")), ("owner", pid)];
+        Term::Map(entries.into_iter().map(|(key, value)| (Term::atom(key), value)).collect())
+    };
+    let expected = || User { name: "ada".into(), nickname: None };
+    assert_eq!(from_term(user(Term::text("ada"))), Ok(expected()));
+    assert_eq!(from_term(user(Term::atom("ada"))), Ok(Flat { user: expected() }));
+    for missing in ["nil", "undefined"].map(Term::atom) {
+        assert!(
+            from_term::<User>(user(missing.clone())).unwrap_err().to_string().contains("`Option`")
+        );
+        assert!(from_term::<Flat>(user(missing)).is_err());
+    }
+
+    let binary = || Term::Binary(vec![0, 255]);
+    assert_eq!(from_term(binary()), Ok(vec![0_u8, 255]));
+    assert!(from_term::<Vec<u32>>(binary()).is_err());
+
+    let value = (Some(vec![None::<u8>]), Term::atom("undefined"));
+    let written =
+        [Dialect::Erlang, Dialect::Elixir].map(|it| it.to_term(&value).unwrap().to_string());
+    assert_eq!(written, ["{[undefined],undefined}", "{[nil],undefined}"]);
+}

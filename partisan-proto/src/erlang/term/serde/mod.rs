@@ -4,13 +4,13 @@
 //! |---|---|
 //! | integers of up to 128 bits, floats | the same |
 //! | `bool` | `true`, `false` |
-//! | `String`, `char` | a binary in UTF-8; lists of character codes and atoms are read, too |
-//! | `Option` | `undefined`, or the value; `nil` is read, too |
+//! | `String`, `char` | a binary in UTF-8; lists of character codes are read, too, and so are all atoms but `undefined` and `nil` |
+//! | `Option` | `undefined`, or the value; `nil` is read, too, and written by [`Dialect::Elixir`] |
 //! | `()` | `ok` |
 //! | tuples, tuple structs | a tuple |
-//! | `Vec` | a list; `serde_bytes` makes it a binary |
+//! | `Vec` | a list; `serde_bytes` makes it a binary, and a `Vec<u8>` reads one, too |
 //! | maps | a map |
-//! | structs | a map whose keys are atoms |
+//! | structs | a map whose keys are atoms; further keys are ignored |
 //! | unit variants, unit structs | an atom |
 //! | other variants | a tuple that begins with the atom: `{add, 2, 3}` |
 //! | [`Term`], [`Atom`] | what they are |
@@ -39,7 +39,28 @@ const TERM: &str = "$partisan::Term";
 /// # Errors
 /// [`ConvertError`] if `Serialize` fails, or the value has no Erlang representation.
 pub fn to_term<T: Serialize + ?Sized>(value: &T) -> Result<Term, ConvertError> {
-    value.serialize(write::ToTerm)
+    Dialect::Erlang.to_term(value)
+}
+
+/// The language of the programs that receive the terms. Terms of both are always read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// `None` is `undefined`.
+    #[default]
+    Erlang,
+    /// `None` is `nil`, because `:undefined` counts as true in Elixir.
+    Elixir,
+}
+
+impl Dialect {
+    /// Like [`to_term`], for this language.
+    ///
+    /// # Errors
+    /// As [`to_term`].
+    pub fn to_term<T: Serialize + ?Sized>(self, value: &T) -> Result<Term, ConvertError> {
+        value.serialize(write::ToTerm(self))
+    }
 }
 
 /// Converts a term to a value.

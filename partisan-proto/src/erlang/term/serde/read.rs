@@ -49,12 +49,8 @@ impl FromTerm {
         terms.end()?;
         Ok(value)
     }
-}
 
-impl<'de> Deserializer<'de> for FromTerm {
-    type Error = ConvertError;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+    fn value<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self.0 {
             Term::Integer(value) => visitor.visit_i64(value),
             Term::BigInteger(value) => match (value.to_u128(), value.to_i128()) {
@@ -92,7 +88,13 @@ impl<'de> Deserializer<'de> for FromTerm {
         }
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+    fn encoded<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+        let mut bytes = Vec::new();
+        self.0.encode(&mut bytes).map_err(ConvertError::custom)?;
+        visitor.visit_bytes(&bytes)
+    }
+
+    fn text<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self.0 {
             Term::Atom(atom) => visitor.visit_str(atom.as_str()),
             term => match term.as_text() {
@@ -100,6 +102,63 @@ impl<'de> Deserializer<'de> for FromTerm {
                 None => Err(mismatch("a text", &term)),
             },
         }
+    }
+}
+
+/// Whether a term is the atom with which Erlang or Elixir marks a missing value.
+fn is_none(term: &Term) -> bool {
+    matches!(term.as_atom(), Some("undefined" | "nil"))
+}
+
+/// Methods whose visitor checks the type of the value.
+macro_rules! typed {
+    ($($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+            self.value(visitor)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for FromTerm {
+    type Error = ConvertError;
+
+    typed! {
+        deserialize_bool deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
+        deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 deserialize_f32
+        deserialize_f64 deserialize_map
+    }
+
+    /// Under `flatten` and `untagged`, serde buffers each value before it knows whether a field wants
+    /// it. So a term that is no value, such as a pid, passes in its encoding, which a [`Term`] reads.
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+        match &self.0 {
+            term if is_none(term) => visitor.visit_unit(),
+            Term::Opaque(_) | Term::ImproperList(_) | Term::BitString(..) => self.encoded(visitor),
+            _ => self.value(visitor),
+        }
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(
+        self,
+        visitor: V,
+    ) -> Result<V::Value, ConvertError> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ConvertError> {
+        self.value(visitor)
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+        if is_none(&self.0) {
+            return Err(mismatch("a text (use an `Option` if it may be missing)", &self.0));
+        }
+        self.text(visitor)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
@@ -111,13 +170,13 @@ impl<'de> Deserializer<'de> for FromTerm {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
-        self.deserialize_str(visitor)
+        self.text(visitor)
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self.0 {
             Term::Binary(bytes) => visitor.visit_byte_buf(bytes),
-            other => Self(other).deserialize_any(visitor),
+            other => Self(other).value(visitor),
         }
     }
 
@@ -126,10 +185,7 @@ impl<'de> Deserializer<'de> for FromTerm {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
-        match self.0.as_atom() {
-            Some("undefined" | "nil") => visitor.visit_none(),
-            _ => visitor.visit_some(self),
-        }
+        if is_none(&self.0) { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
@@ -158,14 +214,15 @@ impl<'de> Deserializer<'de> for FromTerm {
         if name != TERM {
             return visitor.visit_newtype_struct(self);
         }
-        let mut bytes = Vec::new();
-        self.0.encode(&mut bytes).map_err(ConvertError::custom)?;
-        visitor.visit_bytes(&bytes)
+        self.encoded(visitor)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self.0 {
             Term::List(terms) => Self::sequence(terms.into_iter().collect(), visitor),
+            Term::Binary(bytes) => {
+                SeqDeserializer::new(bytes.into_iter().map(Byte)).deserialize_seq(visitor)
+            }
             other => Err(mismatch("a list", &other)),
         }
     }
@@ -206,9 +263,33 @@ impl<'de> Deserializer<'de> for FromTerm {
             other => Err(mismatch("an atom, or a tuple that begins with one", &other)),
         }
     }
+}
+
+/// One byte of a binary that is read as a list. Only a `u8` accepts it.
+struct Byte(u8);
+
+impl IntoDeserializer<'_, ConvertError> for Byte {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Byte {
+    type Error = ConvertError;
+
+    fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
+        visitor.visit_u8(self.0)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, ConvertError> {
+        Err(ConvertError::custom("expected a list, found a binary"))
+    }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 map struct ignored_any
+        bool i8 i16 i32 i64 i128 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit
+        unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
     }
 }
 
@@ -270,6 +351,6 @@ impl<'de> VariantAccess<'de> for Variant {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ConvertError> {
-        FromTerm(self.one_field()?).deserialize_any(visitor)
+        FromTerm(self.one_field()?).value(visitor)
     }
 }

@@ -10,7 +10,7 @@ use ::serde::ser::{
 };
 
 use super::super::{Atom, Map, Term};
-use super::{ConvertError, TERM, to_term};
+use super::{ConvertError, Dialect, TERM};
 
 type Written = Result<Term, ConvertError>;
 
@@ -19,7 +19,7 @@ fn name(text: &'static str) -> Written {
     Atom::new(text).map(Term::Atom).map_err(ConvertError::custom)
 }
 
-pub(super) struct ToTerm;
+pub(super) struct ToTerm(pub(super) Dialect);
 
 impl Serializer for ToTerm {
     type Ok = Term;
@@ -97,11 +97,14 @@ impl Serializer for ToTerm {
     }
 
     fn serialize_none(self) -> Written {
-        name("undefined")
+        name(match self.0 {
+            Dialect::Erlang => "undefined",
+            Dialect::Elixir => "nil",
+        })
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
-        to_term(value)
+        self.0.to_term(value)
     }
 
     fn serialize_unit(self) -> Written {
@@ -121,7 +124,7 @@ impl Serializer for ToTerm {
         struct_name: &'static str,
         value: &T,
     ) -> Written {
-        match to_term(value)? {
+        match self.0.to_term(value)? {
             Term::Binary(bytes) if struct_name == TERM => {
                 Term::decode(&bytes, usize::MAX).map_err(ConvertError::custom)
             }
@@ -136,19 +139,19 @@ impl Serializer for ToTerm {
         variant: &'static str,
         value: &T,
     ) -> Written {
-        Ok(Term::tuple([name(variant)?, to_term(value)?]))
+        Ok(Term::tuple([name(variant)?, self.0.to_term(value)?]))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Collect, ConvertError> {
-        Ok(Collect { terms: Vec::new() })
+        Ok(Collect { dialect: self.0, terms: Vec::new() })
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Collect, ConvertError> {
-        Ok(Collect { terms: Vec::new() })
+        Ok(Collect { dialect: self.0, terms: Vec::new() })
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Collect, ConvertError> {
-        Ok(Collect { terms: Vec::new() })
+        Ok(Collect { dialect: self.0, terms: Vec::new() })
     }
 
     fn serialize_tuple_variant(
@@ -158,15 +161,15 @@ impl Serializer for ToTerm {
         variant: &'static str,
         _: usize,
     ) -> Result<Collect, ConvertError> {
-        Ok(Collect { terms: alloc::vec![name(variant)?] })
+        Ok(Collect { dialect: self.0, terms: alloc::vec![name(variant)?] })
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<CollectMap, ConvertError> {
-        Ok(CollectMap::default())
+        Ok(CollectMap { dialect: self.0, ..CollectMap::default() })
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CollectMap, ConvertError> {
-        Ok(CollectMap::default())
+        Ok(CollectMap { dialect: self.0, ..CollectMap::default() })
     }
 
     fn serialize_struct_variant(
@@ -176,7 +179,7 @@ impl Serializer for ToTerm {
         variant: &'static str,
         _: usize,
     ) -> Result<CollectMap, ConvertError> {
-        Ok(CollectMap { variant: Some(name(variant)?), ..CollectMap::default() })
+        Ok(CollectMap { dialect: self.0, variant: Some(name(variant)?), ..CollectMap::default() })
     }
 
     fn collect_str<T: core::fmt::Display + ?Sized>(self, value: &T) -> Written {
@@ -187,12 +190,13 @@ impl Serializer for ToTerm {
 
 /// The elements of a list or tuple.
 pub(super) struct Collect {
+    dialect: Dialect,
     terms: Vec<Term>,
 }
 
 impl Collect {
     fn push<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), ConvertError> {
-        self.terms.push(to_term(value)?);
+        self.terms.push(self.dialect.to_term(value)?);
         Ok(())
     }
 }
@@ -252,6 +256,7 @@ impl SerializeTupleVariant for Collect {
 /// Collects the entries of a map or struct, and the tag atom of a struct variant.
 #[derive(Default)]
 pub(super) struct CollectMap {
+    dialect: Dialect,
     entries: Vec<(Term, Term)>,
     key: Option<Term>,
     variant: Option<Term>,
@@ -272,7 +277,7 @@ impl SerializeMap for CollectMap {
     type Error = ConvertError;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), ConvertError> {
-        self.key = Some(to_term(key)?);
+        self.key = Some(self.dialect.to_term(key)?);
         Ok(())
     }
 
@@ -280,7 +285,7 @@ impl SerializeMap for CollectMap {
         let key = self.key.take();
         let key =
             key.ok_or_else(|| ConvertError::custom("a value of a map came before its key"))?;
-        self.entries.push((key, to_term(value)?));
+        self.entries.push((key, self.dialect.to_term(value)?));
         Ok(())
     }
 
@@ -298,7 +303,7 @@ impl SerializeStruct for CollectMap {
         key: &'static str,
         value: &T,
     ) -> Result<(), ConvertError> {
-        self.entries.push((name(key)?, to_term(value)?));
+        self.entries.push((name(key)?, self.dialect.to_term(value)?));
         Ok(())
     }
 

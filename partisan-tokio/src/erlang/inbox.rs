@@ -1,0 +1,116 @@
+//! The queue of a mailbox, which is bounded in messages and in bytes.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Context, Poll, ready};
+
+use partisan_proto::erlang::MailboxLoad;
+use partisan_proto::erlang::term::Term;
+use tokio::sync::{Notify, mpsc};
+
+use super::mailbox::{Content, Received};
+use super::settings::Settings;
+
+/// The event loop's end. It pushes only what the node delivers, and the node delivers nothing to a
+/// full mailbox.
+#[derive(Clone, Debug)]
+pub(super) struct Sender {
+    queue: mpsc::UnboundedSender<(Received, usize)>,
+    fill: Arc<Fill>,
+}
+
+#[derive(Debug)]
+pub(super) struct Receiver {
+    queue: mpsc::UnboundedReceiver<(Received, usize)>,
+    fill: Arc<Fill>,
+}
+
+#[derive(Debug, Default)]
+struct Fill {
+    messages: AtomicUsize,
+    bytes: AtomicUsize,
+    /// Wakes the connections that are paused for this mailbox.
+    taken: Notify,
+}
+
+pub(super) fn channel() -> (Sender, Receiver) {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let fill = Arc::<Fill>::default();
+    (Sender { queue: sender, fill: Arc::clone(&fill) }, Receiver { queue: receiver, fill })
+}
+
+impl Sender {
+    pub(super) fn push(&self, received: Received) {
+        let size = size_of::<Received>() + heap_size(&received.content);
+        self.fill.messages.fetch_add(1, SeqCst);
+        self.fill.bytes.fetch_add(size, SeqCst);
+        // An error means that the name is about to be unregistered.
+        let _ = self.queue.send((received, size));
+    }
+
+    pub(super) fn load(&self, settings: &Settings) -> MailboxLoad {
+        let messages = self.len();
+        let bytes = self.fill.bytes.load(SeqCst);
+        if messages >= settings.mailbox.max(1) || bytes >= settings.mailbox_bytes.max(1) {
+            MailboxLoad::Full { timeout: settings.mailbox_patience }
+        } else if messages > settings.mailbox / 2 || bytes > settings.mailbox_bytes / 2 {
+            MailboxLoad::High
+        } else {
+            MailboxLoad::Low
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.fill.messages.load(SeqCst)
+    }
+
+    /// Waits until the queue is shorter than `length`, or its receiver has gone.
+    pub(super) async fn shorter_than(&self, length: usize) {
+        let taken = self.fill.taken.notified();
+        if self.len() >= length {
+            tokio::select! {
+                biased;
+                () = taken => {}
+                () = self.queue.closed() => {}
+            }
+        }
+    }
+}
+
+impl Receiver {
+    pub(super) fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<Received>> {
+        let Some((received, size)) = ready!(self.queue.poll_recv(cx)) else {
+            return Poll::Ready(None);
+        };
+        self.fill.bytes.fetch_sub(size, SeqCst);
+        self.fill.messages.fetch_sub(1, SeqCst);
+        self.fill.taken.notify_waiters();
+        Poll::Ready(Some(received))
+    }
+}
+
+/// Estimates the memory of a message. A list takes many times more than its frame.
+fn heap_size(content: &Content) -> usize {
+    let mut pending = match content {
+        Content::Info(term) | Content::Cast(term) => vec![term],
+        Content::Call(call) | Content::Rpc { call, .. } => vec![call.term()],
+        Content::Broadcast { id, payload, .. } => vec![id, payload],
+    };
+    let mut size = 0;
+    while let Some(term) = pending.pop() {
+        size += size_of::<Term>();
+        match term {
+            Term::Tuple(terms) | Term::List(terms) | Term::ImproperList(terms) => {
+                pending.extend(terms.iter())
+            }
+            Term::Map(map) => pending.extend(map.iter().flat_map(|(key, value)| [key, value])),
+            Term::Binary(bytes) | Term::BitString(bytes, _) => size += bytes.len(),
+            Term::Atom(atom) => size += atom.as_str().len(),
+            Term::BigInteger(integer) => size += integer.magnitude().len(),
+            Term::Opaque(opaque) => size += opaque.as_bytes().len(),
+            Term::Integer(_) | Term::Float(_) => {}
+        }
+    }
+    size
+}
