@@ -198,7 +198,7 @@ pub struct Counters {
     pub gossip_sent: u64,
     /// Membership messages received.
     pub gossip_received: u64,
-    /// Messages for a name or process that does not exist.
+    /// Messages for a name or process that does not exist, and replies for which a dial had no room.
     pub undeliverable: u64,
     /// Duplicates of acknowledged messages and broadcasts.
     pub duplicates: u64,

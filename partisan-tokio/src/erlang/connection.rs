@@ -212,9 +212,7 @@ async fn read(
         };
         max_frame = next_max_frame;
         if let Some(pause) = pause {
-            // After the timeout, the node drops the message.
-            let _ =
-                tokio::time::timeout(pause.timeout, pause.mailbox.shorter_than(pause.length)).await;
+            pause.wait().await;
             paused = Some(event);
         }
     };

@@ -59,15 +59,22 @@ pub(super) enum Input {
 pub(super) struct Handled {
     pub(super) next_max_frame: usize,
     /// `Some` if the reader must wait, and then pass the same frame again.
-    pub(super) pause: Option<ReaderPause>,
+    pub(super) pause: Option<MailboxPause>,
 }
 
 #[derive(Debug)]
-pub(super) struct ReaderPause {
-    pub(super) mailbox: inbox::Sender,
+pub(super) struct MailboxPause {
+    mailbox: inbox::Sender,
     /// The length at which the mailbox was full.
-    pub(super) length: usize,
-    pub(super) timeout: Duration,
+    length: usize,
+    timeout: Duration,
+}
+
+impl MailboxPause {
+    /// Waits for room, or for the timeout after which the node drops the message.
+    pub(super) async fn wait(&self) {
+        let _ = tokio::time::timeout(self.timeout, self.mailbox.shorter_than(self.length)).await;
+    }
 }
 
 /// A handle for sending requests to the event loop.
@@ -75,7 +82,7 @@ pub(super) struct ReaderPause {
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) send_gate: SendGate,
-    /// Wakes the senders that wait for a congested send queue to drain.
+    /// Wakes the senders that wait for a congested send queue or a local mailbox to drain.
     pub(super) drained: Arc<Notify>,
     pub(super) dialect: Dialect,
 }
@@ -202,14 +209,14 @@ impl EventLoop {
     }
 
     /// Passes an event to the node, and performs its actions. Returns the pause that it asks for.
-    fn handle(&mut self, event: Event) -> Option<ReaderPause> {
+    fn handle(&mut self, event: Event) -> Option<MailboxPause> {
         let now = self.now();
         self.report_mailboxes();
         self.node.handle(now, event, &mut self.outbox);
         let pause = self.node.take_pause().and_then(|pause| {
             let mailbox = self.state.mailboxes.get(&pause.mailbox)?.clone();
             let length = *self.state.backlogs.get(&pause.mailbox)?;
-            Some(ReaderPause { mailbox, length, timeout: pause.until.since(now) })
+            Some(MailboxPause { mailbox, length, timeout: pause.until.since(now) })
         });
         self.perform();
         pause
@@ -299,7 +306,16 @@ impl EventLoop {
         if let Some(reply) = reply {
             self.state.replies.insert(ticket, reply);
         }
-        self.handle(Event::Command { ticket, command });
+        if let Some(pause) = self.handle(Event::Command { ticket, command })
+            && !pause.mailbox.set_watched(true)
+        {
+            let drained = Arc::clone(&self.requests.drained);
+            tokio::spawn(async move {
+                pause.wait().await;
+                pause.mailbox.set_watched(false);
+                drained.notify_waiters();
+            });
+        }
     }
 
     fn perform(&mut self) {

@@ -1,8 +1,8 @@
 //! The queue of a mailbox, which is bounded in messages and in bytes.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
 use partisan_proto::erlang::MailboxLoad;
@@ -32,6 +32,8 @@ struct Fill {
     bytes: AtomicUsize,
     /// Wakes the connections that are paused for this mailbox.
     taken: Notify,
+    /// Whether a task is waiting for room on behalf of the local senders.
+    is_watched: AtomicBool,
 }
 
 pub(super) fn channel() -> (Sender, Receiver) {
@@ -53,7 +55,7 @@ impl Sender {
         let messages = self.len();
         let bytes = self.fill.bytes.load(SeqCst);
         if messages >= settings.mailbox.max(1) || bytes >= settings.mailbox_bytes.max(1) {
-            MailboxLoad::Full { timeout: settings.mailbox_patience }
+            MailboxLoad::Full { len: messages, timeout: settings.mailbox_patience }
         } else if messages > settings.mailbox / 2 || bytes > settings.mailbox_bytes / 2 {
             MailboxLoad::High
         } else {
@@ -63,6 +65,11 @@ impl Sender {
 
     pub(super) fn len(&self) -> usize {
         self.fill.messages.load(SeqCst)
+    }
+
+    /// Records whether a task waits on behalf of the local senders. Returns whether one did before.
+    pub(super) fn set_watched(&self, is_watched: bool) -> bool {
+        self.fill.is_watched.swap(is_watched, SeqCst)
     }
 
     /// Waits until the queue is shorter than `length`, or its receiver has gone.

@@ -18,7 +18,8 @@
 //! tokio::spawn(async move {
 //!     while let Some(message) = mailbox.recv().await {
 //!         if let Content::Call(call) = message.content {
-//!             let (_, a, b): (String, i64, i64) = call.request()?;
+//!             // Dropping a call fails it, so a malformed request harms only its caller.
+//!             let Ok((_, a, b)) = call.request::<(String, i64, i64)>() else { continue };
 //!             call.reply(&(i128::from(a) + i128::from(b))).await?;
 //!         }
 //!     }

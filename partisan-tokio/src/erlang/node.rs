@@ -235,7 +235,12 @@ impl Node {
         timeout: Duration,
     ) -> Result<R, NodeError> {
         let command = Command::Call { to: to.clone(), request: self.to_term(request)?, timeout };
-        self.value(command).await
+        if to.node != *self.name() {
+            return self.value(command).await;
+        }
+        // A local call has no connection in which it could wait for a full mailbox.
+        let call = self.0.requests.command_with_backpressure(|| Ok(command.clone()));
+        read_value(tokio::time::timeout(timeout, call).await.map_err(|_| CommandError::Timeout)??)
     }
 
     /// Calls a function on another node, as `partisan_rpc:call/5` does. A function that fails
@@ -316,10 +321,14 @@ impl Node {
     }
 
     async fn value<R: DeserializeOwned>(&self, command: Command) -> Result<R, NodeError> {
-        match self.0.requests.command(command).await? {
-            Answer::Value(value) => Ok(from_term(value)?),
-            _ => Err(CommandError::Left.into()),
-        }
+        read_value(self.0.requests.command(command).await?)
+    }
+}
+
+fn read_value<R: DeserializeOwned>(answer: Answer) -> Result<R, NodeError> {
+    match answer {
+        Answer::Value(value) => Ok(from_term(value)?),
+        _ => Err(CommandError::Left.into()),
     }
 }
 

@@ -1,9 +1,9 @@
 //! What happens to a message for a full mailbox.
 //!
 //! The driver owns the mailboxes, and reports how full they are. The first message that does not fit
-//! *pauses* its connection, which applies backpressure to the sender. If the mailbox takes nothing
-//! until its timeout, it *overflows*: whatever does not fit is dropped at once, until it has drained
-//! to half. A dropped message is counted and reported, is not acknowledged, and fails its call.
+//! *pauses* its connection, which applies backpressure to the sender. The mailbox must then take a
+//! batch of messages within each timeout, or it *overflows*: whatever does not fit is dropped at once,
+//! until it has drained to half. So a slow server cannot hold up the other names for long. A dropped message is counted and reported, is not acknowledged, and fails its call.
 
 use alloc::string::String;
 
@@ -16,6 +16,9 @@ use crate::erlang::reference::RefKind;
 use crate::erlang::term::Term;
 use crate::types::{Duration, Instant};
 
+/// A batch is half of a full mailbox, but at most this many messages.
+pub(super) const MAX_BATCH: usize = 512;
+
 /// How full a mailbox is: see [`Node::set_mailbox_load`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -26,6 +29,8 @@ pub enum MailboxLoad {
     High,
     /// It can take no message.
     Full {
+        /// How many messages it holds.
+        len: usize,
         /// How long a message may wait for it.
         timeout: Duration,
     },
@@ -45,8 +50,10 @@ pub struct Pause {
 #[derive(Debug)]
 pub(super) struct Backlog {
     load: MailboxLoad,
-    /// When it overflows unless it takes a message. `None` until a message has had to wait.
+    /// When it overflows unless it takes a batch. `None` until a message has had to wait.
     overflows_at: Option<Instant>,
+    /// What is left of that batch.
+    batch_left: usize,
     /// The messages that were dropped since it overflowed.
     dropped: u64,
 }
@@ -62,25 +69,37 @@ impl Node {
             }
         } else if let Some(backlog) = self.backlogs.get_mut(name) {
             backlog.load = load;
-            backlog.overflows_at.take_if(|_| load == MailboxLoad::High && backlog.dropped == 0);
         } else if self.names.contains(name) {
-            self.backlogs.insert(name.into(), Backlog { load, overflows_at: None, dropped: 0 });
+            self.backlogs.insert(
+                name.into(),
+                Backlog { load, overflows_at: None, batch_left: 0, dropped: 0 },
+            );
         }
     }
 
     /// Returns `Some` if the node has not handled the last [`Event::Received`](crate::erlang::Event),
     /// because its message is for a full mailbox. Read nothing from that connection until the
     /// mailbox has taken a message or the pause has ended, and then pass the same event again.
+    /// After a command that has failed with `Busy`, it tells when a local mailbox may have room.
     pub const fn take_pause(&mut self) -> Option<Pause> {
         self.pause.take()
     }
 
-    /// Returns the pause for a message whose mailbox is full, and has not overflowed.
-    pub(super) fn pause_for(&mut self, to: &RefKind, message: &Term) -> Option<Pause> {
+    /// Returns the pause for a message whose mailbox is full, and has not overflowed. If it is the
+    /// first to wait, the mailbox must take a batch of at most `max_batch`.
+    pub(super) fn pause_for(
+        &mut self,
+        to: &RefKind,
+        message: &Term,
+        max_batch: usize,
+    ) -> Option<Pause> {
         let mailbox = self.mailbox_of(to, message)?;
         let backlog = self.backlogs.get_mut(mailbox)?;
-        let MailboxLoad::Full { timeout } = backlog.load else { return None };
-        let until = *backlog.overflows_at.get_or_insert_with(|| self.now + timeout);
+        let MailboxLoad::Full { len, timeout } = backlog.load else { return None };
+        let until = *backlog.overflows_at.get_or_insert_with(|| {
+            backlog.batch_left = (len / 2).min(max_batch);
+            self.now + timeout
+        });
         (self.now < until).then(|| Pause { mailbox: mailbox.into(), until })
     }
 
@@ -92,8 +111,12 @@ impl Node {
 
     /// Passes a message to its mailbox, or drops it if that is full.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
-        let Some(backlog) = self.backlogs.get_mut(&delivery.to).filter(|it| it.is_full()) else {
-            return self.actions.push(Action::Deliver(delivery));
+        let backlog = match self.backlogs.get_mut(&delivery.to) {
+            Some(backlog) if backlog.is_full() => backlog,
+            backlog => {
+                backlog.into_iter().for_each(Backlog::on_delivered);
+                return self.actions.push(Action::Deliver(delivery));
+            }
         };
         backlog.dropped += 1;
         let dropped = backlog.dropped;
@@ -121,6 +144,12 @@ impl Node {
 }
 
 impl Backlog {
+    /// Counts a message that has fitted, because the mailbox has taken another.
+    fn on_delivered(&mut self) {
+        self.batch_left = self.batch_left.saturating_sub(1);
+        self.overflows_at.take_if(|_| self.batch_left == 0 && self.dropped == 0);
+    }
+
     const fn is_full(&self) -> bool {
         matches!(self.load, MailboxLoad::Full { .. })
     }

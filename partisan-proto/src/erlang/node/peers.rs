@@ -202,7 +202,12 @@ impl Node {
         origin: Origin,
     ) -> Result<(), CommandError> {
         if node == self.spec.name() {
-            if origin == Origin::Application && self.pause_for(&to, &content).is_some() {
+            // A local sender holds up no other, so it waits as long as the mailbox takes anything.
+            let max_batch = 1;
+            if origin == Origin::Application
+                && let Some(pause) = self.pause_for(&to, &content, max_batch)
+            {
+                self.pause = Some(pause);
                 return Err(CommandError::Busy(node.clone()));
             }
             self.local.push_back((to, content));

@@ -18,6 +18,7 @@ use crate::types::ordered::OrderedSet;
 use crate::types::{ConnectionId, NodeName};
 
 use super::broadcasts::is_plumtree;
+use super::mailboxes::MAX_BATCH;
 use super::peers::Origin;
 use super::{MailboxLoad, Node};
 
@@ -83,7 +84,7 @@ impl Node {
             self.counters.duplicates += 1;
             return self.acknowledge(sender, clock.clone());
         }
-        self.pause = self.pause_for(&to, &message);
+        self.pause = self.pause_for(&to, &message, MAX_BATCH);
         if self.pause.is_some() {
             return;
         }
@@ -219,6 +220,11 @@ impl Node {
                     )?;
                 }
                 Err(error.into())
+            }
+            // Too much is queued while the caller's node is dialed. That node may be dead as well.
+            Err(CommandError::Busy(_)) => {
+                self.counters.undeliverable += 1;
+                Ok(Answer::Done)
             }
             _ => Ok(Answer::Done),
         }

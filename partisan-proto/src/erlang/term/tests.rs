@@ -287,6 +287,9 @@ fn the_data_of_elixir_programs_is_read_and_written() {
     assert_eq!(from_term(user(Term::text("ada"))), Ok(expected()));
     assert_eq!(from_term(user(Term::atom("ada"))), Ok(Flat { user: expected() }));
     for missing in ["nil", "undefined"].map(Term::atom) {
+        let map = Term::Map([(missing.clone(), Term::Integer(1))].into_iter().collect());
+        let read: BTreeMap<String, u8> = from_term(map).unwrap();
+        assert_eq!(read[&missing.to_string()], 1, "a key is never missing");
         assert!(
             from_term::<User>(user(missing.clone())).unwrap_err().to_string().contains("`Option`")
         );

@@ -31,12 +31,13 @@ async fn reason_of_call(client: &Node, name: &RemoteRef) -> String {
 
 #[tokio::test]
 async fn a_call_that_is_dropped_or_whose_reply_cannot_be_encoded_fails_at_once() {
-    let (client, _server, name, mut mailbox) = pair(|_| ()).await;
+    let (client, _server, name, mut mailbox) = pair(|it| it.config.max_frame = 3 << 20).await;
     let serve = async {
         drop(next_call(&mut mailbox).await);
         assert!(next_call(&mut mailbox).await.reply(&f64::NAN).await.is_err());
         assert!(next_call(&mut mailbox).await.reply(&Term::Float(f64::NAN)).await.is_err());
-        assert!(next_call(&mut mailbox).await.reply(&vec![0_u8; 1_100_000]).await.is_err());
+        assert!(next_call(&mut mailbox).await.reply(&"x".repeat(4 << 20)).await.is_err());
+        next_call(&mut mailbox).await.reply(&vec![0_u8; 1_100_000]).await.unwrap();
     };
     let ask = async {
         assert_eq!(reason_of_call(&client, &name).await, "no_reply");
@@ -44,6 +45,9 @@ async fn a_call_that_is_dropped_or_whose_reply_cannot_be_encoded_fails_at_once()
             let reason = reason_of_call(&client, &name).await;
             assert!(reason.starts_with("{badarg,"), "{reason}");
         }
+        // An Erlang node reads a list of this length, but a Rust node refuses it.
+        let refused = client.call::<Term>(&name, &(), DEADLINE).await;
+        assert!(matches!(refused, Err(NodeError::Command(CommandError::Unreadable(_)))));
     };
     tokio::join!(serve, ask);
 }
@@ -98,6 +102,10 @@ async fn a_node_waits_for_its_own_full_mailbox() {
         }
     };
     tokio::join!(send, receive);
+
+    tokio::spawn(serve(mailbox));
+    let add = async |_| server.call::<i64>(&name, &Request::Add(2, 3), DEADLINE).await;
+    assert_eq!(futures_util::future::join_all((0..20).map(add)).await, vec![Ok(5); 20]);
 }
 
 #[tokio::test]

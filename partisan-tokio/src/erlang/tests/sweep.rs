@@ -65,6 +65,7 @@ async fn run(seed: u64) {
     }
     burst_of_casts_that_call_back(&service, &client, plan).await;
     burst_of_calls_beside_a_stuck_server(&service, &client, plan).await;
+    call_behind_a_burst_for_a_slow_server(&service, &client, plan).await;
     // The model does not serve a third node.
     client.leave().await.unwrap();
     wait_for_full_mesh(&[&service]).await;
@@ -107,6 +108,25 @@ async fn burst_of_casts_that_call_back(service: &Node, client: &Node, plan: Plan
     let dropped = (service.view().counters.overflowed - overflowed) as usize;
     assert_eq!(done + dropped, plan.burst, "each cast is handled or counted");
     assert!(dropped == 0 || plan.mailbox.is_some_and(|bound| bound < plan.burst));
+}
+
+/// A server that keeps taking messages, but too few for a batch, pauses the connection only once.
+async fn call_behind_a_burst_for_a_slow_server(service: &Node, client: &Node, plan: Plan) {
+    if plan.mailbox.is_some_and(|bound| bound < 6) {
+        return;
+    }
+    let mut mailbox = service.register("slow").await.unwrap();
+    let slow = RemoteRef::name(service.name().clone(), "slow");
+    let server = tokio::spawn(async move {
+        while mailbox.recv().await.is_some() {
+            sleep_until(Instant::now() + 3 * SECOND).await;
+        }
+    });
+    join_all((0..plan.burst).map(async |job| client.cast(&slow, &job).await.unwrap())).await;
+    let began = Instant::now();
+    assert_eq!(add(client, service, "calc").await, Ok(5));
+    assert!(began.elapsed() < 7 * SECOND, "{:?}", began.elapsed());
+    server.abort();
 }
 
 async fn burst_of_calls_beside_a_stuck_server(service: &Node, client: &Node, plan: Plan) {

@@ -4,7 +4,7 @@ use super::*;
 use crate::erlang::message::{forward, forward_acknowledged, gen_call};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const FULL: MailboxLoad = MailboxLoad::Full { timeout: TIMEOUT };
+const FULL: MailboxLoad = MailboxLoad::Full { len: 4, timeout: TIMEOUT };
 
 fn with_sink() -> Bob {
     let mut bob = Bob::connected();
@@ -52,10 +52,13 @@ fn a_full_mailbox_pauses_once_and_what_it_drops_is_not_acknowledged() {
     let accepted = ((true, true), None);
     let paused = |span| ((false, false), Some(span));
     let dropped = ((false, false), None);
+    assert_eq!(offer(FULL, TIMEOUT, 10), paused(TIMEOUT));
+    // A whole batch renews the timeout, but a part of it does not.
+    assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 10), accepted);
+    assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 11), accepted);
     assert_eq!(offer(FULL, TIMEOUT, 1), paused(TIMEOUT));
-    assert_eq!(offer(MailboxLoad::High, TIMEOUT / 2, 1), accepted);
-    assert_eq!(offer(FULL, TIMEOUT, 2), paused(TIMEOUT));
-    assert_eq!(offer(FULL, TIMEOUT / 2, 2), paused(TIMEOUT / 2));
+    assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 1), accepted);
+    assert_eq!(offer(FULL, TIMEOUT / 4, 2), paused(TIMEOUT / 2));
     assert_eq!(offer(FULL, TIMEOUT / 2, 2), dropped);
     assert_eq!(
         offer(MailboxLoad::High, TIMEOUT, 2),

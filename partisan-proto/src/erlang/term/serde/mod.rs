@@ -68,7 +68,7 @@ impl Dialect {
 /// # Errors
 /// [`ConvertError`] if the term is of another type, or the value would have more than 512 levels.
 pub fn from_term<T: DeserializeOwned>(term: Term) -> Result<T, ConvertError> {
-    T::deserialize(Limited::new(read::FromTerm(term)))
+    T::deserialize(Limited::new(read::FromTerm::new(term)))
 }
 
 /// Why a conversion between a term and a Rust type failed.

@@ -32,7 +32,14 @@ fn mismatch(expected: &'static str, found: &Term) -> ConvertError {
     ConvertError::custom(Mismatch { expected, found })
 }
 
-pub(super) struct FromTerm(pub(super) Term);
+pub(super) struct FromTerm(Term, Place);
+
+/// Where a term stands. As a key, `nil` and `undefined` are names like any other atom.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Key,
+    Value,
+}
 
 impl IntoDeserializer<'_, ConvertError> for FromTerm {
     type Deserializer = Self;
@@ -43,8 +50,16 @@ impl IntoDeserializer<'_, ConvertError> for FromTerm {
 }
 
 impl FromTerm {
+    pub(super) const fn new(term: Term) -> Self {
+        Self(term, Place::Value)
+    }
+
+    fn is_missing_value(&self) -> bool {
+        self.1 == Place::Value && is_none(&self.0)
+    }
+
     fn sequence<'de, V: Visitor<'de>>(terms: Vec<Term>, v: V) -> Result<V::Value, ConvertError> {
-        let mut terms = SeqDeserializer::new(terms.into_iter().map(FromTerm));
+        let mut terms = SeqDeserializer::new(terms.into_iter().map(Self::new));
         let value = v.visit_seq(&mut terms)?;
         terms.end()?;
         Ok(value)
@@ -78,7 +93,7 @@ impl FromTerm {
             }
             Term::Map(map) => {
                 let entries = map.into_entries().into_iter();
-                let entries = entries.map(|(key, value)| (Self(key), Self(value)));
+                let entries = entries.map(|(key, value)| (Self(key, Place::Key), Self::new(value)));
                 let mut entries = MapDeserializer::new(entries);
                 let value = visitor.visit_map(&mut entries)?;
                 entries.end()?;
@@ -132,7 +147,7 @@ impl<'de> Deserializer<'de> for FromTerm {
     /// it. So a term that is no value, such as a pid, passes in its encoding, which a [`Term`] reads.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match &self.0 {
-            term if is_none(term) => visitor.visit_unit(),
+            _ if self.is_missing_value() => visitor.visit_unit(),
             Term::Opaque(_) | Term::ImproperList(_) | Term::BitString(..) => self.encoded(visitor),
             _ => self.value(visitor),
         }
@@ -155,7 +170,7 @@ impl<'de> Deserializer<'de> for FromTerm {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
-        if is_none(&self.0) {
+        if self.is_missing_value() {
             return Err(mismatch("a text (use an `Option` if it may be missing)", &self.0));
         }
         self.text(visitor)
@@ -176,7 +191,7 @@ impl<'de> Deserializer<'de> for FromTerm {
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ConvertError> {
         match self.0 {
             Term::Binary(bytes) => visitor.visit_byte_buf(bytes),
-            other => Self(other).value(visitor),
+            other => Self::new(other).value(visitor),
         }
     }
 
@@ -316,7 +331,7 @@ impl<'de> EnumAccess<'de> for Variant {
         self,
         seed: V,
     ) -> Result<(V::Value, Self), ConvertError> {
-        let value = seed.deserialize(FromTerm(self.tag.clone()))?;
+        let value = seed.deserialize(FromTerm::new(self.tag.clone()))?;
         Ok((value, self))
     }
 }
@@ -335,7 +350,7 @@ impl<'de> VariantAccess<'de> for Variant {
         self,
         seed: T,
     ) -> Result<T::Value, ConvertError> {
-        seed.deserialize(FromTerm(self.one_field()?))
+        seed.deserialize(FromTerm::new(self.one_field()?))
     }
 
     fn tuple_variant<V: Visitor<'de>>(
@@ -351,6 +366,6 @@ impl<'de> VariantAccess<'de> for Variant {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ConvertError> {
-        FromTerm(self.one_field()?).value(visitor)
+        FromTerm::new(self.one_field()?).value(visitor)
     }
 }
