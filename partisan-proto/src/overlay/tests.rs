@@ -217,7 +217,10 @@ fn plumtree_runs_alone_over_listed_peers() {
 
 #[test]
 fn plumtree_sends_nothing_without_broadcasts() {
-    let mut net = Net::new(0, 8, ring);
+    let mut net = Net::new(0, 8, |node, options| {
+        ring(node, options);
+        options.config.connections.keep_alive.enabled = false;
+    });
     net.run_for(5 * SECOND);
     let sent = net.sent;
     net.run_for(600 * SECOND);
@@ -360,7 +363,9 @@ fn a_link_that_never_comes_up_times_out_and_is_retried() {
     overlay.join(Instant::ZERO, name(1)).unwrap();
     [5, 7].into_iter().for_each(|second| overlay.on_wake(Instant::from_secs(second)));
     let [connect, disconnect] = [Output::Connect, Output::Disconnect].map(|output| output(name(1)));
-    assert_eq!(outputs(&mut overlay), [connect.clone(), disconnect, connect]);
+    let mut outputs = outputs(&mut overlay);
+    assert!(matches!(outputs.remove(1), Output::Send(..)), "the transport may have kept the link");
+    assert_eq!(outputs, [connect.clone(), disconnect, connect]);
 }
 
 /// Node 0 broadcasts as fast as it may, while node 2 receives at `rate` and keeps sending short

@@ -226,9 +226,10 @@ fn show(frame: &Frame) -> String {
         ),
         Frame::Refuse(refuse) => format!("{refuse:?}"),
         Frame::Broadcast(message) => format!(
-            "Broadcast({} {} hops {} own {} {} bytes)",
+            "Broadcast({} {}{} hops {} own {} {} bytes)",
             message.id,
             message.handler,
+            if message.key.is_empty() { String::new() } else { format!(" key {:?}", message.key) },
             message.hops,
             message.own,
             message.payload.len()

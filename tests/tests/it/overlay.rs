@@ -133,6 +133,16 @@ fn an_overlay_that_cannot_replace_its_gateway_is_found() {
 }
 
 #[test]
+fn a_report_names_a_refused_leave() {
+    let overlay = CustomOverlay::new("Star", star::Star::without_leave, |_| Ok(())).with_operator();
+    let base = Scenario { nodes: 5, faults: vec![], load: Load::None, ..overlay.scenario() };
+    let mut violations =
+        (0..10).flat_map(|seed| Scenario { seed, ..base.clone() }.run().violations);
+    let text = violations.next().expect("a run in which a node is asked to leave").explanation;
+    assert!(text.contains("refused `Command::Leave`"), "{text}");
+}
+
+#[test]
 fn a_trace_decodes_custom_messages_if_the_overlay_can() {
     let has_line = |overlay: CustomOverlay, text| {
         let span = MINUTE / 6;

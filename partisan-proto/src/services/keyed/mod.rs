@@ -397,7 +397,7 @@ impl KeyedOptions {
     /// whose server waits to start fails with [`KeyedError::Starting`] at its timeout.
     ///
     /// Callers that hang up, and handlers that end after their caller has gone, have that effect only
-    /// when they outnumber the queued calls that succeed.
+    /// when they outnumber the calls that succeed. As many earlier successes count as the limit has places.
     ///
     /// Methods share the limit evenly. At three times the capacity of one pool, about 0.9 of that
     /// capacity goes to calls that succeed, from the start of the load spike. Calls succeed again

@@ -30,8 +30,11 @@ pub(super) fn settle(
     // A join that is still in progress could bring the departed node back.
     let may_leave = wait_for_joins(world) && live.len() > 3;
     cluster.departed = (may_leave && stream.one_in(2)).then(|| live[stream.below(live.len())]);
+    // Keep the reply, in case it is a refusal.
+    world.record(true);
     cluster.leave = cluster.departed.map(|node| world.leave(node));
     cluster.recover(world);
+    world.record(false);
     broadcasts(world);
     world.run_for(IDLE_PERIOD);
     // A single check may fail because a node is just dialing another.

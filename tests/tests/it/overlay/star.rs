@@ -15,13 +15,23 @@ pub(crate) struct Star {
     /// This node and its connected peers.
     members: BTreeMap<NodeId, Member>,
     joining: Joining,
+    can_leave: bool,
 }
 
 impl Star {
     pub(crate) fn create(options: &NodeOptions) -> Result<Box<dyn Manager>, ConfigError> {
+        Ok(Box::new(Self::new(options)))
+    }
+
+    /// With a second flaw: it refuses to leave.
+    pub(crate) fn without_leave(options: &NodeOptions) -> Result<Box<dyn Manager>, ConfigError> {
+        Ok(Box::new(Self { can_leave: false, ..Self::new(options) }))
+    }
+
+    fn new(options: &NodeOptions) -> Self {
         let me = Member { incarnation: options.me().instance.incarnation, spec: options.me().spec };
         let members = BTreeMap::from([(me.spec.id(), me)]);
-        Ok(Box::new(Self { members, joining: Joining::new(8, true) }))
+        Self { members, joining: Joining::new(8, true), can_leave: true }
     }
 }
 
@@ -33,7 +43,7 @@ impl Manager for Star {
             Command::Join(contact) => {
                 self.joining.join(cx, contact, |node| self.members.contains_key(&node))
             }
-            Command::Leave => {
+            Command::Leave if self.can_leave => {
                 cx.reincarnate(cx.me.instance.incarnation);
                 cx.change(Change::Reborn { reason: CloseReason::Left });
                 let me = self.members.entry(cx.me.instance.node);

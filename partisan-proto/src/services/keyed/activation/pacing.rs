@@ -138,9 +138,12 @@ impl KeyedProcess {
             // a remote caller, whose timeout began earlier.
             let has_hung_up = wait.stage().is_some() && waited < wait.timeout - wait.timeout / 16;
             // Time in the key's own queue is no sign that the whole kind is overloaded.
-            if held_back > waited / 4 && !has_hung_up {
-                let limit = self.kind.admission.on_expired(wait.stage(), waited);
-                self.kind.counts.note_shed(limit);
+            if held_back > waited / 4 {
+                let limit = match has_hung_up {
+                    true => self.kind.admission.limit_in_overload(wait.stage()),
+                    false => Some(self.kind.admission.on_expired(wait.stage(), waited)),
+                };
+                limit.into_iter().for_each(|limit| self.kind.counts.note_shed(limit));
             }
             // The behavior skips the request.
             self.end_wait(cx);

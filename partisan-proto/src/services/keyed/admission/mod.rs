@@ -215,11 +215,16 @@ impl Admission {
         })
     }
 
-    /// Records that the callers of a queued start have gone. Returns the limit that held it back.
-    pub(super) fn on_start_abandoned(&self, waited: Duration) -> Limit {
+    /// Returns the limit that holds back the jobs of a stage, if their queue is overloaded.
+    pub(super) fn limit_in_overload(&self, stage: Option<Stage>) -> Option<Limit> {
+        self.with_queue(stage, |queue, limit| queue.is_overloaded().then_some(limit))
+    }
+
+    /// Records that the callers of a queued start have gone. In an overload, returns the limit that held it back.
+    pub(super) fn on_start_abandoned(&self, waited: Duration) -> Option<Limit> {
         self.with_queue(Some(Stage::Start), |queue, limit| {
             queue.on_miss(waited);
-            limit
+            queue.is_overloaded().then_some(limit)
         })
     }
 

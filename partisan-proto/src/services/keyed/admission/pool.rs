@@ -239,7 +239,7 @@ impl Pool {
         method.automatic.end(now, place.id, &job, evidence);
         let elapsed = now.since(place.since);
         match outcome {
-            Outcome::InTime => method.queue.on_success(),
+            Outcome::InTime => method.queue.on_success(self.max_jobs.unwrap_or(0)),
             // A job that takes the whole timeout by itself would have been late without any queue.
             Outcome::Late { timeout } if job.was_queued && now.since(job.began) < timeout => {
                 method.queue.on_miss(elapsed);

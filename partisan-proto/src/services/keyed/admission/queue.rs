@@ -11,7 +11,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};
 
 /// By how many the recent misses must outnumber the successes.
-const MIN_EXCESS_MISSES: u8 = 4;
+const MIN_EXCESS_MISSES: isize = 4;
 
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
@@ -19,8 +19,8 @@ pub(super) struct Queue {
     waiters: OrderedMap<Place, Waiter>,
     /// In an overload, the longest time that a caller has waited in vain.
     futile_wait: Option<Duration>,
-    /// The misses, less one for each later success.
-    excess_misses: u8,
+    /// The recent misses, less the recent successes.
+    excess_misses: isize,
 }
 
 /// The position of a job in a queue.
@@ -85,7 +85,7 @@ impl Queue {
 
     /// Like [`Self::pop`], but also uses LIFO if the caller has other evidence of an overload.
     pub(super) fn pop_under_load(&mut self, is_overloaded: bool) -> Option<(Place, Waiter)> {
-        let is_overloaded = is_overloaded || self.futile_wait.is_some();
+        let is_overloaded = is_overloaded || self.is_overloaded();
         let is_lifo = is_overloaded && self.priority()? != Priority::High;
         let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };
         self.futile_wait.take_if(|_| self.waiters.is_empty());
@@ -107,8 +107,15 @@ impl Queue {
         }
     }
 
-    pub(super) const fn on_success(&mut self) {
-        self.excess_misses = self.excess_misses.saturating_sub(1);
+    /// Records a success. It is remembered against up to `max_jobs` misses, because one caller that
+    /// hangs up may own all running jobs.
+    pub(super) fn on_success(&mut self, max_jobs: usize) {
+        self.excess_misses =
+            (self.excess_misses - 1).max(0_isize.saturating_sub_unsigned(max_jobs));
+    }
+
+    pub(super) const fn is_overloaded(&self) -> bool {
+        self.futile_wait.is_some()
     }
 
     /// Records that a call timed out after `waited`. The queue counts as overloaded until it is

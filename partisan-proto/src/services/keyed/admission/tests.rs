@@ -625,10 +625,13 @@ fn misses_prove_an_overload_only_if_they_outnumber_the_successes() {
     queue.push(place(Priority::Normal, 1), WAITER);
     for _ in 0..100 {
         queue.on_miss(TIMEOUT);
-        queue.on_success();
+        queue.on_success(10);
     }
     assert!(!queue.is_hopeless(TIMEOUT));
-    (0..4).for_each(|_| queue.on_miss(TIMEOUT));
+    (0..100).for_each(|_| queue.on_success(10));
+    (0..13).for_each(|_| queue.on_miss(TIMEOUT));
+    assert!(!queue.is_hopeless(TIMEOUT), "the callers of all running jobs may hang up at once");
+    queue.on_miss(TIMEOUT);
     assert!(queue.is_hopeless(TIMEOUT));
 }
 

@@ -127,7 +127,9 @@ impl Shard {
         let Some(pending) = self.pending.get_mut(key) else { return };
         if pending.waiters.is_empty() {
             let waited = cx.now().since(pending.since);
-            self.kind.counts.note_shed(self.kind.admission.on_start_abandoned(waited));
+            if let Some(limit) = self.kind.admission.on_start_abandoned(waited) {
+                self.kind.counts.note_shed(limit);
+            }
             return self.remove_pending(key);
         }
         pending.waiters.answer(cx, &Err(KeyedError::Starting));
