@@ -169,7 +169,7 @@ pub struct ConnectionsConfig {
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
     /// The maximum backoff between two dials. Default [`AUTO_BACKOFF`](Self::AUTO_BACKOFF), written
-    /// `"auto"`: 5 s in a full mesh, and 30 s under other managers.
+    /// `"auto"`: 30 s, but 5 s in a full mesh unless several sessions in a row have been shorter than that.
     #[doc(alias = "max_backoff")]
     #[serde(with = "backoff")]
     pub retry_most: Duration,

@@ -281,6 +281,8 @@ struct Peer {
     /// it.
     dial_kind: u32,
     failures: u32,
+    /// How many sessions in a row have closed soon after they had opened.
+    brief_sessions: u8,
     last_failure: Option<DialError>,
 }
 

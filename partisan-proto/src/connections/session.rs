@@ -131,6 +131,7 @@ impl Peer {
             dialing: None,
             dial_kind: 0,
             failures: 0,
+            brief_sessions: 0,
             last_failure: None,
         }
     }
@@ -431,7 +432,10 @@ impl Connections {
         if lifetime >= config.max_session_backoff() {
             peer.failures = 0;
         }
-        let failures = peer.failures;
+        let max_dial_backoff = cx.config.max_dial_backoff();
+        let is_brief = lifetime < max_dial_backoff;
+        peer.brief_sessions = if is_brief { peer.brief_sessions.saturating_add(1) } else { 0 };
+        let (failures, brief_sessions) = (peer.failures, peer.brief_sessions);
         match reason {
             // A new session is starting, so there is nothing to redial.
             CloseReason::Replaced => {}
@@ -439,9 +443,9 @@ impl Connections {
             // counts as a failed dial. Some peers accept a connection and close it immediately, for
             // example because they run a different membership manager.
             _ if reason.is_on_purpose() || failures > 0 => {
-                let max_dial_backoff = cx.config.max_dial_backoff();
-                let is_brief = lifetime < max_dial_backoff;
-                let max = if is_brief { config.max_session_backoff() } else { max_dial_backoff };
+                // Only a series of brief sessions raises the limit that failed dials have.
+                let series = config.retry_least.saturating_mul(1 << brief_sessions.min(31));
+                let max = series.min(config.max_session_backoff()).max(max_dial_backoff);
                 let wait = self.backoff(cx, failures + 1, max);
                 cx.set_timer(Slot::membership(node).timer(), wait);
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use partisan_tokio::NodeId;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::Simulation;
 use crate::draw::{Label, Stream};
@@ -55,7 +55,7 @@ impl LastingFault {
 impl Simulation {
     /// Degrades the links between `node` and each of the `peers` for `span`, and then repairs them.
     /// Name one peer for a bad link, and all others for a bad host. Run it beside your load, to see
-    /// how your service works *during* the fault.
+    /// how your service works *during* the fault. Dropping the future repairs the links too.
     ///
     /// ```
     /// use std::error::Error;
@@ -91,25 +91,24 @@ impl Simulation {
         span: Duration,
     ) {
         let network = self.network();
-        let end = Instant::now() + span;
-        let wait = |delay: Duration| {
-            sleep_until(end.min(Instant::now() + delay.clamp(MIN_STEP, span.max(MIN_STEP))))
-        };
+        let began = Instant::now();
+        let wait =
+            |delay: Duration| sleep(delay.max(MIN_STEP).min(span.saturating_sub(began.elapsed())));
         let peers = || peers.iter().copied().filter(|peer| *peer != node);
         let links = || peers().flat_map(|peer| [(node, peer), (peer, node)]);
         let cut_for = async |delay| {
             links().for_each(|(from, to)| network.cut_one_way(from, to));
+            let _repair = OnDrop(|| links().for_each(|(from, to)| network.heal_one_way(from, to)));
             wait(delay).await;
-            links().for_each(|(from, to)| network.heal_one_way(from, to));
         };
         let mut random = Stream::new(self.seed(), Label::Faults, FIRST_STREAM ^ node.as_u64());
-        while Instant::now() < end {
+        while began.elapsed() < span {
             match fault {
                 LastingFault::Cut => cut_for(span).await,
                 LastingFault::CutOneWay => {
                     peers().for_each(|peer| network.cut_one_way(node, peer));
-                    sleep(span).await;
-                    peers().for_each(|peer| network.heal_one_way(node, peer));
+                    let _repair = OnDrop(|| peers().for_each(|to| network.heal_one_way(node, to)));
+                    wait(span).await;
                 }
                 LastingFault::Jitter(max_delay) => {
                     cut_for(random.span(Duration::ZERO, max_delay)).await;
@@ -117,9 +116,11 @@ impl Simulation {
                 }
                 LastingFault::Trickle(speed) => {
                     links().for_each(|(from, to)| network.slow(from, to, Some(speed)));
-                    sleep(span).await;
-                    links().for_each(|(from, to)| network.slow(from, to, None));
-                    network.hasten();
+                    let _repair = OnDrop(|| {
+                        links().for_each(|(from, to)| network.slow(from, to, None));
+                        network.hasten();
+                    });
+                    wait(span).await;
                 }
                 LastingFault::Resets(interval) => {
                     peers().for_each(|peer| network.reset(node, peer));
@@ -131,5 +132,14 @@ impl Simulation {
                 }
             }
         }
+    }
+}
+
+/// Runs a repair when the fault ends, or when its future is dropped.
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        self.0();
     }
 }

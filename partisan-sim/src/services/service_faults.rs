@@ -170,17 +170,7 @@ impl Planned {
                 simulation.note_fault(class, "all machines restart in turn");
                 simulation.restart_in_turn().await;
             }
-            ServiceFault::ClockJump => {
-                let by = self.random.span(Duration::from_millis(1), Duration::from_secs(86_400));
-                let now = network.wall_clock(id);
-                let (time, how) = match self.random.one_in(3) {
-                    true => (now + by, "forward"),
-                    false => (now - by, "back"),
-                };
-                simulation
-                    .note_fault(class, &format!("the clock of {name} jumps {how} by {by:.1?}"));
-                network.set_wall_clock(id, time);
-            }
+            ServiceFault::ClockJump => self.jump_clock(&simulation, name),
             ServiceFault::Rush => {
                 let rushes: Vec<_> = simulation.0.rushes.all().values().cloned().collect();
                 let Some(rush) = rushes.get(self.random.below(rushes.len())) else { return };
@@ -197,6 +187,18 @@ impl Planned {
                 simulation.flood(id, &others, speed, span).await;
             }
         }
+    }
+
+    fn jump_clock(&mut self, simulation: &Simulation, name: &NodeName) {
+        let network = simulation.network();
+        let by = self.random.span(Duration::from_millis(1), Duration::from_secs(86_400));
+        let now = network.wall_clock(name.id());
+        let (time, how) = match self.random.one_in(3) {
+            true => (now + by, "forward"),
+            false => (now - by, "back"),
+        };
+        simulation.note_fault(self.class, &format!("the clock of {name} jumps {how} by {by:.1?}"));
+        network.set_wall_clock(name.id(), time);
     }
 
     /// Chooses a lasting fault, and one or all of the faulty node's peers.

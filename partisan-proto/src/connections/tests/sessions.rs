@@ -201,9 +201,10 @@ fn a_new_incarnation_replaces_the_old_one() {
     assert_eq!(net.node(0).routes().peer(net.id(1)).unwrap().instance.incarnation.0, 2);
     let notes = net.take_notes(0);
     assert_eq!(ups_and_downs(&notes), [true, false, true]);
-    let is_replaced =
-        |note: &_| matches!(note, Notification::NodeDown { reason: CloseReason::Replaced, .. });
-    assert!(notes.iter().any(is_replaced), "{notes:?}");
+    // The new hello has made node 0 test the old session, long before its keep-alive would.
+    let is_silent =
+        |note: &_| matches!(note, Notification::NodeDown { reason: CloseReason::PingTimeout, .. });
+    assert!(notes.iter().any(is_silent), "{notes:?}");
 }
 
 #[test]
@@ -263,16 +264,21 @@ fn an_idle_session_measures_its_round_trip_and_lasts() {
 
 #[test]
 fn failed_dials_back_off_up_to_the_limit() {
-    let config = config(&[]);
-    let mut net = Net::new();
-    let away = spec(1, &config);
-    net.add(&config, 1, TestManager::keeping(away));
-    net.run_for(Duration::from_secs(3600));
-    let dialled = net.node(0).counters().dialled;
-    // The backoff is 1, 2, 4, 8, 16 and then 30 s. Jitter shortens each by up to half.
-    assert!((120..=250).contains(&dialled), "{dialled} dials in an hour");
-    let failures = net.take_notes(0);
-    assert!(matches!(failures.last(), Some(Notification::DialFailed { node: Some(_), .. })));
+    // The backoff doubles from 1 s to the limit. Jitter shortens each by up to half.
+    for (configured, limit) in [(None, 5), (Some(30), 30), (Some(60), 60)] {
+        let mut config = config(&[]);
+        if let Some(seconds) = configured {
+            config.connections.retry_most = Duration::from_secs(seconds);
+        }
+        let mut net = Net::new();
+        let away = spec(1, &config);
+        net.add(&config, 1, TestManager::keeping(away));
+        net.run_for(Duration::from_secs(3600));
+        let dialled = net.node(0).counters().dialled;
+        assert!((3600 / limit..=7200 / limit).contains(&dialled), "{dialled} dials in an hour");
+        let failures = net.take_notes(0);
+        assert!(matches!(failures.last(), Some(Notification::DialFailed { node: Some(_), .. })));
+    }
 }
 
 #[test]

@@ -200,7 +200,9 @@ fn details_are_appended_only_to_the_full_overview() {
     let full = new.write(FULL_OVERVIEW).unwrap();
     assert_eq!(short, write_whole(&old).unwrap());
     let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();
-    assert_eq!(full, [&of_0_1_3[..], &[0, 1, 0]].concat());
+    let of_0_1_5 = [&of_0_1_3[..], &[0, 1, 0]].concat();
+    assert_eq!(full, [&of_0_1_5[..], &[1, 0, 0]].concat());
+    assert_eq!(Overview::read(&of_0_1_5), Ok(new.clone()));
     assert_eq!(Overview::read(&of_0_1_3), Ok(new.clone()));
     assert_eq!(Overview::read(&short), Ok(old));
     assert_eq!(Overview::read(&[&full[..], b"of a later version"].concat()), Ok(new.clone()));
@@ -225,7 +227,8 @@ fn warnings_and_calls_keep_their_encoding() {
     stats.add_to(Instant::ZERO, &mut overview.keyed[0]);
     overview.warnings.push("w".into());
     let bytes = overview.write(FULL_OVERVIEW).unwrap();
-    assert!(bytes.ends_with(&[1, 1, b'w', 1, 1, 7, 1, 1, 1, b'k', 1, 1, b'e', 1, 1, b's', 2, 0]));
+    let calls = [1, 1, b'w', 1, 1, 7, 1, 1, 1, b'k', 1, 1, b'e', 1, 1, b's', 2, 0];
+    assert!(bytes.ends_with(&[&calls[..], &[1, 0, 0]].concat()));
     assert_eq!(Overview::read(&bytes), Ok(overview));
 }
 

@@ -1,10 +1,10 @@
 //! Detours to hosts that this node cannot reach, although other nodes can.
 //!
-//! A router that loses a host asks its neighbors, one at a time, to probe that host. The first one
-//! that gets an answer becomes the *relay*: it routes the calls for that host, and never takes a
-//! detour with them. The probe is repeated until the host can be reached directly again. It also
-//! carries the host's presence, so both ends of a dead link keep agreeing with all other nodes on
-//! the owner of each shard.
+//! A router that loses a host, or has a member that does not connect, asks its neighbors, one at a
+//! time, to probe it. The first one that gets an answer becomes the *relay*: it routes the calls for
+//! that host, and never takes a detour with them. The probe is repeated until the host can be
+//! reached directly again. It also carries the host's presence, so both ends of a dead link keep
+//! agreeing with all other nodes on the owner of each shard.
 //!
 //! No call takes a detour to a dead host, because that host answers no probe. Routers before 0.1.6
 //! refuse to probe, so they never become relays.
@@ -23,8 +23,10 @@ use crate::types::{Duration, Instant, NodeId, ProcessId};
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a relay waits for the answer to its probe, on a fast network.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay before the next neighbor is asked, while requests wait for the host.
+/// The delay before the next neighbor is asked.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How many neighbors are asked after a host was last missed. One may be old, or cut off too.
+const MAX_TRIES: u8 = 3;
 
 /// The detours of one router, and its searches for them.
 #[derive(Debug)]
@@ -50,8 +52,8 @@ struct Search {
     call: Option<u64>,
     /// When the next probe is due.
     due: Instant,
-    /// Whether the host has been missed since the last probe began.
-    is_wanted: bool,
+    /// How many more neighbors may be asked.
+    tries_left: u8,
 }
 
 impl Detours {
@@ -67,13 +69,24 @@ impl Detours {
         self.hosts.get(&host)?.found
     }
 
-    /// Asks one more neighbor for a detour to a host, unless one is known.
-    pub(super) fn seek(&mut self, now: Instant, host: NodeId) {
+    /// Asks some more neighbors for a detour to a host, unless one is known. A new search begins `at`
+    /// that time.
+    pub(super) fn seek(&mut self, at: Instant, host: NodeId) {
         let search = self.hosts.entry(host).or_insert_with(|| {
-            self.agenda.add(now, host);
-            Search { found: None, asked: None, call: None, due: now, is_wanted: true }
+            self.agenda.add(at, host);
+            Search { found: None, asked: None, call: None, due: at, tries_left: 0 }
         });
-        search.is_wanted = true;
+        search.tries_left = MAX_TRIES;
+        if search.asked.is_none() && at < search.due {
+            self.agenda.reschedule(&mut search.due, at, || host);
+        }
+    }
+
+    /// Cancels the search for a node that has connected, if no neighbor has been asked yet.
+    pub(super) fn on_connected(&mut self, node: NodeId) {
+        if self.hosts.get(&node).is_some_and(|search| search.asked.is_none()) {
+            self.on_reached(node);
+        }
     }
 
     /// Ends the detour or the search for a host that has answered directly. Returns whether there
@@ -88,7 +101,7 @@ impl Detours {
     pub(super) fn on_relay_lost(&mut self, now: Instant, relay: NodeId) {
         for (&host, search) in &mut self.hosts {
             if search.asked.is_some_and(|asked| asked.node == relay) {
-                search.is_wanted |= search.found.take().is_some();
+                search.found = None;
                 search.call = None;
                 self.agenda.reschedule(&mut search.due, now, || host);
             }
@@ -115,7 +128,9 @@ impl Detours {
             (Some(_), None) => Duration::ZERO,
             (None, None) => RETRY_DELAY,
         };
-        search.is_wanted |= before.is_some();
+        if found.is_some() {
+            search.tries_left = MAX_TRIES;
+        }
         search.call = None;
         self.agenda.reschedule(&mut search.due, now + delay, || node);
         before != found
@@ -134,11 +149,13 @@ impl Detours {
             // Starting after this node spreads the searches of all nodes over all relays.
             let last = search.asked.unwrap_or_else(|| cx.me()).node;
             let mut others = relays.clone().filter(|relay| relay.node != host);
-            let is_wanted = mem::take(&mut search.is_wanted);
             search.asked = match search.found {
                 Some(Detour { relay, .. }) => Some(relay),
-                None if !is_wanted => None,
-                None => others.clone().find(|relay| relay.node > last).or_else(|| others.next()),
+                None if search.tries_left == 0 => None,
+                None => {
+                    search.tries_left -= 1;
+                    others.clone().find(|relay| relay.node > last).or_else(|| others.next())
+                }
             };
             let Some(relay) = search.asked else {
                 self.hosts.remove(&host);

@@ -3,6 +3,7 @@
 //! A *router* is the process that routes a node's calls to keyed servers. Its *presence* is the
 //! versioned role that it announces. A *host* is a router that takes shards.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -19,12 +20,14 @@ use crate::processes::ActorContext;
 use crate::processes::overview::{self, Role};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CallError, CloseReason, CommandError, Duration, Failure, Instant, NodeId, ProcessId,
+    CallError, CloseReason, CommandError, Duration, Failure, Instant, Member, NodeId, ProcessId,
     ProcessName, ReachError, ReplyTo, read_whole,
 };
 
 /// The delay before a node is probed again, after a failed call or the exit of its router.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a member has to connect, before a detour to it is sought.
+const CONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// Keeps the [`Presence`] of the other routers.
 ///
@@ -40,6 +43,8 @@ pub(super) struct Peers {
     neighbors: OrderedMap<NodeId, Option<Peer>>,
     host_list: Option<HostList>,
     detours: Detours,
+    /// The members of the cluster. Empty if there is a host list.
+    members: Arc<[Member]>,
     /// The probes that this router is making for others, by the numbers of their calls.
     probes_for_others: OrderedMap<u64, ReplyTo>,
     recent_starts: RecentStarts,
@@ -73,12 +78,14 @@ enum Purpose {
 impl Peers {
     pub(super) fn start(cx: &mut ActorContext<'_>, name: ProcessName, role: Role) -> Self {
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
+        cx.await_members(None);
         Self {
             name,
             me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
             neighbors: OrderedMap::new(),
             host_list: None,
             detours: Detours::new(),
+            members: Arc::default(),
             probes_for_others: OrderedMap::new(),
             recent_starts: RecentStarts::default(),
             callers: Vec::new(),
@@ -133,6 +140,16 @@ impl Peers {
             && !self.is_dead(process)
         {
             self.detours.seek(now, node);
+        }
+    }
+
+    /// Looks for detours to the members that are not connected. Any of them may be a host that this
+    /// router has never met.
+    pub(super) fn seek_unconnected_members(&mut self, at: Instant) {
+        for node in self.members.iter().map(|member| member.spec.id()) {
+            if node != self.me.router.node && !self.neighbors.contains_key(&node) {
+                self.detours.seek(at, node);
+            }
         }
     }
 
@@ -271,6 +288,7 @@ impl Peers {
             Signal::NodeUp { instance, .. } => {
                 self.neighbors.entry(instance.node).or_default();
                 self.probes.add(now, instance.node);
+                self.detours.on_connected(instance.node);
                 self.host_list.iter_mut().for_each(|list| list.on_node_up(now));
             }
             Signal::NodeDown { instance, reason } => {
@@ -284,7 +302,13 @@ impl Peers {
                     self.suspect(now, instance.node);
                 }
             }
+            Signal::Members { version, members, .. } if !self.can_be_dialed() => {
+                self.members = members.clone();
+                self.seek_unconnected_members(now + CONNECT_TIME);
+                cx.await_members(Some(*version));
+            }
             Signal::Reach(ReachNews::OnDemand) => {
+                self.members = Arc::default();
                 let list = self.host_list.insert(HostList::start(cx, self.name.clone()));
                 list.on_own_change(now, self.me);
             }

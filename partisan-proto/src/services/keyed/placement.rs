@@ -195,6 +195,7 @@ impl Placement {
         match self.standing.on_signal(signal) {
             Some(false) if had_quorum => self.standby.on_quorum_lost(cx.now()),
             Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
+            Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
             _ => {}
         }
         match signal {
@@ -227,6 +228,8 @@ impl Placement {
         let role = self.role(cx);
         let is_ready = match role {
             Role::Host => self.standby.is_ready(cx.now()),
+            // Probation is not what keeps shards away from these nodes.
+            _ if self.kind.is_none() || self.is_drained => true,
             _ => !self.standby.is_on_probation(cx.now()),
         };
         self.peers.set_role(cx, role, is_ready);

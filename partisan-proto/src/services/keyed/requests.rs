@@ -283,7 +283,12 @@ impl Requests {
         let peers = &placement.peers;
         match (open, signal) {
             (Open::Find(shard, asked), Signal::Answer { result, .. }) => {
-                self.on_shard_found(cx, peers, shard, asked, read_answer(asked, &result));
+                let found = read_answer(asked, &result);
+                // That host may know of an owner that this router does not.
+                if found == Err(KeyedError::NotRunning) {
+                    placement.peers.seek_unconnected_members(cx.now());
+                }
+                self.on_shard_found(cx, &placement.peers, shard, asked, found);
             }
             (Open::Locate(key, asked), Signal::Answer { result, .. }) => {
                 let mut found = read_answer(asked, &result);
@@ -380,6 +385,9 @@ impl Requests {
         match placement.find(cx, shard) {
             Ok(process) => self.ask_for_shard(cx, &placement.peers, shard, process, cx.me().node),
             Err(error) => {
+                if error == KeyedError::NoHost {
+                    placement.peers.seek_unconnected_members(cx.now());
+                }
                 // No host is left. Fail nested calls now, or their handlers would wait until they
                 // are killed.
                 let is_hopeless = error == KeyedError::NoHost && placement.is_leaving();

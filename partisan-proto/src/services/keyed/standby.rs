@@ -96,6 +96,13 @@ impl Standby {
         self.quorum.stable_at = Some(now + STABLE_AFTER);
     }
 
+    /// Records one failed check. That is no loss, but a quorum is not stable until such checks end.
+    pub(super) fn on_check_failed(&mut self, now: Instant) {
+        if let Some(stable_at) = self.quorum.stable_at.as_mut().filter(|at| now < **at) {
+            *stable_at = now + STABLE_AFTER;
+        }
+    }
+
     pub(super) fn is_on_probation(&self, now: Instant) -> bool {
         self.is_in_crash_loop(now) || self.quorum.is_unstable(now)
     }
@@ -208,6 +215,18 @@ mod tests {
         assert!(is_on_probation(&[0, 5, 10, 39, 45], 74));
         assert!(!is_on_probation(&[0, 5, 10, 39, 45], 75));
         assert!(is_on_probation(&[0, 5, 10, 39, 45, 70, 71], 100), "each loss renews it");
+    }
+
+    #[test]
+    fn one_failed_check_prolongs_a_probation_but_begins_none() {
+        let is_on_probation = |changes, failed_at| {
+            let mut standby = after_changes(changes);
+            standby.on_check_failed(Instant::from_secs(failed_at));
+            standby.is_on_probation(Instant::from_secs(failed_at + 29))
+        };
+        assert!(is_on_probation(&[0, 5, 10, 15, 20], 49));
+        assert!(!is_on_probation(&[0, 5, 10, 15, 20], 50));
+        assert!(!is_on_probation(&[0, 5, 10], 11));
     }
 
     #[test]

@@ -39,6 +39,11 @@ impl Standing {
         self.is_good
     }
 
+    /// Whether the last check has failed, although the quorum may still count as reachable.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     /// Returns why this node takes no shards.
     pub(super) fn cause(&self) -> KeyedError {
         self.cause.clone().unwrap_or(KeyedError::NoMajority)

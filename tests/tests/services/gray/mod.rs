@@ -30,8 +30,6 @@ const SICK: usize = 4;
 const PEER: usize = 3;
 /// How long a silent link takes to be detected and avoided.
 const DETECTION_TIME: Duration = Duration::from_secs(15);
-/// The manual's bound on the failover after a machine has fallen silent.
-const MAX_FAILOVER: Duration = Duration::from_secs(21);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -72,10 +70,8 @@ fn a_sick_host_sheds_its_shards() {
     sweep(async |simulation, ledger| {
         let fault = Fault::Host(LastingFault::Jitter(3 * SECOND));
         let report = run(simulation, ledger, fault, Config::default()).await;
-        let away = report.longest_outage();
-        ledger.check("keys are back as soon as after a crash", away <= MAX_FAILOVER, || {
-            format!("{away:?}")
-        });
+        // The host gets its shards back once, because one loss of the quorum begins no probation.
+        report.check_no_failure(ledger, "the shards stay away", report.fault.start + MINUTE);
     });
 }
 
@@ -128,6 +124,65 @@ fn a_restart_of_all_voters_begins_no_probation() {
             ledger.check("one outage begins no probation", is_calm, || format!("{concerns:?}"));
         }
         service.finish();
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_node_that_starts_behind_a_dead_link_finds_the_detour_before_any_call() {
+    sweep(async |simulation, ledger| {
+        let service = Service::start(simulation, ledger, &Config::default()).await;
+        let [sick, peer] = [SICK, PEER].map(|number| name(number).id());
+        let restart = async {
+            simulation.kill(sick);
+            pass(10 * SECOND).await;
+            simulation.restart(sick);
+            pass(10 * SECOND).await;
+            service.node(SICK).overview().await.keyed[0].detours.clone()
+        };
+        let peers = [peer];
+        let detours = tokio::select! {
+            biased;
+            () = simulation.degrade(LastingFault::Cut, sick, &peers, Duration::MAX) => unreachable!(),
+            detours = restart => detours,
+        };
+        let is_found = detours.iter().any(|detour| detour.host == peer);
+        ledger.check("the detour is found", is_found, || format!("{detours:?}"));
+        pass(7 * SECOND).await;
+        let is_repaired = service.node(SICK).is_connected(peer);
+        ledger.check("a fault ends with its future", is_repaired, String::new);
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn one_reset_after_a_repair_causes_no_long_backoff() {
+    sweep(async |simulation, ledger| {
+        let service = Service::start(simulation, ledger, &Config::default()).await;
+        let [sick, peer] = [SICK, PEER].map(|number| name(number).id());
+        simulation.degrade(LastingFault::Cut, sick, &[peer], MINUTE).await;
+        while !service.node(SICK).is_connected(peer) {
+            pass(ms(100)).await;
+        }
+        simulation.network().reset(sick, peer);
+        pass(ms(6_500)).await;
+        ledger.check("the link is back", service.node(SICK).is_connected(peer), String::new);
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_client_that_keeps_crashing_is_not_on_probation() {
+    sweep(async |simulation, ledger| {
+        let service = Service::start(simulation, ledger, &Config::default()).await;
+        for _ in 0..4 {
+            simulation.kill(name(CLIENT).id());
+            pass(SECOND).await;
+            simulation.restart(name(CLIENT).id());
+            pass(3 * SECOND).await;
+        }
+        let nodes = service.node(PEER).overview().await.keyed[0].on_probation.clone();
+        ledger.check("only hosts are on probation", nodes.is_empty(), || format!("{nodes:?}"));
     });
 }
 

@@ -49,14 +49,19 @@ fn a_neighbor_that_is_lost_twice_is_redialed_only_in_the_next_search() {
 fn a_node_whose_links_keep_failing_early_pauses_its_search_until_one_has_lasted() {
     let interval = config().promotion_interval;
     let mut machine = with_neighbors(config(), 0);
+    let abandon_dials = |machine: &mut Machine<HyParView>, output: &Output| {
+        for node in dialed(output) {
+            machine.manager.peers.remove(node);
+        }
+    };
     let mut is_searching_after_failure = |number, lifetime| {
         connect(&mut machine, number);
         machine.run(|manager, cx| manager.activate(cx, id(number)));
-        machine.pass(lifetime);
+        let output = machine.pass(lifetime);
+        abandon_dials(&mut machine, &output);
         let output = machine.down(instance(&spec(number), INCARNATION));
-        let asked = dialed(&output);
-        machine.run(|manager, _| asked.iter().for_each(|node| drop(manager.peers.remove(*node))));
-        !asked.is_empty()
+        abandon_dials(&mut machine, &output);
+        !dialed(&output).is_empty()
     };
     for number in 1..=config().active_size {
         assert!(is_searching_after_failure(number, Duration::ZERO));

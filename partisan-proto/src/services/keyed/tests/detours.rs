@@ -98,10 +98,13 @@ fn another_relay_replaces_one_that_is_lost_and_a_direct_link_replaces_both() {
 }
 
 #[test]
-fn a_dead_host_costs_one_probe_unless_requests_need_it() {
+fn a_dead_host_costs_three_probes_unless_requests_need_it() {
     let mut solo = connected();
     disconnect(&mut solo, HOST);
-    answer_call(&mut solo, Ok(None::<Presence>));
+    for relay in [RELAYS[0], RELAYS[1], RELAYS[0]] {
+        assert_eq!(answer_call(&mut solo, Ok(None::<Presence>)), host(relay).router.into());
+        solo.advance(SECOND);
+    }
     solo.advance(10 * SECOND);
     assert_eq!(calls(&mut solo), []);
 }
