@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The public API is compared with the commit of each release.
+          # The programs of the releases are taken from the history.
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
@@ -33,6 +33,20 @@ jobs:
         env:
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
           PARTISAN_DEPLOYMENTS: required
+
+  packages:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The public API is compared with the commit of each release.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - uses: Swatinem/rust-cache@v2
+      - run: .ci/run api
+      - run: .ci/run example
 
   platforms:
     runs-on: ubuntu-latest
