@@ -40,6 +40,8 @@ pub(crate) enum StatusKind {
     Warning,
     /// The reply to a poll or a warning.
     Reply,
+    /// The sender has begun to shut down, so it may not forward what it receives.
+    Shutdown,
 }
 
 /// A node's progress with the broadcasts of one origin.
@@ -103,8 +105,8 @@ mod tests {
 
     #[test]
     fn a_status_has_its_golden_bytes() {
-        use StatusKind::{Poll, Reply, Update, Warning};
-        for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply]) {
+        use StatusKind::{Poll, Reply, Shutdown, Update, Warning};
+        for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply, Shutdown]) {
             assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
         }
         let header = [1, 7, 7, 1];

@@ -123,12 +123,4 @@ impl Engine {
         }
         streak.is_some()
     }
-
-    /// Whether a graceful shutdown should wait: a neighbor that is not skipped still lacks this node's
-    /// messages, or others' messages wait to be sent to it.
-    pub(super) fn has_unsent(&self, me: Instance) -> bool {
-        let mut links = self.links.iter().filter(|link| !link.meter.is_skipped);
-        (self.is_shutting_down && self.flows.all.get(&me).is_some_and(|flow| flow.pins.weight > 0))
-            || links.any(|link| link.cursors.values().any(|cursor| !cursor.unsent.is_empty()))
-    }
 }

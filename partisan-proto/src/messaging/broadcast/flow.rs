@@ -160,7 +160,9 @@ impl Engine {
             return None;
         }
         // A neighbor that ignores credit must not make this node hold more and more.
-        let max_pinned = match via.is_none_or(|via| has_flow_control(cx.routes, via)) {
+        // One that has shut down has no route any more, but its last messages still arrive.
+        let is_bounded = |via| has_flow_control(cx.routes, via) || cx.routes.peer(via).is_none();
+        let max_pinned = match via.is_none_or(is_bounded) {
             true => 2 * (config.memory() + INITIAL_WINDOW),
             false => self.flows.share(cx.config),
         };

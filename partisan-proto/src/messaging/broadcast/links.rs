@@ -46,6 +46,8 @@ pub(super) struct Link {
     pub(super) next_dose_at: Option<Instant>,
     /// Whether it receives fast enough to be waited for.
     pub(super) meter: Meter,
+    /// Whether it has begun to shut down.
+    pub(super) is_shutting_down: bool,
 }
 
 impl Link {
@@ -61,6 +63,7 @@ impl Link {
             last_served: None,
             next_dose_at: None,
             meter: Meter::default(),
+            is_shutting_down: false,
         }
     }
 

@@ -65,6 +65,7 @@ mod reused_numbers;
 mod run;
 mod seen;
 mod sending;
+mod shutdown;
 mod slow_links;
 mod status;
 #[cfg(test)]
@@ -315,12 +316,7 @@ impl Broadcasts {
 
     /// Begins a graceful shutdown, by asking the neighbors to acknowledge this node's broadcasts.
     pub(crate) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
-        self.step(cx, |engine, cx| {
-            engine.is_shutting_down = true;
-            if engine.poll_links(cx) {
-                engine.start_ticking(cx);
-            }
-        });
+        self.step(cx, Engine::begin_shutdown);
     }
 
     /// Whether a graceful shutdown should wait for the neighbors.

@@ -261,7 +261,7 @@ impl Engine {
 
     /// Takes the next run of an origin from a link's queue. Returns the bytes that were sent, or `None`
     /// if the queue is empty or must wait.
-    fn send_next_unsent(
+    pub(super) fn send_next_unsent(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -319,31 +319,6 @@ impl Engine {
         if !link.cursors.is_empty() {
             self.start_ticking(cx);
         }
-    }
-
-    /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
-    /// congestion. This node's own messages go first, because nobody else may have them. The driver
-    /// copies them for each lane, so the total is limited.
-    pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
-        let mut queues = Vec::new();
-        for link in self.links.iter_mut() {
-            for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
-            {
-                cursor.received = u64::MAX;
-                queues.push((*origin != cx.me.instance, link.meter.is_skipped, link.node, *origin));
-            }
-        }
-        queues.sort_unstable();
-        let congested = core::mem::take(&mut self.congested);
-        let mut budget = 4 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW);
-        for (.., node, origin) in queues {
-            while budget > 0
-                && let Some(bytes) = self.send_next_unsent(cx, node, origin)
-            {
-                budget = budget.saturating_sub(bytes);
-            }
-        }
-        self.congested = congested;
     }
 }
 

@@ -121,6 +121,7 @@ impl Engine {
         }
         if let Some(link) = self.links.get_mut(from) {
             link.meter.on_status(status, cx.now);
+            link.is_shutting_down |= status.kind == StatusKind::Shutdown;
         }
         for progress in status.origins.iter() {
             let origin = progress.origin;

@@ -92,11 +92,28 @@ fn broadcasts_arrive() {
     sweep(Way::Broadcast, broadcasts::play);
 }
 
+/// In these seeds, the tree leads through a sender that shuts down too.
+#[test]
+#[ignore = "long tier"]
+fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
+    for seed in [70_368, 70_425, 70_456, 70_461] {
+        sweep_seeds(Way::Broadcast, seed..seed + 1, broadcasts::play);
+    }
+}
+
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
     }
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..2, 0..5, 0..100));
+    sweep_seeds(way, seeds, play);
+}
+
+fn sweep_seeds(
+    way: Way,
+    seeds: std::ops::Range<u64>,
+    play: impl AsyncFn(Arc<Run>) -> Outcome + Sync,
+) {
     let workload = async |simulation: Simulation, ledger: Ledger| {
         let plan = Plan::draw(way, simulation.seed());
         ledger.note(format!("{plan:?}"));
