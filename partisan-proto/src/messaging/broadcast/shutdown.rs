@@ -6,8 +6,8 @@ use super::engine::Engine;
 use super::flow::{INITIAL_WINDOW, has_flow_control};
 use super::links::Link;
 use crate::interface::Context;
-use crate::types::Instance;
 use crate::types::ranges::Ranges;
+use crate::types::{Instance, NodeId};
 use crate::wire::StatusKind;
 
 impl Engine {
@@ -34,7 +34,17 @@ impl Engine {
     /// congestion. This node's own messages go first, because nobody else may have them. The driver
     /// copies them for each lane, so the total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
-        self.bypass_stopping_neighbors(cx);
+        let bypasses = self.bypasses(cx);
+        let mut budget = 4 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW);
+        self.flush(cx, &mut budget);
+        // These copies may not be needed, so they get only what is left.
+        for (node, lacking) in bypasses {
+            lacking.iter().for_each(|range| self.queue_unsent(cx, node, cx.me.instance, range));
+        }
+        self.flush(cx, &mut budget);
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_>, budget: &mut u64) {
         let mut queues = Vec::new();
         for link in self.links.iter_mut() {
             for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
@@ -45,23 +55,22 @@ impl Engine {
         }
         queues.sort_unstable();
         let congested = core::mem::take(&mut self.congested);
-        let mut budget = 4 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW);
         for (.., node, origin) in queues {
-            while budget > 0
+            while *budget > 0
                 && let Some(bytes) = self.send_next_unsent(cx, node, origin)
             {
-                budget = budget.saturating_sub(bytes);
+                *budget = budget.saturating_sub(bytes);
             }
         }
         self.congested = congested;
     }
 
-    /// Queues this node's messages for the neighbors that stay, if their path in the tree may lead
-    /// through a node that has stopped or is about to.
-    fn bypass_stopping_neighbors(&mut self, cx: &Context<'_>) {
+    /// Returns what the neighbors that stay lack of this node's messages, if a neighbor is about to
+    /// stop, or if none of them gets all. Their path in the tree may then be broken.
+    fn bypasses(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
         let me = cx.me.instance;
         let Some(flow) = self.flows.all.get(&me).filter(|flow| flow.pins.weight > 0) else {
-            return;
+            return Vec::new();
         };
         let last = self.received(me);
         let lacking = |link: &Link| {
@@ -80,10 +89,7 @@ impl Engine {
         let stays = |link: &&Link| !link.is_shutting_down && has_flow_control(cx.routes, link.node);
         let staying: Vec<_> = self.links.iter().filter(stays).map(lacking).collect();
         let has_no_child = staying.iter().all(|(_, lacking)| !lacking.is_empty());
-        if has_no_child || self.links.iter().any(|link| link.is_shutting_down) {
-            for (node, lacking) in staying {
-                lacking.iter().for_each(|range| self.queue_unsent(cx, node, me, range));
-            }
-        }
+        let is_needed = has_no_child || self.links.iter().any(|link| link.is_shutting_down);
+        if is_needed { staying } else { Vec::new() }
     }
 }
