@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use partisan_proto::Duration;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::wire::{ControlMessage, Frame, HyParViewMessage};
+use partisan_proto::{Duration, NodeId};
 
 use super::{LARGE, Scenario, wait_until};
 use crate::check::broadcast::{self, Ledger};
@@ -67,8 +67,8 @@ fn report(world: &mut World, problem: Option<Violation>) {
 ///
 /// A tree is intact only from a heartbeat until the next change of neighbors, and X-BOT may swap
 /// neighbors many times a second indefinitely. So new swaps are suspended during the check. Two
-/// races remain: nodes still fill the view slots that the last swaps freed, and in a slow network a
-/// message may cross a heartbeat that changes the tree. In both cases one passing attempt suffices.
+/// races remain: a periodic search may still fill a free view slot, and in a slow network a message
+/// may cross a heartbeat that changes the tree. In both cases one passing attempt suffices.
 fn check_tree(world: &mut World, ledger: &Ledger) {
     let Some(component) = broadcast::components(world).into_iter().max_by_key(Vec::len) else {
         return;
@@ -76,12 +76,14 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
     let root = component[0];
     let exchanges = broadcast::exchanges_neighbors(world);
     let _suspended = exchanges.then(|| suspend_exchanges(world));
+    let links = neighbors(world);
     for _ in 0..WARM_UP_BROADCASTS {
         Work::Broadcast { node: root, count: 1 }.perform(world);
         world.run_for(BROADCAST_INTERVAL);
     }
     let is_slow = component.iter().any(|node| world.network().longest(root, *node) > HIGH_LATENCY);
-    let attempts = if exchanges || is_slow { MAX_ATTEMPTS } else { 1 };
+    let has_changed = neighbors(world) != links;
+    let attempts = if exchanges || is_slow || has_changed { MAX_ATTEMPTS } else { 1 };
     let mut problem = tree_problem(world, ledger, root);
     for _ in 1..attempts {
         if problem.is_some() && world.violations().is_empty() {
@@ -90,6 +92,12 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
         }
     }
     report(world, problem);
+}
+
+/// Lists the neighbors of each node that runs.
+fn neighbors(world: &World) -> Vec<Vec<NodeId>> {
+    let nodes = world.hosts().iter().filter_map(|host| host.node());
+    nodes.map(|node| node.neighbors().iter().map(|it| it.node).collect()).collect()
 }
 
 /// Drops every proposal of an X-BOT exchange, until the returned value is dropped.
