@@ -168,11 +168,29 @@ impl Overlay {
     }
 
     /// Three nodes of which no two are connected; in a mesh, all its nodes.
+    ///
+    /// Some cases stop the second one, so the others must have a path without it. An overlay with such
+    /// small views can take longer to heal a split than a sender waits for an address.
     fn choose(self, is_connected: impl Fn(usize, usize) -> bool) -> [usize; 3] {
-        let apart = |a, b| self == Self::Mesh || !(is_connected(a, b) || is_connected(b, a));
+        let is_linked = |a, b| is_connected(a, b) || is_connected(b, a);
+        let apart = |a, b| self == Self::Mesh || !is_linked(a, b);
+        let has_bypass = |[a, b, c]: [usize; 3]| {
+            let mut reached = vec![a];
+            while let Some(next) = (0..self.size()).find(|it| {
+                *it != b
+                    && !reached.contains(it)
+                    && reached.iter().any(|from| is_linked(*from, *it))
+            }) {
+                reached.push(next);
+            }
+            reached.contains(&c)
+        };
         let pairs = (0..self.size()).flat_map(|c| (0..c).map(move |b| (b, c)));
-        let mut triples = pairs.flat_map(|(b, c)| (0..b).map(move |a| [a, b, c]));
-        let three = triples.find(|&[a, b, c]| apart(a, b) && apart(a, c) && apart(b, c));
+        let ascending = pairs.flat_map(|(b, c)| (0..b).map(move |a| [a, b, c]));
+        let three = ascending
+            .filter(|&[a, b, c]| apart(a, b) && apart(a, c) && apart(b, c))
+            .flat_map(|[a, b, c]| [[a, b, c], [a, c, b], [b, a, c]])
+            .find(|three| has_bypass(*three));
         three.unwrap_or_else(|| panic!("{self:?} has no three nodes that are apart"))
     }
 }
