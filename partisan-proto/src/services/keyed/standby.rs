@@ -6,8 +6,8 @@
 //! - Its application is still starting, and may fail to.
 //! - It is in a crash loop. A node does not remember its crashes, so its peers count them, and put it
 //!   on *probation*.
-//! - Its network is unreliable: it has lost its quorum again soon after it had regained it. It then
-//!   puts itself on probation. A single outage begins none.
+//! - Its network is unreliable: a check of its quorum has failed again soon after it had regained it.
+//!   It then puts itself on probation. A single outage begins none.
 //!
 //! If no ready host exists, as in a cold start, all hosts take shards. They keep them when one
 //! becomes ready, because the others are about to follow. The same holds if many hosts keep losing
@@ -50,7 +50,7 @@ pub(super) struct Standby {
 /// What a host remembers of the losses of its quorum.
 #[derive(Debug, Default)]
 struct QuorumHistory {
-    /// The losses since the quorum was last stable.
+    /// The losses since the quorum was last stable. After the first, one failed check counts as a loss.
     losses: u32,
     /// When the quorum will count as stable. `None` while it is lost.
     stable_at: Option<Instant>,
@@ -96,10 +96,12 @@ impl Standby {
         self.quorum.stable_at = Some(now + STABLE_AFTER);
     }
 
-    /// Records one failed check. That is no loss, but a quorum is not stable until such checks end.
+    /// Records one failed check. It matters only soon after a loss, where waiting for a second failure
+    /// would give the shards time to return.
     pub(super) fn on_check_failed(&mut self, now: Instant) {
-        if let Some(stable_at) = self.quorum.stable_at.as_mut().filter(|at| now < **at) {
-            *stable_at = now + STABLE_AFTER;
+        if self.quorum.losses > 0 && self.quorum.stable_at.is_some_and(|at| now < at) {
+            self.on_quorum_lost(now);
+            self.on_quorum_reached(now);
         }
     }
 
@@ -218,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn one_failed_check_prolongs_a_probation_but_begins_none() {
+    fn one_failed_check_counts_only_soon_after_a_loss() {
         let is_on_probation = |changes, failed_at| {
             let mut standby = after_changes(changes);
             standby.on_check_failed(Instant::from_secs(failed_at));
@@ -226,7 +228,9 @@ mod tests {
         };
         assert!(is_on_probation(&[0, 5, 10, 15, 20], 49));
         assert!(!is_on_probation(&[0, 5, 10, 15, 20], 50));
-        assert!(!is_on_probation(&[0, 5, 10], 11));
+        assert!(is_on_probation(&[0, 5, 10], 11));
+        assert!(!is_on_probation(&[0, 5, 10], 40));
+        assert!(!is_on_probation(&[0], 1), "a start is no loss");
     }
 
     #[test]

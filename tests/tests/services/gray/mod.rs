@@ -70,7 +70,8 @@ fn a_sick_host_sheds_its_shards() {
     sweep(async |simulation, ledger| {
         let fault = Fault::Host(LastingFault::Jitter(3 * SECOND));
         let report = run(simulation, ledger, fault, Config::default()).await;
-        // The host gets its shards back once, because one loss of the quorum begins no probation.
+        let away = report.longest_outage();
+        ledger.check("keys are back within 21 s", away <= 21 * SECOND, || format!("{away:?}"));
         report.check_no_failure(ledger, "the shards stay away", report.fault.start + MINUTE);
     });
 }
