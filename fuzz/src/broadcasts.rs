@@ -53,7 +53,17 @@ enum Number {
 
 /// The wire format of a status: its kind, two byte counters, and the progress by origin.
 #[derive(Serialize, Deserialize)]
-struct WireStatus(u8, u64, u64, Vec<WireProgress>);
+struct WireStatus(WireKind, u64, u64, Vec<WireProgress>);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum WireKind {
+    Update,
+    Poll,
+    Warning,
+    Reply,
+    Shutdown,
+    Missing(u64),
+}
 
 type WireProgress =
     (Instance, u64, Option<u64>, u64, Option<NodeId>, Option<bool>, bool, Option<WireTraffic>);
@@ -191,7 +201,20 @@ impl Harness {
         let waits_for = (credit == 0).then_some(origin.node);
         let traffic = Some((first, age, vec![(handler_of(kind), last)]));
         let progress = (origin, received, Some(oldest), credit, waits_for, push, is_busy, traffic);
-        let status = WireStatus(kind % 4, new_bytes, link_bytes, vec![progress]);
+        let kinds = [
+            WireKind::Update,
+            WireKind::Poll,
+            WireKind::Warning,
+            WireKind::Reply,
+            WireKind::Shutdown,
+            WireKind::Missing(last),
+        ];
+        let status = WireStatus(
+            kinds[usize::from(kind) % kinds.len()],
+            new_bytes,
+            link_bytes,
+            vec![progress],
+        );
         let message = ControlMessage::custom(&status).expect("a short status");
         self.receive(usize::from(receiver), 0, Frame::Control(message));
     }

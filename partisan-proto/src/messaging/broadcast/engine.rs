@@ -59,6 +59,8 @@ pub(super) struct Engine {
     /// Whether the driver lets senders wait, so that they can be refused before a cache is full.
     pub(super) can_senders_wait: bool,
     pub(super) is_shutting_down: bool,
+    /// The value of `sequence` when a link was last lost. Its neighbor may not have forwarded these.
+    pub(super) sent_before_lost_link: u64,
     /// When this incarnation got its first neighbor. Earlier broadcasts are not reported as lost.
     pub(super) joined_at: Instant,
     pub(super) next_tick_at: Option<Instant>,
@@ -115,6 +117,7 @@ impl Engine {
             refusals: Refusals::default(),
             can_senders_wait: false,
             is_shutting_down: false,
+            sent_before_lost_link: 0,
             joined_at,
             next_tick_at: None,
             next_dose_at: None,
@@ -340,6 +343,7 @@ impl Engine {
         self.held_heartbeats.remove_peer(node);
         self.schedule_control_repair(cx);
         if self.links.remove(node) {
+            self.sent_before_lost_link = self.sequence;
             self.forget_offers(cx, node);
             for id in self.tree_ids() {
                 if self.tree_mut(id).is_some_and(|tree| tree.remove(node)) {
@@ -424,6 +428,7 @@ impl Engine {
         let last_heartbeat_number = self.root_state.last_number;
         self.root_state = RootState::default();
         self.sender = Sender::default();
+        self.sent_before_lost_link = 0;
         if cx.me.instance.incarnation == Incarnation::MAX {
             // The incarnation cannot increase any further, so the sequence numbers must continue.
             self.skip_heartbeats(last_heartbeat_number);

@@ -20,6 +20,7 @@ use super::engine::Engine;
 use super::links::Link;
 use super::missing::Supplier;
 use super::run::Run;
+use super::status::TICK;
 use crate::config::Config;
 use crate::interface::{Context, Notification, Routes, SubscriberState};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -95,6 +96,11 @@ impl Flows {
     /// them sending.
     pub(super) fn report_interval(&self, config: &Config) -> u64 {
         self.share(config).min(INITIAL_WINDOW) / 4
+    }
+
+    /// The pinned weight from which a node polls for acknowledgments, because a report is overdue.
+    pub(super) fn poll_threshold(&self, config: &Config) -> u64 {
+        2 * self.report_interval(config)
     }
 
     /// The most that neighbors can have in flight to this node, by all the credit that it has given.
@@ -300,24 +306,29 @@ impl Engine {
     pub(super) fn credit(&self, cx: &Context<'_>, origin: Instance) -> (u64, Option<NodeId>) {
         let share = self.flows.share(cx.config);
         let window = if self.flows.is_busy(origin) { share } else { share.min(INITIAL_WINDOW) };
-        let Some(flow) = self.flows.all.get(&origin) else { return (window, None) };
-        if flow.blocked_on.is_some() {
-            return (0, Some(cx.me.instance.node));
+        let me = cx.me.instance.node;
+        // The flow begins only when the first message has been validated.
+        let flow = self.flows.all.get(&origin);
+        if flow.is_some_and(|flow| flow.blocked_on.is_some()) {
+            return (0, Some(me));
         }
         // Neighbors count the messages after the acknowledgment against the credit themselves.
         let last = MessageId { origin, sequence: self.received(origin) };
-        let held = flow.pins.weight - self.cache.pinned_after(last);
+        let held = flow.map_or(0, |flow| flow.pins.weight - self.cache.pinned_after(last));
         let waits_for = if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
-            // Messages that a store has not validated use up the credit too.
-            let is_store_slow = self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4;
-            self.merges
-                .first_unforwarded(origin)
-                .filter(|_| is_store_slow)
-                .map(|_| cx.me.instance.node)
+            self.waits_for_store(cx, origin, window).then_some(me)
         };
         (window.saturating_sub(held), waits_for)
+    }
+
+    /// Whether a store holds back the acknowledgment of an origin, because it has many messages to
+    /// validate or takes long for them. Neighbors would otherwise blame the link.
+    fn waits_for_store(&self, cx: &Context<'_>, origin: Instance, window: u64) -> bool {
+        self.merges.first_unforwarded(origin).is_some()
+            && (self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4
+                || self.merges.oldest_unforwarded().is_some_and(|at| cx.now.since(at) >= TICK))
     }
 
     /// The link that has acknowledged the least of an origin, of those that are waited for.
@@ -328,7 +339,7 @@ impl Engine {
 
     /// Returns the windows of origins that are no longer busy, and removes the flows that hold nothing.
     pub(super) fn retire_flows(&mut self, cx: &Context<'_>) {
-        let max_weight = 2 * self.flows.report_interval(cx.config);
+        let max_weight = self.flows.poll_threshold(cx.config);
         let can_retire = |(origin, flow): &(&Instance, &Flow)| {
             let is_polled =
                 |link: &Link| link.needs_poll(cx.routes, **origin, self.received(**origin));

@@ -167,6 +167,7 @@ impl Engine {
                 tree.graft(from);
             }
         }
+        let requested = wanted.len();
         let mut not_found = Vec::new();
         let mut in_transit: Vec<MessageId> = Vec::new();
         for Wanted { id, subject } in wanted {
@@ -189,6 +190,9 @@ impl Engine {
             if is_in_transit && in_transit.last().is_none_or(|last| last.origin != id.origin) {
                 in_transit.push(id);
             }
+        }
+        if let Some(first) = not_found.first().filter(|_| not_found.len() == requested) {
+            self.send_end_of_hole(cx, from, *first);
         }
         self.send_not_found(cx, from, not_found);
         // The notices go before the payloads, because their connection may share a slow network link

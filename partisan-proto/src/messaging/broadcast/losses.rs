@@ -6,6 +6,8 @@
 //! or where a node has disconnected. The message is lost once that neighbor has gone past it and nobody
 //! has offered it for [`LOSS_DELAY`], or as soon as all neighbors have gone past it.
 //!
+//! The poll reveals the gap to the nodes further on, so that they wait at the same time instead of in turn.
+//!
 //! A lost message is no longer waited for, but it is still delivered if it does arrive.
 
 use alloc::vec::Vec;
@@ -46,7 +48,7 @@ impl Engine {
             Some(traffic) if traffic.first <= received => {
                 seen.merge_traffic(traffic, cx.now);
                 seen.skip_to(seen.history(self.joined_at).min(received));
-                seen.expect(received, Some(from));
+                seen.on_revealed(received, Some(from));
             }
             // The library's servers recover from the loss of their messages themselves.
             None if seen.traffic.is_none() => seen.skip_to(received),
@@ -74,10 +76,10 @@ impl Engine {
         }
     }
 
-    /// Records that an application message has arrived, which reveals any gap before it.
+    /// Records that a neighbor has sent or misses an application message, which reveals any gap before it.
     pub(super) fn expect_up_to(&mut self, cx: &Context<'_>, from: NodeId, last: MessageId) {
         let Some(seen) = self.seen.get_mut(last.origin) else { return };
-        seen.expect(last.sequence, Some(from));
+        seen.on_revealed(last.sequence, Some(from));
         if seen.first_missing().is_some() {
             self.missing.get_or_insert(last.origin);
             self.missing.set_due_by(last.origin, cx.now + cx.config.broadcast.graft_timeout);
@@ -98,8 +100,8 @@ impl Engine {
             return;
         };
         let offered = gap.offers.iter().filter_map(|offer| offer.numbers.first_from(first)).min();
+        // The delay goes on, because the offer may cover a hole in the neighbor's cache.
         if offered == Some(first) {
-            gap.unoffered = None;
             return;
         }
         let since = gap.unoffered.filter(|(number, _)| *number == first).map_or(cx.now, |it| it.1);
@@ -121,9 +123,10 @@ impl Engine {
         gap.next_poll_at = gap.next_poll_at.max(since + cx.config.broadcast.graft_timeout);
         if cx.now >= gap.next_poll_at {
             gap.next_poll_at = cx.now + POLL_INTERVAL;
+            let poll = StatusKind::Missing { last: expected };
             for node in self.links.nodes() {
                 match has_flow_control(cx.routes, node) {
-                    true => self.send_status(cx, node, StatusKind::Poll, &[origin]),
+                    true => self.send_status(cx, node, poll, &[origin]),
                     false => self.exchange_holdings(cx, node),
                 }
             }

@@ -224,7 +224,7 @@ impl Engine {
                 gap.expedite(Some(from), cx.now);
             }
         }
-        self.seen.get_mut(origin).into_iter().for_each(|seen| seen.expect(highest, None));
+        self.seen.get_mut(origin).into_iter().for_each(|seen| seen.on_revealed(highest, None));
         self.missing.set_due_by(origin, cx.now);
     }
 
@@ -244,6 +244,8 @@ impl Engine {
             }
             if let Some(gap) = self.missing.get_mut(origin) {
                 gap.offers.retain(|offer| offer.node != node);
+                // The other links get their full time to offer what this one would have sent.
+                gap.unoffered = None;
             }
         }
     }

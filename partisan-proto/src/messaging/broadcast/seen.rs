@@ -192,7 +192,7 @@ impl Origin {
     }
 
     /// Records that a neighbor has revealed that the messages up to `last` exist.
-    pub(super) fn expect(&mut self, last: u64, source: Option<NodeId>) {
+    pub(super) fn on_revealed(&mut self, last: u64, source: Option<NodeId>) {
         if self.first_heard.is_some() && self.expected.is_none_or(|(expected, _)| expected < last) {
             self.expected = Some((last, source));
         }

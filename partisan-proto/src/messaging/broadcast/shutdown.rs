@@ -66,7 +66,7 @@ impl Engine {
     }
 
     /// Returns what the neighbors that stay lack of this node's messages, if a neighbor is about to
-    /// stop, or if none of them gets all. Their path in the tree may then be broken.
+    /// stop or has gone, or if none of them gets all. Their path in the tree may then be broken.
     fn bypasses(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
         let me = cx.me.instance;
         let Some(flow) = self.flows.all.get(&me).filter(|flow| flow.pins.weight > 0) else {
@@ -89,7 +89,8 @@ impl Engine {
         let stays = |link: &&Link| !link.is_shutting_down && has_flow_control(cx.routes, link.node);
         let staying: Vec<_> = self.links.iter().filter(stays).map(lacking).collect();
         let has_no_child = staying.iter().all(|(_, lacking)| !lacking.is_empty());
-        let is_needed = has_no_child || self.links.iter().any(|link| link.is_shutting_down);
-        if is_needed { staying } else { Vec::new() }
+        let has_lost_relay = flow.pins.released < self.sent_before_lost_link
+            || self.links.iter().any(|link| link.is_shutting_down);
+        if has_no_child || has_lost_relay { staying } else { Vec::new() }
     }
 }

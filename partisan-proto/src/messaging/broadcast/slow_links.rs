@@ -229,7 +229,8 @@ impl Engine {
 
     /// The origins of which a neighbor has a backlog: unsent messages, or a quarter of a window.
     fn backlog(&self, cx: &Context<'_>, link: &Link) -> Vec<Instance> {
-        let min_weight = self.flows.share(cx.config) / 4;
+        // A neighbor that is not polled may only have had no reason to report.
+        let min_weight = self.flows.poll_threshold(cx.config).max(self.flows.share(cx.config) / 4);
         let is_acknowledging = has_flow_control(cx.routes, link.node);
         let mut origins = Vec::new();
         for (origin, flow) in &self.flows.all {

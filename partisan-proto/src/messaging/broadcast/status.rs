@@ -63,6 +63,19 @@ impl Engine {
         self.send_progress(cx, node, kind, &progress);
     }
 
+    /// Tells a neighbor that has requested messages in vain where this node's cache resumes. A status
+    /// offers a single range, so the neighbor would otherwise request a long hole number by number.
+    pub(super) fn send_end_of_hole(&self, cx: &mut Context<'_>, node: NodeId, first: MessageId) {
+        let cursor = self.links.get(node).and_then(|link| link.cursors.get(&first.origin));
+        let unsent = cursor.and_then(|cursor| cursor.unsent.first_from(0));
+        let next = self.cache.first_from(first).map(|(sequence, _)| sequence);
+        let oldest = unsent.into_iter().chain(next).min();
+        let progress = Progress { oldest, ..self.progress(cx, first.origin) };
+        if progress.traffic.is_some() {
+            self.send_progress(cx, node, StatusKind::Update, &[progress]);
+        }
+    }
+
     fn send_progress(
         &self,
         cx: &mut Context<'_>,
@@ -130,13 +143,17 @@ impl Engine {
                 self.move_cursor(from, progress);
             }
             self.on_progress_of_neighbor(cx, from, progress);
-            if status.kind == StatusKind::Warning {
-                self.on_warning(cx, from, origin);
+            match status.kind {
+                StatusKind::Warning => self.on_warning(cx, from, origin),
+                StatusKind::Missing { last } if origin.node != cx.me.instance.node => {
+                    self.expect_up_to(cx, from, MessageId { origin, sequence: last });
+                }
+                _ => {}
             }
             self.release_acknowledged(cx, origin);
         }
         self.send_unsent(cx, from);
-        if let StatusKind::Poll | StatusKind::Warning = status.kind {
+        if let StatusKind::Poll | StatusKind::Warning | StatusKind::Missing { .. } = status.kind {
             let origins: Vec<_> = status.origins.iter().map(|progress| progress.origin).collect();
             self.send_status(cx, from, StatusKind::Reply, &origins);
         }
@@ -206,7 +223,7 @@ impl Engine {
     pub(super) fn poll_links(&mut self, cx: &mut Context<'_>) -> bool {
         let min_weight = match self.cache.has_retained() {
             true => 1,
-            false => 2 * self.flows.report_interval(cx.config),
+            false => self.flows.poll_threshold(cx.config),
         };
         let mut origins = Vec::new();
         for (origin, flow) in &self.flows.all {

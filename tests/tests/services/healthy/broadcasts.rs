@@ -52,6 +52,13 @@ pub(super) async fn play(run: Arc<Run>) -> Outcome {
     for receiver in run.receivers() {
         check_reports(&run, receiver, kind);
     }
+    // A node that is skipped by mistake often loses nothing, because the caches still suffice.
+    if run.plan.slow_node.is_none() && !run.plan.has_shutdown() {
+        let skipped = run.nodes.iter().map(|node| node.counters().protocol.broadcast.skipped);
+        let skipped = Vec::from_iter(skipped);
+        let is_none = skipped.iter().all(|count| *count == 0);
+        run.ledger.check("only slow links are skipped", is_none, || format!("{skipped:?}"));
+    }
     Ok(())
 }
 

@@ -101,6 +101,13 @@ fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
     }
 }
 
+/// For seconds, the stores validate no message of some origins.
+#[test]
+#[ignore = "long tier"]
+fn a_slow_store_is_not_taken_for_a_slow_link() {
+    sweep_seeds(Way::Broadcast, 80_670..80_671, broadcasts::play);
+}
+
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;

@@ -288,6 +288,32 @@ fn a_shutdown_waits_for_acknowledgments_and_then_sends_the_rest_at_once() {
     assert_nothing_is_lost(&mut net, &ids);
 }
 
+/// Node 3 is a lazy neighbor of the origin, and gets its messages through node 2. Node 1 gets them
+/// directly, but cannot reach node 3.
+#[test]
+fn a_shutdown_bypasses_a_relay_that_stops_or_has_gone() {
+    for has_gone in [false, true] {
+        let mut net = cluster(&[(0, 1), (0, 2), (0, 3), (2, 3)], |_| {});
+        let lazy = net.id(3);
+        let tree = &mut net.peers[0].engine_mut().shared;
+        tree.parent = None;
+        tree.demote(lazy);
+        let id = net.broadcast(0);
+        net.lose_frames(0, 2);
+        if has_gone {
+            net.disconnect(0, 2);
+        } else {
+            let relay = net.id(2);
+            net.peers[0].engine_mut().links.get_mut(relay).unwrap().is_shutting_down = true;
+        }
+        let payloads = net.counters().payloads;
+        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+        assert!(net.counters().payloads > payloads);
+        net.advance(net.delay);
+        assert!(net.peers[3].has(id));
+    }
+}
+
 #[test]
 fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
     let mut net = cluster(&LINE, |_| {});

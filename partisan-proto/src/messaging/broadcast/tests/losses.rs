@@ -121,6 +121,25 @@ fn reconnected_partitions_get_the_messages_they_missed() {
     assert_eq!(net.receivers(after), net.all());
 }
 
+/// The nodes still cache an earlier message, so their statuses seem to offer the lost ones too.
+#[test]
+fn a_long_lost_tail_is_reported_to_the_nodes_behind_the_one_that_lost_it() {
+    const LOST: u64 = 1_000;
+    let mut net = Net::with(8, config(|broadcast| broadcast.max_missing = 16));
+    net.nodes[0].config.broadcast.cache.age = Duration::from_secs(1);
+    (1..8).for_each(|node| net.connect(node - 1, node));
+    net.advance(Duration::from_secs(1));
+    net.broadcast(0);
+    net.advance(Duration::from_secs(1));
+    net.disconnect(0, 1);
+    (0..LOST).for_each(|_| _ = net.broadcast(0));
+    net.advance(Duration::from_secs(5));
+    net.connect(0, 1);
+    net.advance(Duration::from_secs(10));
+    let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
+    assert_eq!(missed[1..], [LOST; 7]);
+}
+
 /// One step of a randomized scenario.
 #[derive(Clone, Debug)]
 enum Step {
