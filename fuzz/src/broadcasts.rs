@@ -63,6 +63,7 @@ enum WireKind {
     Reply,
     Shutdown,
     Missing(u64),
+    Hole(u64, u64),
 }
 
 type WireProgress =
@@ -208,6 +209,7 @@ impl Harness {
             WireKind::Reply,
             WireKind::Shutdown,
             WireKind::Missing(last),
+            WireKind::Hole(first, last),
         ];
         let status = WireStatus(
             kinds[usize::from(kind) % kinds.len()],

@@ -38,12 +38,14 @@ pub(crate) enum StatusKind {
     Poll,
     /// A poll that also warns the neighbor that it receives too slowly, and will soon be skipped.
     Warning,
-    /// The reply to a poll or a warning.
+    /// The reply to any kind of poll.
     Reply,
     /// The sender has begun to shut down, so it may not forward what it receives.
     Shutdown,
     /// A poll for messages that nobody offers. The sender knows that those up to `last` exist.
     Missing { last: u64 },
+    /// The sender cannot supply the messages from `first` to `last`, although its status may cover them.
+    Hole { first: u64, last: u64 },
 }
 
 /// A node's progress with the broadcasts of one origin.
@@ -107,11 +109,13 @@ mod tests {
 
     #[test]
     fn a_status_has_its_golden_bytes() {
-        use StatusKind::{Missing, Poll, Reply, Shutdown, Update, Warning};
+        use StatusKind::{Hole, Missing, Poll, Reply, Shutdown, Update, Warning};
         for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply, Shutdown]) {
             assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
         }
         assert_eq!(write_whole(&status(Missing { last: 9 }, 7, 0)).unwrap()[..], [5, 9, 7, 7, 0]);
+        let hole = status(Hole { first: 8, last: 9 }, 7, 0);
+        assert_eq!(write_whole(&hole).unwrap()[..], [6, 8, 9, 7, 7, 0]);
         let header = [1, 7, 7, 1];
         let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
         let traffic = [1, 7, 7, 1, 7, 7];
@@ -126,7 +130,7 @@ mod tests {
             number in prop_oneof![Just(u64::MAX), any::<u64>()],
             count in prop_oneof![Just(MAX_STATUS_ORIGINS), 0..MAX_STATUS_ORIGINS],
         ) {
-            let status = status(StatusKind::Missing { last: number }, number, count);
+            let status = status(StatusKind::Hole { first: number, last: number }, number, count);
             let message = ControlMessage::custom(&status).unwrap();
             prop_assert_eq!(message.into_custom::<FlowStatus>().unwrap(), status);
         }

@@ -30,6 +30,20 @@ pub(super) struct Join {
 }
 
 impl Join {
+    const fn new(target: Contact, began: Instant) -> Self {
+        Self {
+            target,
+            reached: None,
+            waiters: Vec::new(),
+            outlives_deadline: false,
+            is_seed: false,
+            last: None,
+            began,
+            failed: 0,
+            lost: 0,
+        }
+    }
+
     /// Whether only discovery wants this join. Of all joins of seeds, only its joins have a deadline.
     pub(super) const fn is_discovered(&self) -> bool {
         self.is_seed && !self.outlives_deadline
@@ -88,22 +102,7 @@ impl Joins {
         if self.pending.len() >= self.limit {
             return Err(CommandError::TooManyJoins { limit: self.limit });
         }
-        let reached = None;
-        let waiters = Vec::new();
-        let outlives_deadline = false;
-        let last = None;
-        let join = Join {
-            target,
-            reached,
-            waiters,
-            outlives_deadline,
-            is_seed: false,
-            last,
-            began,
-            failed: 0,
-            lost: 0,
-        };
-        Ok(self.insert(join))
+        Ok(self.insert(Join::new(target, began)))
     }
 
     /// The public state of each join, the oldest first.
@@ -278,21 +277,7 @@ impl Joins {
         for (ticket, waiter) in mem::take(&mut self.finishing) {
             let AwaitingLanes { target, outlives_deadline, last, .. } = waiter;
             let contact = self.find(&target).unwrap_or_else(|| {
-                let reached = None;
-                let waiters = Vec::new();
-                let began = now;
-                let join = Join {
-                    target,
-                    reached,
-                    waiters,
-                    outlives_deadline,
-                    is_seed: false,
-                    last,
-                    began,
-                    failed: 0,
-                    lost: 0,
-                };
-                self.insert(join)
+                self.insert(Join { outlives_deadline, last, ..Join::new(target, now) })
             });
             if outlives_deadline {
                 self.keep(contact);

@@ -370,6 +370,7 @@ impl Engine {
         self.questions.remove_peer(gone);
         self.held_heartbeats.remove_peer(gone);
         self.links.remove(gone);
+        self.sent_before_lost_link = self.sequence;
         self.links.insert(node);
         self.forget_offers(cx, gone);
         for id in self.tree_ids() {

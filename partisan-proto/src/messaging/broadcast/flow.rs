@@ -20,7 +20,6 @@ use super::engine::Engine;
 use super::links::Link;
 use super::missing::Supplier;
 use super::run::Run;
-use super::status::TICK;
 use crate::config::Config;
 use crate::interface::{Context, Notification, Routes, SubscriberState};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -318,17 +317,11 @@ impl Engine {
         let waits_for = if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
-            self.waits_for_store(cx, origin, window).then_some(me)
+            // Messages that a store has not validated use up the credit too.
+            let is_store_slow = self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4;
+            (is_store_slow && self.merges.first_unforwarded(origin).is_some()).then_some(me)
         };
         (window.saturating_sub(held), waits_for)
-    }
-
-    /// Whether a store holds back the acknowledgment of an origin, because it has many messages to
-    /// validate or takes long for them. Neighbors would otherwise blame the link.
-    fn waits_for_store(&self, cx: &Context<'_>, origin: Instance, window: u64) -> bool {
-        self.merges.first_unforwarded(origin).is_some()
-            && (self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4
-                || self.merges.oldest_unforwarded().is_some_and(|at| cx.now.since(at) >= TICK))
     }
 
     /// The link that has acknowledged the least of an origin, of those that are waited for.

@@ -192,7 +192,7 @@ impl Engine {
             }
         }
         if let Some(first) = not_found.first().filter(|_| not_found.len() == requested) {
-            self.send_end_of_hole(cx, from, *first);
+            self.send_hole(cx, from, *first);
         }
         self.send_not_found(cx, from, not_found);
         // The notices go before the payloads, because their connection may share a slow network link

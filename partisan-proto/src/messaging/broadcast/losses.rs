@@ -76,7 +76,41 @@ impl Engine {
         }
     }
 
-    /// Records that a neighbor has sent or misses an application message, which reveals any gap before it.
+    /// Learns from a neighbor's poll that the messages up to `last` exist, perhaps the origin's first.
+    pub(super) fn on_missing(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        progress: &Progress,
+        last: u64,
+    ) {
+        let origin = progress.origin;
+        let next = MessageId { origin, sequence: last.saturating_add(1) };
+        if origin.node != cx.me.instance.node
+            && let Some(traffic) = &progress.traffic
+            && let Some(seen) = self.seen.hear_of(next, cx.now, &cx.config.broadcast)
+        {
+            seen.merge_traffic(traffic, cx.now);
+            self.expect_up_to(cx, from, MessageId { origin, sequence: last });
+        }
+    }
+
+    /// Withdraws a neighbor's offer for a hole in its cache, unless its store may have the messages.
+    pub(super) fn on_hole(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) {
+        let stored = self.missing.first_with_subject(origin);
+        let last = stored.map_or(last, |stored| last.min(stored.saturating_sub(1)));
+        if first <= last {
+            self.withdraw_offer(cx, from, origin, (first, last));
+        }
+    }
+
+    /// Records that a neighbor has revealed an application message, and with it any gap before it.
     pub(super) fn expect_up_to(&mut self, cx: &Context<'_>, from: NodeId, last: MessageId) {
         let Some(seen) = self.seen.get_mut(last.origin) else { return };
         seen.on_revealed(last.sequence, Some(from));
@@ -100,7 +134,7 @@ impl Engine {
             return;
         };
         let offered = gap.offers.iter().filter_map(|offer| offer.numbers.first_from(first)).min();
-        // The delay goes on, because the offer may cover a hole in the neighbor's cache.
+        // `unoffered` is kept, because the offer may cover a hole in the neighbor's cache.
         if offered == Some(first) {
             return;
         }

@@ -48,7 +48,6 @@ struct Unforwarded {
     via: NodeId,
     /// Other neighbors that have it.
     known: Vec<NodeId>,
-    arrived_at: Instant,
     deadline: Instant,
 }
 
@@ -80,11 +79,6 @@ impl Merges {
     pub(super) fn first_unforwarded(&self, origin: Instance) -> Option<u64> {
         let first = self.unforwarded_ids.range(MessageId { origin, sequence: 0 }..).next()?;
         (first.origin == origin).then_some(first.sequence)
-    }
-
-    /// When the message arrived that has waited longest for validation.
-    pub(super) fn oldest_unforwarded(&self) -> Option<Instant> {
-        self.unforwarded.first_key_value().map(|(_, oldest)| oldest.arrived_at)
     }
 
     /// The weight that all messages that wait for validation will have in the cache.
@@ -133,8 +127,7 @@ impl Engine {
         };
         self.merges.unforwarded_ids.insert(message.id);
         self.merges.unforwarded_bytes += message.frame_len();
-        let unforwarded = Unforwarded { message, via, known, arrived_at: cx.now, deadline };
-        self.merges.unforwarded.insert(serial, unforwarded);
+        self.merges.unforwarded.insert(serial, Unforwarded { message, via, known, deadline });
         self.forward_overdue(cx);
         self.set_questions_timer(cx);
     }

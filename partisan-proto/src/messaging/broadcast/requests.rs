@@ -411,6 +411,7 @@ impl Engine {
             // Its next status renews the offer.
             offer.attempts = 0;
             offer.received = 0;
+            gap.unoffered = None;
             let requested = gap.request.iter().flat_map(|request| request.numbers.iter());
             let count = requested.map(|(first, last)| last - first + 1).sum();
             self.on_given_up(cx, count);

@@ -227,7 +227,7 @@ impl Engine {
         }
     }
 
-    /// The origins of which a neighbor has a backlog: unsent messages, or a quarter of a window.
+    /// The origins of which a neighbor has a backlog: unsent messages, or a large part of a window.
     fn backlog(&self, cx: &Context<'_>, link: &Link) -> Vec<Instance> {
         // A neighbor that is not polled may only have had no reason to report.
         let min_weight = self.flows.poll_threshold(cx.config).max(self.flows.share(cx.config) / 4);

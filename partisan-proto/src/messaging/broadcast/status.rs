@@ -63,16 +63,17 @@ impl Engine {
         self.send_progress(cx, node, kind, &progress);
     }
 
-    /// Tells a neighbor that has requested messages in vain where this node's cache resumes. A status
-    /// offers a single range, so the neighbor would otherwise request a long hole number by number.
-    pub(super) fn send_end_of_hole(&self, cx: &mut Context<'_>, node: NodeId, first: MessageId) {
-        let cursor = self.links.get(node).and_then(|link| link.cursors.get(&first.origin));
-        let unsent = cursor.and_then(|cursor| cursor.unsent.first_from(0));
-        let next = self.cache.first_from(first).map(|(sequence, _)| sequence);
-        let oldest = unsent.into_iter().chain(next).min();
-        let progress = Progress { oldest, ..self.progress(cx, first.origin) };
-        if progress.traffic.is_some() {
-            self.send_progress(cx, node, StatusKind::Update, &[progress]);
+    /// Tells a neighbor that has requested `first` in vain where the hole in this node's cache ends. A
+    /// status offers a single range, so the neighbor would otherwise request the hole number by number.
+    pub(super) fn send_hole(&self, cx: &mut Context<'_>, node: NodeId, first: MessageId) {
+        let MessageId { origin, sequence } = first;
+        let cursor = self.links.get(node).and_then(|link| link.cursors.get(&origin));
+        let in_flight = cursor.and_then(|cursor| cursor.sent.first_from(sequence));
+        let cached = self.cache.first_from(first).map(|(sequence, _)| sequence);
+        let before_next = in_flight.into_iter().chain(cached).map(|next| next.saturating_sub(1));
+        let last = before_next.fold(self.received(origin), u64::min);
+        if last > sequence && self.seen.get(origin).is_some_and(|seen| seen.traffic.is_some()) {
+            self.send_status(cx, node, StatusKind::Hole { first: sequence, last }, &[origin]);
         }
     }
 
@@ -145,9 +146,8 @@ impl Engine {
             self.on_progress_of_neighbor(cx, from, progress);
             match status.kind {
                 StatusKind::Warning => self.on_warning(cx, from, origin),
-                StatusKind::Missing { last } if origin.node != cx.me.instance.node => {
-                    self.expect_up_to(cx, from, MessageId { origin, sequence: last });
-                }
+                StatusKind::Missing { last } => self.on_missing(cx, from, progress, last),
+                StatusKind::Hole { first, last } => self.on_hole(cx, from, origin, (first, last)),
                 _ => {}
             }
             self.release_acknowledged(cx, origin);

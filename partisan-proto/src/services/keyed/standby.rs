@@ -93,7 +93,10 @@ impl Standby {
     }
 
     pub(super) fn on_quorum_reached(&mut self, now: Instant) {
-        self.quorum.stable_at = Some(now + STABLE_AFTER);
+        // After a rejoin, the quorum is reached anew without having been lost.
+        if self.quorum.stable_at.replace(now + STABLE_AFTER).is_some_and(|at| at <= now) {
+            self.quorum.losses = 0;
+        }
     }
 
     /// Records one failed check. It matters only soon after a loss, where waiting for a second failure
@@ -231,6 +234,10 @@ mod tests {
         assert!(is_on_probation(&[0, 5, 10], 11));
         assert!(!is_on_probation(&[0, 5, 10], 40));
         assert!(!is_on_probation(&[0], 1), "a start is no loss");
+        let mut rejoined = after_changes(&[0, 5, 10]);
+        rejoined.on_quorum_reached(Instant::from_secs(100));
+        rejoined.on_check_failed(Instant::from_secs(101));
+        assert!(!rejoined.is_on_probation(Instant::from_secs(101)));
     }
 
     #[test]

@@ -22,8 +22,8 @@ const LONG_INTERVAL: Duration = Duration::from_millis(800);
 pub(super) struct Standing {
     /// Whether the quorum counts as reachable.
     is_good: bool,
-    /// Whether the last check has failed. A single failure moves no shards, because its cause may
-    /// be just one late answer.
+    /// Whether the last check has failed. A single failure is no loss of the quorum, because its cause
+    /// may be just one late answer.
     has_failed: bool,
     /// Whether something has happened since the last check that may affect the quorum.
     is_suspected: bool,

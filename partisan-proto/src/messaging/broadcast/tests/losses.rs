@@ -121,23 +121,46 @@ fn reconnected_partitions_get_the_messages_they_missed() {
     assert_eq!(net.receivers(after), net.all());
 }
 
-/// The nodes still cache an earlier message, so their statuses seem to offer the lost ones too.
+/// If the nodes still cache an earlier message, their statuses seem to offer the lost ones too.
 #[test]
 fn a_long_lost_tail_is_reported_to_the_nodes_behind_the_one_that_lost_it() {
-    const LOST: u64 = 1_000;
-    let mut net = Net::with(8, config(|broadcast| broadcast.max_missing = 16));
-    net.nodes[0].config.broadcast.cache.age = Duration::from_secs(1);
-    (1..8).for_each(|node| net.connect(node - 1, node));
+    for earlier in [0, 1] {
+        let mut net = Net::with(8, config(|broadcast| broadcast.max_missing = 16));
+        (1..8).for_each(|node| net.connect(node - 1, node));
+        lose_messages_of_first_node(&mut net, earlier);
+        net.advance(Duration::from_secs(10));
+        let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
+        assert_eq!(missed[1..], [LOST; 7], "after {earlier} earlier messages");
+    }
+}
+
+#[test]
+fn the_messages_around_a_hole_in_a_cache_are_not_reported() {
+    let mut net = Net::new(3);
+    net.connect_all(&[(0, 1), (1, 2)]);
     net.advance(Duration::from_secs(1));
+    net.disconnect(1, 2);
+    lose_messages_of_first_node(&mut net, 100);
     net.broadcast(0);
+    net.advance(Duration::from_secs(5));
+    net.connect(1, 2);
+    net.advance(Duration::from_secs(10));
+    let counters = net.peers[2].broadcasts.counters();
+    assert_eq!((counters.delivered, counters.missed), (101, LOST));
+}
+
+const LOST: u64 = 1_000;
+
+/// Node 0 sends `earlier` messages to node 1, and then [`LOST`] that expire while it is disconnected.
+fn lose_messages_of_first_node(net: &mut Net, earlier: usize) {
+    net.nodes[0].config.broadcast.cache.age = Duration::from_secs(1);
+    net.advance(Duration::from_secs(1));
+    (0..earlier).for_each(|_| _ = net.broadcast(0));
     net.advance(Duration::from_secs(1));
     net.disconnect(0, 1);
     (0..LOST).for_each(|_| _ = net.broadcast(0));
     net.advance(Duration::from_secs(5));
     net.connect(0, 1);
-    net.advance(Duration::from_secs(10));
-    let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
-    assert_eq!(missed[1..], [LOST; 7]);
 }
 
 /// One step of a randomized scenario.
