@@ -44,7 +44,7 @@ pub(crate) enum StatusKind {
     Shutdown,
     /// A poll for messages that nobody offers. The sender knows that those up to `last` exist.
     Missing { last: u64 },
-    /// The sender cannot supply the messages from `first` to `last`, although its status may cover them.
+    /// None of the messages from `first` to `last` is in the sender's cache, or in flight from it.
     Hole { first: u64, last: u64 },
 }
 

@@ -59,7 +59,8 @@ pub(super) struct Engine {
     /// Whether the driver lets senders wait, so that they can be refused before a cache is full.
     pub(super) can_senders_wait: bool,
     pub(super) is_shutting_down: bool,
-    /// The value of `sequence` when a link was last lost. Its neighbor may not have forwarded these.
+    /// The value of `sequence` when a link was last lost. That neighbor may not have forwarded the
+    /// messages up to this number.
     pub(super) sent_before_lost_link: u64,
     /// When this incarnation got its first neighbor. Earlier broadcasts are not reported as lost.
     pub(super) joined_at: Instant,

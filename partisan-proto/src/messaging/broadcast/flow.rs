@@ -313,12 +313,14 @@ impl Engine {
         }
         // Neighbors count the messages after the acknowledgment against the credit themselves.
         let last = MessageId { origin, sequence: self.received(origin) };
-        let held = flow.map_or(0, |flow| flow.pins.weight - self.cache.pinned_after(last));
+        let ahead = self.cache.pinned_after(last);
+        let held = flow.map_or(0, |flow| flow.pins.weight - ahead);
         let waits_for = if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
-            // Messages that a store has not validated use up the credit too.
-            let is_store_slow = self.merges.unforwarded_weight() > window.min(INITIAL_WINDOW) / 4;
+            // Messages that a store has not validated use up the credit too, as do all after them.
+            let weight = self.merges.unforwarded_weight() + ahead;
+            let is_store_slow = weight > window.min(INITIAL_WINDOW) / 4;
             (is_store_slow && self.merges.first_unforwarded(origin).is_some()).then_some(me)
         };
         (window.saturating_sub(held), waits_for)

@@ -57,6 +57,10 @@ impl Engine {
             let horizon = last_active + cx.config.broadcast.max_graft_timeout;
             self.joined_at = self.joined_at.max(horizon.min(cx.now));
             self.counters.forgotten_origins += 1;
+            // Neighbors may rely on this node for its gap. The status tells them not to.
+            if self.missing.contains(origin) {
+                self.flows.changed.insert(origin);
+            }
             if let Some(mut flow) = self.remove_flow(origin) {
                 self.cache.release(MessageId { origin, sequence: u64::MAX }, &mut flow.pins);
             }

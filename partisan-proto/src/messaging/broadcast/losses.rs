@@ -3,8 +3,8 @@
 //! A missing message that no neighbor offers may only be late, because a smaller message has overtaken
 //! it, and backpressure can delay it for any time. So the node polls its neighbors, and relies on the
 //! one that revealed the gap. That neighbor relies on its own in turn, and the chain ends at the origin,
-//! or where a node has disconnected. The message is lost once that neighbor has gone past it and nobody
-//! has offered it for [`LOSS_DELAY`], or as soon as all neighbors have gone past it.
+//! or where a node has disconnected. A message without an offer is lost once that neighbor has gone past it
+//! and it first lacked an offer [`LOSS_DELAY`] ago, or as soon as all neighbors have gone past it.
 //!
 //! The poll reveals the gap to the nodes further on, so that they wait at the same time instead of in turn.
 //!
@@ -76,7 +76,7 @@ impl Engine {
         }
     }
 
-    /// Learns from a neighbor's poll that the messages up to `last` exist, perhaps the origin's first.
+    /// Learns from a neighbor's poll that the messages up to `last` exist, even of an unknown origin.
     pub(super) fn on_missing(
         &mut self,
         cx: &Context<'_>,
@@ -92,6 +92,8 @@ impl Engine {
         {
             seen.merge_traffic(traffic, cx.now);
             self.expect_up_to(cx, from, MessageId { origin, sequence: last });
+            // The neighbor has already waited for messages that may only be late.
+            self.missing.set_due_by(origin, cx.now);
         }
     }
 

@@ -48,7 +48,7 @@ pub(super) struct Gap {
     pub(super) request: Option<Request>,
     /// The neighbor from which the last message came.
     pub(super) last_sender: Option<NodeId>,
-    /// The first missing message if nobody offers it, and since when.
+    /// The first missing message if it has lacked an offer, and when it first did.
     pub(super) unoffered: Option<(u64, Instant)>,
     /// When the neighbors may be asked about it again.
     pub(super) next_poll_at: Instant,

@@ -187,8 +187,9 @@ impl Origin {
 
     /// Stops waiting for the messages up to `last`. They are still delivered if they arrive.
     pub(super) fn skip_to(&mut self, last: u64) {
-        let next = self.received.max(last).saturating_add(1);
-        self.received = self.numbers.missing(next, u64::MAX).next().map_or(u64::MAX, |it| it - 1);
+        let next = self.received.max(last).checked_add(1);
+        let first_missing = next.and_then(|next| self.numbers.missing(next, u64::MAX).next());
+        self.received = first_missing.map_or(u64::MAX, |it| it - 1);
     }
 
     /// Records that a neighbor has revealed that the messages up to `last` exist.
@@ -329,6 +330,14 @@ mod tests {
         origin.skip_to(21);
         assert_eq!((origin.limit_gaps(4, &mut counters), counters.forgotten_gaps), (0, 6));
         assert!(origin.numbers.missing(1, 21).eq([14, 16, 18, 20]));
+    }
+
+    #[test]
+    fn nothing_is_missing_after_skipping_the_largest_number() {
+        let mut origin = origin_with([1]);
+        origin.on_revealed(u64::MAX, None);
+        origin.skip_to(u64::MAX);
+        assert_eq!((origin.received, origin.first_missing()), (u64::MAX, None));
     }
 
     #[test]

@@ -229,7 +229,7 @@ impl Engine {
 
     /// The origins of which a neighbor has a backlog: unsent messages, or a large part of a window.
     fn backlog(&self, cx: &Context<'_>, link: &Link) -> Vec<Instance> {
-        // A neighbor that is not polled may only have had no reason to report.
+        // Below the poll threshold, a missing acknowledgment may only mean that no report was due.
         let min_weight = self.flows.poll_threshold(cx.config).max(self.flows.share(cx.config) / 4);
         let is_acknowledging = has_flow_control(cx.routes, link.node);
         let mut origins = Vec::new();

@@ -63,8 +63,8 @@ impl Engine {
         self.send_progress(cx, node, kind, &progress);
     }
 
-    /// Tells a neighbor that has requested `first` in vain where the hole in this node's cache ends. A
-    /// status offers a single range, so the neighbor would otherwise request the hole number by number.
+    /// Tells a neighbor the end of the hole in this node's cache that begins at `first`. A status offers
+    /// a single range, so the neighbor would otherwise request the hole number by number.
     pub(super) fn send_hole(&self, cx: &mut Context<'_>, node: NodeId, first: MessageId) {
         let MessageId { origin, sequence } = first;
         let cursor = self.links.get(node).and_then(|link| link.cursors.get(&origin));

@@ -125,12 +125,12 @@ fn reconnected_partitions_get_the_messages_they_missed() {
 #[test]
 fn a_long_lost_tail_is_reported_to_the_nodes_behind_the_one_that_lost_it() {
     for earlier in [0, 1] {
-        let mut net = Net::with(8, config(|broadcast| broadcast.max_missing = 16));
-        (1..8).for_each(|node| net.connect(node - 1, node));
+        let mut net = Net::with(12, config(|broadcast| broadcast.max_missing = 16));
+        (1..12).for_each(|node| net.connect(node - 1, node));
         lose_messages_of_first_node(&mut net, earlier);
         net.advance(Duration::from_secs(10));
         let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
-        assert_eq!(missed[1..], [LOST; 7], "after {earlier} earlier messages");
+        assert_eq!(missed[1..], [LOST; 11], "after {earlier} earlier messages");
     }
 }
 

@@ -102,16 +102,20 @@ fn a_message_is_merged_and_then_forwarded() {
     assert!(net.receivers(id).is_empty(), "merged, not delivered");
 }
 
-/// The store is busy with another message, so the node can acknowledge none of the origin's.
+/// The store does not answer, so its node can acknowledge none of the later messages either.
 #[test]
 fn a_node_whose_store_has_validated_nothing_yet_is_not_skipped() {
-    let mut net = super::flow::cluster(&[(0, 1)], stored);
-    let send = |net: &mut Net| net.try_broadcast(0, handler("store"), &[7; super::flow::PAYLOAD]);
-    // The cache is so large that the node forwards none of these without validation.
-    net.nodes[1].config.broadcast.cache = CacheConfig::default();
-    (0..super::flow::CACHED).for_each(|_| _ = send(&mut net).unwrap());
-    net.advance(Duration::from_secs(4));
-    assert_eq!(net.counters().skipped, 0);
+    for later in ["store", "default"] {
+        let mut net = super::flow::cluster(&[(0, 1)], stored);
+        // The cache is so large that the node forwards nothing without validation.
+        net.nodes[1].config.broadcast.cache = CacheConfig::default();
+        net.try_broadcast(0, handler("store"), b"small").unwrap();
+        for _ in 0..super::flow::CACHED {
+            net.try_broadcast(0, handler(later), &[7; super::flow::PAYLOAD]).unwrap();
+        }
+        net.advance(Duration::from_secs(4));
+        assert_eq!(net.counters().skipped, 0, "{later}");
+    }
 }
 
 /// Neither a failed merge nor a merge that times out may cause a PRUNE.
