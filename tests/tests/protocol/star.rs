@@ -208,7 +208,7 @@ fn run_workload(seed: u64) -> Result<(), String> {
 #[ignore = "long tier"]
 fn a_star_recovers_from_each_operation_and_ends_balanced() {
     let one = std::env::var("PARTISAN_SIM_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    let all = 0..tier::pick_with_nightly(1, 2, 12);
+    let all = 0..tier::pick_with_nightly(1, 1, 12);
     for seed in one.map_or(all, |seed| seed..seed + 1) {
         if let Err(problem) = run_workload(seed) {
             panic!("{problem}\n{}", tier::command_to_repeat(seed));

@@ -129,7 +129,7 @@ fn sweep() -> Sweep {
 #[test]
 #[ignore = "long tier"]
 fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..2, 0..10));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..2, 0..4, 0..10));
     Sweep::new(seeds).once().deadline(120 * MINUTE).run(
         async |simulation: Simulation| -> Outcome {
             let mut stream = Stream::new(simulation.seed(), Label::Faults, 0);

@@ -221,7 +221,7 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
 
 #[test]
 fn the_guarantees_hold_in_a_mesh() {
-    sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 3, 6), tier::pick(3..5, 3..7));
+    sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 2, 6), tier::pick(3..5, 3..7));
 }
 
 #[test]
@@ -251,13 +251,15 @@ fn the_guarantees_hold_under_client_server() {
 #[test]
 #[ignore = "long tier"]
 fn the_workload_is_deterministic() {
-    Sweep::new(tier::pick(2..3, 2..4)).deadline(60 * MINUTE).run(async |simulation: Simulation| {
-        let plan = Plan::draw(
-            simulation.seed(),
-            &tier::pick(3..4, 3..7),
-            [Overlay::Mesh, Overlay::HyParView][simulation.seed() as usize % 2],
-        );
-        play(simulation, plan, Ledger::new()).await;
-        Outcome::Ok(())
-    });
+    Sweep::new(tier::pick_with_nightly(2..3, 2..3, 2..4)).deadline(60 * MINUTE).run(
+        async |simulation: Simulation| {
+            let plan = Plan::draw(
+                simulation.seed(),
+                &tier::pick(3..4, 3..7),
+                [Overlay::Mesh, Overlay::HyParView][simulation.seed() as usize % 2],
+            );
+            play(simulation, plan, Ledger::new()).await;
+            Outcome::Ok(())
+        },
+    );
 }

@@ -38,7 +38,7 @@ struct Run {
 
 #[test]
 fn nodes_that_can_meet_form_one_cluster() {
-    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick(2, 60));
+    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(2, 20, 300));
     ledger::sweep(
         Sweep::new(seeds).deadline(60 * MINUTE),
         async |simulation: Simulation, ledger| {

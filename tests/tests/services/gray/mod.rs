@@ -71,7 +71,7 @@ fn a_sick_host_sheds_its_shards() {
         let fault = Fault::Host(LastingFault::Jitter(3 * SECOND));
         let report = run(simulation, ledger, fault, Config::default()).await;
         let away = report.longest_outage();
-        ledger.check("keys are back within 21 s", away <= 21 * SECOND, || format!("{away:?}"));
+        ledger.check("failover takes at most 21 s", away <= 21 * SECOND, || format!("{away:?}"));
         report.check_no_failure(ledger, "the shards stay away", report.fault.start + MINUTE);
     });
 }
@@ -97,7 +97,7 @@ fn no_lasting_fault_breaks_a_guarantee_or_outlasts_its_repair() {
     let links = LastingFault::TYPICAL.iter().copied().map(Fault::Link);
     let hosts = LastingFault::TYPICAL.iter().copied().map(Fault::Host);
     let faults: Vec<_> = [Fault::PowerLoss].into_iter().chain(links).chain(hosts).collect();
-    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick(1, faults.len() as u64));
+    let seeds = range("PARTISAN_SIM_SEEDS", 0..tier::pick_with_nightly(1, 4, faults.len() as u64));
     ledger::sweep(Sweep::new(seeds), async |simulation, ledger| {
         let fault = faults[simulation.seed() as usize % faults.len()];
         let report = run(&simulation, &ledger, fault, Config::default()).await;
@@ -188,7 +188,7 @@ fn a_client_that_keeps_crashing_is_not_on_probation() {
 }
 
 fn sweep(workload: impl AsyncFn(&Simulation, &Ledger) + Sync) {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..3, 0..30));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..2, 0..30));
     ledger::sweep(Sweep::new(seeds), async |simulation, ledger| {
         workload(&simulation, &ledger).await;
         Ok(())

@@ -112,7 +112,7 @@ fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
     }
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..2, 0..5, 0..100));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..2, 0..4, 0..100));
     sweep_seeds(way, seeds, play);
 }
 

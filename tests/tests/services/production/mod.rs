@@ -183,7 +183,7 @@ impl Run {
 #[test]
 #[ignore = "long tier"]
 fn a_service_of_real_size_meets_its_guarantees() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(1..2, 5..6, 5..8));
     ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
         let run = Run::start(&simulation, ledger).await;
         let Shape { hosts, keys, stores, latency, .. } = &*run.service.shape;

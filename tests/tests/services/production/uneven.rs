@@ -142,7 +142,7 @@ fn utilization(service: &Service) -> f64 {
 #[test]
 #[ignore = "long tier"]
 fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, 0..3));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..1, 0..3));
     let sweep = || Sweep::new(seeds.clone()).deadline(1_800 * SECOND);
     let references = Mutex::new(BTreeMap::new());
     ledger::sweep(sweep(), async |simulation: Simulation, _| {

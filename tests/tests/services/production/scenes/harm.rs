@@ -49,8 +49,8 @@ fn a_burst_that_the_database_finishes_in_time_is_not_shed() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn handlers_and_starts_may_await_a_slow_service_with_uneven_latency() {
+#[ignore = "nightly tier"]
+fn nightly_handlers_and_starts_may_await_a_slow_service_with_uneven_latency() {
     let store =
         Store { distribution: LatencyDistribution::LogNormal(0.4), ..Store::unlimited(5 * SECOND) };
     for (depth, is_warm) in [(0, true), (0, false), (2, false)] {
@@ -68,8 +68,8 @@ fn handlers_and_starts_may_await_a_slow_service_with_uneven_latency() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn healthy_keys_are_not_delayed_while_another_store_is_down() {
+#[ignore = "nightly tier"]
+fn nightly_healthy_keys_are_not_delayed_while_another_store_is_down() {
     for (sick_weight, is_warm) in [(1, true), (1, false), (40, true), (40, false)] {
         let store = |weight| Store { weight, ..Store::unlimited(ms(20)) };
         let shape =
@@ -89,8 +89,8 @@ fn healthy_keys_are_not_delayed_while_another_store_is_down() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn calls_succeed_as_soon_as_an_outage_of_the_only_store_ends() {
+#[ignore = "nightly tier"]
+fn nightly_calls_succeed_as_soon_as_an_outage_of_the_only_store_ends() {
     for (latency, is_warm) in [(20, true), (2_000, true), (2_000, false)] {
         run(&Shape::new(6_000, Store::unlimited(ms(latency))), async |service| {
             if is_warm {
@@ -111,8 +111,8 @@ fn calls_succeed_as_soon_as_an_outage_of_the_only_store_ends() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn starts_that_are_all_killed_in_an_outage_do_not_delay_later_ones() {
+#[ignore = "nightly tier"]
+fn nightly_starts_that_are_all_killed_in_an_outage_do_not_delay_later_ones() {
     run(&Shape::new(0, Store::unlimited(25 * SECOND)), async |service| {
         service.state().outage = Some(Outage { percent: 100, stall: 2 * MINUTE });
         let new_key = |random| (random, Request::Read);

@@ -41,8 +41,8 @@ fn a_cold_start_activates_only_servers_that_a_caller_still_waits_for() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn an_overload_that_kills_all_starts_is_not_mistaken_for_an_outage() {
+#[ignore = "nightly tier"]
+fn nightly_an_overload_that_kills_all_starts_is_not_mistaken_for_an_outage() {
     run(&Shape::new(0, Store::pooled(1, ms(100))), async |service| {
         let new_key = |random| (random, Request::Read);
         let calls = PATIENT.offer(service, 30, new_key, pass(3 * MINUTE)).await;
@@ -52,8 +52,8 @@ fn an_overload_that_kills_all_starts_is_not_mistaken_for_an_outage() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn an_overload_that_hits_the_pool_timeout_is_not_mistaken_for_an_outage() {
+#[ignore = "nightly tier"]
+fn nightly_an_overload_that_hits_the_pool_timeout_is_not_mistaken_for_an_outage() {
     for max_wait in [5_000, 5_600] {
         let store = Store { max_wait: Some(ms(max_wait)), ..Store::pooled(2, ms(20)) };
         run(&Shape::new(6_000, store), async |service| {
@@ -68,8 +68,8 @@ fn an_overload_that_hits_the_pool_timeout_is_not_mistaken_for_an_outage() {
 
 /// A query takes a tenth of the time that callers wait, and many finish out of order.
 #[test]
-#[ignore = "long tier"]
-fn the_automatic_limit_protects_a_large_pool_with_uneven_query_latency() {
+#[ignore = "nightly tier"]
+fn nightly_the_automatic_limit_protects_a_large_pool_with_uneven_query_latency() {
     let store =
         Store { distribution: LatencyDistribution::Uniform(ms(100)), ..Store::pooled(50, ms(200)) };
     for keys in [750, 2_500] {
@@ -86,8 +86,8 @@ fn the_automatic_limit_protects_a_large_pool_with_uneven_query_latency() {
 /// The queueing delay stays below the callers' timeout, because each key has at most one query in
 /// the queue.
 #[test]
-#[ignore = "long tier"]
-fn the_automatic_limit_engages_although_calls_to_idle_keys_succeed() {
+#[ignore = "nightly tier"]
+fn nightly_the_automatic_limit_engages_although_calls_to_idle_keys_succeed() {
     for keys in [375, 500] {
         run(&Shape::new(keys, Store::pooled(5, ms(20))), async |service| {
             deposit(service).await?;
@@ -101,8 +101,8 @@ fn the_automatic_limit_engages_although_calls_to_idle_keys_succeed() {
 }
 
 #[test]
-#[ignore = "long tier"]
-fn chains_of_keys_survive_a_load_spike_and_recover() {
+#[ignore = "nightly tier"]
+fn nightly_chains_of_keys_survive_a_load_spike_and_recover() {
     // A call made from a spawned task takes its own concurrency slot, in addition to its caller's.
     let forwards: [fn(u64) -> Request; 2] = [Request::Forward, Request::ForwardByTask];
     for (forward, slots_per_call) in forwards.into_iter().zip([1, 2]) {
