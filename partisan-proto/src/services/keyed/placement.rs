@@ -206,6 +206,10 @@ impl Placement {
                 let Some((&shard, _)) = ended else { return };
                 self.shards.remove(&shard);
                 self.standing.suspect();
+                // Checks may keep passing by luck, although renewals are too late.
+                if *reason == ExitReason::Killed && self.standing.on_lease_lost() {
+                    self.standby.on_quorum_lost(cx.now());
+                }
                 // The node is shutting down, but this router started too late to get the handover
                 // notice.
                 if *reason == ExitReason::Shutdown {

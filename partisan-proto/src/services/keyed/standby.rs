@@ -6,7 +6,7 @@
 //! - Its application is still starting, and may fail to.
 //! - It is in a crash loop. A node does not remember its crashes, so its peers count them, and put it
 //!   on *probation*.
-//! - Its network is unreliable: a check has failed again soon after the host regained its quorum.
+//! - Its network is unreliable: a check or a lease has failed soon after the host regained its quorum.
 //!   It then puts itself on probation. A single outage begins none.
 //!
 //! If no ready host exists, as in a cold start, all hosts take shards. They keep them when one

@@ -54,6 +54,11 @@ impl Standing {
         self.is_suspected = true;
     }
 
+    /// Counts the quorum as lost until the next check passes. Returns whether it was reachable.
+    pub(super) const fn on_lease_lost(&mut self) -> bool {
+        core::mem::replace(&mut self.is_good, false)
+    }
+
     /// Handles the answer to a check. The quorum counts as lost after two failures in a row, or at
     /// once if a voter has other options. A change of connections brings the next check forward.
     ///
