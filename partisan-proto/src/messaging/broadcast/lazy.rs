@@ -238,7 +238,9 @@ impl Engine {
             Err(error) if is_temporary(&error) => self.counters.held_back += 1,
             Err(_) => self.undeliverable(cx, node, id.origin, (id.sequence, id.sequence)),
         }
-        _ = self.push(cx, node, &[Arc::new(message)]);
+        if self.push(cx, node, &[Arc::new(message)]).is_ok() && !self.handlers.is_library(handler) {
+            self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
+        }
     }
 
     /// Tells a neighbor that it cannot get these messages here, for example because of its frame limit.

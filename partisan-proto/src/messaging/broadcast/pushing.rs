@@ -167,7 +167,10 @@ impl Engine {
         if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
                 Ok(_) => {
-                    self.on_sent(cx, node, origin, (first, last));
+                    // Only a busy origin sends so much at once that a second copy would matter.
+                    if self.flows.is_busy(origin) {
+                        self.on_sent(cx, node, origin, (first, last));
+                    }
                     return true;
                 }
                 Err(error) if is_temporary(&error) => {}
@@ -203,12 +206,17 @@ impl Engine {
         self.start_ticking(cx);
     }
 
-    /// Records messages as in flight. Only a busy origin has so many that a second copy would matter.
-    fn on_sent(&mut self, cx: &Context<'_>, node: NodeId, origin: Instance, range: (u64, u64)) {
-        if self.flows.is_busy(origin)
-            && let Some(cursor) = self.cursor(node, origin)
-        {
-            cursor.is_served = true;
+    /// Records messages as in flight.
+    pub(super) fn on_sent(
+        &mut self,
+        cx: &Context<'_>,
+        node: NodeId,
+        origin: Instance,
+        range: (u64, u64),
+    ) {
+        let is_busy = self.flows.is_busy(origin);
+        if let Some(cursor) = self.cursor(node, origin) {
+            cursor.is_served |= is_busy;
             if has_flow_control(cx.routes, node) {
                 cursor.sent.insert_range(range.0, range.1);
             }

@@ -44,6 +44,8 @@ pub(super) struct Meter {
     in_flight: u64,
     arrived_at: Instant,
     deficit: u64,
+    /// The rate that it had to receive in the last tick.
+    rate: u64,
     is_warned: bool,
     /// While it is skipped: for how many ticks in a row its link has carried the minimum rate, and the
     /// bytes that it has carried since the last of them.
@@ -155,6 +157,7 @@ impl Link {
         let is_poll_queued = demand.has_one_lane && meter.in_flight > 0;
         let is_mute = demand.is_behind && meter.silence > TICK && !is_poll_queued;
         let rate = demand.rate.or_else(|| is_mute.then_some(demand.min_link_rate));
+        meter.set_rate(rate.unwrap_or_default());
         let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
         meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
         let round_trips = 2 * self.round_trip.unwrap_or_default();
@@ -172,6 +175,15 @@ impl Link {
 }
 
 impl Meter {
+    /// Lowers the deficit with the rate, as the tolerated deficit does.
+    fn set_rate(&mut self, rate: u64) {
+        let before = core::mem::replace(&mut self.rate, rate);
+        if rate < before {
+            let scaled = u128::from(self.deficit) * u128::from(rate) / u128::from(before);
+            self.deficit = u64::try_from(scaled).unwrap_or(u64::MAX);
+        }
+    }
+
     /// Whether the link of a skipped neighbor has carried the minimum rate for [`GRACE`]. A neighbor
     /// that was only suspended might otherwise never catch up with senders that no longer wait.
     fn has_recovered(&mut self, demand: Demand) -> bool {
@@ -245,5 +257,29 @@ impl Engine {
             }
         }
         origins
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messaging::broadcast::links::Links;
+    use crate::types::NodeId;
+
+    #[test]
+    fn a_link_is_not_skipped_because_more_links_begin_to_share_the_minimum_rate() {
+        let mut links = Links::default();
+        links.insert(NodeId::from_u64(1));
+        let link = links.iter_mut().next().unwrap();
+        let demand = |rate| Demand {
+            elapsed: TICK,
+            rate: Some(rate),
+            min_link_rate: 250_000,
+            max_frame: 100,
+            is_behind: true,
+            has_one_lane: false,
+        };
+        assert!(!link.judge(demand(250_000)));
+        assert_eq!((0..).position(|_| link.judge(demand(10_000))), Some(7));
     }
 }

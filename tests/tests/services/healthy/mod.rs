@@ -108,6 +108,13 @@ fn a_slow_store_is_not_taken_for_a_slow_link() {
     sweep_seeds(Way::Broadcast, 80_670..80_671, broadcasts::play);
 }
 
+/// Large messages wait for minutes in the send queue of a slow link.
+#[test]
+#[ignore = "long tier"]
+fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
+    sweep_seeds(Way::Broadcast, 100_656..100_657, broadcasts::play);
+}
+
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
