@@ -318,10 +318,12 @@ impl Engine {
         let waits_for = if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
-            // Messages that a store has not validated use up the credit too, as do all after them.
-            let weight = self.merges.unforwarded_weight() + ahead;
-            let is_store_slow = weight > window.min(INITIAL_WINDOW) / 4;
-            (is_store_slow && self.merges.first_unforwarded(origin).is_some()).then_some(me)
+            // Messages that a store has not validated use up the credit too. So do the later ones, unless
+            // a gap holds back the acknowledgment anyway.
+            let unforwarded = self.merges.first_unforwarded(origin);
+            let is_next = unforwarded.is_some_and(|first| first - 1 == last.sequence);
+            let weight = self.merges.unforwarded_weight() + if is_next { ahead } else { 0 };
+            (unforwarded.is_some() && weight > window.min(INITIAL_WINDOW) / 4).then_some(me)
         };
         (window.saturating_sub(held), waits_for)
     }

@@ -3,8 +3,8 @@
 //! A missing message that no neighbor offers may only be late, because a smaller message has overtaken
 //! it, and backpressure can delay it for any time. So the node polls its neighbors, and relies on the
 //! one that revealed the gap. That neighbor relies on its own in turn, and the chain ends at the origin,
-//! or where a node has disconnected. A message without an offer is lost once that neighbor has gone past it
-//! and it first lacked an offer [`LOSS_DELAY`] ago, or as soon as all neighbors have gone past it.
+//! or where a node has disconnected. A message that nobody offers is lost once all neighbors have gone past
+//! it. After [`LOSS_DELAY`], it is enough that this one neighbor has.
 //!
 //! The poll reveals the gap to the nodes further on, so that they wait at the same time instead of in turn.
 //!

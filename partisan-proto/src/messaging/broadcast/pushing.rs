@@ -35,7 +35,7 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
-    /// The messages that are in flight.
+    /// The messages that are in flight, except those of a quiet origin that were pushed at once.
     pub(super) sent: Ranges,
     /// Whether this node has pushed messages to it while the origin was busy.
     pub(super) is_served: bool,
@@ -167,7 +167,7 @@ impl Engine {
         if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
                 Ok(_) => {
-                    // Only a busy origin sends so much at once that a second copy would matter.
+                    // Only a busy origin pushes so much that it may be requested or evicted in flight.
                     if self.flows.is_busy(origin) {
                         self.on_sent(cx, node, origin, (first, last));
                     }

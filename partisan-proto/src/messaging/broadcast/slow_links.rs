@@ -157,7 +157,7 @@ impl Link {
         let is_poll_queued = demand.has_one_lane && meter.in_flight > 0;
         let is_mute = demand.is_behind && meter.silence > TICK && !is_poll_queued;
         let rate = demand.rate.or_else(|| is_mute.then_some(demand.min_link_rate));
-        meter.set_rate(rate.unwrap_or_default());
+        meter.set_rate(rate.unwrap_or_default(), 2 * demand.max_frame);
         let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
         meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
         let round_trips = 2 * self.round_trip.unwrap_or_default();
@@ -175,12 +175,12 @@ impl Link {
 }
 
 impl Meter {
-    /// Lowers the deficit with the rate, as the tolerated deficit does.
-    fn set_rate(&mut self, rate: u64) {
+    /// Scales the deficit with the rate, as the tolerated one does. The part up to `fixed` stays.
+    fn set_rate(&mut self, rate: u64, fixed: u64) {
         let before = core::mem::replace(&mut self.rate, rate);
-        if rate < before {
-            let scaled = u128::from(self.deficit) * u128::from(rate) / u128::from(before);
-            self.deficit = u64::try_from(scaled).unwrap_or(u64::MAX);
+        if before > 0 && self.deficit > fixed {
+            let scaled = u128::from(self.deficit - fixed) * u128::from(rate) / u128::from(before);
+            self.deficit = u64::try_from(scaled).unwrap_or(u64::MAX).saturating_add(fixed);
         }
     }
 
@@ -266,20 +266,23 @@ mod tests {
     use crate::messaging::broadcast::links::Links;
     use crate::types::NodeId;
 
+    /// The rate changes with the number of links that share the minimum.
     #[test]
-    fn a_link_is_not_skipped_because_more_links_begin_to_share_the_minimum_rate() {
-        let mut links = Links::default();
-        links.insert(NodeId::from_u64(1));
-        let link = links.iter_mut().next().unwrap();
-        let demand = |rate| Demand {
-            elapsed: TICK,
-            rate: Some(rate),
-            min_link_rate: 250_000,
-            max_frame: 100,
-            is_behind: true,
-            has_one_lane: false,
-        };
-        assert!(!link.judge(demand(250_000)));
-        assert_eq!((0..).position(|_| link.judge(demand(10_000))), Some(7));
+    fn a_stalled_link_is_skipped_after_the_grace_period_however_its_rate_changes() {
+        for rates in [[250_000, 250_000], [250_000, 10_000], [10_000, 250_000]] {
+            let mut links = Links::default();
+            links.insert(NodeId::from_u64(1));
+            let link = links.iter_mut().next().unwrap();
+            let demand = |rate| Demand {
+                elapsed: TICK,
+                rate: Some(rate),
+                min_link_rate: 250_000,
+                max_frame: 0,
+                is_behind: true,
+                has_one_lane: false,
+            };
+            let last_tick = (0..100).position(|tick| link.judge(demand(rates[tick % 2])));
+            assert_eq!(last_tick, Some(7), "{rates:?}");
+        }
     }
 }

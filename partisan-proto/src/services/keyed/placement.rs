@@ -45,6 +45,8 @@ pub(super) struct Placement {
     standing: Standing,
     pub(super) standby: Standby,
     shards: OrderedMap<ShardId, ProcessId>,
+    /// The shards that ran when the quorum was last lost. If they lose their leases, it is the same outage.
+    shards_at_last_loss: Vec<ProcessId>,
     /// For the shards of other hosts: the first and the last time at which this node was asked.
     asked: OrderedMap<ShardId, (Instant, Instant)>,
     /// Whether an operator has told this node to give up its shards.
@@ -71,6 +73,7 @@ impl Placement {
             standing: Standing::default(),
             standby,
             shards: OrderedMap::new(),
+            shards_at_last_loss: Vec::new(),
             asked: OrderedMap::new(),
             is_drained: false,
             is_leaving: false,
@@ -193,7 +196,7 @@ impl Placement {
         self.peers.on_signal(cx, signal);
         let had_quorum = self.standing.is_good();
         match self.standing.on_signal(signal) {
-            Some(false) if had_quorum => self.standby.on_quorum_lost(cx.now()),
+            Some(false) if had_quorum => self.on_quorum_lost(cx.now()),
             Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
             Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
             _ => {}
@@ -203,12 +206,15 @@ impl Placement {
             Signal::NotSpawned { error: CommandError::Stopping, .. } => self.leave(cx),
             Signal::Down { target, reason, .. } => {
                 let ended = self.shards.iter().find(|(_, process)| *target == (**process).into());
-                let Some((&shard, _)) = ended else { return };
+                let Some((&shard, &process)) = ended else { return };
                 self.shards.remove(&shard);
                 self.standing.suspect();
                 // Checks may keep passing by luck, although renewals are too late.
-                if *reason == ExitReason::Killed && self.standing.on_lease_lost() {
-                    self.standby.on_quorum_lost(cx.now());
+                let is_new_outage = *reason == ExitReason::Killed
+                    && !self.is_leaving
+                    && !self.shards_at_last_loss.contains(&process);
+                if is_new_outage && self.standing.on_lease_lost() {
+                    self.on_quorum_lost(cx.now());
                 }
                 // The node is shutting down, but this router started too late to get the handover
                 // notice.
@@ -218,6 +224,11 @@ impl Placement {
             }
             _ => {}
         }
+    }
+
+    fn on_quorum_lost(&mut self, now: Instant) {
+        self.shards_at_last_loss = self.shards.values().copied().collect();
+        self.standby.on_quorum_lost(now);
     }
 
     /// Updates and announces this node's role, and tells the shards whether to move if the role or

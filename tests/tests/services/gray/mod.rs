@@ -112,6 +112,10 @@ fn no_lasting_fault_breaks_a_guarantee_or_outlasts_its_repair() {
 fn a_restart_of_all_voters_begins_no_probation() {
     sweep(async |simulation, ledger| {
         let service = Service::start(simulation, ledger, &Config::default()).await;
+        // The hosts hold shards, which they lose in the outage.
+        let load_ends = Instant::now() + 30 * SECOND;
+        tokio::spawn(service.clone().load(CLIENT, 50, load_ends));
+        pass(5 * SECOND).await;
         let voters = [0, 1, 2].map(|number| name(number).id());
         voters.iter().for_each(|voter| simulation.kill(*voter));
         for voter in voters {
