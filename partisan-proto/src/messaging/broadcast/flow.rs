@@ -138,7 +138,7 @@ impl Flow {
     }
 
     /// Whether the origin has sent little for a while, although no local subscriber holds it back.
-    fn is_quiet(&self, now: Instant) -> bool {
+    pub(super) fn is_quiet(&self, now: Instant) -> bool {
         let since = self.busy_at.map_or(self.period.0, |at| at + BUSY_PERIOD);
         now.since(since) >= BUSY_PERIOD && self.blocked_on.is_none()
     }
@@ -338,8 +338,10 @@ impl Engine {
     pub(super) fn retire_flows(&mut self, cx: &Context<'_>) {
         let max_weight = self.flows.poll_threshold(cx.config);
         let can_retire = |(origin, flow): &(&Instance, &Flow)| {
-            let is_polled =
-                |link: &Link| link.needs_poll(cx.routes, **origin, self.received(**origin));
+            let is_polled = |link: &Link| {
+                link.has_in_flight(**origin)
+                    || link.needs_poll(cx.routes, **origin, self.received(**origin))
+            };
             flow.is_quiet(cx.now)
                 && flow.pins.weight < if flow.busy_at.is_some() { max_weight } else { 1 }
                 && !self.missing.contains(**origin)

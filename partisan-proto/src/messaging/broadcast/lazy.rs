@@ -239,6 +239,7 @@ impl Engine {
             Err(_) => self.undeliverable(cx, node, id.origin, (id.sequence, id.sequence)),
         }
         if self.push(cx, node, &[Arc::new(message)]).is_ok() && !self.handlers.is_library(handler) {
+            self.open_flow(cx, id.origin);
             self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
         }
     }

@@ -190,6 +190,13 @@ impl Engine {
         Some(self.links.get_mut(node)?.cursors.entry(origin).or_insert_with(|| Cursor::new(flow)))
     }
 
+    /// Makes sure that an origin has a flow, which a request for its earlier messages may not find.
+    pub(super) fn open_flow(&mut self, cx: &Context<'_>, origin: Instance) {
+        let new = || Flow::new(self.cache.pins_for(origin), cx.now);
+        self.flows.all.entry(origin).or_insert_with(new);
+        self.start_ticking(cx);
+    }
+
     /// Queues cached messages for a neighbor.
     pub(super) fn queue_unsent(
         &mut self,
@@ -198,12 +205,10 @@ impl Engine {
         origin: Instance,
         (first, last): (u64, u64),
     ) {
-        let new = || Flow::new(self.cache.pins_for(origin), cx.now);
-        self.flows.all.entry(origin).or_insert_with(new);
+        self.open_flow(cx, origin);
         if let Some(cursor) = self.cursor(node, origin) {
             cursor.unsent.insert_range(first, last);
         }
-        self.start_ticking(cx);
     }
 
     /// Records messages as in flight.

@@ -113,6 +113,10 @@ impl Meter {
             && self.in_flight > bytes_in(stuck.max(config.graft_timeout), rate)
     }
 
+    pub(super) const fn has_in_flight(&self) -> bool {
+        self.in_flight > 0
+    }
+
     /// Writes off the bytes in flight, because they are lost.
     pub(super) const fn forget_in_flight(&mut self) {
         self.in_flight = 0;

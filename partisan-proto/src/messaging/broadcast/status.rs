@@ -29,6 +29,12 @@ impl Link {
         cursor.is_some_and(|cursor| !cursor.unsent.is_empty() || cursor.waits_for.is_some())
             || (self.meter.is_skipped && self.acknowledged(routes, origin) < received)
     }
+
+    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows.
+    pub(super) fn has_in_flight(&self, origin: Instance) -> bool {
+        self.meter.has_in_flight()
+            && self.cursors.get(&origin).is_some_and(|it| !it.sent.is_empty())
+    }
 }
 
 impl Engine {
@@ -229,7 +235,7 @@ impl Engine {
         for (origin, flow) in &self.flows.all {
             let is_last_chance = self.is_shutting_down && *origin == cx.me.instance;
             let is_urgent = flow.pins.weight >= if is_last_chance { 1 } else { min_weight };
-            origins.push((*origin, self.received(*origin), is_urgent));
+            origins.push((*origin, self.received(*origin), is_urgent, flow.is_quiet(cx.now)));
         }
         // One poll has room for only so many origins, so each starts at another.
         if origins.len() > MAX_STATUS_ORIGINS {
@@ -239,10 +245,13 @@ impl Engine {
         let mut is_needed = false;
         for node in Vec::from_iter(self.links.nodes()) {
             let Some(link) = self.links.get(node) else { continue };
-            let is_polled = |(origin, received, is_urgent): &&(Instance, u64, bool)| {
-                let is_behind = *is_urgent && link.acknowledged(cx.routes, *origin) < *received;
-                is_behind || link.needs_poll(cx.routes, *origin, *received)
-            };
+            let is_polled =
+                |(origin, received, is_urgent, is_quiet): &&(Instance, u64, bool, bool)| {
+                    let is_behind = *is_urgent && link.acknowledged(cx.routes, *origin) < *received;
+                    // No later messages will make the neighbor report that these have arrived.
+                    let has_tail = *is_quiet && link.has_in_flight(*origin);
+                    is_behind || has_tail || link.needs_poll(cx.routes, *origin, *received)
+                };
             let polled = origins.iter().filter(is_polled).map(|(origin, ..)| *origin);
             let polled: Vec<_> = polled.take(MAX_STATUS_ORIGINS).collect();
             is_needed |= !polled.is_empty() || link.meter.is_skipped;

@@ -113,6 +113,8 @@ fn a_slow_store_is_not_taken_for_a_slow_link() {
 #[ignore = "long tier"]
 fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
     sweep_seeds(Way::Broadcast, 100_656..100_657, broadcasts::play);
+    // These come from a store, after their origin has gone quiet.
+    sweep_seeds(Way::Broadcast, 120_076..120_077, broadcasts::play);
 }
 
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
