@@ -194,11 +194,11 @@ impl Placement {
     /// Handles the signals that concern nodes, routers and the shards of this node. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.peers.on_signal(cx, signal);
-        let had_quorum = self.standing.is_good();
+        let had_quorum = self.standing.is_good() && self.standby.has_quorum();
         match self.standing.on_signal(signal) {
             Some(false) if had_quorum => self.on_quorum_lost(cx.now()),
-            Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
             Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
+            Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
             _ => {}
         }
         match signal {
@@ -209,12 +209,8 @@ impl Placement {
                 let Some((&shard, &process)) = ended else { return };
                 self.shards.remove(&shard);
                 self.standing.suspect();
-                // Checks may keep passing by luck, although renewals are too late.
-                let is_new_outage = *reason == ExitReason::Killed
-                    && !self.is_leaving
-                    && !self.shards_at_last_loss.contains(&process);
-                if is_new_outage && self.standing.on_lease_lost() {
-                    self.on_quorum_lost(cx.now());
+                if *reason == ExitReason::Killed && !self.is_leaving {
+                    self.on_lease_lost(cx.now(), process);
                 }
                 // The node is shutting down, but this router started too late to get the handover
                 // notice.
@@ -223,6 +219,17 @@ impl Placement {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Counts a lost lease towards probation, because checks can pass while renewals fail: under jitter,
+    /// and while restarted voters answer but do not vote yet. The other shards keep running.
+    fn on_lease_lost(&mut self, now: Instant, shard: ProcessId) {
+        let is_same_outage =
+            !self.standby.is_quorum_stable(now) && self.shards_at_last_loss.contains(&shard);
+        if self.standby.has_quorum() && !is_same_outage {
+            self.standing.discard_check();
+            self.on_quorum_lost(now);
         }
     }
 

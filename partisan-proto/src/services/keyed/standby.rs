@@ -86,6 +86,15 @@ impl Standby {
         }
     }
 
+    /// Whether the quorum was reached, and neither it nor a lease has been lost since.
+    pub(super) const fn has_quorum(&self) -> bool {
+        self.quorum.stable_at.is_some()
+    }
+
+    pub(super) fn is_quorum_stable(&self, now: Instant) -> bool {
+        self.quorum.stable_at.is_some_and(|at| at <= now)
+    }
+
     pub(super) fn on_quorum_lost(&mut self, now: Instant) {
         let was_stable = self.quorum.stable_at.take().is_some_and(|at| at <= now);
         self.quorum.losses = if was_stable { 1 } else { self.quorum.losses.saturating_add(1) };

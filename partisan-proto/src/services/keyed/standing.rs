@@ -1,4 +1,4 @@
-//! A periodic check that this node can reach a quorum of voters, and so can acquire leases.
+//! A periodic check that this node can reach a quorum of voters, which it needs for leases.
 //!
 //! A node is a host only while the check passes. Otherwise it would be proposed for shards that it
 //! cannot get, for example right after its start. The lease server may begin to refuse at any time,
@@ -54,9 +54,9 @@ impl Standing {
         self.is_suspected = true;
     }
 
-    /// Counts the quorum as lost until the next check passes. Returns whether it was reachable.
-    pub(super) const fn on_lease_lost(&mut self) -> bool {
-        core::mem::replace(&mut self.is_good, false)
+    /// Ignores the check in progress, because its answer may be from before an outage.
+    pub(super) const fn discard_check(&mut self) {
+        self.check = None;
     }
 
     /// Handles the answer to a check. The quorum counts as lost after two failures in a row, or at
