@@ -122,14 +122,37 @@ fn a_restart_of_all_voters_begins_no_probation() {
             pass(ms(700 * (simulation.seed() % 8))).await;
             simulation.restart(voter);
         }
-        for _ in 0..40 {
-            pass(SECOND).await;
-            let concerns = service.node(PEER).overview().await.concerns();
-            let is_calm = !concerns.iter().any(|concern| concern.contains("probation"));
-            ledger.check("one outage begins no probation", is_calm, || format!("{concerns:?}"));
-        }
+        check_no_probation(&service, ledger, 40).await;
         service.finish();
     });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_rolling_restart_of_the_voters_begins_no_probation() {
+    sweep(async |simulation, ledger| {
+        let service = Service::start(simulation, ledger, &Config::default()).await;
+        tokio::spawn(service.clone().load(CLIENT, 50, Instant::now() + 50 * SECOND));
+        pass(5 * SECOND).await;
+        for voter in [0, 1, 2].map(|number| name(number).id()) {
+            simulation.kill(voter);
+            pass(ms(700 * (simulation.seed() % 8))).await;
+            simulation.restart(voter);
+            // A voter votes again after one lease length.
+            check_no_probation(&service, ledger, 12).await;
+        }
+        check_no_probation(&service, ledger, 10).await;
+        service.finish();
+    });
+}
+
+async fn check_no_probation(service: &Service, ledger: &Ledger, seconds: u32) {
+    for _ in 0..seconds {
+        pass(SECOND).await;
+        let concerns = service.node(PEER).overview().await.concerns();
+        let is_calm = !concerns.iter().any(|concern| concern.contains("probation"));
+        ledger.check("one outage begins no probation", is_calm, || format!("{concerns:?}"));
+    }
 }
 
 #[test]
