@@ -339,7 +339,7 @@ impl Engine {
         let max_weight = self.flows.poll_threshold(cx.config);
         let can_retire = |(origin, flow): &(&Instance, &Flow)| {
             let is_polled = |link: &Link| {
-                link.has_in_flight(**origin)
+                link.has_in_flight(cx, **origin)
                     || link.needs_poll(cx.routes, **origin, self.received(**origin))
             };
             flow.is_quiet(cx.now)

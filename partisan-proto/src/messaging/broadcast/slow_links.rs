@@ -113,8 +113,9 @@ impl Meter {
             && self.in_flight > bytes_in(stuck.max(config.graft_timeout), rate)
     }
 
-    pub(super) const fn has_in_flight(&self) -> bool {
-        self.in_flight > 0
+    /// Whether bytes are in flight, and have not been stuck for so long that they must be lost.
+    pub(super) fn has_in_flight(&self, now: Instant, config: &BroadcastConfig) -> bool {
+        self.in_flight > 0 && now.since(self.arrived_at) < config.cache.age
     }
 
     /// Writes off the bytes in flight, because they are lost.

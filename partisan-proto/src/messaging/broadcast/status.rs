@@ -31,8 +31,8 @@ impl Link {
     }
 
     /// Whether messages of an origin are on their way to the neighbor, for all that this node knows.
-    pub(super) fn has_in_flight(&self, origin: Instance) -> bool {
-        self.meter.has_in_flight()
+    pub(super) fn has_in_flight(&self, cx: &Context<'_>, origin: Instance) -> bool {
+        self.meter.has_in_flight(cx.now, &cx.config.broadcast)
             && self.cursors.get(&origin).is_some_and(|it| !it.sent.is_empty())
     }
 }
@@ -249,12 +249,14 @@ impl Engine {
                 |(origin, received, is_urgent, is_quiet): &&(Instance, u64, bool, bool)| {
                     let is_behind = *is_urgent && link.acknowledged(cx.routes, *origin) < *received;
                     // No later messages will make the neighbor report that these have arrived.
-                    let has_tail = *is_quiet && link.has_in_flight(*origin);
+                    let has_tail = *is_quiet && link.has_in_flight(cx, *origin);
                     is_behind || has_tail || link.needs_poll(cx.routes, *origin, *received)
                 };
             let polled = origins.iter().filter(is_polled).map(|(origin, ..)| *origin);
             let polled: Vec<_> = polled.take(MAX_STATUS_ORIGINS).collect();
-            is_needed |= !polled.is_empty() || link.meter.is_skipped;
+            is_needed |= !polled.is_empty()
+                || link.meter.is_skipped
+                || origins.iter().any(|(origin, ..)| link.has_in_flight(cx, *origin));
             if has_flow_control(cx.routes, node)
                 && let Some(link) = self.links.get_mut(node)
                 && let Some(kind) = link.meter.begin_poll(!polled.is_empty(), cx.now)
