@@ -194,11 +194,11 @@ impl Placement {
     /// Handles the signals that concern nodes, routers and the shards of this node. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.peers.on_signal(cx, signal);
-        let had_quorum = self.standing.is_good() && self.standby.has_quorum();
+        let had_quorum = self.standing.is_good();
         match self.standing.on_signal(signal) {
             Some(false) if had_quorum => self.on_quorum_lost(cx.now()),
-            Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
             Some(true) if !had_quorum => self.standby.on_quorum_reached(cx.now()),
+            Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
             _ => {}
         }
         match signal {
@@ -222,13 +222,12 @@ impl Placement {
         }
     }
 
-    /// Counts a lost lease towards probation, because checks can pass while renewals fail: under jitter,
-    /// and while restarted voters answer but do not vote yet. The other shards keep running.
+    /// Counts a lost lease as a lost quorum, because checks can pass while renewals are too late. The
+    /// other shards then move while they still can.
     fn on_lease_lost(&mut self, now: Instant, shard: ProcessId) {
         let is_same_outage =
             !self.standby.is_quorum_stable(now) && self.shards_at_last_loss.contains(&shard);
-        if self.standby.has_quorum() && !is_same_outage {
-            self.standing.discard_check();
+        if !is_same_outage && self.standing.on_lease_lost() {
             self.on_quorum_lost(now);
         }
     }

@@ -86,11 +86,6 @@ impl Standby {
         }
     }
 
-    /// Whether the quorum was reached, and neither it nor a lease has been lost since.
-    pub(super) const fn has_quorum(&self) -> bool {
-        self.quorum.stable_at.is_some()
-    }
-
     pub(super) fn is_quorum_stable(&self, now: Instant) -> bool {
         self.quorum.stable_at.is_some_and(|at| at <= now)
     }

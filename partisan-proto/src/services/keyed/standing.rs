@@ -54,9 +54,11 @@ impl Standing {
         self.is_suspected = true;
     }
 
-    /// Ignores the check in progress, because its answer may be from before an outage.
-    pub(super) const fn discard_check(&mut self) {
+    /// Counts the quorum as lost until the next check passes. Returns whether it was reachable.
+    pub(super) const fn on_lease_lost(&mut self) -> bool {
+        // The answer to a check in progress may be from before the outage.
         self.check = None;
+        core::mem::replace(&mut self.is_good, false)
     }
 
     /// Handles the answer to a check. The quorum counts as lost after two failures in a row, or at
