@@ -180,7 +180,7 @@ pub struct Router<N = NodeId> {
 pub enum Role {
     /// The node takes shards.
     Host,
-    /// The node would host shards, but cannot reach a quorum of the voters.
+    /// The node would host shards, but cannot reach a quorum of the voters, or has just lost a lease.
     #[doc(alias = "no quorum")]
     CutOff,
     /// The node only calls, is drained, or is on standby.

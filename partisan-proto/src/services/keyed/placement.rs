@@ -223,7 +223,7 @@ impl Placement {
     }
 
     /// Counts a lost lease as a lost quorum, because checks can pass while renewals are too late. The
-    /// other shards then move while they still can.
+    /// other shards begin to move, until a check passes. The loss of their leases belongs to the same outage.
     fn on_lease_lost(&mut self, now: Instant, shard: ProcessId) {
         let is_same_outage =
             !self.standby.is_quorum_stable(now) && self.shards_at_last_loss.contains(&shard);

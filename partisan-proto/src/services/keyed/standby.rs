@@ -6,8 +6,8 @@
 //! - Its application is still starting, and may fail to.
 //! - It is in a crash loop. A node does not remember its crashes, so its peers count them, and put it
 //!   on *probation*.
-//! - Its network is unreliable: a check or a lease has failed soon after the host regained its quorum.
-//!   It then puts itself on probation. A single outage begins none.
+//! - Its network is unreliable: a check or a newly acquired lease has failed soon after the host
+//!   regained its quorum. It then puts itself on probation. A single outage begins none.
 //!
 //! If no ready host exists, as in a cold start, all hosts take shards. They keep them when one
 //! becomes ready, because the others are about to follow. The same holds if many hosts keep losing
@@ -91,16 +91,18 @@ impl Standby {
     }
 
     pub(super) fn on_quorum_lost(&mut self, now: Instant) {
-        let was_stable = self.quorum.stable_at.take().is_some_and(|at| at <= now);
+        let was_stable = self.is_quorum_stable(now);
+        self.quorum.stable_at = None;
         self.quorum.losses = if was_stable { 1 } else { self.quorum.losses.saturating_add(1) };
         self.is_hosting &= !self.quorum.is_unstable(now);
     }
 
     pub(super) fn on_quorum_reached(&mut self, now: Instant) {
         // After a rejoin, the quorum is reached anew without having been lost.
-        if self.quorum.stable_at.replace(now + STABLE_AFTER).is_some_and(|at| at <= now) {
+        if self.is_quorum_stable(now) {
             self.quorum.losses = 0;
         }
+        self.quorum.stable_at = Some(now + STABLE_AFTER);
     }
 
     /// Records one failed check. It matters only soon after a loss, where waiting for a second failure

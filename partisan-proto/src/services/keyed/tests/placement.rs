@@ -154,3 +154,39 @@ fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
     down(&mut solo, u64::MAX, shard, ExitReason::Normal);
     assert_eq!(reply(&mut solo, drain), Some(true));
 }
+
+fn announced_role(solo: &mut Solo<KeyRouter>) -> Role {
+    let probe = solo.request(Bytes::new());
+    reply::<_, Presence>(solo, probe).unwrap().role
+}
+
+#[test]
+fn a_check_from_before_a_lost_lease_is_no_recovery() {
+    let mut solo = hosting([]);
+    let shard = find(&mut solo, 0).unwrap();
+    // A check begins, and its answer arrives after the loss.
+    solo.advance(SECOND * 4 / 5);
+    down(&mut solo, u64::MAX, shard, ExitReason::Killed);
+    answer_check(&mut solo, &LeaseReply::Free);
+    assert_eq!(announced_role(&mut solo), Role::CutOff);
+
+    solo.advance(SECOND / 5);
+    answer_check(&mut solo, &LeaseReply::Free);
+    assert_eq!(announced_role(&mut solo), Role::Host);
+}
+
+#[test]
+fn an_old_outage_does_not_hide_a_new_one() {
+    let mut solo = hosting([]);
+    let [first, second, third] = [0, 1, 2].map(|shard| find(&mut solo, shard).unwrap());
+    down(&mut solo, u64::MAX, first, ExitReason::Killed);
+    solo.advance(SECOND / 5);
+    answer_check(&mut solo, &LeaseReply::Free);
+    down(&mut solo, u64::MAX, second, ExitReason::Killed);
+    assert_eq!(announced_role(&mut solo), Role::Host, "it is the same outage");
+
+    // The quorum becomes stable, which ends that outage.
+    solo.advance(SECOND * 30);
+    down(&mut solo, u64::MAX, third, ExitReason::Killed);
+    assert_eq!(announced_role(&mut solo), Role::CutOff);
+}
