@@ -104,7 +104,7 @@ use crate::types::{
     Address, ChannelId, CloseReason, CommandError, ConnectionId, Duration, Epoch, Incarnation,
     Instance, Instant, Misbehaviour, NodeId, NodeSpec, Nonces, OpenError, Random, Seed,
 };
-use crate::wire::{ControlMessage, Frame};
+use crate::wire::{ADDRESS_HANDLER_ID, ControlMessage, Frame};
 
 /// All connections of a node.
 // The order of the fields in memory matters: most frames need only the table.
@@ -422,12 +422,7 @@ impl Connections {
             Frame::Control(message) if message.is_handshake() => {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
             }
-            // Control messages must use the membership channel, and other frames must not.
-            // Broadcasts are exempt if this node has only one lane.
-            frame
-                if matches!(frame, Frame::Control(_)) != slot.is_membership()
-                    && !(matches!(frame, Frame::Broadcast(_)) && cx.routes.has_one_lane()) =>
-            {
+            frame if !is_allowed_on(cx, slot, &frame) => {
                 self.misbehaved(cx, id, Misbehaviour::WrongChannel);
             }
             Frame::Control(ControlMessage::Goodbye(reason)) => {
@@ -650,5 +645,19 @@ impl Connections {
     pub(crate) fn counters(&self) -> Counters {
         let on_demand = self.on_demand.as_ref().map(|state| state.counters).unwrap_or_default();
         Counters { on_demand, ..self.counters.into() }
+    }
+}
+
+/// Whether a frame may travel on a connection. Control messages must use the membership channel, and
+/// other frames must not. Address lookups may use either, as may all broadcasts if this node has only
+/// one lane.
+fn is_allowed_on(cx: &Context<'_>, slot: Slot, frame: &Frame) -> bool {
+    match frame {
+        Frame::Control(_) => slot.is_membership(),
+        _ if !slot.is_membership() => true,
+        Frame::Broadcast(message) => {
+            message.handler == ADDRESS_HANDLER_ID || cx.routes.has_one_lane()
+        }
+        _ => false,
     }
 }

@@ -7,7 +7,7 @@ use super::Node;
 use crate::interface::{Outbox, SubscriberState};
 use crate::messaging::broadcast::{BroadcastFlow, Burst, Pace};
 use crate::types::{ConnectionId, HandlerId, Instant};
-use crate::wire::{BroadcastMessage, Frame, ProcessAt};
+use crate::wire::{ADDRESS_HANDLER_ID, BroadcastMessage, Frame, ProcessAt};
 
 impl Node {
     /// Tells the node whether the local subscribers of a handler hold its senders back. Pass the greatest
@@ -76,13 +76,14 @@ impl Node {
         messages: &[Arc<BroadcastMessage>],
         out: &mut Outbox,
     ) {
-        let Some(first) = messages.first() else { return };
+        // Validate only one frame. A connection that allows any other handler allows all of them.
+        let other = messages.iter().find(|message| message.handler != ADDRESS_HANDLER_ID);
+        let Some(sample) = other.or_else(|| messages.first()) else { return };
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| {
-            // Validate only the first frame, because the result is the same for all of them.
-            let first = Frame::Broadcast(first.clone());
+            let sample = Frame::Broadcast(sample.clone());
             if let Some((source, _)) =
-                parts.transport.connections.on_received(cx, connection, first)
+                parts.transport.connections.on_received(cx, connection, sample)
             {
                 parts.broadcast.receive_messages(cx, source.peer, messages);
             }

@@ -20,10 +20,10 @@ use crate::interface::{
 };
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,
-    TimerId, read_whole, write_whole,
+    CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Ticket, TimerId,
+    read_whole, write_whole,
 };
-use crate::wire::{ADDRESS_HANDLER, AddressAnnouncement, Frame, ProcessMessage};
+use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, Frame, ProcessMessage};
 
 /// The maximum bytes queued for one node. Further messages fail with `QueueFull`.
 const MAX_BYTES_PER_NODE: usize = 256 << 10;
@@ -417,9 +417,8 @@ impl Parts<'_> {
         if !cx.actions.get(first..).is_some_and(|actions| actions.iter().any(is_broadcast)) {
             return false;
         }
-        let handler = HandlerId::of_library(ADDRESS_HANDLER);
         let is_address = |action: &mut Action| match action {
-            Action::DeliverBroadcast(message) => message.handler == handler,
+            Action::DeliverBroadcast(message) => message.handler == ADDRESS_HANDLER_ID,
             _ => false,
         };
         let all: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
@@ -446,7 +445,7 @@ impl Parts<'_> {
     pub(super) fn broadcast_address(&mut self, cx: &mut Context<'_>) {
         let broadcasts = &mut *self.broadcast;
         self.transport.connections.broadcast_address(cx, |cx, announcement| {
-            let handler = HandlerId::of_library(ADDRESS_HANDLER);
+            let handler = ADDRESS_HANDLER_ID;
             let payload = write_whole(announcement).unwrap_or_default();
             broadcasts.send(cx, Broadcast { handler, key: Bytes::new(), payload }).is_ok()
         });

@@ -102,7 +102,8 @@ pub use lease::{
     FEATURE_FENCES, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, LeaseMessage, MAX_LEASE_CONTENT,
 };
 pub(crate) use on_demand::{
-    ADDRESS_HANDLER, AddressAnnouncement, DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER, MAX_SOUGHT,
+    ADDRESS_HANDLER, ADDRESS_HANDLER_ID, AddressAnnouncement, DIALS_ON_DEMAND, DIALS_PREFERRED,
+    DIALS_VOTER, MAX_SOUGHT,
 };
 pub use on_demand::{FEATURE_ON_DEMAND, OnDemandMessage};
 pub use partition::{MAX_PARTITIONS, PartitionId, PartitionMessage};

@@ -26,7 +26,7 @@ use alloc::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{Bounded, Frame, ProcessMessage};
-use crate::types::{Incarnation, NodeId, NodeSpec, Refusal};
+use crate::types::{HandlerId, Incarnation, NodeId, NodeSpec, Refusal};
 
 /// The [`Hello::features`](super::Hello::features) bit of nodes with sessions on demand enabled.
 pub const FEATURE_ON_DEMAND: u64 = 1 << 10;
@@ -40,6 +40,8 @@ pub(crate) const DIALS_PREFERRED: u32 = 1 << 18;
 
 /// The broadcast handler of [`AddressAnnouncement`].
 pub(crate) const ADDRESS_HANDLER: &str = "partisan.addresses";
+/// The identifier of [`ADDRESS_HANDLER`].
+pub(crate) const ADDRESS_HANDLER_ID: HandlerId = HandlerId::from_u64(0xec68_5ce2_b474_eccb);
 /// The maximum number of nodes whose addresses one broadcast requests.
 pub(crate) const MAX_SOUGHT: usize = 256;
 
@@ -118,6 +120,11 @@ mod tests {
 
     use super::*;
     use crate::types::{Channels, NodeName, write_whole};
+
+    #[test]
+    fn the_identifier_of_the_address_handler_is_that_of_its_name() {
+        assert_eq!(ADDRESS_HANDLER_ID, HandlerId::of_library(ADDRESS_HANDLER));
+    }
 
     #[test]
     fn the_encoding_of_an_address_announcement_is_stable() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use partisan_proto::CommandError;
+use partisan_proto::config::{Config, ManagerConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{
@@ -76,6 +77,30 @@ fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
         node.cast((nobody, "server".parse::<partisan_tokio::ProcessName>()?), "lost").await;
         assert!(simulation.elapsed() - began < Duration::from_millis(5_100));
         assert_eq!(node.counters().casts_lost, 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_address_lookup_does_not_wait_behind_payloads() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let manager = ManagerConfig::Static(StaticConfig::default());
+        let cluster =
+            start_unjoined(&simulation, 3, Config { manager, ..partial_view(IDLE) }).await?;
+        let [here, between, there] = [0, 1, 2].map(|node| cluster.node(node));
+        here.join(cluster.contact(1)).await?;
+        there.join(cluster.contact(1)).await?;
+        pass(Duration::from_secs(3)).await;
+        let _between_inbox = between.inbox()?;
+        let mut inbox = there.inbox()?;
+
+        // The only path of the lookup is busy for three times `on_demand.timeout`.
+        simulation.network().slow(here.id(), between.id(), Some(64_000));
+        let plain = SendOptions::default();
+        here.send_bytes(between.id(), vec![0; 1_000_000].into(), &plain).await?;
+        here.send(there.id(), "hello", &plain).await?;
+        let message = tokio::time::timeout(Duration::from_secs(2), inbox.recv()).await?;
+        assert_eq!(message.unwrap().decode::<String>()?, "hello");
         Ok(())
     });
 }

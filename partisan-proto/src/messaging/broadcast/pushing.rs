@@ -13,7 +13,8 @@ use crate::interface::{Context, Room, Routes, Share};
 use crate::types::ranges::Ranges;
 use crate::types::{CommandError, ConnectionId, Duration, HandlerId, Instance, MessageId, NodeId};
 use crate::wire::{
-    BroadcastMessage, FEATURE_BROADCAST_BATCHES, Frame, MAX_BATCH_BYTES, MAX_BROADCAST_HEADER,
+    ADDRESS_HANDLER_ID, BroadcastMessage, FEATURE_BROADCAST_BATCHES, Frame, MAX_BATCH_BYTES,
+    MAX_BROADCAST_HEADER,
 };
 
 /// The most that a link gets from the cache at a time. The node learns that a lane is full only
@@ -95,7 +96,7 @@ impl Link {
 
 impl Engine {
     /// Selects the lane to `node` for a message whose frame has `frame` bytes. All messages of one
-    /// origin use the same lane, which keeps them in FIFO order.
+    /// origin and handler use the same lane, which keeps them in FIFO order.
     pub(super) fn lane(
         &self,
         routes: &Routes,
@@ -111,7 +112,13 @@ impl Engine {
             return Err(CommandError::UnknownNode(node));
         }
         let channel = self.handlers.channel(handler);
-        let lane = routes.lane(node, channel, Some(origin.node.as_u64()), frame, |_| 0)?;
+        let lane = match routes.membership_connection(node) {
+            // Behind the payloads of a busy lane, a lookup would outlast `on_demand.timeout`.
+            Some(connection) if handler == ADDRESS_HANDLER_ID && has_flow_control(routes, node) => {
+                routes.fits(node, frame).map(|()| connection)?
+            }
+            _ => routes.lane(node, channel, Some(origin.node.as_u64()), frame, |_| 0)?,
+        };
         let is_full = |(other, room): &(_, Room)| {
             *other == lane && room.is_full(Share::of_broadcast(handler, hops))
         };
