@@ -656,7 +656,7 @@ fn is_allowed_on(cx: &Context<'_>, slot: Slot, frame: &Frame) -> bool {
         Frame::Control(_) => slot.is_membership(),
         _ if !slot.is_membership() => true,
         Frame::Broadcast(message) => {
-            message.handler == ADDRESS_HANDLER_ID || cx.routes.has_one_lane()
+            message.target_handler() == ADDRESS_HANDLER_ID || cx.routes.has_one_lane()
         }
         _ => false,
     }

@@ -77,7 +77,7 @@ impl Node {
         out: &mut Outbox,
     ) {
         // Validate only one frame. A connection that allows any other handler allows all of them.
-        let other = messages.iter().find(|message| message.handler != ADDRESS_HANDLER_ID);
+        let other = messages.iter().find(|message| message.target_handler() != ADDRESS_HANDLER_ID);
         let Some(sample) = other.or_else(|| messages.first()) else { return };
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| {

@@ -214,7 +214,7 @@ fn a_dialer_that_refuses_the_last_step_of_the_handshake_does_not_misbehave() {
 #[test]
 fn each_protocol_violation_closes_an_open_connection() {
     let gossip = || Frame::Control(ControlMessage::Gossip(Gossip::Digest(Default::default())));
-    let broadcast = crate::messaging::broadcast::tests::message(1, 1);
+    let broadcast = crate::messaging::broadcast::tests::net::message(1, 1);
     let cases = [
         (app(), Misbehaviour::WrongChannel),
         (Frame::Broadcast(broadcast.into()), Misbehaviour::WrongChannel),

@@ -160,6 +160,11 @@ impl Connection {
         self.lane.get().map(|(lane, _)| *lane)
     }
 
+    /// Whether this is the membership connection of a session.
+    pub(crate) fn is_membership(&self) -> bool {
+        self.lane().is_some_and(PeerLane::is_membership)
+    }
+
     /// The longest frame that the peer accepts, in bytes without the length prefix.
     pub(crate) fn max_frame(&self) -> usize {
         self.lane.get().map_or(0, |(_, params)| params.max_frame as usize)

@@ -490,7 +490,7 @@ async fn send_to_loop(
         }
         None => {}
     }
-    let room = match frame.has_payload() {
+    let room = match frame.has_payload() && !connection.is_membership() {
         true => Some(driver.reserve_loop_capacity(frame.payload_frame_len()).await?),
         false => None,
     };

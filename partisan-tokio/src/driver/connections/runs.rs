@@ -54,7 +54,11 @@ pub(super) async fn forward_broadcasts(
     driver: &Driver,
 ) -> Result<(), CloseReason> {
     admit_broadcasts(connection, run.handler, driver).await;
-    let room = reserve_capacity(run.bytes, run.messages, driver).await?;
+    // An address lookup must not make pings and votes wait for the capacity that lanes have taken.
+    let room = match connection.is_membership() {
+        true => reserve_capacity(0, 0, driver).await?,
+        false => reserve_capacity(run.bytes, run.messages, driver).await?,
+    };
     let connection = connection.id;
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
