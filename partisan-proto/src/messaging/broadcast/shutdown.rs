@@ -35,9 +35,11 @@ impl Engine {
     /// copies them for each lane, so the total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
         let bypasses = self.bypasses(cx);
-        let mut budget = 4 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW);
+        let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
+        let mut budget = 4 * backlog;
         self.flush(cx, &mut budget);
-        // These copies may not be needed, so they get only what is left.
+        // These copies may not be needed, so they get only what is left, but enough for one neighbor.
+        budget = budget.max(backlog);
         for (node, lacking) in bypasses {
             lacking.iter().for_each(|range| self.queue_unsent(cx, node, cx.me.instance, range));
         }
