@@ -1,11 +1,11 @@
-//! A broadcast that takes much longer to transfer than a round trip is not fetched again and again.
+//! Broadcasts that take much longer to transfer than a round trip are not fetched again and again.
 
 use bytes::Bytes;
 use partisan_proto::config::HyParViewConfig;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::Config;
 
-use crate::support::{MINUTE, Outcome, SECOND, join_as_tree, ms, pass, start_unjoined};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, join_as_tree, ms, pass, start_unjoined};
 
 const NODES: usize = 20;
 
@@ -40,4 +40,39 @@ fn the_first_large_broadcast_on_slow_links_costs_at_most_two_copies_for_each_nod
             Sweep::new(0..1).once().run(|simulation| spread(simulation, config.clone(), speed));
         }
     }
+}
+
+/// No sender has a tree of its own yet, so the root of the shared tree would have to forward everything.
+#[test]
+fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
+    const SENDERS: u64 = 5;
+    const COUNT: u64 = 100;
+    const SIZE: u64 = 20_000;
+    const UPLINK: u64 = 5_000_000;
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster(&simulation, SENDERS as usize).await?;
+        cluster.node(0).broadcast("default", "builds the shared tree").await?;
+        pass(3 * SECOND).await;
+        for node in cluster.nodes().iter().cloned() {
+            simulation.network().limit_uplink(node.id(), Some(UPLINK));
+            tokio::spawn(async move {
+                let payload = Bytes::from(vec![7; SIZE as usize]);
+                for _ in 0..COUNT {
+                    node.broadcast_bytes("default", Bytes::new(), payload.clone()).await.unwrap();
+                }
+            });
+        }
+        let expected = (SENDERS - 1) * (SENDERS * COUNT + 1);
+        let received = || -> u64 {
+            cluster.nodes().iter().map(|node| node.counters().protocol.broadcast.received).sum()
+        };
+        let began = simulation.elapsed();
+        while received() < expected {
+            pass(ms(10)).await;
+        }
+        let took = simulation.elapsed() - began;
+        let ideal = ms((SENDERS - 1) * COUNT * SIZE * 1_000 / UPLINK);
+        assert!(took < ideal * 3 / 2, "{took:?} instead of {ideal:?}");
+        Ok(())
+    });
 }

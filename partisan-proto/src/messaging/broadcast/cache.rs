@@ -382,9 +382,13 @@ impl Pins {
     /// while all other handlers together have less than a sixteenth of the pinned weight, so that
     /// bulk data does not delay urgent messages.
     pub(super) fn is_light(&self, handler: HandlerId) -> bool {
-        let heaviest = self.handlers.iter().max_by_key(|(_, weight)| *weight);
-        heaviest
-            .is_some_and(|(id, weight)| *id != handler && self.weight - weight < self.weight / 16)
+        self.heaviest()
+            .is_some_and(|(id, weight)| id != handler && self.weight - weight < self.weight / 16)
+    }
+
+    /// The handler with the most pinned weight, and that weight.
+    pub(super) fn heaviest(&self) -> Option<(HandlerId, u64)> {
+        self.handlers.iter().copied().max_by_key(|(_, weight)| *weight)
     }
 
     fn of_handler(&mut self, handler: HandlerId) -> &mut u64 {

@@ -54,8 +54,10 @@ pub(super) struct Flow {
     pub(super) max_frame: u64,
     /// When the current [`BUSY_PERIOD`] began, and the offset at that time.
     period: (Instant, u64),
-    /// When the origin last sent enough to count as busy. `None` while it is not.
+    /// When the origin last sent enough to count as busy, or got a supplier. `None` while it is not busy.
     pub(super) busy_at: Option<Instant>,
+    /// When it last became busy.
+    pub(super) busy_since: Instant,
     /// The weight that was cached or released since the neighbors were last told.
     pub(super) unreported: u64,
     /// The full handler for which the origin gets no credit.
@@ -123,6 +125,7 @@ impl Flow {
             pins,
             max_frame: 0,
             busy_at: None,
+            busy_since: now,
             unreported: 0,
             blocked_on: None,
             supplier: None,
@@ -134,7 +137,16 @@ impl Flow {
         if now.since(self.period.0) >= BUSY_PERIOD {
             self.period = (now, offset);
         }
-        self.pins.end - self.period.1 >= MIN_WINDOW && self.busy_at.replace(now).is_none()
+        self.pins.end - self.period.1 >= MIN_WINDOW && self.mark_busy(now)
+    }
+
+    /// Records that the origin is busy. Returns whether it was not before.
+    pub(super) const fn mark_busy(&mut self, now: Instant) -> bool {
+        let was_quiet = self.busy_at.replace(now).is_none();
+        if was_quiet {
+            self.busy_since = now;
+        }
+        was_quiet
     }
 
     /// Whether the origin has sent little for a while, although no local subscriber holds it back.
@@ -306,7 +318,7 @@ impl Engine {
         let share = self.flows.share(cx.config);
         let window = if self.flows.is_busy(origin) { share } else { share.min(INITIAL_WINDOW) };
         let me = cx.me.instance.node;
-        // The flow begins only when the first message has been validated.
+        // There may be no flow yet, while a store validates the first message.
         let flow = self.flows.all.get(&origin);
         if flow.is_some_and(|flow| flow.blocked_on.is_some()) {
             return (0, Some(me));

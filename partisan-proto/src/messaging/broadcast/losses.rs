@@ -37,7 +37,7 @@ impl Engine {
         if progress.traffic.is_none()
             && let Some((_, source)) = self.seen.get_mut(origin).and_then(|it| it.expected.as_mut())
         {
-            source.take_if(|source| *source == from);
+            source.take_if(|source| source.node == from);
         }
         if received == 0 || (origin.node == me.node && origin.incarnation >= me.incarnation) {
             return;
@@ -48,7 +48,7 @@ impl Engine {
             Some(traffic) if traffic.first <= received => {
                 seen.merge_traffic(traffic, cx.now);
                 seen.skip_to(seen.history(self.joined_at).min(received));
-                seen.on_revealed(received, Some(from));
+                seen.on_revealed(received, cx.routes.peer(from).map(|peer| peer.instance));
             }
             // The library's servers recover from the loss of their messages themselves.
             None if seen.traffic.is_none() => seen.skip_to(received),
@@ -115,7 +115,7 @@ impl Engine {
     /// Records that a neighbor has revealed an application message, and with it any gap before it.
     pub(super) fn expect_up_to(&mut self, cx: &Context<'_>, from: NodeId, last: MessageId) {
         let Some(seen) = self.seen.get_mut(last.origin) else { return };
-        seen.on_revealed(last.sequence, Some(from));
+        seen.on_revealed(last.sequence, cx.routes.peer(from).map(|peer| peer.instance));
         if seen.first_missing().is_some() {
             self.missing.get_or_insert(last.origin);
             self.missing.set_due_by(last.origin, cx.now + cx.config.broadcast.graft_timeout);
@@ -144,6 +144,10 @@ impl Engine {
         gap.unoffered = Some((first, since));
         let passed_by =
             |node| gap.offers.iter().find(|it| it.node == node).map_or(0, |it| it.received);
+        // After a restart, the source might rely on this node in turn.
+        let is_running =
+            |it: &Instance| cx.routes.peer(it.node).is_some_and(|peer| peer.instance == *it);
+        let source = source.filter(is_running).map(|it| it.node);
         let source =
             source.filter(|it| self.links.contains(*it) && has_flow_control(cx.routes, *it));
         let last_lost = match cx.now >= since + LOSS_DELAY {

@@ -22,6 +22,14 @@ use crate::wire::{
 pub(super) const DOSE: u64 = 512 << 10;
 /// The delay before the next dose, which lets the driver report the lane first.
 const DOSE_INTERVAL: Duration = Duration::from_micros(1);
+/// For this long after a node of a full mesh has become busy, its own messages go before those of other
+/// busy origins on the same channel.
+///
+/// A first burst uses the shared tree, whose root may have to forward everything. Its children soon get
+/// the other origins from suppliers, but its own messages would be stuck behind copies that nobody needs
+/// any more. The limit keeps a node that sends forever from starving those that it forwards for. In other
+/// overlays a child may have no other supplier.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// The progress of one neighbor with the messages of one origin.
 #[derive(Debug, Hash)]
@@ -171,7 +179,8 @@ impl Engine {
             || cursor.allowance((first, offset), self.flows.share(cx.config)) > 0;
         let is_needed = last > cursor.received;
         let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
-        if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
+        let has_turn = is_next && !self.must_yield(cx, link, origin);
+        if (has_credit && has_turn) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
                 Ok(_) => {
                     // Only a busy origin pushes so much that it may be requested or evicted in flight.
@@ -189,6 +198,23 @@ impl Engine {
             self.queue_unsent(cx, node, origin, (first, last));
         }
         !run[0].stored
+    }
+
+    /// Whether a busy origin must leave a link to this node's own messages, during their [`HEAD_START`].
+    fn must_yield(&self, cx: &Context<'_>, link: &Link, origin: Instance) -> bool {
+        let me = cx.me.instance;
+        let own = self.flows.all.get(&me).filter(|it| cx.now.since(it.busy_since) < HEAD_START);
+        let Some((own, cursor)) = own.zip(link.cursors.get(&me)) else { return false };
+        // This much in flight keeps the link busy, and the neighbor's next report ends the wait.
+        let fills_link = !cursor.sent.is_empty()
+            && cursor.waits_for.is_none()
+            && own.pins.end.saturating_sub(cursor.offset) >= self.flows.poll_threshold(cx.config);
+        let channel = |flow: &Flow| flow.pins.heaviest().map(|(id, _)| self.handlers.channel(id));
+        let competes = |flow: &Flow| flow.busy_at.is_some() && channel(flow) == channel(own);
+        origin != me
+            && fills_link
+            && cx.config.manager.is_full_mesh()
+            && self.flows.all.get(&origin).is_some_and(competes)
     }
 
     /// The cursor of a link for an origin that has a flow. It is created if necessary.
@@ -239,15 +265,16 @@ impl Engine {
         }
     }
 
-    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns.
+    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns, unless they
+    /// must yield.
     pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(link) = self.links.get_mut(node) else { return };
+        let Some(link) = self.links.get(node) else { return };
         if link.next_dose_at.is_some_and(|at| cx.now < at) {
             return;
         }
-        link.next_dose_at = None;
         let waiting = link.cursors.iter().filter(|(_, cursor)| !cursor.unsent.is_empty());
         let mut origins: VecDeque<Instance> = waiting.map(|(origin, _)| *origin).collect();
+        origins.retain(|origin| !self.must_yield(cx, link, *origin));
         origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
         let mut served = Vec::new();
         let mut bytes = 0;

@@ -237,11 +237,6 @@ impl Engine {
         }
         for origin in self.missing.origins() {
             self.withdraw_offer(cx, node, origin, (0, u64::MAX));
-            // After a restart, it might rely on this node in turn.
-            if let Some((_, source)) = self.seen.get_mut(origin).and_then(|it| it.expected.as_mut())
-            {
-                source.take_if(|source| *source == node);
-            }
             if let Some(gap) = self.missing.get_mut(origin) {
                 gap.offers.retain(|offer| offer.node != node);
                 // The other links get their full time to offer what this one would have sent.
@@ -431,21 +426,24 @@ impl Engine {
         sequences.iter().for_each(|sequence| _ = numbers.insert(*sequence));
         let (Some(&first), Some(&last)) = (sequences.first(), sequences.last()) else { return };
         gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
-        let tree = match route {
-            _ if is_busy && self.set_supplier(cx, origin, node) => None,
-            Some((_, own)) => Some(self.known_tree(own, MessageId { origin, sequence: first })),
-            None => None,
-        };
-        let deadline = cx.now + self.reply_timeout(cx, node, attempts);
-        self.set_wait(origin, (first, wait.last.max(last)), wait.since, deadline);
+        let mut timeout = self.reply_timeout(cx, node, attempts);
+        let mut tree = None;
+        if is_busy {
+            self.set_supplier(cx, origin, node);
+            // Its reply shares a busy uplink, so the round trip says little about how long it takes.
+            timeout = timeout.max(cx.config.broadcast.graft_timeout);
+        } else if let Some((_, own)) = route {
+            tree = Some(self.known_tree(own, MessageId { origin, sequence: first }));
+        }
+        self.set_wait(origin, (first, wait.last.max(last)), wait.since, cx.now + timeout);
         self.send_grafts(cx, node, tree, origin, &sequences);
     }
 
-    /// Makes a neighbor the supplier of an origin. Returns `false` if the origin has no flow here.
-    fn set_supplier(&mut self, cx: &mut Context<'_>, origin: Instance, node: NodeId) -> bool {
-        let Some(flow) = self.flows.all.get_mut(&origin).filter(|it| it.busy_at.is_some()) else {
-            return false;
-        };
+    /// Makes a neighbor the supplier of a busy origin. None of its messages need have arrived yet.
+    fn set_supplier(&mut self, cx: &mut Context<'_>, origin: Instance, node: NodeId) {
+        self.open_flow(cx, origin);
+        let Some(flow) = self.flows.all.get_mut(&origin) else { return };
+        self.flows.busy += u64::from(flow.mark_busy(cx.now));
         if flow.supplier.is_none_or(|supplier| supplier.node != node) {
             let predecessors = flow.supplier.map_or(0, |it| it.predecessors.saturating_add(1));
             flow.supplier = Some(Supplier { node, since: cx.now, predecessors });
@@ -453,7 +451,6 @@ impl Engine {
         // The status also tells the neighbor how much of what it has sent is still in flight.
         self.flows.changed.insert(origin);
         self.send_updates(cx);
-        true
     }
 
     /// The timeout for the reply to a GRAFT (the paper's second timeout). It is two round trips, or the

@@ -8,7 +8,7 @@ use super::BroadcastCounters;
 use crate::config::BroadcastConfig;
 use crate::types::ordered::OrderedMap;
 use crate::types::ranges::Ranges;
-use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::types::{Bounded, Duration, HandlerId, Instance, Instant, MessageId};
 use crate::wire::{self, MAX_TRAFFIC_HANDLERS};
 
 /// The maximum number of gaps in the numbers of one origin, if their messages may still arrive.
@@ -33,7 +33,7 @@ pub(super) struct Origin {
     pub(super) received: u64,
     /// The highest number up to which this node expects messages, and the neighbor that revealed it,
     /// unless that one cannot tell whether they will come.
-    pub(super) expected: Option<(u64, Option<NodeId>)>,
+    pub(super) expected: Option<(u64, Option<Instance>)>,
     /// The number with which this node first heard of the origin.
     first_heard: Option<u64>,
     pub(super) traffic: Option<Traffic>,
@@ -193,7 +193,7 @@ impl Origin {
     }
 
     /// Records that a neighbor has revealed that the messages up to `last` exist.
-    pub(super) fn on_revealed(&mut self, last: u64, source: Option<NodeId>) {
+    pub(super) fn on_revealed(&mut self, last: u64, source: Option<Instance>) {
         if self.first_heard.is_some() && self.expected.is_none_or(|(expected, _)| expected < last) {
             self.expected = Some((last, source));
         }
@@ -263,7 +263,7 @@ impl Hash for Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Incarnation;
+    use crate::types::{Incarnation, NodeId};
 
     const HANDLER: HandlerId = HandlerId::from_u64(7);
 

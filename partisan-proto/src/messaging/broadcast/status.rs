@@ -21,6 +21,15 @@ const SHUTDOWN_TICK: Duration = Duration::from_millis(10);
 /// A new link gets the progress of this many origins, the most recently active ones.
 const MAX_INITIAL_ORIGINS: usize = 2_048;
 
+/// What a node holds of one origin, as far as it decides about polls.
+struct Held {
+    origin: Instance,
+    received: u64,
+    /// Whether so much is pinned that the acknowledgments cannot wait for the next report.
+    is_urgent: bool,
+    is_quiet: bool,
+}
+
 impl Link {
     /// Whether the neighbor's progress with an origin matters even if none of its messages is pinned:
     /// messages wait for it, its credit is used up, or it is skipped and must learn what it lacks.
@@ -235,7 +244,13 @@ impl Engine {
         for (origin, flow) in &self.flows.all {
             let is_last_chance = self.is_shutting_down && *origin == cx.me.instance;
             let is_urgent = flow.pins.weight >= if is_last_chance { 1 } else { min_weight };
-            origins.push((*origin, self.received(*origin), is_urgent, flow.is_quiet(cx.now)));
+            let is_quiet = flow.is_quiet(cx.now);
+            origins.push(Held {
+                origin: *origin,
+                received: self.received(*origin),
+                is_urgent,
+                is_quiet,
+            });
         }
         // One poll has room for only so many origins, so each starts at another.
         if origins.len() > MAX_STATUS_ORIGINS {
@@ -245,18 +260,19 @@ impl Engine {
         let mut is_needed = false;
         for node in Vec::from_iter(self.links.nodes()) {
             let Some(link) = self.links.get(node) else { continue };
-            let is_polled =
-                |(origin, received, is_urgent, is_quiet): &&(Instance, u64, bool, bool)| {
-                    let is_behind = *is_urgent && link.acknowledged(cx.routes, *origin) < *received;
-                    // No later messages will make the neighbor report that these have arrived.
-                    let has_tail = *is_quiet && link.has_in_flight(cx, *origin);
-                    is_behind || has_tail || link.needs_poll(cx.routes, *origin, *received)
-                };
-            let polled = origins.iter().filter(is_polled).map(|(origin, ..)| *origin);
-            let polled: Vec<_> = polled.take(MAX_STATUS_ORIGINS).collect();
-            is_needed |= !polled.is_empty()
-                || link.meter.is_skipped
-                || origins.iter().any(|(origin, ..)| link.has_in_flight(cx, *origin));
+            let mut polled = Vec::new();
+            for &Held { origin, received, is_urgent, is_quiet } in &origins {
+                let has_in_flight = link.has_in_flight(cx, origin);
+                is_needed |= has_in_flight;
+                let is_behind = is_urgent && link.acknowledged(cx.routes, origin) < received;
+                // No later messages will make the neighbor report that these have arrived.
+                let has_tail = is_quiet && has_in_flight;
+                if is_behind || has_tail || link.needs_poll(cx.routes, origin, received) {
+                    polled.push(origin);
+                }
+            }
+            polled.truncate(MAX_STATUS_ORIGINS);
+            is_needed |= !polled.is_empty() || link.meter.is_skipped;
             if has_flow_control(cx.routes, node)
                 && let Some(link) = self.links.get_mut(node)
                 && let Some(kind) = link.meter.begin_poll(!polled.is_empty(), cx.now)

@@ -95,6 +95,29 @@ fn a_gap_that_its_crashed_sender_has_left_is_reported_everywhere() {
 }
 
 #[test]
+fn a_gap_that_a_neighbor_still_expects_to_fill_is_not_reported_after_a_reconnect() {
+    for reconnects in [false, true] {
+        let mut net = cluster(&LINE, |_| {});
+        net.filter =
+            Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(it) if it.id.sequence == 2));
+        let ids: Vec<_> = (0..3).map(|_| net.broadcast(0)).collect();
+        net.advance(ms(200));
+        net.congest(0, 1, true);
+        if reconnects {
+            net.disconnect(1, 2);
+            net.connect(1, 2);
+        }
+        net.advance(4 * SECOND);
+        net.filter = Box::new(|_, _, _| true);
+        net.congest(0, 1, false);
+        net.advance(10 * SECOND);
+        for node in [1, 2, 3] {
+            assert_eq!((lacking(&net, node, &ids), reported(&net, node).0), (0, 0), "{reconnects}");
+        }
+    }
+}
+
+#[test]
 fn any_number_of_gaps_is_repaired() {
     let mut net = cluster(&LINE, |broadcast| broadcast.max_gaps = 4);
     let is_even = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence % 2 == 0);

@@ -71,6 +71,46 @@ fn an_uncongested_path_replaces_a_congested_one() {
     );
 }
 
+/// The supplier's first reply takes many round trips. Asking the parent meanwhile would queue the
+/// messages behind its congestion.
+#[test]
+fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
+    let mut net = diamond(Config::default());
+    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let other = 3 - parent;
+    net.congest(parent, 3, true);
+    net.congest(other, 3, true);
+    let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
+    let ids = Vec::from_iter((0..30).map(send));
+    let supplier = |net: &Net| net.peers[3].engine().supplier(ids[0].origin).map(|it| it.node);
+    for _ in 0..100 {
+        if supplier(&net).is_none() {
+            net.advance(ms(10));
+        }
+    }
+    net.advance(ms(300));
+    assert_eq!(supplier(&net), Some(net.id(other)));
+    net.congest(other, 3, false);
+    net.advance(ms(50));
+    assert!(ids.iter().all(|id| net.peers[3].has(*id)));
+}
+
+#[test]
+fn a_node_sends_its_own_burst_before_it_forwards_but_only_at_its_start() {
+    let mut net = Net::with(3, config(|broadcast| broadcast.min_link_rate = 0));
+    net.connect_all(&[(0, 1), (1, 2)]);
+    net.broadcast(1);
+    net.advance(Duration::from_secs(3));
+    // Without acknowledgments, the burst of node 1 stays in flight.
+    net.slow_down(2, 1, Duration::from_secs(4));
+    let mut send = |node| net.try_broadcast(node, handler("default"), &[7; 20_000]).unwrap();
+    let [own, forwarded] = [1, 0].map(|node| (0..30).map(|_| send(node)).collect::<Vec<_>>());
+    net.advance(Duration::from_secs(1));
+    assert!(net.peers[2].has(own[29]) && !net.peers[2].has(forwarded[29]));
+    net.advance(ms(1_500));
+    assert!(net.peers[2].has(forwarded[29]));
+}
+
 /// If a graft and a prune cross, one end is eager and the other lazy. The next duplicate must
 /// correct this, because the next heartbeat may be far away.
 #[test]
