@@ -35,8 +35,8 @@ pub(super) struct Run {
     pub(super) plan: Plan,
     pub(super) ledger: Ledger,
     pub(super) nodes: Vec<Node>,
-    /// The neighbors of each node before the first send.
-    neighbors: Vec<Vec<usize>>,
+    /// The neighbors of each node, as of the first send.
+    neighbors: Mutex<Vec<Vec<usize>>>,
     tally: Mutex<Tally>,
 }
 
@@ -84,10 +84,7 @@ impl Run {
         }
         pass(10 * SECOND).await;
         limit_bandwidth(&plan, &network);
-        let neighbors_of = |node: &Node| {
-            Vec::from_iter((0..plan.nodes).filter(|other| node.is_connected(name(*other).id())))
-        };
-        let neighbors = nodes.iter().map(neighbors_of).collect();
+        let neighbors = Mutex::new(neighbors_of(&nodes));
         let tally = Mutex::new(Tally::new(plan.nodes));
         let mut run = Self { plan, ledger, nodes, neighbors, tally };
         if !(0..run.plan.nodes).all(|number| run.has_path(0, number, |_| true)) {
@@ -106,8 +103,9 @@ impl Run {
         variant: impl Debug,
         send: impl Fn(Arc<Self>, usize) -> T,
     ) {
-        // Subscriptions and memberships spread.
+        // Subscriptions and memberships spread. A partial view may still change meanwhile.
         pass(10 * SECOND).await;
+        *self.neighbors.lock().unwrap() = neighbors_of(&self.nodes);
         self.ledger.note(format!("{variant:?} in {:?}", self.plan));
         let mut senders = JoinSet::new();
         for sender in self.plan.senders.iter().copied() {
@@ -178,7 +176,7 @@ impl Run {
     }
 
     pub(super) fn are_neighbors(&self, one: usize, other: usize) -> bool {
-        self.neighbors[one].contains(&other)
+        self.neighbors.lock().unwrap()[one].contains(&other)
     }
 
     /// Whether messages between two nodes need no relay.
@@ -195,8 +193,9 @@ impl Run {
     ) -> bool {
         let mut reached = BTreeSet::from([from]);
         let mut pending = vec![from];
+        let neighbors = self.neighbors.lock().unwrap().clone();
         while let Some(node) = pending.pop() {
-            let new = self.neighbors[node].iter().filter(|it| reached.insert(**it));
+            let new = neighbors[node].iter().filter(|it| reached.insert(**it));
             pending.extend(new.filter(|it| is_usable(**it)));
         }
         reached.contains(&to)
@@ -332,6 +331,13 @@ fn config() -> Outcome<Config> {
     let store = HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
     config.broadcast.handlers.insert(STORE.parse()?, store);
     Ok(config)
+}
+
+fn neighbors_of(nodes: &[Node]) -> Vec<Vec<usize>> {
+    let of_node = |node: &Node| {
+        Vec::from_iter((0..nodes.len()).filter(|other| node.is_connected(name(*other).id())))
+    };
+    nodes.iter().map(of_node).collect()
 }
 
 fn limit_bandwidth(plan: &Plan, network: &SimulatedNetwork) {
