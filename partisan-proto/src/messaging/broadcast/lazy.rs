@@ -176,6 +176,10 @@ impl Engine {
                 Some((handler, hops, len)) if !self.handlers.is_library(handler) => {
                     self.queue_unsent(cx, from, id.origin, (id.sequence, id.sequence));
                     len >= LARGE_PAYLOAD
+                        && self
+                            .links
+                            .get(from)
+                            .is_some_and(|it| !self.must_yield(cx, it, id.origin))
                         && self.lane(cx.routes, from, (id, handler), hops, len).is_ok()
                 }
                 _ => {

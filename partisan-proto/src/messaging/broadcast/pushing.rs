@@ -201,7 +201,7 @@ impl Engine {
     }
 
     /// Whether a busy origin must leave a link to this node's own messages, during their [`HEAD_START`].
-    fn must_yield(&self, cx: &Context<'_>, link: &Link, origin: Instance) -> bool {
+    pub(super) fn must_yield(&self, cx: &Context<'_>, link: &Link, origin: Instance) -> bool {
         let me = cx.me.instance;
         let own = self.flows.all.get(&me).filter(|it| cx.now.since(it.busy_since) < HEAD_START);
         let Some((own, cursor)) = own.zip(link.cursors.get(&me)) else { return false };

@@ -31,8 +31,8 @@ impl Engine {
     }
 
     /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
-    /// congestion. This node's own messages go first, because nobody else may have them. The driver
-    /// copies them for each lane, so the total is limited.
+    /// congestion. This node's own messages go first, because nobody else may have them, and first
+    /// to the neighbors that stay. The driver copies them for each lane, so the total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
         let bypasses = self.bypasses(cx);
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
@@ -52,12 +52,14 @@ impl Engine {
             for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
             {
                 cursor.received = u64::MAX;
-                queues.push((*origin != cx.me.instance, link.meter.is_skipped, link.node, *origin));
+                let rank =
+                    (*origin != cx.me.instance, link.meter.is_skipped, link.is_shutting_down);
+                queues.push((rank, link.node, *origin));
             }
         }
         queues.sort_unstable();
         let congested = core::mem::take(&mut self.congested);
-        for (.., node, origin) in queues {
+        for (_, node, origin) in queues {
             while *budget > 0
                 && let Some(bytes) = self.send_next_unsent(cx, node, origin)
             {

@@ -154,6 +154,13 @@ impl Engine {
         }
         for progress in status.origins.iter() {
             let origin = progress.origin;
+            // If this node has forgotten the origin, the neighbor may still rely on it for the gap. It must
+            // learn that before this node relies on the neighbor in turn.
+            if matches!(status.kind, StatusKind::Missing { .. })
+                && self.seen.get(origin).is_none_or(|seen| seen.traffic.is_none())
+            {
+                self.send_status(cx, from, StatusKind::Update, &[origin]);
+            }
             self.check_own_number(cx, origin, progress.received);
             if !is_origin(cx.routes, from, origin) {
                 self.move_cursor(from, progress);

@@ -325,3 +325,22 @@ fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
     }
     assert!(held_bytes(&net, 1) < 3 * INITIAL_WINDOW);
 }
+
+#[test]
+fn a_shutdown_serves_the_neighbor_that_stays_before_those_that_stop() {
+    let star = [1, 2, 3, 4, 5, 6, 7].map(|leaf| (0, leaf));
+    for staying in [1, 4, 7] {
+        let mut net = cluster(&star, |_| {});
+        let mut ids = fill(&mut net, 0, 1);
+        net.advance(net.delay);
+        star.iter().for_each(|(hub, leaf)| net.congest(*hub, *leaf, true));
+        ids.extend(fill(&mut net, 0, usize::MAX));
+        for leaf in (1..=7).filter(|leaf| *leaf != staying) {
+            net.run(leaf, |broadcasts, cx| broadcasts.begin_shutdown(cx));
+        }
+        net.advance(net.delay);
+        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+        net.advance(net.delay);
+        assert_eq!(lacking(&net, staying, &ids), 0, "{staying}");
+    }
+}
