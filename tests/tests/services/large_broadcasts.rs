@@ -53,8 +53,9 @@ fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
         let cluster = cluster(&simulation, SENDERS as usize).await?;
         cluster.node(0).broadcast("default", "builds the shared tree").await?;
         pass(3 * SECOND).await;
-        for node in cluster.nodes().iter().cloned() {
+        for node in cluster.nodes() {
             simulation.network().limit_uplink(node.id(), Some(UPLINK));
+            let node = node.clone();
             tokio::spawn(async move {
                 let payload = Bytes::from(vec![7; SIZE as usize]);
                 for _ in 0..COUNT {
