@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use core::hash::Hash;
 
 use crate::interface::{Change, Context, Notification};
-use crate::messaging::relay::known::{Bounds, Known};
+use crate::messaging::relay::known::{Bounds, Class, Known};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, CommandError, Instance, NodeId};
 use crate::wire::{ControlMessage, PartitionId, PartitionMessage, RelayId, StableHasher};
@@ -154,9 +154,9 @@ impl Partitions {
     }
 
     fn on_resolve(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
-        let was_resolved = self.resolved.has_seen(number(id));
+        let was_resolved = self.resolved.has_seen(number(id), WINDOW);
         let bounds = Bounds { nodes: cx.config.partitions.max_resolved, window: WINDOW };
-        self.resolved.record(cx.now, number(id), cx.me.instance.node, bounds);
+        self.resolved.record(cx.now, number(id), Class::Flood, cx.me.instance.node, bounds);
         if self.active.remove(&id).is_some() {
             self.publish(cx);
             cx.notify(Notification::PartitionResolved { id });
@@ -176,7 +176,7 @@ impl Partitions {
 
     /// Whether a partition has ended, or is so old that it counts as ended.
     fn is_resolved(&self, id: PartitionId) -> bool {
-        !self.active.contains_key(&id) && self.resolved.has_seen(number(id))
+        !self.active.contains_key(&id) && self.resolved.has_seen(number(id), WINDOW)
     }
 
     /// Publishes the blocked nodes in the routing table, which all senders consult.

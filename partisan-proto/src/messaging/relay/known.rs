@@ -37,7 +37,7 @@ struct Entry {
     incarnation: Incarnation,
     /// When a message of this incarnation last arrived.
     last_heard: Instant,
-    seen: Window,
+    seen: Seen,
 }
 
 /// For this long after a message from one incarnation, messages from earlier ones are ignored.
@@ -52,9 +52,22 @@ pub(crate) enum Novelty {
     New,
     /// It has arrived before.
     Seen,
-    /// It is older than the window of recorded messages, or of an earlier incarnation of its
-    /// origin.
+    /// It is too old to tell from a duplicate, or of an earlier incarnation of its origin.
     TooOld,
+}
+
+/// The classes of messages that have separate duplicate filters.
+///
+/// An origin numbers its messages across all targets and lanes, so thousands can overtake one that
+/// takes a slow path. They evict it only from the filter of their own class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// This node can handle the message twice only if it loops, so it is never too old.
+    Unicast,
+    /// A flood that this node forwards.
+    Flood,
+    /// A message for this node, of which several copies may arrive.
+    Redundant,
 }
 
 impl Known {
@@ -63,6 +76,7 @@ impl Known {
         &mut self,
         now: Instant,
         id: RelayId,
+        class: Class,
         from: NodeId,
         bounds: Bounds,
     ) -> Novelty {
@@ -73,10 +87,10 @@ impl Known {
         }
         if id.incarnation != entry.incarnation {
             entry.incarnation = id.incarnation;
-            entry.seen = Window::default();
+            entry.seen = Seen::default();
         }
         entry.last_heard = now;
-        let novelty = entry.seen.insert(id.sequence, bounds.window);
+        let novelty = entry.seen.insert(id.sequence, class, bounds.window);
         // Only the newest message may replace the next hop. Each hop on a path has then seen a
         // sequence number at least as high as the hop before it, which rules out loops.
         if novelty == Novelty::New && (id.sequence == entry.seen.newest || entry.via.is_none()) {
@@ -86,12 +100,12 @@ impl Known {
         novelty
     }
 
-    /// Whether a message has arrived before, or is too old to tell.
-    pub(crate) fn has_seen(&self, id: RelayId) -> bool {
-        self.nodes.get(&id.origin).is_some_and(|entry| {
-            let same_incarnation = id.incarnation == entry.incarnation;
-            id.incarnation < entry.incarnation
-                || (same_incarnation && entry.seen.contains(id.sequence))
+    /// Whether a message has arrived before, or one whose number is at least `window` higher.
+    pub(crate) fn has_seen(&self, id: RelayId, window: usize) -> bool {
+        self.nodes.get(&id.origin).is_some_and(|Entry { incarnation, seen, .. }| {
+            let is_old = seen.newest.saturating_sub(id.sequence) >= window as u64;
+            id.incarnation < *incarnation
+                || (id.incarnation == *incarnation && (is_old || seen.contains(id.sequence)))
         })
     }
 
@@ -204,13 +218,35 @@ pub(crate) struct Bounds {
     pub(crate) window: usize,
 }
 
-/// A sliding window of received sequence numbers. The bit set is sparse because of [`SKIPPED`].
+/// The messages of one incarnation that have arrived.
 #[derive(Debug, Default, Hash)]
-struct Window {
+struct Seen {
     /// The highest number that has arrived, or 0.
     newest: u64,
-    /// How many messages the window spans.
-    length: u64,
+    /// One for each [`Class`].
+    windows: [Window; 3],
+}
+
+impl Seen {
+    fn insert(&mut self, sequence: u64, class: Class, window: usize) -> Novelty {
+        // A unicast message may come again as a flood, so its copies can differ in their class.
+        if self.contains(sequence) {
+            return Novelty::Seen;
+        }
+        self.newest = self.newest.max(sequence);
+        let is_recorded = self.windows[class as usize].insert(sequence, window);
+        if is_recorded || class == Class::Unicast { Novelty::New } else { Novelty::TooOld }
+    }
+
+    fn contains(&self, sequence: u64) -> bool {
+        self.windows.iter().any(|window| window.contains(sequence))
+    }
+}
+
+/// A sliding window of sequence numbers. It is a sparse bit set, in which numbers that were skipped
+/// or took another path use no capacity unless they share a word with one that has arrived.
+#[derive(Debug, Default, Hash)]
+struct Window {
     /// Sorted pairs of `sequence / 64` and a bit mask indexed by `sequence % 64`.
     words: VecDeque<(u64, u64)>,
     /// Words with a lower index have been evicted.
@@ -218,42 +254,25 @@ struct Window {
 }
 
 impl Window {
-    fn insert(&mut self, sequence: u64, window: usize) -> Novelty {
-        self.length = window.next_multiple_of(64) as u64;
-        if self.is_too_old(sequence) {
-            return Novelty::TooOld;
+    /// Adds a number, and keeps at least the last `length`. Returns false if it has left the window.
+    fn insert(&mut self, sequence: u64, length: usize) -> bool {
+        if sequence / 64 < self.first_index {
+            return false;
         }
-        if self.is_set(sequence) {
-            return Novelty::Seen;
-        }
-        self.newest = self.newest.max(sequence);
-        // `words` is a sparse bitmap of (word index, 64 bits) pairs.
         let bit = 1 << (sequence % 64);
         match self.position(sequence) {
             Ok(position) => self.words[position].1 |= bit,
             Err(position) => self.words.insert(position, (sequence / 64, bit)),
         }
-        if self.words.len() > window.div_ceil(64) + SPARE_WORDS
+        if self.words.len() > length.div_ceil(64) + SPARE_WORDS
             && let Some((index, _)) = self.words.pop_front()
         {
             self.first_index = index + 1;
         }
-        Novelty::New
+        true
     }
 
-    /// Whether the number has arrived or is older than the window.
     fn contains(&self, sequence: u64) -> bool {
-        self.is_too_old(sequence) || self.is_set(sequence)
-    }
-
-    /// Whether `sequence` has left the window. Skipped numbers do not count toward the distance.
-    /// Otherwise a message would be lost whenever one sent after a skip overtakes it.
-    fn is_too_old(&self, sequence: u64) -> bool {
-        sequence / 64 < self.first_index
-            || (sequence < self.newest && (self.newest - sequence) % SKIPPED >= self.length)
-    }
-
-    fn is_set(&self, sequence: u64) -> bool {
         let bit = 1 << (sequence % 64);
         self.position(sequence).is_ok_and(|position| self.words[position].1 & bit != 0)
     }
@@ -265,6 +284,7 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
+    use super::Class::{Flood, Redundant, Unicast};
     use super::*;
     use alloc::collections::BTreeSet;
     use proptest::prelude::*;
@@ -284,16 +304,16 @@ mod tests {
     fn the_least_recently_used_node_is_evicted() {
         let mut known = Known::default();
         for origin in 1..=3 {
-            known.record(NOW, id(origin, 1, 1), node(9), BOUNDS);
+            known.record(NOW, id(origin, 1, 1), Flood, node(9), BOUNDS);
         }
-        assert_eq!(known.record(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::Seen);
+        assert_eq!(known.record(NOW, id(1, 1, 1), Flood, node(8), BOUNDS), Novelty::Seen);
         known.learn(node(4), node(7), BOUNDS);
         assert_eq!(known.len(), 3);
         assert_eq!(known.next_hop(node(2)), None, "the oldest is removed");
         assert_eq!(known.next_hop(node(1)), Some(node(9)), "only a new message shows a path");
         assert_eq!(known.next_hop(node(4)), Some(node(7)));
         assert_eq!(
-            known.record(NOW, id(2, 1, 1), node(9), BOUNDS),
+            known.record(NOW, id(2, 1, 1), Flood, node(9), BOUNDS),
             Novelty::New,
             "it is not remembered"
         );
@@ -303,11 +323,11 @@ mod tests {
     #[test]
     fn a_late_message_or_notice_does_not_replace_a_newer_path() {
         let mut known = Known::default();
-        known.record(NOW, id(1, 1, 2), node(9), BOUNDS);
-        assert_eq!(known.record(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::New);
+        known.record(NOW, id(1, 1, 2), Flood, node(9), BOUNDS);
+        assert_eq!(known.record(NOW, id(1, 1, 1), Flood, node(8), BOUNDS), Novelty::New);
         assert_eq!(known.next_hop(node(1)), Some(node(9)));
         known.record_flood(node(1), id(2, 1, 1));
-        known.record(NOW, id(1, 1, 3), node(7), BOUNDS);
+        known.record(NOW, id(1, 1, 3), Flood, node(7), BOUNDS);
         known.record_found(node(1), id(2, 1, 1), node(6), BOUNDS);
         assert_eq!(known.next_hop(node(1)), Some(node(7)));
         known.record_flood(node(1), id(2, 1, 2));
@@ -318,28 +338,28 @@ mod tests {
     #[test]
     fn a_later_incarnation_starts_anew_and_earlier_ones_are_ignored() {
         let mut known = Known::default();
-        assert_eq!(known.record(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.record(NOW, id(1, 1, 8), node(9), BOUNDS), Novelty::TooOld);
-        assert_eq!(known.record(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.record(NOW, id(1, 3, 6), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.record(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::Seen);
-        assert!(known.has_seen(id(1, 2, 1)) && known.has_seen(id(1, 3, 6)));
-        assert!(!known.has_seen(id(1, 3, 5)) && !known.has_seen(id(1, 3, 8)));
-        assert!(!known.has_seen(id(1, 4, 1)) && !known.has_seen(id(2, 1, 1)));
+        assert_eq!(known.record(NOW, id(1, 2, 7), Flood, node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 1, 8), Flood, node(9), BOUNDS), Novelty::TooOld);
+        assert_eq!(known.record(NOW, id(1, 3, 7), Flood, node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 3, 6), Flood, node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 3, 7), Flood, node(9), BOUNDS), Novelty::Seen);
+        assert!(known.has_seen(id(1, 2, 1), 64) && known.has_seen(id(1, 3, 6), 64));
+        assert!(!known.has_seen(id(1, 3, 5), 64) && !known.has_seen(id(1, 3, 8), 64));
+        assert!(!known.has_seen(id(1, 4, 1), 64) && !known.has_seen(id(2, 1, 1), 64));
     }
 
     #[test]
     fn a_node_whose_clock_was_set_back_is_accepted_after_a_while() {
         let mut known = Known::default();
-        assert_eq!(known.record(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 2, 7), Flood, node(9), BOUNDS), Novelty::New);
         let soon = NOW + Duration::from_secs(119);
-        assert_eq!(known.record(soon, id(1, 1, 1), node(9), BOUNDS), Novelty::TooOld);
+        assert_eq!(known.record(soon, id(1, 1, 1), Flood, node(9), BOUNDS), Novelty::TooOld);
         assert_eq!(
-            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
+            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), Flood, node(9), BOUNDS),
             Novelty::New
         );
         assert_eq!(
-            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
+            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), Flood, node(9), BOUNDS),
             Novelty::Seen
         );
     }
@@ -356,57 +376,70 @@ mod tests {
         known.clear_next_hop(node(1));
         assert_eq!(known.next_hop(node(1)), None);
         known.learn(node(1), node(9), BOUNDS);
-        assert_eq!(known.record(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(2, 1, 1), Flood, node(9), BOUNDS), Novelty::New);
         known.clear_next_hops();
         assert_eq!(
             (known.next_hop(node(1)), known.next_hop(node(2)), known.len()),
             (None, None, 2)
         );
-        assert_eq!(known.record(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::Seen);
+        assert_eq!(known.record(NOW, id(2, 1, 1), Flood, node(9), BOUNDS), Novelty::Seen);
+    }
+
+    #[test]
+    fn a_number_far_below_the_newest_counts_as_seen() {
+        let mut known = Known::default();
+        known.record(NOW, id(1, 1, 70), Flood, node(9), BOUNDS);
+        assert!(known.has_seen(id(1, 1, 6), 64) && !known.has_seen(id(1, 1, 7), 64));
     }
 
     #[test]
     fn the_highest_number_and_a_jump_to_it_are_accepted() {
-        let mut window = Window::default();
-        assert_eq!(window.insert(1, 64), Novelty::New);
-        assert_eq!(window.insert(u64::MAX, 64), Novelty::New);
-        assert_eq!(window.insert(u64::MAX, 64), Novelty::Seen);
-        assert_eq!(window.insert(u64::MAX - 63, 64), Novelty::New);
-        assert_eq!(window.insert(u64::MAX - 64, 64), Novelty::TooOld);
+        let mut seen = Seen::default();
+        let novelties = [1, u64::MAX, u64::MAX, 2].map(|it| seen.insert(it, Flood, 64));
+        assert_eq!(novelties, [Novelty::New, Novelty::New, Novelty::Seen, Novelty::New]);
     }
 
     #[test]
     fn a_message_that_is_overtaken_across_skipped_numbers_arrives_once() {
-        let mut window = Window::default();
-        assert_eq!(window.insert(3 * SKIPPED + 2, 64), Novelty::New);
-        assert_eq!([1, 1].map(|it| window.insert(it, 64)), [Novelty::New, Novelty::Seen]);
-        (4..40).for_each(|skips| _ = window.insert(skips * (SKIPPED + 1), 64));
-        assert_eq!(window.words.len(), 1 + SPARE_WORDS);
-        assert_eq!(window.insert(1, 64), Novelty::TooOld);
+        let mut seen = Seen::default();
+        assert_eq!(seen.insert(3 * SKIPPED + 2, Flood, 64), Novelty::New);
+        assert_eq!([1, 1].map(|it| seen.insert(it, Flood, 64)), [Novelty::New, Novelty::Seen]);
+        (4..40).for_each(|skips| _ = seen.insert(skips * (SKIPPED + 1), Flood, 64));
+        assert_eq!(seen.windows[Flood as usize].words.len(), 1 + SPARE_WORDS);
+        assert_eq!(seen.insert(1, Flood, 64), Novelty::TooOld);
+    }
+
+    #[test]
+    fn only_its_own_class_makes_a_message_too_old_and_never_a_unicast_one() {
+        for late in [Unicast, Flood, Redundant] {
+            for overtaking in [Unicast, Flood, Redundant] {
+                let mut seen = Seen::default();
+                (2..5_000).for_each(|sequence| _ = seen.insert(sequence, overtaking, 64));
+                let is_too_old = late == overtaking && late != Unicast;
+                let expected = if is_too_old { Novelty::TooOld } else { Novelty::New };
+                assert_eq!(seen.insert(1, late, 64), expected, "{late:?} behind {overtaking:?}");
+                assert_eq!(seen.insert(4_999, late, 64), Novelty::Seen);
+            }
+        }
     }
 
     proptest! {
-        /// Compares the window with a set of numbers.
+        /// Compares the filter with a set of numbers.
         #[test]
-        fn a_window_behaves_like_a_set(steps in proptest::collection::vec(1..400u64, 1..300)) {
-            let mut window = Window::default();
-            let mut seen = BTreeSet::new();
-            let mut newest = 0;
-            // The sequence numbers mostly rise, sometimes go back, and sometimes jump past the
-            // window.
-            let mut base = 1u64;
-            for step in steps {
-                let sequence = if step < 300 { base + step % 130 } else { base + step };
-                base = base.max(sequence.saturating_sub(100));
-                let expected = match newest {
-                    newest if sequence + 128 <= newest => Novelty::TooOld,
-                    _ if seen.insert(sequence) => Novelty::New,
-                    _ => Novelty::Seen,
-                };
-                newest = newest.max(sequence);
-                let held = window.contains(sequence);
-                prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
-                prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
+        fn a_flood_is_new_at_most_once_and_always_within_the_window(
+            steps in proptest::collection::vec(1..3_000u64, 1..300),
+        ) {
+            let mut seen = Seen::default();
+            let mut set = BTreeSet::new();
+            // The sequence numbers mostly rise, and go back by up to twice the capacity.
+            for (base, step) in (0..).step_by(20).zip(steps) {
+                let sequence = base + step;
+                let is_old = set.last().is_some_and(|newest| sequence + 128 <= *newest);
+                match seen.insert(sequence, Flood, 100) {
+                    Novelty::New => prop_assert!(set.insert(sequence), "{}", sequence),
+                    Novelty::Seen => prop_assert!(set.contains(&sequence), "{}", sequence),
+                    Novelty::TooOld => prop_assert!(is_old, "{}", sequence),
+                }
             }
         }
     }

@@ -41,7 +41,9 @@
 //! the origin ([`RelayConfig::max_known`](crate::config::RelayConfig::max_known)).
 //!
 //! **Order.** No order is guaranteed, because paths can change. On a stable path, messages with the
-//! same ordering key are FIFO, because the key selects one lane on each hop.
+//! same ordering key are FIFO, because the key selects one lane on each hop. Any number of messages
+//! may overtake a unicast one. A flooded message is dropped if too many other floods overtake it
+//! ([`RelayConfig::window`](crate::config::RelayConfig::window)).
 //!
 //! **Channel.** Each hop uses the channel of the same name. Once a node lacks that channel, the
 //! message uses `default` for the rest of its path.
@@ -75,7 +77,7 @@ use crate::wire::{
     RelayNotice, RelayedFrame, StableHasher,
 };
 use in_flight::InFlight;
-use known::{Bounds, Known, Novelty};
+use known::{Bounds, Class, Known, Novelty};
 use waiting::{Queued, Waiting};
 
 /// The number of neighbors to which a node in a full mesh forwards a flooded message.
@@ -187,7 +189,14 @@ impl Relay {
             self.counters.duplicates += 1;
             return;
         }
-        let novelty = self.known.record(cx.now, header.id, from, bounds(cx));
+        let is_for_me = header.target == cx.me.instance.node;
+        // A publication may be flooded after its unicast copy: see `in_flight`.
+        let class = match (is_for_me, header.flooded) {
+            (true, flooded) if flooded || is_publication(&payload) => Class::Redundant,
+            (false, true) => Class::Flood,
+            _ => Class::Unicast,
+        };
+        let novelty = self.known.record(cx.now, header.id, class, from, bounds(cx));
         let transit = InTransit { header, channel, payload, from: Some(from) };
         match novelty {
             Novelty::New => {}
@@ -197,7 +206,7 @@ impl Relay {
             }
             Novelty::Seen => return self.on_duplicate(cx, transport, &transit),
         }
-        if transit.header.target == cx.me.instance.node {
+        if is_for_me {
             return self.deliver(cx, transit);
         }
         if transit.header.ttl + transit.header.hops > MAX_RELAY_TTL {

@@ -536,12 +536,46 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
     world.give(0, 1, frame(0, 1));
     assert_eq!(world.delivered.len(), 4, "origin 3 replaced origin 0 in the record");
     assert_eq!(world.relays[1].known.len(), 2);
-    // A message older than the window cannot be distinguished from a duplicate.
-    world.give(0, 1, frame(0, 5_000));
-    world.give(0, 1, frame(0, 5_000 - 1_024));
-    assert_eq!(world.counters(1).outdated, 1);
-    world.give(0, 1, frame(0, 5_000 - 1_023));
-    assert_eq!(world.counters(1).delivered, 6);
+}
+
+/// Node 1 gets the messages of node 0 from 2 to 5,000 before the first. They are flooded or not,
+/// and for node 1 or for node 2. Returns whether the first one reaches its target.
+fn arrives_late(late: (bool, usize), overtaking: (bool, usize)) -> bool {
+    let mut world = World::new(3, &line(3));
+    let frame = |sequence, (flooded, target), text: &'static str| {
+        let header = RelayHeader {
+            id: RelayId { origin: id(0), incarnation: Incarnation(1), sequence },
+            target: id(target),
+            ttl: 1,
+            hops: 1,
+            flooded,
+            key: None,
+            cargo: RelayedFrame::Message,
+            destination: Destination::Inbox,
+        };
+        Frame::Relayed { header: header.into(), payload: text.into() }
+    };
+    for sequence in (2..=5_000).step_by(50) {
+        world.give(0, 1, frame(sequence, overtaking, "early"));
+    }
+    // These copies stay in flight, so that node 2 is not overtaken too.
+    world.net.in_flight.clear();
+    world.give(0, 1, frame(1, late, "late"));
+    world.settle();
+    let arrives = world.texts(late.1).contains(&"late");
+    assert_eq!(world.counters(1).outdated, u64::from(!arrives));
+    arrives
+}
+
+#[test]
+fn an_overtaken_message_arrives_unless_it_cannot_be_told_from_a_duplicate() {
+    let kinds = [(false, 1), (false, 2), (true, 1), (true, 2)];
+    for late @ (is_flooded, _) in kinds {
+        for overtaking in kinds {
+            let expected = !is_flooded || late != overtaking;
+            assert_eq!(arrives_late(late, overtaking), expected, "{late:?} behind {overtaking:?}");
+        }
+    }
 }
 
 #[test]

@@ -117,6 +117,13 @@ fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
     sweep_seeds(Way::Broadcast, 120_076..120_077, broadcasts::play);
 }
 
+/// Thousands of messages to other nodes overtake those on a slow path.
+#[test]
+#[ignore = "long tier"]
+fn a_relayed_message_arrives_however_many_overtake_it() {
+    sweep_seeds(Way::Group, 160_138..160_139, fan_out::group);
+}
+
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
