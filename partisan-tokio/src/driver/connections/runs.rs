@@ -53,12 +53,7 @@ pub(super) async fn forward_broadcasts(
     run: BroadcastRun,
     driver: &Driver,
 ) -> Result<(), CloseReason> {
-    admit_broadcasts(connection, run.handler, driver).await;
-    // An address lookup must not make pings and votes wait for the capacity that lanes have taken.
-    let room = match connection.is_membership() {
-        true => reserve_capacity(0, 0, driver).await?,
-        false => reserve_capacity(run.bytes, run.messages, driver).await?,
-    };
+    let room = admit_broadcasts(connection, run.handler, run.bytes, run.messages, driver).await?;
     let connection = connection.id;
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
@@ -71,17 +66,31 @@ pub(super) async fn forward_batch(
     batch: Arc<BroadcastMessage>,
     driver: &Driver,
 ) -> Result<(), CloseReason> {
-    admit_broadcasts(connection, batch.target_handler(), driver).await;
-    let room = reserve_capacity(batch.frame_len(), batch.message_count(), driver).await?;
+    let handler = batch.target_handler();
+    let room =
+        admit_broadcasts(connection, handler, batch.frame_len(), batch.message_count(), driver)
+            .await?;
     let sent =
         driver.events.send(LoopEvent::Batch { connection: connection.id, batch, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }
 
-async fn admit_broadcasts(connection: &Connection, handler: HandlerId, driver: &Driver) {
-    // The core must see a message that breaks the protocol even if a subscriber is full.
-    if let Some(lane) = connection.lane().filter(|lane| !lane.is_membership()) {
-        driver.subscriptions.admit(lane, handler).await;
+/// Waits for the handler's subscribers, and then for the event loop.
+async fn admit_broadcasts(
+    connection: &Connection,
+    handler: HandlerId,
+    bytes: usize,
+    messages: usize,
+    driver: &Driver,
+) -> Result<[OwnedSemaphorePermit; 2], CloseReason> {
+    match connection.lane().filter(|lane| !lane.is_membership()) {
+        Some(lane) => {
+            driver.subscriptions.admit(lane, handler).await;
+            reserve_capacity(bytes, messages, driver).await
+        }
+        // An address lookup must not make pings and votes wait for the capacity that lanes have taken.
+        // And the core must see a message that breaks the protocol even if a subscriber is full.
+        None => reserve_capacity(0, 0, driver).await,
     }
 }
 
