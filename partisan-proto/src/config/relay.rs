@@ -22,11 +22,12 @@ pub struct RelayConfig {
     /// return path and which messages have arrived. It evicts the least recently active sender,
     /// after which a late duplicate from that sender counts as new. Default 1,024.
     pub max_known: usize,
-    /// The minimum size of the duplicate detection window for each sender, in messages, 64 to
-    /// 65,536. The node may drop a flooded message once a flood that was sent this many messages
-    /// later has overtaken it, because it cannot tell whether it is a duplicate. The same holds
-    /// for a topic publication at its target. Other messages on a known path are never too old.
-    /// Each sender takes up to 2 KiB, plus 1.5 bytes per message of the window. Default 1,024.
+    /// The size of the duplicate detection window for each sender, in messages, 64 to 65,536. The
+    /// node may drop a flooded message if a much later flood overtakes it, because it cannot tell
+    /// whether it is a duplicate. The distance counts the sender's relayed messages to all targets,
+    /// and each connection that the sender opens in between counts as up to 64. A message on a known
+    /// path is never too old. Each sender takes up to 2 KiB, plus 1.5 bytes per message of the
+    /// window. Default 1,024.
     pub window: usize,
     /// The rate limit for notices that report the outcome of relayed messages, per second, 1 to
     /// 65,536. The node drops and counts further ones, because notices use the membership channel,

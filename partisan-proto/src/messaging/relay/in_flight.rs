@@ -2,8 +2,9 @@
 //!
 //! A relay that shuts down drops the messages in flight to it, and publications are never
 //! retransmitted end to end. So when a relay's session closes, the previous hop floods the
-//! publications of the last two round trips again. The target drops any duplicates. This helps only
-//! if the previous hop has another path to the target, because earlier hops drop duplicates too.
+//! publications of the last two round trips again. The target drops any duplicates, at the latest in
+//! the topic's forwarder. This helps only if the previous hop has another path to the target,
+//! because earlier hops drop duplicates too.
 //!
 //! No timer frees expired entries: they stay until the next publication or until a session closes.
 

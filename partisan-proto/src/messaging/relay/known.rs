@@ -62,12 +62,12 @@ pub(crate) enum Novelty {
 /// takes a slow path. They evict it only from the filter of their own class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// This node can handle the message twice only if it loops, so it is never too old.
+    /// A message with a single copy, which is therefore never too old.
     Unicast,
-    /// A flood that this node forwards.
+    /// A flooded message for another node.
     Flood,
-    /// A message for this node, of which several copies may arrive.
-    Redundant,
+    /// A flooded message for this node.
+    FloodForMe,
 }
 
 impl Known {
@@ -284,7 +284,7 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
-    use super::Class::{Flood, Redundant, Unicast};
+    use super::Class::{Flood, FloodForMe, Unicast};
     use super::*;
     use alloc::collections::BTreeSet;
     use proptest::prelude::*;
@@ -411,8 +411,8 @@ mod tests {
 
     #[test]
     fn only_its_own_class_makes_a_message_too_old_and_never_a_unicast_one() {
-        for late in [Unicast, Flood, Redundant] {
-            for overtaking in [Unicast, Flood, Redundant] {
+        for late in [Unicast, Flood, FloodForMe] {
+            for overtaking in [Unicast, Flood, FloodForMe] {
                 let mut seen = Seen::default();
                 (2..5_000).for_each(|sequence| _ = seen.insert(sequence, overtaking, 64));
                 let is_too_old = late == overtaking && late != Unicast;

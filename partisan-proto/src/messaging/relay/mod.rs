@@ -27,7 +27,8 @@
 //! crosses each connection at most once in each direction. The TTL starts at
 //! [`RelayConfig::ttl`](crate::config::RelayConfig::ttl) and decreases with each hop. At 0, the
 //! message can only be sent directly to the target. If a copy on a longer path arrives first, it
-//! may have fewer hops left than a later one.
+//! may have fewer hops left than a later one. Only the TTL stops a unicast message that so many
+//! others have overtaken that it is no longer recorded.
 //!
 //! **Errors.** The reply to the command reports errors that are known immediately, in which case
 //! nothing was sent. If a unicast message cannot be forwarded, its origin gets one best-effort
@@ -42,7 +43,7 @@
 //!
 //! **Order.** No order is guaranteed, because paths can change. On a stable path, messages with the
 //! same ordering key are FIFO, because the key selects one lane on each hop. Any number of messages
-//! may overtake a unicast one. A flooded message is dropped if too many other floods overtake it
+//! may overtake a unicast one. A flooded message is dropped if a much later flood overtakes it
 //! ([`RelayConfig::window`](crate::config::RelayConfig::window)).
 //!
 //! **Channel.** Each hop uses the channel of the same name. Once a node lacks that channel, the
@@ -190,11 +191,10 @@ impl Relay {
             return;
         }
         let is_for_me = header.target == cx.me.instance.node;
-        // A publication may be flooded after its unicast copy: see `in_flight`.
-        let class = match (is_for_me, header.flooded) {
-            (true, flooded) if flooded || is_publication(&payload) => Class::Redundant,
-            (false, true) => Class::Flood,
-            _ => Class::Unicast,
+        let class = match header.flooded {
+            true if is_for_me => Class::FloodForMe,
+            true => Class::Flood,
+            false => Class::Unicast,
         };
         let novelty = self.known.record(cx.now, header.id, class, from, bounds(cx));
         let transit = InTransit { header, channel, payload, from: Some(from) };
