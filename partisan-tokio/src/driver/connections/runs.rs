@@ -83,15 +83,15 @@ async fn admit_broadcasts(
     messages: usize,
     driver: &Driver,
 ) -> Result<[OwnedSemaphorePermit; 2], CloseReason> {
-    match connection.lane().filter(|lane| !lane.is_membership()) {
-        Some(lane) => {
-            driver.subscriptions.admit(lane, handler).await;
-            reserve_capacity(bytes, messages, driver).await
-        }
-        // An address lookup must not make pings and votes wait for the capacity that lanes have taken.
-        // And the core must see a message that breaks the protocol even if a subscriber is full.
-        None => reserve_capacity(0, 0, driver).await,
+    // An address lookup must not make pings and votes wait for the capacity that lanes have taken.
+    // And the core must see a message that breaks the protocol even if a subscriber is full.
+    if connection.is_membership() {
+        return reserve_capacity(0, 0, driver).await;
     }
+    if let Some(lane) = connection.lane() {
+        driver.subscriptions.admit(lane, handler).await;
+    }
+    reserve_capacity(bytes, messages, driver).await
 }
 
 async fn reserve_capacity(
