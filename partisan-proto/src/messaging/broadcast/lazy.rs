@@ -25,7 +25,7 @@ use crate::wire::{
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
 /// The hop count that marks an IHAVE as "payload in transit". Regular IHAVEs have at least one hop.
-const IN_TRANSIT: u8 = 0;
+pub(super) const IN_TRANSIT: u8 = 0;
 
 impl Engine {
     /// Queues IHAVEs to a neighbor for a run of `count` messages.

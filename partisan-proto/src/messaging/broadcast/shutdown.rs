@@ -32,7 +32,8 @@ impl Engine {
 
     /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
     /// congestion. This node's own messages go first, because nobody else may have them, and first
-    /// to the neighbors that stay. The driver copies them for each lane, so the total is limited.
+    /// to the neighbors that stay and are not skipped. The driver copies them for each lane, so the
+    /// total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
         let bypasses = self.bypasses(cx);
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;

@@ -154,8 +154,8 @@ impl Engine {
         }
         for progress in status.origins.iter() {
             let origin = progress.origin;
-            // If this node has forgotten the origin, the neighbor may still rely on it for the gap. It must
-            // learn that before this node relies on the neighbor in turn.
+            // The neighbor may still rely on this node for the gap. If this node has forgotten the origin, it
+            // says so before `on_missing` relies on the neighbor. Otherwise both would wait forever.
             if matches!(status.kind, StatusKind::Missing { .. })
                 && self.seen.get(origin).is_none_or(|seen| seen.traffic.is_none())
             {

@@ -5,13 +5,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::config;
-use super::net::{Net, handler, ms};
+use super::net::{Net, handler, ms, plumtree};
 use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig};
 use crate::interface::{Notification, SubscriberState};
 use crate::messaging::broadcast::flow::INITIAL_WINDOW;
+use crate::messaging::broadcast::lazy::IN_TRANSIT;
 use crate::services::groups::GROUP_HANDLER;
-use crate::types::{CommandError, Duration, HandlerName, MessageId};
-use crate::wire::{ControlMessage, Frame};
+use crate::types::{Bounded, CommandError, Duration, HandlerName, MessageId};
+use crate::wire::{ControlMessage, Frame, Graft, PlumtreeMessage, Wanted};
 
 pub(super) const PAYLOAD: usize = 32 << 10;
 /// The number of such payloads that a cache holds.
@@ -342,5 +343,26 @@ fn a_shutdown_serves_the_neighbor_that_stays_before_those_that_stop() {
         net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
         net.advance(net.delay);
         assert_eq!(lacking(&net, staying, &ids), 0, "{staying}");
+    }
+}
+
+#[test]
+fn a_message_that_yields_to_a_first_burst_is_not_announced_as_in_transit() {
+    let mut net = cluster(&LINE[..2], |_| {});
+    net.nodes[1].config.manager = ManagerConfig::default();
+    net.filter = Box::new(|from, _, _| from != 2);
+    fill(&mut net, 1, usize::MAX);
+    let ids = fill(&mut net, 0, 2 * CACHED);
+    net.advance(4 * net.delay);
+    net.take_log();
+    let id = *ids.iter().find(|id| !net.peers[2].has(**id)).unwrap();
+    let wanted = Bounded::of_one(Wanted { id, subject: None });
+    net.forge(2, 1, PlumtreeMessage::Graft(Graft { tree: None, wanted }.into()));
+    net.advance(net.delay);
+    assert!(net.peers[1].has(id) && !net.peers[2].has(id));
+    for (.., message) in plumtree(&net.take_log()) {
+        if let PlumtreeMessage::IHave(announcements) = message {
+            assert!(announcements.iter().all(|it| it.hops != IN_TRANSIT));
+        }
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct Peer {
     /// The delivered messages, with their times.
     pub(super) delivered: Vec<(Instant, Arc<BroadcastMessage>)>,
     /// The identifiers of the delivered messages.
-    ids: BTreeSet<MessageId>,
+    pub(super) ids: BTreeSet<MessageId>,
     pub(super) asked: Vec<(QuestionId, Question)>,
     pub(super) notifications: Vec<Notification>,
 }

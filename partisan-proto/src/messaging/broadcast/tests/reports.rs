@@ -118,6 +118,22 @@ fn a_gap_that_a_neighbor_still_expects_to_fill_is_not_reported_after_a_reconnect
 }
 
 #[test]
+fn a_gap_is_reported_although_the_neighbor_that_revealed_it_has_forgotten_its_origin() {
+    let mut net = cluster(&LINE[..2], |_| {});
+    net.filter =
+        Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(it) if it.id.sequence == 2));
+    (0..3).for_each(|_| _ = net.broadcast(0));
+    net.advance(ms(100));
+    net.disconnect(0, 1);
+    let me = net.instance(1);
+    while !net.peers[1].engine_mut().seen.evict_origins(me).is_empty() {}
+    // A node may deliver the messages of a forgotten origin again.
+    net.peers[1].ids.clear();
+    net.advance(10 * SECOND);
+    assert_eq!(reported(&net, 2).0, 1);
+}
+
+#[test]
 fn any_number_of_gaps_is_repaired() {
     let mut net = cluster(&LINE, |broadcast| broadcast.max_gaps = 4);
     let is_even = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence % 2 == 0);
