@@ -340,6 +340,9 @@ impl Engine {
                     Some(offset) => self.push_or_queue(cx, node, part, offset),
                     None => self.push(cx, node, part).is_ok(),
                 };
+                if is_taken && offset.is_none() {
+                    self.on_sent_unwatched(cx, node, part);
+                }
                 if !is_taken {
                     self.counters.held_back +=
                         if offset.is_none() { message_count(part) as u64 } else { 0 };

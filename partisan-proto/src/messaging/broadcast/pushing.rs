@@ -44,8 +44,12 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
-    /// The messages that are in flight, except those of a quiet origin that were pushed at once.
+    /// The messages that are in flight, except those in `sent_unwatched`.
     pub(super) sent: Ranges,
+    /// The unacknowledged messages of the library or of a quiet origin that were pushed at once. They
+    /// cause no polls, and have most likely arrived. They move to `sent` if the neighbor is skipped,
+    /// because they can then be evicted while they wait in its send queue.
+    pub(super) sent_unwatched: Ranges,
     /// Whether this node has pushed messages to it while the origin was busy.
     pub(super) is_served: bool,
 }
@@ -61,7 +65,15 @@ impl Cursor {
             push: None,
             unsent: Ranges::EMPTY,
             sent: Ranges::EMPTY,
+            sent_unwatched: Ranges::EMPTY,
             is_served: false,
+        }
+    }
+
+    /// Counts all unacknowledged messages that were pushed as in flight.
+    pub(super) fn watch_all(&mut self) {
+        while let Some((first, last)) = self.sent_unwatched.pop_first() {
+            self.sent.insert_range(first, last);
         }
     }
 
@@ -183,9 +195,10 @@ impl Engine {
         if (has_credit && has_turn) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
                 Ok(_) => {
-                    // Only a busy origin pushes so much that it may be requested or evicted in flight.
-                    if self.flows.is_busy(origin) {
-                        self.on_sent(cx, node, origin, (first, last));
+                    // Only a busy origin pushes so much that it may be requested in flight.
+                    match self.flows.is_busy(origin) {
+                        true => self.on_sent(cx, node, origin, (first, last)),
+                        false => self.on_sent_unwatched(cx, node, run),
                     }
                     return true;
                 }
@@ -261,6 +274,22 @@ impl Engine {
             // A skipped neighbor's acknowledgment may stand still for long.
             if cursor.sent.len() > cx.config.broadcast.max_missing {
                 cursor.sent.pop_first();
+            }
+        }
+    }
+
+    /// Records a pushed run in [`Cursor::sent_unwatched`], if its origin has a flow.
+    pub(super) fn on_sent_unwatched(&mut self, cx: &Context<'_>, node: NodeId, run: &Run) {
+        let MessageId { origin, sequence: first } = run[0].id;
+        let last = last_id(run).sequence;
+        if self.links.get(node).is_some_and(|link| link.meter.is_skipped) {
+            self.on_sent(cx, node, origin, (first, last));
+        } else if has_flow_control(cx.routes, node)
+            && let Some(cursor) = self.cursor(node, origin)
+        {
+            cursor.sent_unwatched.insert_range(first, last);
+            if cursor.sent_unwatched.len() > cx.config.broadcast.max_missing {
+                cursor.sent_unwatched.pop_first();
             }
         }
     }
@@ -360,6 +389,7 @@ impl Engine {
         let Some(link) = self.links.get_mut(node) else { return };
         link.meter.forget_in_flight();
         for cursor in link.cursors.values_mut() {
+            cursor.sent_unwatched = Ranges::EMPTY;
             let sent = core::mem::take(&mut cursor.sent);
             sent.iter().for_each(|(first, last)| cursor.unsent.insert_range(first, last));
         }

@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use super::engine::Engine;
 use super::flow::has_flow_control;
 use super::links::Link;
+use super::pushing::Cursor;
 use super::status::TICK;
 use crate::config::BroadcastConfig;
 use crate::interface::{Context, Notification};
@@ -235,6 +236,7 @@ impl Engine {
                 has_one_lane,
             }) {
                 has_skipped = true;
+                link.cursors.values_mut().for_each(Cursor::watch_all);
                 self.counters.skipped += 1;
                 cx.notify(Notification::BroadcastReceiverSkipped { node: link.node });
             }

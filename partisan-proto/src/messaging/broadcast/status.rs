@@ -197,6 +197,7 @@ impl Engine {
             cursor.unsent.remove_range(cursor.received + 1, received);
         }
         cursor.sent.remove_range(0, received);
+        cursor.sent_unwatched.remove_range(0, received);
         // Another neighbor has taken over.
         if push == Some(false) && cursor.push != push {
             cursor.unsent.remove_range(0, u64::MAX);

@@ -115,6 +115,8 @@ fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
     sweep_seeds(Way::Broadcast, 100_656..100_657, broadcasts::play);
     // These come from a store, after their origin has gone quiet.
     sweep_seeds(Way::Broadcast, 120_076..120_077, broadcasts::play);
+    // These are the first of a burst, from before their origin counts as busy.
+    sweep_seeds(Way::Broadcast, 170_061..170_062, broadcasts::play);
 }
 
 /// Thousands of messages to other nodes overtake those on a slow path.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::flow::{CACHED, LINE, SECOND, cluster, fill, lacking, send_for};
 use super::net::{Net, handler, ms};
 use crate::interface::Notification;
+use crate::services::groups::GROUP_HANDLER;
 use crate::types::HandlerId;
 use crate::wire::Frame;
 
@@ -65,6 +66,21 @@ fn a_skipped_node_learns_of_a_tail_that_other_senders_have_evicted() {
     net.lose_lane(2, 3);
     net.advance(10 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), reported(&net, 3).0), (400 - CACHED, 400 - CACHED));
+}
+
+/// The payloads for node 2 are stuck in a send queue, while the cache of node 1 turns over.
+#[test]
+fn a_message_before_a_burst_is_not_reported_while_it_is_in_flight() {
+    for name in ["default", GROUP_HANDLER] {
+        let mut net = cluster(&LINE[..2], |_| {});
+        net.broadcast(0);
+        net.advance(ms(100));
+        net.filter = Box::new(|_, to, frame| !matches!(frame, Frame::Broadcast(_) if to == 2));
+        let id = net.try_broadcast(0, handler(name), b"small").unwrap();
+        send_for(&mut net, 0, 200, 5 * SECOND);
+        assert!(net.peers[1].engine().cache.get(id).is_none(), "{name}");
+        assert_eq!(reported(&net, 2).0, 0, "{name}");
+    }
 }
 
 #[test]
