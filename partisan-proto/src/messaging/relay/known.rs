@@ -62,7 +62,8 @@ pub(crate) enum Novelty {
 /// takes a slow path. They evict it only from the filter of their own class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// A message with a single copy, which is therefore never too old.
+    /// A message that was not flooded. It is never too old, because it has one copy, or is a
+    /// publication whose topic drops duplicates.
     Unicast,
     /// A flooded message for another node.
     Flood,

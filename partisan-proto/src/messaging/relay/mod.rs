@@ -27,8 +27,8 @@
 //! crosses each connection at most once in each direction. The TTL starts at
 //! [`RelayConfig::ttl`](crate::config::RelayConfig::ttl) and decreases with each hop. At 0, the
 //! message can only be sent directly to the target. If a copy on a longer path arrives first, it
-//! may have fewer hops left than a later one. Only the TTL stops a unicast message that so many
-//! others have overtaken that it is no longer recorded.
+//! may have fewer hops left than a later one. If a unicast message is too old to be recorded, only
+//! its TTL ends a loop.
 //!
 //! **Errors.** The reply to the command reports errors that are known immediately, in which case
 //! nothing was sent. If a unicast message cannot be forwarded, its origin gets one best-effort
@@ -39,11 +39,12 @@
 //! them until an acknowledgement is relayed back. If such a message is too large for its target or
 //! for a node on a unicast path, it fails instead ([`CommandError::RelayTooLarge`]). Each message
 //! is delivered at most once per incarnation of its target, as long as the target has not evicted
-//! the origin ([`RelayConfig::max_known`](crate::config::RelayConfig::max_known)).
+//! the origin ([`RelayConfig::max_known`](crate::config::RelayConfig::max_known)). A topic
+//! publication that was flooded again may arrive twice, and the topic drops the duplicate.
 //!
 //! **Order.** No order is guaranteed, because paths can change. On a stable path, messages with the
 //! same ordering key are FIFO, because the key selects one lane on each hop. Any number of messages
-//! may overtake a unicast one. A flooded message is dropped if a much later flood overtakes it
+//! may overtake a unicast one. A flooded message may be dropped if many later floods overtake it
 //! ([`RelayConfig::window`](crate::config::RelayConfig::window)).
 //!
 //! **Channel.** Each hop uses the channel of the same name. Once a node lacks that channel, the

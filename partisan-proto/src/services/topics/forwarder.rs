@@ -256,7 +256,7 @@ impl Forwarder {
 
     /// Advances a feed to `stamp`, and reports any loss to the subscribers. `length` is the size of
     /// the publication, or `None` for a watermark. Returns `false` for a late stamp, whose
-    /// publication must be dropped because it was already reported as missed.
+    /// publication must be dropped because it was already delivered or reported as missed.
     fn advance_feed(
         &mut self,
         cx: &mut ActorContext<'_>,
