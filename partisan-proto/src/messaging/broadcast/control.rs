@@ -112,7 +112,10 @@ impl Engine {
         let message = BroadcastMessage { key: key.into(), ..message };
         let onward = [Arc::new(BroadcastMessage { hops: first_hop, ..message.clone() })];
         // The result of `push` is ignored, because the loop above has checked each lane.
-        reached.into_iter().for_each(|node| _ = self.push(cx, node, &onward));
+        for node in reached {
+            _ = self.push(cx, node, &onward);
+            self.on_sent_unwatched(cx, node, &onward);
+        }
         message
     }
 

@@ -5,6 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::control::{is_ephemeral, replayed};
 use super::engine::Engine;
 use super::flow::{Flow, INITIAL_WINDOW, has_flow_control, is_origin};
 use super::links::Link;
@@ -44,11 +45,11 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
-    /// The messages that are in flight, except those in `sent_unwatched`.
+    /// The messages that count as in flight: they are polled for, and offered even once evicted.
     pub(super) sent: Ranges,
-    /// The unacknowledged messages of the library or of a quiet origin that were pushed at once. They
-    /// cause no polls, and have most likely arrived. They move to `sent` if the neighbor is skipped,
-    /// because they can then be evicted while they wait in its send queue.
+    /// Unacknowledged messages that were pushed at once: those of the library, and those of a quiet
+    /// origin. They cause no polls, and have most likely arrived. They move to `sent` if the neighbor is
+    /// skipped, because nothing pins them for it then.
     pub(super) sent_unwatched: Ranges,
     /// Whether this node has pushed messages to it while the origin was busy.
     pub(super) is_served: bool,
@@ -278,7 +279,8 @@ impl Engine {
         }
     }
 
-    /// Records a pushed run in [`Cursor::sent_unwatched`], if its origin has a flow.
+    /// Records a pushed run in [`Cursor::sent_unwatched`], or in `sent` if the neighbor is skipped. Does
+    /// nothing if the origin has no flow.
     pub(super) fn on_sent_unwatched(&mut self, cx: &Context<'_>, node: NodeId, run: &Run) {
         let MessageId { origin, sequence: first } = run[0].id;
         let last = last_id(run).sequence;
@@ -363,7 +365,10 @@ impl Engine {
             if max_frame > MAX_BATCH_BYTES + MAX_BROADCAST_HEADER { allowance } else { 0 };
         let may_batch = cx.routes.has_broadcast_batches
             && cx.routes.has_feature(node, FEATURE_BROADCAST_BATCHES);
-        let run: Vec<Arc<BroadcastMessage>> = self.cache.read(id, last, max_weight, may_batch);
+        let mut run = self.cache.read(id, last, max_weight, may_batch);
+        for message in run.iter_mut().filter(|message| is_ephemeral(message)) {
+            *message = Arc::new(replayed(BroadcastMessage::clone(message)));
+        }
         let last = last_id(&run).sequence;
         let bytes = match self.push(cx, node, &run) {
             Ok(bytes) => {
@@ -384,7 +389,8 @@ impl Engine {
         Some(bytes)
     }
 
-    /// Queues again what was in flight on a lane that has closed.
+    /// Queues again what was in flight on a lane that has closed. The neighbor requests the unwatched
+    /// messages if it lacks any.
     pub(super) fn requeue_in_flight(&mut self, cx: &Context<'_>, node: NodeId) {
         let Some(link) = self.links.get_mut(node) else { return };
         link.meter.forget_in_flight();

@@ -222,7 +222,7 @@ impl Net {
     }
 
     /// Sets the features that `from` believes `to` to have, if they have a session.
-    fn set_features(&mut self, from: usize, to: usize, features: u64) {
+    pub(super) fn set_features(&mut self, from: usize, to: usize, features: u64) {
         let id = self.id(to);
         if let Some(routes) = self.nodes[from].routes.peer(id).cloned() {
             self.nodes[from].routes.up(PeerRoutes::clone(&routes), features);

@@ -5,10 +5,12 @@ use alloc::vec::Vec;
 
 use super::flow::{CACHED, LINE, SECOND, cluster, fill, lacking, send_for};
 use super::net::{Net, handler, ms};
+use crate::config::ManagerConfig;
 use crate::interface::Notification;
+use crate::messaging::broadcast::control;
 use crate::services::groups::GROUP_HANDLER;
 use crate::types::HandlerId;
-use crate::wire::Frame;
+use crate::wire::{FEATURE_BROADCAST_FLOW, FEATURE_DIRECT_NEWS, FEATURE_FLOW, Frame};
 
 /// How many losses a node has reported in all, and to the subscribers of each handler.
 fn reported(net: &Net, node: usize) -> (usize, Vec<(HandlerId, usize)>) {
@@ -71,15 +73,21 @@ fn a_skipped_node_learns_of_a_tail_that_other_senders_have_evicted() {
 /// The payloads for node 2 are stuck in a send queue, while the cache of node 1 turns over.
 #[test]
 fn a_message_before_a_burst_is_not_reported_while_it_is_in_flight() {
-    for name in ["default", GROUP_HANDLER] {
+    for (name, is_direct) in [("default", false), (GROUP_HANDLER, false), (GROUP_HANDLER, true)] {
         let mut net = cluster(&LINE[..2], |_| {});
-        net.broadcast(0);
+        if is_direct {
+            net.nodes[1].config.manager = ManagerConfig::default();
+            net.set_features(1, 2, FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_DIRECT_NEWS);
+        }
+        net.broadcast(1);
         net.advance(ms(100));
         net.filter = Box::new(|_, to, frame| !matches!(frame, Frame::Broadcast(_) if to == 2));
-        let id = net.try_broadcast(0, handler(name), b"small").unwrap();
-        send_for(&mut net, 0, 200, 5 * SECOND);
+        let id = net.try_broadcast(1, handler(name), b"small").unwrap();
+        let message = net.peers[1].engine().cache.get(id).unwrap();
+        assert_eq!(control::is_direct(&message), is_direct);
+        send_for(&mut net, 1, 200, 5 * SECOND);
         assert!(net.peers[1].engine().cache.get(id).is_none(), "{name}");
-        assert_eq!(reported(&net, 2).0, 0, "{name}");
+        assert_eq!(reported(&net, 2).0, 0, "{name}, {is_direct}");
     }
 }
 
