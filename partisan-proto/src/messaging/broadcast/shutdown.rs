@@ -71,7 +71,8 @@ impl Engine {
     }
 
     /// Returns what the neighbors that stay lack of this node's messages, if a neighbor is about to
-    /// stop or has gone, or if none of them gets all. Their path in the tree may then be broken.
+    /// stop or has gone, or if none of them gets all. Their path in the tree may then be broken. A
+    /// neighbor to which this node pushes the messages always gets the rest, because no other node does.
     fn bypasses(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
         let me = cx.me.instance;
         let Some(flow) = self.flows.all.get(&me).filter(|flow| flow.pins.weight > 0) else {
@@ -91,11 +92,16 @@ impl Engine {
             }
             (link.node, lacking)
         };
+        let is_child = |node: NodeId| {
+            let cursor = self.links.get(node).and_then(|link| link.cursors.get(&me));
+            cursor.is_some_and(|it| it.push.unwrap_or(!it.sent.is_empty() || !it.unsent.is_empty()))
+        };
         let stays = |link: &&Link| !link.is_shutting_down && has_flow_control(cx.routes, link.node);
-        let staying: Vec<_> = self.links.iter().filter(stays).map(lacking).collect();
+        let mut staying: Vec<_> = self.links.iter().filter(stays).map(lacking).collect();
         let has_no_child = staying.iter().all(|(_, lacking)| !lacking.is_empty());
         let has_lost_relay = flow.pins.released < self.sent_before_lost_link
             || self.links.iter().any(|link| link.is_shutting_down);
-        if has_no_child || has_lost_relay { staying } else { Vec::new() }
+        staying.retain(|(node, _)| has_no_child || has_lost_relay || is_child(*node));
+        staying
     }
 }
