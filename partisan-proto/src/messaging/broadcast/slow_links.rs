@@ -1,10 +1,11 @@
 //! Which neighbors are too slow to be waited for.
 //!
 //! While a neighbor has a backlog, it builds up a *deficit*: the bytes that it should have received at
-//! `min_link_rate`, less those that it did receive, from any origin and on any link. At half the
-//! tolerated deficit it is warned, so that it can fetch the backlog from this node if its own parent is
-//! the slow one. At the whole deficit, or after [`MAX_SILENCE`] without a sign of life, it is *skipped*:
-//! it still gets what it can take, but no message stays pinned for it until it has caught up.
+//! `min_link_rate`, less those that it did receive: new messages of any origin on any link, or all that
+//! this link has carried if that is more. At half the tolerated deficit it is warned, so that it can fetch
+//! the backlog from this node if its own parent is the slow one. At the whole deficit, or after
+//! [`MAX_SILENCE`] without a sign of life, it is *skipped*: it still gets what it can take, but no message
+//! stays pinned for it until it has caught up.
 //!
 //! A neighbor that itself waits for another node has no backlog in this sense. Otherwise all nodes
 //! between an origin and a slow one would be skipped with it.
@@ -96,7 +97,8 @@ impl Meter {
         let arrived = status.link_bytes.saturating_sub(self.link_bytes);
         self.new_bytes = status.new_bytes;
         self.link_bytes = status.link_bytes;
-        self.deficit = self.deficit.saturating_sub(new);
+        // After a change of supplier, a fast link may carry only duplicates for seconds.
+        self.deficit = self.deficit.saturating_sub(new.max(arrived));
         self.recovery.1 = self.recovery.1.saturating_add(arrived);
         self.in_flight = self.in_flight.saturating_sub(arrived);
         if arrived > 0 {
@@ -271,7 +273,38 @@ impl Engine {
 mod tests {
     use super::*;
     use crate::messaging::broadcast::links::Links;
-    use crate::types::NodeId;
+    use crate::types::{Bounded, NodeId};
+
+    fn demand(rate: u64) -> Demand {
+        Demand {
+            elapsed: TICK,
+            rate: Some(rate),
+            min_link_rate: 250_000,
+            max_frame: 0,
+            is_behind: true,
+            has_one_lane: false,
+        }
+    }
+
+    #[test]
+    fn a_link_that_carries_only_duplicates_is_judged_by_their_rate() {
+        for (rate, is_skipped) in [(250_000, false), (100_000, true)] {
+            let mut links = Links::default();
+            links.insert(NodeId::from_u64(1));
+            let link = links.iter_mut().next().unwrap();
+            let skips = (1..100).any(|tick| {
+                let status = FlowStatus {
+                    kind: StatusKind::Reply,
+                    new_bytes: 0,
+                    link_bytes: tick * bytes_in(TICK, rate),
+                    origins: Bounded::default(),
+                };
+                link.meter.on_status(&status, Instant::ZERO);
+                link.judge(demand(250_000))
+            });
+            assert_eq!(skips, is_skipped, "{rate}");
+        }
+    }
 
     /// The rate changes with the number of links that share the minimum.
     #[test]
@@ -280,14 +313,6 @@ mod tests {
             let mut links = Links::default();
             links.insert(NodeId::from_u64(1));
             let link = links.iter_mut().next().unwrap();
-            let demand = |rate| Demand {
-                elapsed: TICK,
-                rate: Some(rate),
-                min_link_rate: 250_000,
-                max_frame: 0,
-                is_behind: true,
-                has_one_lane: false,
-            };
             let last_tick = (0..100).position(|tick| link.judge(demand(rates[tick % 2])));
             assert_eq!(last_tick, Some(7), "{rates:?}");
         }

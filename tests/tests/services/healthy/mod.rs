@@ -96,7 +96,7 @@ fn broadcasts_arrive() {
 #[test]
 #[ignore = "long tier"]
 fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
-    for seed in [70_368, 70_425, 70_456, 70_461] {
+    for seed in [70_368, 70_425, 70_456, 70_461, 200_190] {
         sweep_seeds(Way::Broadcast, seed..seed + 1, broadcasts::play);
     }
 }
@@ -106,6 +106,13 @@ fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
 #[ignore = "long tier"]
 fn a_slow_store_is_not_taken_for_a_slow_link() {
     sweep_seeds(Way::Broadcast, 80_670..80_671, broadcasts::play);
+}
+
+/// After a change of supplier, a link of a saturated sender carries only duplicates for seconds.
+#[test]
+#[ignore = "long tier"]
+fn a_link_with_duplicates_is_not_taken_for_a_slow_one() {
+    sweep_seeds(Way::Broadcast, 200_464..200_465, broadcasts::play);
 }
 
 /// Large messages wait for minutes in the send queue of a slow link.
