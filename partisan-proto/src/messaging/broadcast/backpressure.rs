@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::engine::Engine;
 use super::flow::INITIAL_WINDOW;
 use super::links::Link;
+use super::tree::Tree;
 use crate::config::Config;
 use crate::interface::{Context, Notification, Routes};
 use crate::types::{CommandError, Duration, HandlerId, Instance, Instant, MessageId, NodeId};
@@ -68,14 +69,14 @@ impl Engine {
         let are_all_skipped = self.links.iter().all(|link| link.meter.is_skipped);
         let mut links = self.links.iter().filter(|link| are_all_skipped || !link.meter.is_skipped);
         let backlogged = links.clone().find(|link| link.has_unsent(me))?;
+        let tree = self.sending_tree(me)?;
+        (!links.any(|link| link.is_child(me, tree) && !link.has_unsent(me))).then_some(backlogged)
+    }
+
+    /// The tree that this node's own messages take.
+    pub(super) fn sending_tree(&self, me: Instance) -> Option<&Tree> {
         let prefers_own_tree = true;
-        let tree =
-            self.tree(self.known_tree(prefers_own_tree, MessageId { origin: me, sequence: 0 }))?;
-        let is_eager = |link: &Link| {
-            let push = link.cursors.get(&me).and_then(|cursor| cursor.push);
-            push.unwrap_or_else(|| tree.is_eager(link.node))
-        };
-        (!links.any(|link| is_eager(link) && !link.has_unsent(me))).then_some(backlogged)
+        self.tree(self.known_tree(prefers_own_tree, MessageId { origin: me, sequence: 0 }))
     }
 
     /// Refuses a broadcast that would have to wait, and remembers to say when it can be retried.

@@ -67,7 +67,7 @@ pub(super) fn is_ephemeral(message: &BroadcastMessage) -> bool {
     }
 }
 
-/// Prepares a cached message as the reply to a GRAFT, marking it [`STALE`] if it is ephemeral.
+/// Prepares a cached message to be sent again, marking it [`STALE`] if it is ephemeral.
 pub(super) fn replayed(message: BroadcastMessage) -> BroadcastMessage {
     let hops = if is_ephemeral(&message) { STALE } else { message.hops };
     BroadcastMessage { hops, ..message }

@@ -10,6 +10,7 @@ use super::engine::Engine;
 use super::flow::{Flow, INITIAL_WINDOW, has_flow_control, is_origin};
 use super::links::Link;
 use super::run::{Run, last_id, message_count};
+use super::tree::Tree;
 use crate::interface::{Context, Room, Routes, Share};
 use crate::types::ranges::Ranges;
 use crate::types::{CommandError, ConnectionId, Duration, HandlerId, Instance, MessageId, NodeId};
@@ -45,7 +46,8 @@ pub(super) struct Cursor {
     pub(super) push: Option<bool>,
     /// The messages that wait for credit or for the lane.
     pub(super) unsent: Ranges,
-    /// The messages that count as in flight: they are polled for, and offered even once evicted.
+    /// The messages that count as in flight. This node polls for them, and offers them even after their
+    /// eviction.
     pub(super) sent: Ranges,
     /// Unacknowledged messages that were pushed at once: those of the library, and those of a quiet
     /// origin. They cause no polls, and have most likely arrived. They move to `sent` if the neighbor is
@@ -107,6 +109,12 @@ impl Link {
         } else {
             cursor.and_then(|it| it.unsent.first_from(0)).map_or(u64::MAX, |first| first - 1)
         }
+    }
+
+    /// Whether the neighbor gets an origin's payloads from this node, by its own choice or by the tree.
+    pub(super) fn is_child(&self, origin: Instance, tree: &Tree) -> bool {
+        let push = self.cursors.get(&origin).and_then(|cursor| cursor.push);
+        push.unwrap_or_else(|| tree.is_eager(self.node))
     }
 
     /// The node that slows an origin's messages on this link: the neighbor, or one that it waits for.
@@ -366,6 +374,7 @@ impl Engine {
         let may_batch = cx.routes.has_broadcast_batches
             && cx.routes.has_feature(node, FEATURE_BROADCAST_BATCHES);
         let mut run = self.cache.read(id, last, max_weight, may_batch);
+        // Only a closed lane or a shutdown queues a message of the library, so it is usually late.
         for message in run.iter_mut().filter(|message| is_ephemeral(message)) {
             *message = Arc::new(replayed(BroadcastMessage::clone(message)));
         }

@@ -35,19 +35,28 @@ impl Engine {
     /// to the neighbors that stay and are not skipped. The driver copies them for each lane, so the
     /// total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
-        let bypasses = self.bypasses(cx);
+        let me = cx.me.instance;
+        let lacking = self.lacking(cx);
+        let needs_bypass = self.needs_bypass(me, &lacking);
+        // A new child may not have requested the messages from before the change yet.
+        let is_child = |(node, _): &(NodeId, Ranges)| {
+            let link = self.links.get(*node).zip(self.sending_tree(me));
+            link.is_some_and(|(link, tree)| link.is_child(me, tree))
+        };
+        let (children, others): (Vec<_>, _) = lacking.into_iter().partition(is_child);
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
         let mut budget = 4 * backlog;
-        self.flush(cx, &mut budget);
+        self.flush(cx, children, &mut budget);
         // These copies may not be needed, so they get only what is left, but enough for one neighbor.
         budget = budget.max(backlog);
-        for (node, lacking) in bypasses {
-            lacking.iter().for_each(|range| self.queue_unsent(cx, node, cx.me.instance, range));
-        }
-        self.flush(cx, &mut budget);
+        self.flush(cx, if needs_bypass { others } else { Vec::new() }, &mut budget);
     }
 
-    fn flush(&mut self, cx: &mut Context<'_>, budget: &mut u64) {
+    /// Queues the messages of this node that some neighbors lack, and sends all queues within a budget.
+    fn flush(&mut self, cx: &mut Context<'_>, lacking: Vec<(NodeId, Ranges)>, budget: &mut u64) {
+        for (node, numbers) in lacking {
+            numbers.iter().for_each(|range| self.queue_unsent(cx, node, cx.me.instance, range));
+        }
         let mut queues = Vec::new();
         for link in self.links.iter_mut() {
             for (origin, cursor) in link.cursors.iter_mut().filter(|(_, it)| !it.unsent.is_empty())
@@ -70,10 +79,9 @@ impl Engine {
         self.congested = congested;
     }
 
-    /// Returns what the neighbors that stay lack of this node's messages, if a neighbor is about to
-    /// stop or has gone, or if none of them gets all. Their path in the tree may then be broken. A
-    /// neighbor to which this node pushes the messages always gets the rest, because no other node does.
-    fn bypasses(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
+    /// For each neighbor that stays, the messages of this node that it has not acknowledged and that are
+    /// not on their way to it.
+    fn lacking(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
         let me = cx.me.instance;
         let Some(flow) = self.flows.all.get(&me).filter(|flow| flow.pins.weight > 0) else {
             return Vec::new();
@@ -92,16 +100,15 @@ impl Engine {
             }
             (link.node, lacking)
         };
-        let is_child = |node: NodeId| {
-            let cursor = self.links.get(node).and_then(|link| link.cursors.get(&me));
-            cursor.is_some_and(|it| it.push.unwrap_or(!it.sent.is_empty() || !it.unsent.is_empty()))
-        };
         let stays = |link: &&Link| !link.is_shutting_down && has_flow_control(cx.routes, link.node);
-        let mut staying: Vec<_> = self.links.iter().filter(stays).map(lacking).collect();
-        let has_no_child = staying.iter().all(|(_, lacking)| !lacking.is_empty());
-        let has_lost_relay = flow.pins.released < self.sent_before_lost_link
-            || self.links.iter().any(|link| link.is_shutting_down);
-        staying.retain(|(node, _)| has_no_child || has_lost_relay || is_child(*node));
-        staying
+        self.links.iter().filter(stays).map(lacking).collect()
+    }
+
+    /// Whether the tree may be broken for this node's last messages: a neighbor is about to stop or has
+    /// gone, or none of those that stay gets all.
+    fn needs_bypass(&self, me: Instance, lacking: &[(NodeId, Ranges)]) -> bool {
+        self.flows.all.get(&me).is_some_and(|flow| flow.pins.released < self.sent_before_lost_link)
+            || self.links.iter().any(|link| link.is_shutting_down)
+            || lacking.iter().all(|(_, numbers)| !numbers.is_empty())
     }
 }

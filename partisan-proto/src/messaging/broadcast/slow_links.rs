@@ -1,9 +1,9 @@
 //! Which neighbors are too slow to be waited for.
 //!
 //! While a neighbor has a backlog, it builds up a *deficit*: the bytes that it should have received at
-//! `min_link_rate`, less those that it did receive: new messages of any origin on any link, or all that
-//! this link has carried if that is more. At half the tolerated deficit it is warned, so that it can fetch
-//! the backlog from this node if its own parent is the slow one. At the whole deficit, or after
+//! `min_link_rate`, less those that it did receive: new messages of any origin on any link, or all bytes
+//! on this link, including duplicates, if that is more. At half the tolerated deficit it is warned, so that
+//! it can fetch the backlog from this node if its own parent is the slow one. At the whole deficit, or after
 //! [`MAX_SILENCE`] without a sign of life, it is *skipped*: it still gets what it can take, but no message
 //! stays pinned for it until it has caught up.
 //!
