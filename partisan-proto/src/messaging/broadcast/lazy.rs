@@ -77,7 +77,16 @@ impl Engine {
                 continue;
             };
             offer.route = Some((hops, own));
-            self.seen.hear_of(id, cx.now, config);
+            // Only a subject shows that the message is the application's. The neighbor then waits for
+            // the earlier ones itself, so this node can rely on it even if the offer is withdrawn.
+            let is_application =
+                subject.as_ref().is_some_and(|it| !self.handlers.is_library(it.handler));
+            if let Some(seen) = self.seen.hear_of(id, cx.now, config)
+                && is_application
+                && seen.traffic.is_some()
+            {
+                seen.on_revealed(id.sequence, cx.routes.peer(from).map(|peer| peer.instance));
+            }
             if let Some(subject) =
                 subject.filter(|_| self.missing.subjects.len() < config.max_missing)
             {

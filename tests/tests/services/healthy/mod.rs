@@ -124,6 +124,8 @@ fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
     sweep_seeds(Way::Broadcast, 120_076..120_077, broadcasts::play);
     // These are the first of a burst, from before their origin counts as busy.
     sweep_seeds(Way::Broadcast, 170_061..170_062, broadcasts::play);
+    // These wait for a store one hop further, while the offer of a later message times out.
+    sweep_seeds(Way::Broadcast, 230_131..230_132, broadcasts::play);
 }
 
 /// Thousands of messages to other nodes overtake those on a slow path.
