@@ -54,6 +54,7 @@ pub(super) enum Overlay {
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
+    pub(super) way: Way,
     /// Chooses among the options of a row, such as the kind of subscriber.
     variant: usize,
     pub(super) overlay: Overlay,
@@ -142,6 +143,7 @@ impl Plan {
         let first_slow = random.below(nodes);
         let total_work = pick(random, &[2, 20, 100]) * SECOND;
         Self {
+            way,
             variant: random.below(60),
             overlay,
             nodes,

@@ -14,7 +14,7 @@ use partisan_tokio::{
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::plan::{Overlay, Plan, SLOW_BANDWIDTH};
+use super::plan::{Overlay, Plan, SLOW_BANDWIDTH, Way};
 use super::tally::{Flow, Message, Shutdown, Tally};
 use crate::ledger::Ledger;
 use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
@@ -286,7 +286,12 @@ impl Run {
     }
 
     async fn shut_down(&self, sender: usize) {
-        let backlog = self.receivers().map(|it| self.tally().backlog(it)).max().unwrap_or(0);
+        let backlogs = self.receivers().map(|it| self.tally().backlog(it));
+        // The relayed messages for all receivers may share the lane to one neighbor.
+        let backlog = match self.plan.way {
+            Way::Relayed => backlogs.sum(),
+            _ => backlogs.max().unwrap_or(0),
+        };
         let began = Instant::now();
         self.nodes[sender].shutdown().await;
         self.tally().shutdowns[sender] = Some(Shutdown { backlog, duration: began.elapsed() });
