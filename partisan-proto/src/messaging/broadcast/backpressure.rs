@@ -73,7 +73,7 @@ impl Engine {
         (!links.any(|link| link.is_child(me, tree) && !link.has_unsent(me))).then_some(backlogged)
     }
 
-    /// The tree that this node's own messages take.
+    /// This node's own tree if it has one, and otherwise the shared tree.
     pub(super) fn sending_tree(&self, me: Instance) -> Option<&Tree> {
         let prefers_own_tree = true;
         self.tree(self.known_tree(prefers_own_tree, MessageId { origin: me, sequence: 0 }))

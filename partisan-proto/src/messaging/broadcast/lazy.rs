@@ -77,13 +77,14 @@ impl Engine {
                 continue;
             };
             offer.route = Some((hops, own));
-            // Only a subject shows that the message is the application's. The neighbor then waits for
-            // the earlier ones itself, so this node can rely on it even if the offer is withdrawn.
+            // Only a subject shows that the message is the application's. The neighbor has the earlier
+            // ones or expects them, so this node relies on it for them even if the offer times out.
             let is_application =
                 subject.as_ref().is_some_and(|it| !self.handlers.is_library(it.handler));
             if let Some(seen) = self.seen.hear_of(id, cx.now, config)
                 && is_application
                 && seen.traffic.is_some()
+                && has_flow_control(cx.routes, from)
             {
                 seen.on_revealed(id.sequence, cx.routes.peer(from).map(|peer| peer.instance));
             }
@@ -139,6 +140,7 @@ impl Engine {
     pub(super) fn on_is_stale(&mut self, cx: &mut Context<'_>, id: MessageId, is_stale: bool) {
         let Some((subject, staleness)) = self.missing.subjects.get_mut(&id) else { return };
         *staleness = Staleness::Needed;
+        let is_application = !self.handlers.is_library(subject.handler);
         let subject = Some(subject.clone());
         self.missing.set_due_by(id.origin, cx.now);
         if !is_stale {
@@ -150,6 +152,7 @@ impl Engine {
         let offers = self.missing.get_mut(id.origin).into_iter().flat_map(|gap| &gap.offers);
         let offers: Vec<_> = offers.filter(|offer| offer.numbers.contains(id.sequence)).collect();
         let (hops, own) = offers.iter().filter_map(|offer| offer.route).min().unwrap_or_default();
+        let source = offers.first().map(|offer| offer.node);
         let lacks =
             |node: &NodeId| *node != id.origin.node && offers.iter().all(|it| it.node != *node);
         for node in Vec::from_iter(self.links.nodes().filter(lacks)) {
@@ -162,6 +165,10 @@ impl Engine {
             );
         }
         self.missing.subjects.remove(&id);
+        // The neighbors now rely on this node for the earlier messages, as after an arrival.
+        if let Some(source) = source.filter(|_| is_application) {
+            self.expect_up_to(cx, source, id);
+        }
     }
 
     /// Handles GRAFT: makes the link eager if a tree is named, and sends the requested messages.

@@ -41,7 +41,11 @@ impl Engine {
         // A new child may not have requested the messages from before the change yet.
         let is_child = |(node, _): &(NodeId, Ranges)| {
             let link = self.links.get(*node).zip(self.sending_tree(me));
-            link.is_some_and(|(link, tree)| link.is_child(me, tree))
+            // A first burst takes the shared tree, even if the node's own one exists by now.
+            link.is_some_and(|(link, tree)| {
+                link.is_child(me, tree)
+                    && link.cursors.get(&me).is_some_and(|it| it.is_served || it.push.is_some())
+            })
         };
         let (children, others): (Vec<_>, _) = lacking.into_iter().partition(is_child);
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
@@ -80,7 +84,7 @@ impl Engine {
     }
 
     /// For each neighbor that stays, the messages of this node that it has not acknowledged and that are
-    /// not on their way to it.
+    /// neither queued nor counted as in flight.
     fn lacking(&self, cx: &Context<'_>) -> Vec<(NodeId, Ranges)> {
         let me = cx.me.instance;
         let Some(flow) = self.flows.all.get(&me).filter(|flow| flow.pins.weight > 0) else {

@@ -7,8 +7,8 @@ use super::config;
 use super::net::{Net, handler, ms, plumtree};
 use crate::config::{BroadcastConfig, CacheConfig, HandlerOptions, StoreConfig};
 use crate::interface::{ExchangeResult, Fetched, Merged, Notification, Question, Response};
-use crate::types::{Duration, HandlerName, MessageId};
-use crate::wire::PlumtreeMessage;
+use crate::types::{Bounded, Duration, HandlerName, MessageId};
+use crate::wire::{Announcement, PlumtreeMessage, Subject};
 
 fn stored(broadcast: &mut BroadcastConfig) {
     let store = StoreConfig::Application;
@@ -334,4 +334,21 @@ fn responses_without_a_matching_query_are_ignored() {
     net.answer(1, id, Response::Merge(Merged::New));
     net.answer(1, id, Response::Merge(Merged::New));
     assert_eq!(net.peers[1].broadcasts.counters().delivered, 1);
+}
+
+/// Node 1 hears of the third message first, and announces it because its store has it. The second is lost.
+#[test]
+fn a_gap_before_a_message_that_all_stores_have_is_reported_everywhere() {
+    let mut net = super::flow::cluster(&[(0, 1), (1, 2)], stored);
+    let mut stores = Stores::default();
+    let id = MessageId { origin: net.instance(0), sequence: 3 };
+    [1, 2].iter().for_each(|node| _ = stores.contents.insert(*node, [(id, "c".into())].into()));
+    let subject = Subject { handler: handler("store"), key: Bounded::from_first(*b"key") };
+    let announcement = Announcement { id, hops: 1, own: false, subject: Some(subject.into()) };
+    net.forge(0, 1, PlumtreeMessage::IHave(Bounded::of_one(announcement)));
+    assert_eq!(net.broadcast(0).sequence, 1);
+    stores.serve(&mut net, 3_000);
+    net.disconnect(0, 1);
+    stores.serve(&mut net, 10_000);
+    assert_eq!([1, 2].map(|node| net.peers[node].broadcasts.counters().missed), [1, 1]);
 }
