@@ -286,12 +286,12 @@ impl Run {
     }
 
     async fn shut_down(&self, sender: usize) {
-        let backlogs = self.receivers().map(|it| self.tally().backlog(it));
-        // The relayed messages for all receivers may share the lane to one neighbor.
-        let backlog = match self.plan.way {
-            Way::Relayed => backlogs.sum(),
-            _ => backlogs.max().unwrap_or(0),
-        };
+        let mut backlog = self.receivers().map(|it| self.tally().backlog(it)).max().unwrap_or(0);
+        // The sender's relayed messages for all receivers may share the lane to one neighbor.
+        if self.plan.way == Way::Relayed {
+            let own = self.receivers().map(|it| self.tally().flows[it][sender].backlog());
+            backlog = backlog.max(own.sum());
+        }
         let began = Instant::now();
         self.nodes[sender].shutdown().await;
         self.tally().shutdowns[sender] = Some(Shutdown { backlog, duration: began.elapsed() });

@@ -27,7 +27,8 @@ pub(super) struct Flow {
 /// A sender's graceful shutdown.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shutdown {
-    /// The most messages of all senders that one receiver still lacked when it began.
+    /// The most messages of all senders that one receiver still lacked when it began, or all relayed
+    /// messages of this sender that had not arrived if those were more.
     pub(super) backlog: usize,
     pub(super) duration: Duration,
 }
@@ -60,6 +61,11 @@ impl Message {
 }
 
 impl Flow {
+    /// How many more messages were accepted than have arrived.
+    pub(super) fn backlog(&self) -> usize {
+        self.accepted.len().saturating_sub(self.arrived.len())
+    }
+
     /// The accepted messages that have not arrived.
     pub(super) fn lost(&self) -> Vec<usize> {
         let arrivals = self.arrivals();
@@ -93,7 +99,6 @@ impl Tally {
 
     /// How many more messages were accepted for a receiver than have arrived.
     pub(super) fn backlog(&self, receiver: usize) -> usize {
-        let backlog = |flow: &Flow| flow.accepted.len().saturating_sub(flow.arrived.len());
-        self.flows[receiver].iter().map(backlog).sum()
+        self.flows[receiver].iter().map(Flow::backlog).sum()
     }
 }
