@@ -78,7 +78,8 @@ impl Engine {
             };
             offer.route = Some((hops, own));
             // Only a subject shows that the message is the application's. The neighbor has the earlier
-            // ones or expects them, so this node relies on it for them even if the offer times out.
+            // ones or expects them, so this node relies on it for them even if the offer times out. A node
+            // without flow control answers no polls, so nobody can rely on it.
             let is_application =
                 subject.as_ref().is_some_and(|it| !self.handlers.is_library(it.handler));
             if let Some(seen) = self.seen.hear_of(id, cx.now, config)
@@ -140,7 +141,7 @@ impl Engine {
     pub(super) fn on_is_stale(&mut self, cx: &mut Context<'_>, id: MessageId, is_stale: bool) {
         let Some((subject, staleness)) = self.missing.subjects.get_mut(&id) else { return };
         *staleness = Staleness::Needed;
-        let is_application = !self.handlers.is_library(subject.handler);
+        let handler = subject.handler;
         let subject = Some(subject.clone());
         self.missing.set_due_by(id.origin, cx.now);
         if !is_stale {
@@ -166,7 +167,10 @@ impl Engine {
         }
         self.missing.subjects.remove(&id);
         // The neighbors now rely on this node for the earlier messages, as after an arrival.
-        if let Some(source) = source.filter(|_| is_application) {
+        if let Some(source) = source.filter(|_| !self.handlers.is_library(handler))
+            && let Some(seen) = self.seen.get_mut(id.origin)
+        {
+            seen.add_traffic(handler, (id.sequence, id.sequence), cx.now);
             self.expect_up_to(cx, source, id);
         }
     }

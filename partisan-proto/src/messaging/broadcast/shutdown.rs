@@ -41,7 +41,8 @@ impl Engine {
         // A new child may not have requested the messages from before the change yet.
         let is_child = |(node, _): &(NodeId, Ranges)| {
             let link = self.links.get(*node).zip(self.sending_tree(me));
-            // A first burst takes the shared tree, even if the node's own one exists by now.
+            // An eager link in this node's own tree is not enough, because a first burst takes the shared
+            // tree. The neighbor must also have been served, or have asked for the messages.
             link.is_some_and(|(link, tree)| {
                 link.is_child(me, tree)
                     && link.cursors.get(&me).is_some_and(|it| it.is_served || it.push.is_some())
