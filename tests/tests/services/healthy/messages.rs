@@ -8,6 +8,7 @@ use partisan_tokio::messaging::SendReliable;
 use partisan_tokio::{SendError, SendOptions};
 use tokio::time::Instant;
 
+use super::plan::Overlay;
 use super::run::{CAUSAL, LATEST, Run};
 use super::tally::Message;
 use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
@@ -53,11 +54,15 @@ pub(super) async fn latest(run: Arc<Run>) -> Outcome {
     run.play((), |run, sender| send(run, sender, Method::Send, options.clone())).await;
     run.check_deliveries(|_, _| false);
     run.check_order(|_, _| true);
-    // A shutdown waits one second for a session to open, which takes up to twelve round trips.
-    let has_slow_dials = 24 * run.plan.latency > SECOND;
+    // A shutdown waits one second for a session to open, which takes up to twelve round trips. In
+    // a line, the address lookup adds one for each hop.
+    let has_slow_dial = |sender: usize, receiver: usize| {
+        let hops = if run.plan.overlay == Overlay::Line { sender.abs_diff(receiver) } else { 0 };
+        2 * (12 + hops as u32) * run.plan.latency > SECOND
+    };
     let is_undialed = |sender: usize, receiver: usize| {
         let tally = run.tally();
-        has_slow_dials
+        has_slow_dial(sender, receiver)
             && !run.are_neighbors(sender, receiver)
             && tally.flows[receiver][sender].arrived.is_empty()
             && tally.shutdowns[sender].is_some_and(|it| it.duration >= SECOND)
