@@ -46,6 +46,8 @@ pub(super) struct Meter {
     in_flight: u64,
     arrived_at: Instant,
     deficit: u64,
+    /// How much higher the deficit would be if duplicates did not count.
+    duplicates: u64,
     /// The rate that it had to receive in the last tick.
     rate: u64,
     is_warned: bool,
@@ -97,8 +99,11 @@ impl Meter {
         let arrived = status.link_bytes.saturating_sub(self.link_bytes);
         self.new_bytes = status.new_bytes;
         self.link_bytes = status.link_bytes;
-        // After a change of supplier, a fast link may carry only duplicates for seconds.
-        self.deficit = self.deficit.saturating_sub(new.max(arrived));
+        // After a change of supplier, a fast link may carry only duplicates for seconds. So the deficit is
+        // the lower of two, one for each measure. With one for both, a message and its duplicate would add up.
+        let by_new = self.deficit.saturating_add(self.duplicates).saturating_sub(new);
+        self.deficit = self.deficit.saturating_sub(arrived).min(by_new);
+        self.duplicates = by_new - self.deficit;
         self.recovery.1 = self.recovery.1.saturating_add(arrived);
         self.in_flight = self.in_flight.saturating_sub(arrived);
         if arrived > 0 {
@@ -168,6 +173,7 @@ impl Link {
         meter.set_rate(rate.unwrap_or_default(), 2 * demand.max_frame);
         let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
         meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
+        meter.duplicates = owed.map_or(0, |_| meter.duplicates);
         let round_trips = 2 * self.round_trip.unwrap_or_default();
         let tolerated = bytes_in(GRACE + round_trips, rate.unwrap_or_default());
         let tolerated = tolerated.saturating_add(2 * demand.max_frame).max(1);
@@ -176,6 +182,7 @@ impl Link {
         meter.is_warned = !meter.is_skipped && meter.deficit > tolerated / 2;
         if meter.is_skipped {
             meter.deficit = 0;
+            meter.duplicates = 0;
             meter.recovery = Default::default();
         }
         meter.is_skipped
@@ -286,6 +293,10 @@ mod tests {
         }
     }
 
+    fn reply(new_bytes: u64, link_bytes: u64) -> FlowStatus {
+        FlowStatus { kind: StatusKind::Reply, new_bytes, link_bytes, origins: Bounded::default() }
+    }
+
     #[test]
     fn a_link_that_carries_only_duplicates_is_judged_by_their_rate() {
         for (rate, is_skipped) in [(250_000, false), (100_000, true)] {
@@ -293,16 +304,37 @@ mod tests {
             links.insert(NodeId::from_u64(1));
             let link = links.iter_mut().next().unwrap();
             let skips = (1..100).any(|tick| {
-                let status = FlowStatus {
-                    kind: StatusKind::Reply,
-                    new_bytes: 0,
-                    link_bytes: tick * bytes_in(TICK, rate),
-                    origins: Bounded::default(),
-                };
-                link.meter.on_status(&status, Instant::ZERO);
+                link.meter.on_status(&reply(0, tick * bytes_in(TICK, rate)), Instant::ZERO);
                 link.judge(demand(250_000))
             });
             assert_eq!(skips, is_skipped, "{rate}");
+        }
+    }
+
+    /// Each message arrives on another link first, and a tick later on this one.
+    #[test]
+    fn a_message_and_its_duplicate_count_once() {
+        let mut links = Links::default();
+        links.insert(NodeId::from_u64(1));
+        let link = links.iter_mut().next().unwrap();
+        let last_tick = (1..100_u64).find(|tick| {
+            let status = reply(tick.div_ceil(2) * 62_500, tick / 2 * 62_500);
+            link.meter.on_status(&status, Instant::ZERO);
+            link.judge(demand(250_000))
+        });
+        assert!(last_tick.is_some_and(|tick| tick <= 17), "{last_tick:?}");
+    }
+
+    /// It gets 200 kB/s from another node until it is warned, and then duplicates from this one.
+    #[test]
+    fn a_neighbor_that_changes_to_a_fast_link_is_not_skipped() {
+        let mut links = Links::default();
+        links.insert(NodeId::from_u64(1));
+        let link = links.iter_mut().next().unwrap();
+        for tick in 1..100_u64 {
+            let status = reply(tick.min(17) * 50_000, tick.saturating_sub(17) * 125_000);
+            link.meter.on_status(&status, Instant::ZERO);
+            assert!(!link.judge(demand(250_000)), "{tick}");
         }
     }
 
