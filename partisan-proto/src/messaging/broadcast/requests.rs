@@ -398,6 +398,9 @@ impl Engine {
         let seen = self.seen.numbers(origin);
         let Some(gap) = self.missing.get_mut(origin) else { return };
         let Some(wait) = gap.wait else { return };
+        if Bug::GraftsOnce.is_planted() && gap.request.is_some() {
+            return self.set_wait(origin, (wait.first, wait.last), wait.since, Instant::FAR_FUTURE);
+        }
         let Some(offer) = gap.offer(node) else { return };
         offer.attempts += 1;
         offer.asked_at = Some(cx.now);
@@ -411,9 +414,6 @@ impl Engine {
             let count = requested.map(|(first, last)| last - first + 1).sum();
             self.on_given_up(cx, count);
             return self.withdraw_offer(cx, node, origin, (0, u64::MAX));
-        }
-        if attempts > 1 && Bug::GraftsOnce.is_planted() {
-            return self.set_wait(origin, (wait.first, wait.last), wait.since, Instant::FAR_FUTURE);
         }
         let is_busy = has_flow_control(cx.routes, node) && (offer.is_busy || is_busy_here);
         let route = offer.route;
