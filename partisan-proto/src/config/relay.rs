@@ -24,7 +24,7 @@ pub struct RelayConfig {
     pub max_known: usize,
     /// The size of the duplicate detection window for each sender, in messages, 64 to 65,536. The
     /// node may drop a flooded message if many later floods overtake it, because it cannot tell
-    /// whether it is a duplicate. The distance counts the sender's relayed messages to all targets,
+    /// whether it is a duplicate. The window counts the sender's relayed messages to all targets,
     /// and each connection that the sender opens in between counts as up to 64. A message on a known
     /// path is never too old. Each sender takes up to 2 KiB, plus 1.5 bytes per message of the
     /// window. Default 1,024.

@@ -15,7 +15,7 @@ pub enum Bug {
     FullViewAccepts,
     /// A HyParView node never promotes a node from its passive view to replace a neighbor.
     NoPromotion,
-    /// A node sends only one request for the broadcasts that it misses of an origin.
+    /// A node sends no further request for an origin's broadcasts while one is outstanding.
     GraftsOnce,
     /// A node that gets a heartbeat twice prunes the link that delivered it first.
     PrunesParent,
