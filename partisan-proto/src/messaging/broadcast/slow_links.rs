@@ -173,10 +173,11 @@ impl Link {
         meter.set_rate(rate.unwrap_or_default(), 2 * demand.max_frame);
         let owed = rate.map(|rate| bytes_in(demand.elapsed, rate));
         meter.deficit = owed.map_or(0, |owed| meter.deficit.saturating_add(owed));
-        meter.duplicates = owed.map_or(0, |_| meter.duplicates);
         let round_trips = 2 * self.round_trip.unwrap_or_default();
         let tolerated = bytes_in(GRACE + round_trips, rate.unwrap_or_default());
         let tolerated = tolerated.saturating_add(2 * demand.max_frame).max(1);
+        // Without a bound, a long run of duplicates would keep later new messages from counting.
+        meter.duplicates = owed.map_or(0, |_| meter.duplicates.min(tolerated / 2));
         let max_silence = if is_poll_queued { MAX_QUEUED_SILENCE } else { MAX_SILENCE };
         meter.is_skipped = meter.deficit >= tolerated || meter.silence >= max_silence + round_trips;
         meter.is_warned = !meter.is_skipped && meter.deficit > tolerated / 2;
@@ -333,6 +334,19 @@ mod tests {
         let link = links.iter_mut().next().unwrap();
         for tick in 1..100_u64 {
             let status = reply(tick.min(17) * 50_000, tick.saturating_sub(17) * 125_000);
+            link.meter.on_status(&status, Instant::ZERO);
+            assert!(!link.judge(demand(250_000)), "{tick}");
+        }
+    }
+
+    /// This link carries duplicates for ten seconds. Then the new messages arrive on another one.
+    #[test]
+    fn new_messages_count_however_many_duplicates_came_before_them() {
+        let mut links = Links::default();
+        links.insert(NodeId::from_u64(1));
+        let link = links.iter_mut().next().unwrap();
+        for tick in 1..100_u64 {
+            let status = reply(tick.saturating_sub(40) * 75_000, tick.min(40) * 75_000);
             link.meter.on_status(&status, Instant::ZERO);
             assert!(!link.judge(demand(250_000)), "{tick}");
         }
