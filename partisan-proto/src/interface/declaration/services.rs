@@ -113,6 +113,7 @@ pub(crate) mod keyed {
     pub(crate) const RESTART: u8 = 4;
     pub(crate) const PROBATION: u8 = 5;
     pub(crate) const PROBE_OF: u8 = 6;
+    pub(crate) const HAS_CALL: u8 = 8;
 
     pub(super) const DECLARATION: Declaration = Declaration {
         is_reserved_lease: is_shard,
@@ -139,7 +140,7 @@ pub(crate) mod keyed {
     #[inline]
     fn is_question(request: &[u8]) -> bool {
         let request = as_nested(request).unwrap_or(request);
-        matches!(request, [] | [QUESTION | RESTART | PROBATION | PROBE_OF, ..])
+        matches!(request, [] | [QUESTION | RESTART | PROBATION | PROBE_OF | HAS_CALL, ..])
     }
 
     /// Whether a name looks like that of a shard's lease, such as `partisan-keyed-rooms-007`.

@@ -230,7 +230,12 @@ impl Activity {
         }
     }
 
-    /// Whether a node has located the server, and its call has not arrived yet.
+    /// Whether `node` has located the server, and its call has not arrived yet.
+    pub(super) fn expects(&self, node: NodeId) -> bool {
+        self.expected.load(Relaxed) & bit_of(node) != 0
+    }
+
+    /// Whether any node has located the server, and its call has not arrived yet.
     #[inline]
     pub(super) fn expects_callers(&self) -> bool {
         self.expected.load(Relaxed) != 0

@@ -10,6 +10,7 @@
 //!         | 05                              to a router, since 0.1.4: "you are in a crash loop"
 //!         | 06  node                        to a router, since 0.1.6: "probe this node"; the answer is an `Option<Presence>`
 //!         | 07  key  timeout  call          to a router, since 0.1.6: a `KeyedCall` that is taking a detour
+//!         | 08  server                      to a router, since 0.1.6: "is your call to it open?"; the answer is a `bool`
 //! ```
 //!
 //! A node gets a `Question` only after it has answered the empty request, or has sent one. A node without
@@ -26,7 +27,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{KeyedError, ShardId, check_key};
 use crate::interface::Server;
-use crate::interface::declaration::services::keyed::{PROBATION, PROBE_OF, QUESTION, RESTART};
+use crate::interface::declaration::services::keyed::{
+    HAS_CALL, PROBATION, PROBE_OF, QUESTION, RESTART,
+};
 use crate::interface::marked::Mark;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Never, Protocol};
@@ -99,6 +102,8 @@ pub(super) enum Request {
     ProbeOf(NodeId),
     /// A call that has come by a detour, and must not take another.
     Relayed(KeyedCall<Bytes>),
+    /// A shard would stop this server as idle, but the call for which the router located it has not arrived.
+    HasCall(ProcessId),
 }
 
 /// A control request from a router to another router or to a shard.
@@ -204,6 +209,7 @@ impl Request {
             [PROBATION] => Self::Probation,
             [PROBE_OF, rest @ ..] => Self::ProbeOf(read_whole(rest).ok()?),
             [RELAYED, rest @ ..] => Self::Relayed(KeyedCall::read(rest)?),
+            [HAS_CALL, rest @ ..] => Self::HasCall(read_whole(rest).ok()?),
             _ => return None,
         })
     }
@@ -250,6 +256,11 @@ pub(super) fn write_restart(keys: &[String]) -> Bytes {
 /// Encodes a [`Request::ProbeOf`].
 pub(super) fn write_probe_of(node: NodeId) -> Bytes {
     write_behind(&[PROBE_OF], &node).unwrap_or_default()
+}
+
+/// Encodes a [`Request::HasCall`].
+pub(super) fn write_has_call(server: ProcessId) -> Bytes {
+    write_behind(&[HAS_CALL], &server).unwrap_or_default()
 }
 
 pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {

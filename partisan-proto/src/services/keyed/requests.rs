@@ -155,6 +155,14 @@ impl Requests {
         self.calls > 0
     }
 
+    /// Whether a call was forwarded to this server, and is unanswered.
+    pub(super) fn has_call_to(&self, server: ProcessId) -> bool {
+        let is_call = |id| self.entries.get(id).is_some_and(|entry| entry.call.is_some());
+        self.open
+            .values()
+            .any(|it| matches!(it, Open::Entry(id, to) if *to == server && is_call(id)))
+    }
+
     /// Counts and reports a lookup that has failed for lack of a quorum, if there was one.
     pub(super) fn report_wait(
         &mut self,

@@ -174,6 +174,9 @@ impl KeyRouter {
             Some(Request::Relayed(call)) => {
                 self.requests.on_call(cx, reply_to, call, Source { is_relayed: true, ..source });
             }
+            Some(Request::HasCall(server)) => {
+                answer(cx, reply_to, &self.requests.has_call_to(server));
+            }
             Some(Request::ProbeOf(node)) => placement.peers.probe_for(cx, reply_to, node),
             Some(Request::Probe) => answer(cx, reply_to, &placement.peers.me),
             Some(Request::Question(Question::Tell(presence))) => {

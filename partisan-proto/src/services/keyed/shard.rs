@@ -87,6 +87,8 @@ pub(super) struct Shard {
     keys: OrderedMap<String, Serial>,
     pending: OrderedMap<String, PendingStart>,
     queued: QueuedTickets,
+    /// The idle servers about which a [`Request::HasCall`] is open, by the number of that call.
+    idle_checks: OrderedMap<u64, Serial>,
     /// Recent start failures by key. Callers get the cached error until the backoff ends.
     failures: OrderedMap<String, KeyedError>,
     /// Whether a router has sent a request since the last check of the lease.
@@ -182,6 +184,7 @@ impl Shard {
             keys: OrderedMap::new(),
             pending: OrderedMap::new(),
             queued: QueuedTickets::default(),
+            idle_checks: OrderedMap::new(),
             failures: OrderedMap::new(),
             was_asked: true,
             asked_at: now,
@@ -315,6 +318,7 @@ impl Shard {
             return self.on_lease_reply(cx, reply.ok());
         }
         match signal {
+            Signal::Answer { number, result } => self.on_idle_check(cx, number, result.ok()),
             Signal::Down { target, .. } if target == self.router.into() => {
                 self.shut_down(cx, ExitReason::Normal);
             }

@@ -32,6 +32,8 @@ pub(super) struct Slot {
     pub(super) waiters: Waiters,
     /// When a router last learned of the server, or asked for it while it was starting.
     pub(super) located_at: Instant,
+    /// The first remote router that has located the server and may not have reached it yet.
+    pub(super) located_by: Option<ProcessId>,
     /// The admission ticket of its start or stop. A running server has one only while its stop is queued.
     pub(super) ticket: Option<Ticket>,
 }
@@ -66,6 +68,7 @@ impl Slot {
             is_evicted: false,
             waiters: Waiters::default(),
             located_at: now,
+            located_by: None,
             ticket: None,
         }
     }
@@ -79,6 +82,9 @@ impl Slot {
 
     /// Gives a router the server's address, and keeps the server from stopping before that router's call arrives.
     pub(super) fn found(&mut self, now: Instant, server: ProcessId, router: ReplyTo) -> Found {
+        if router.node != server.node && self.expected_router().is_none() {
+            self.located_by = Some(router.caller());
+        }
         self.activity.expect(router.node);
         self.located_at = now;
         Ok(server)
@@ -96,6 +102,11 @@ impl Slot {
     /// [`QUESTION_TIMEOUT`], in case the call never comes.
     pub(super) fn expects_callers(&self, now: Instant) -> bool {
         self.activity.expects_callers() && now < self.located_at + QUESTION_TIMEOUT
+    }
+
+    /// A remote router that has located the server, however long ago, and whose call has not arrived.
+    pub(super) fn expected_router(&self) -> Option<ProcessId> {
+        self.located_by.filter(|router| self.activity.expects(router.node))
     }
 
     /// Returns the crash reason to log, or `None` after a graceful exit. `error` describes the exit.

@@ -3,20 +3,27 @@
 //! Admission control limits concurrent stops, and a server keeps serving while its stop is queued. The grace period
 //! begins only on admission, so that a final write does not spend it waiting behind thousands of others.
 
+use bytes::Bytes;
+
 use super::{
     ABORT_TIMEOUT, MAX_FAILURES, MIN_POLL_INTERVAL, Phase, Queued, SLOW_POLL_INTERVAL, Shard, Task,
 };
+use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
 use crate::services::keyed::activation::CHECK_INTERVAL;
 use crate::services::keyed::activity::Gate;
 use crate::services::keyed::admission::{Priority, Stage};
 use crate::services::keyed::local::RESTART;
-use crate::services::keyed::messages::STOP;
+use crate::services::keyed::messages::{QUESTION_TIMEOUT, STOP, write_has_call};
 use crate::services::keyed::moving::MIN_PAUSE;
 use crate::services::keyed::slot::{Slot, State};
 use crate::services::keyed::{KeyedError, START_PAUSE, StopCause};
-use crate::types::{ExitReason, Instant, ProcessId, Serial};
+use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, read_whole};
+
+/// How long a router may take to say whether it has a call for an idle server. Its answer can be queued
+/// behind that call, and the loss of its node ends the wait sooner.
+const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Why a server waits to be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +89,12 @@ impl Shard {
                 }
                 self.set_server_timer(serial, now + options.idle.min(CHECK_INTERVAL));
             }
-            State::Running => self.request_stop(cx, serial, Purpose::Idle),
+            State::Running => {
+                match slot.expected_router().filter(|_| self.shutdown_deadline.is_none()) {
+                    Some(router) => self.begin_idle_check(cx, server, router),
+                    None => self.request_stop(cx, serial, Purpose::Idle),
+                }
+            }
             State::Stopping if can_wait && now < grace_end => {
                 // An extension shrinks as the other stops end, so check it again.
                 self.set_server_timer(serial, grace_end.min(now + options.grace));
@@ -95,6 +107,38 @@ impl Shard {
             }
             State::Starting | State::Aborted => cx.exit(server, ExitReason::Kill),
         }
+    }
+
+    /// Asks a router whether its call to an idle server is still on its way. On a slow link, a call can take
+    /// longer than the idle timeout. It would then miss this server, and each retry would miss the next one.
+    fn begin_idle_check(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        server: ProcessId,
+        router: ProcessId,
+    ) {
+        let router = Server::Process(router.into());
+        let number = cx.call(router, write_has_call(server), Some(IDLE_CHECK_TIMEOUT));
+        self.idle_checks.insert(number, server.serial);
+    }
+
+    /// Handles the router's answer. There is none if it has gone, or is of a release before 0.1.6.
+    pub(super) fn on_idle_check(
+        &mut self,
+        cx: &ActorContext<'_>,
+        number: u64,
+        answer: Option<Bytes>,
+    ) {
+        let Some(serial) = self.idle_checks.remove(&number) else { return };
+        let Some(slot) = self.servers.get_mut(&serial).filter(|it| it.state == State::Running)
+        else {
+            return;
+        };
+        let has_call = answer.is_some_and(|answer| read_whole(&answer).unwrap_or(false));
+        slot.located_by.take_if(|_| !has_call);
+        let delay =
+            if has_call { self.kind.options.idle.max(QUESTION_TIMEOUT) } else { Duration::ZERO };
+        self.set_server_timer(serial, cx.now() + delay);
     }
 
     /// Queues the stop of a server that runs, in place of any earlier request.

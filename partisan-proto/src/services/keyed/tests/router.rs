@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::processes::description::Payload;
+use crate::services::keyed::messages::write_has_call;
 use crate::types::{Channels, Instance, NodeName, NodeSpec};
 
 pub(super) type Outcome = Result<u8, KeyedError>;
@@ -92,6 +93,20 @@ fn a_request_follows_its_server_only_if_it_has_not_run() {
     answer_call(&mut solo, Err::<(), _>(CallError::NoConnection));
     assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoConnection)));
     assert_eq!((calls(&mut solo), solo.actor().counts().waiting()), (vec![], 0));
+}
+
+#[test]
+fn a_router_tells_whether_its_call_to_a_server_is_open() {
+    let has_call = |solo: &mut Solo<KeyRouter>, serial| {
+        let request = solo.request(write_has_call(process(2, serial)));
+        reply::<_, bool>(solo, request).unwrap()
+    };
+    let (mut solo, _) = located::<1>();
+    assert_eq!([7, 8].map(|serial| has_call(&mut solo, serial)), [true, false]);
+    answer_call(&mut solo, Ok(9_u8));
+    assert!(!has_call(&mut solo, 7));
+    // The tag, and the server's node, incarnation and serial.
+    assert_eq!(write_has_call(process(2, 7))[..], [8, 2, 1, 7]);
 }
 
 #[test]

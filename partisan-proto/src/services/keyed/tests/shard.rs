@@ -10,7 +10,7 @@ use crate::services::keyed::shard::{
 };
 use crate::services::keyed::slot::MAX_WAITERS;
 use crate::services::leases::LeaseReply;
-use crate::types::{ChannelId, write_behind};
+use crate::types::{ChannelId, RequestId, write_behind};
 
 /// The router that owns the shard under test.
 fn router() -> ProcessId {
@@ -125,6 +125,25 @@ fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
         start(&mut *server, solo.now());
         assert!(!is_stopped_within(&mut solo, SECOND * 3 / 2));
         assert_eq!(is_stopped_within(&mut solo, SECOND / 2), is_idle);
+    }
+}
+
+#[test]
+fn an_idle_server_waits_while_the_call_that_started_it_is_on_its_way() {
+    let of_old_router = Err(CallError::Failed(Failure::NotUnderstood));
+    for last_answer in [Ok(false), of_old_router, Err(CallError::NoConnection)] {
+        let mut solo = serving(options().idle(SECOND));
+        let remote @ ProcessId { node, birth, serial: owner } = process(2, 1);
+        let reply_to = ReplyTo { node, birth, request: RequestId { owner, number: 1 } };
+        solo.put(Input::Request { reply_to, payload: Question::Locate("a".into()).write() });
+        start(&mut *spawned(&mut solo).remove(0), solo.now());
+        on_started(&mut solo, 2);
+        for (answer, should_stop) in [(Ok(true), false), (Ok(true), false), (last_answer, true)] {
+            solo.advance(2 * QUESTION_TIMEOUT);
+            assert_eq!(answer_call(&mut solo, answer), remote.into());
+            let is_stopped = solo.take_effects().iter().any(|it| matches!(it, Effect::Send(_)));
+            assert_eq!(is_stopped, should_stop);
+        }
     }
 }
 
