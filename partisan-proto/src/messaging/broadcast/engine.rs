@@ -163,7 +163,11 @@ impl Engine {
     /// messages, held heartbeats and flow control share.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
         self.wake_senders(cx);
-        if self.next_tick_at.is_none() && (self.flows.busy > 0 || self.cache.has_retained()) {
+        if self.next_tick_at.is_none()
+            && (self.flows.busy > 0
+                || self.cache.has_retained()
+                || self.is_shutting_down && self.has_unsent(cx.me.instance, cx.routes))
+        {
             self.start_ticking(cx);
         }
         // The updates wait for the timer, so that one status covers all events of the driver's turn.
@@ -303,7 +307,7 @@ impl Engine {
         self.schedule_exchanges(cx);
     }
 
-    fn add_link(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(super) fn add_link(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if !self.links.insert(node) {
             return;
         }
@@ -390,6 +394,7 @@ impl Engine {
             cx.change(Change::Measure { node });
         }
         self.send_all_heartbeats(cx, node);
+        self.announce_shutdown(cx, node);
         self.send_initial_status(cx, node);
         if !self.cache.is_empty() {
             self.send_holdings(cx, node);

@@ -357,6 +357,7 @@ impl Engine {
             flow.is_quiet(cx.now)
                 && flow.pins.weight < if flow.busy_at.is_some() { max_weight } else { 1 }
                 && !self.missing.contains(**origin)
+                && !self.is_handing_over(cx.me.instance, cx.routes, **origin)
                 && !self.links.iter().any(is_polled)
         };
         let origins: Vec<_> = self.flows.all.iter().filter(can_retire).map(|it| *it.0).collect();

@@ -320,8 +320,8 @@ impl Broadcasts {
     }
 
     /// Whether a graceful shutdown should wait for the neighbors.
-    pub(crate) fn has_unsent(&self, me: Instance) -> bool {
-        self.engine.as_ref().is_some_and(|engine| !self.stopped && engine.has_unsent(me))
+    pub(crate) fn has_unsent(&self, me: Instance, routes: &Routes) -> bool {
+        self.engine.as_ref().is_some_and(|engine| !self.stopped && engine.has_unsent(me, routes))
     }
 
     /// Passes all unsent messages to the driver, because the sessions are about to close.

@@ -25,7 +25,7 @@ const MAX_INITIAL_ORIGINS: usize = 2_048;
 struct Held {
     origin: Instance,
     received: u64,
-    /// Whether so much is pinned that the acknowledgments cannot wait for the next report.
+    /// Whether the acknowledgments cannot wait for the next report: much is pinned, or the node shuts down.
     is_urgent: bool,
     is_quiet: bool,
 }
@@ -152,6 +152,9 @@ impl Engine {
             link.meter.on_status(status, cx.now);
             link.is_shutting_down |= status.kind == StatusKind::Shutdown;
         }
+        if status.kind == StatusKind::Shutdown {
+            self.seek_staying_neighbors(cx);
+        }
         for progress in status.origins.iter() {
             let origin = progress.origin;
             // The neighbor may still rely on this node for the gap. If this node has forgotten the origin, it
@@ -250,8 +253,8 @@ impl Engine {
         };
         let mut origins = Vec::new();
         for (origin, flow) in &self.flows.all {
-            let is_last_chance = self.is_shutting_down && *origin == cx.me.instance;
-            let is_urgent = flow.pins.weight >= if is_last_chance { 1 } else { min_weight };
+            let is_urgent = flow.pins.weight >= min_weight
+                || self.is_handing_over(cx.me.instance, cx.routes, *origin);
             let is_quiet = flow.is_quiet(cx.now);
             origins.push(Held {
                 origin: *origin,

@@ -96,9 +96,17 @@ fn broadcasts_arrive() {
 #[test]
 #[ignore = "long tier"]
 fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
-    for seed in [70_368, 70_425, 70_456, 70_461, 200_190] {
+    for seed in [70_368, 70_425, 70_456, 70_461, 200_190, 300_163] {
         sweep_seeds(Way::Broadcast, seed..seed + 1, broadcasts::play);
     }
+}
+
+/// The nodes that stay need not be among the links of a sender, or of any node that it reaches.
+#[test]
+#[ignore = "long tier"]
+fn broadcasts_arrive_if_most_of_a_large_mesh_shuts_down() {
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 45..60, 0..1_000));
+    sweep_plans(Plan::draw_scale_in, seeds, broadcasts::play);
 }
 
 /// For seconds, the stores validate no message of some origins.
@@ -128,6 +136,13 @@ fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
     sweep_seeds(Way::Broadcast, 230_131..230_132, broadcasts::play);
 }
 
+/// The calls wait for a slow link for longer than the idle timeout of their servers.
+#[test]
+#[ignore = "long tier"]
+fn a_keyed_server_waits_for_the_call_that_started_it() {
+    sweep_seeds(Way::Keyed, 290_159..290_160, calls::keyed);
+}
+
 /// Thousands of messages to other nodes overtake those on a slow path.
 #[test]
 #[ignore = "long tier"]
@@ -148,8 +163,16 @@ fn sweep_seeds(
     seeds: std::ops::Range<u64>,
     play: impl AsyncFn(Arc<Run>) -> Outcome + Sync,
 ) {
+    sweep_plans(|seed| Plan::draw(way, seed), seeds, play);
+}
+
+fn sweep_plans(
+    draw: impl Fn(u64) -> Plan + Sync,
+    seeds: std::ops::Range<u64>,
+    play: impl AsyncFn(Arc<Run>) -> Outcome + Sync,
+) {
     let workload = async |simulation: Simulation, ledger: Ledger| {
-        let plan = Plan::draw(way, simulation.seed());
+        let plan = draw(simulation.seed());
         ledger.note(format!("{plan:?}"));
         let outcome = async { play(Run::start(&simulation, plan, ledger.clone()).await?).await };
         let outcome = outcome.await.map_err(|error| error.to_string());

@@ -58,6 +58,8 @@ pub(super) struct Plan {
     /// Chooses among the options of a row, such as the kind of subscriber.
     variant: usize,
     pub(super) overlay: Overlay,
+    /// With more neighbors than this, a node of a mesh broadcasts to only some of them.
+    max_links: usize,
     pub(super) nodes: usize,
     pub(super) has_sessions_on_demand: bool,
     /// The caches, mailboxes and send queues have their default size, divided by this.
@@ -146,6 +148,7 @@ impl Plan {
             way,
             variant: random.below(60),
             overlay,
+            max_links: Config::default().broadcast.max_links,
             nodes,
             has_sessions_on_demand: draw_sessions(random, way) && overlay != Overlay::Mesh,
             shrink,
@@ -167,6 +170,30 @@ impl Plan {
             work: (total_work / (count * senders.len()) as u32).min(SECOND),
             stopping: if has_shutdown { senders } else { Vec::new() },
             can_split_overlay: way == Way::Broadcast,
+        }
+    }
+
+    /// A short burst of broadcasts in a mesh with more neighbors than links. All but a few nodes send,
+    /// and then shut down.
+    pub(super) fn draw_scale_in(seed: u64) -> Self {
+        let random = &mut Stream::new(seed, Label::Work, Way::ALL.len() as u64);
+        let nodes = pick(random, &[8, 12, 16]);
+        let first_sender = random.below(nodes);
+        let senders = nodes - pick(random, &[1, 1, 2, 5]);
+        let senders = Vec::from_iter((0..senders).map(|it| (first_sender + it) % nodes));
+        let plan = Self::draw(Way::Broadcast, seed);
+        Self {
+            overlay: Overlay::Mesh,
+            max_links: 4,
+            nodes,
+            has_sessions_on_demand: false,
+            senders: senders.clone(),
+            stopping: senders,
+            size: plan.size.min(4_000),
+            count: pick(random, &[1, 10, 50]),
+            uplink: plan.uplink.map(|uplink| uplink.max(MIN_BANDWIDTH * (nodes as u64 - 1))),
+            work: plan.work.min(ms(1)),
+            ..plan
         }
     }
 
@@ -196,6 +223,7 @@ impl Plan {
         if self.has_sessions_on_demand {
             settings.config.on_demand = OnDemandConfig::enabled();
         }
+        settings.config.broadcast.max_links = self.max_links;
         settings.config.broadcast.cache.messages /= self.shrink;
         settings.config.broadcast.cache.bytes /= self.shrink;
         settings.driver.mailbox_messages /= self.shrink;

@@ -75,7 +75,7 @@ fn held_bytes(net: &Net, node: usize) -> u64 {
     net.peers[node].broadcasts.flow(net.id(node)).unacknowledged_bytes
 }
 
-fn assert_nothing_is_lost(net: &mut Net, ids: &[MessageId]) {
+pub(super) fn assert_nothing_is_lost(net: &mut Net, ids: &[MessageId]) {
     net.advance(5 * SECOND);
     for node in net.all() {
         let counters = net.peers[node].broadcasts.counters();
@@ -273,49 +273,6 @@ fn an_older_neighbor_is_paced_by_its_lane_and_asked_to_pause() {
 }
 
 #[test]
-fn a_shutdown_waits_for_acknowledgments_and_then_sends_the_rest_at_once() {
-    let mut net = cluster(&LINE, |_| {});
-    let has_unsent = |net: &Net| net.peers[0].broadcasts.has_unsent(net.instance(0));
-    net.broadcast(0);
-    net.run(0, |broadcasts, cx| broadcasts.begin_shutdown(cx));
-    assert!(has_unsent(&net));
-    net.advance(net.delay * 2);
-    assert!(!has_unsent(&net));
-    net.congest(0, 1, true);
-    let ids = fill(&mut net, 0, usize::MAX);
-    net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
-    net.advance(net.delay);
-    net.disconnect(0, 1);
-    assert_nothing_is_lost(&mut net, &ids);
-}
-
-/// Node 3 is a lazy neighbor of the origin, and gets its messages through node 2. Node 1 gets them
-/// directly, but cannot reach node 3.
-#[test]
-fn a_shutdown_bypasses_a_relay_that_stops_or_has_gone() {
-    for has_gone in [false, true] {
-        let mut net = cluster(&[(0, 1), (0, 2), (0, 3), (2, 3)], |_| {});
-        let lazy = net.id(3);
-        let tree = &mut net.peers[0].engine_mut().shared;
-        tree.parent = None;
-        tree.demote(lazy);
-        let id = net.broadcast(0);
-        net.lose_frames(0, 2);
-        if has_gone {
-            net.disconnect(0, 2);
-        } else {
-            let relay = net.id(2);
-            net.peers[0].engine_mut().links.get_mut(relay).unwrap().is_shutting_down = true;
-        }
-        let payloads = net.counters().payloads;
-        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
-        assert!(net.counters().payloads > payloads);
-        net.advance(net.delay);
-        assert!(net.peers[3].has(id));
-    }
-}
-
-#[test]
 fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
     let mut net = cluster(&LINE, |_| {});
     net.congest(1, 2, true);
@@ -325,25 +282,6 @@ fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
         net.forge_message(0, 1, message);
     }
     assert!(held_bytes(&net, 1) < 3 * INITIAL_WINDOW);
-}
-
-#[test]
-fn a_shutdown_serves_the_neighbor_that_stays_before_those_that_stop() {
-    let star = [1, 2, 3, 4, 5, 6, 7].map(|leaf| (0, leaf));
-    for staying in [1, 4, 7] {
-        let mut net = cluster(&star, |_| {});
-        let mut ids = fill(&mut net, 0, 1);
-        net.advance(net.delay);
-        star.iter().for_each(|(hub, leaf)| net.congest(*hub, *leaf, true));
-        ids.extend(fill(&mut net, 0, usize::MAX));
-        for leaf in (1..=7).filter(|leaf| *leaf != staying) {
-            net.run(leaf, |broadcasts, cx| broadcasts.begin_shutdown(cx));
-        }
-        net.advance(net.delay);
-        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
-        net.advance(net.delay);
-        assert_eq!(lacking(&net, staying, &ids), 0, "{staying}");
-    }
 }
 
 #[test]

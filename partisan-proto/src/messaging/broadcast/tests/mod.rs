@@ -12,6 +12,7 @@ mod reports;
 mod restarts;
 mod rules;
 mod runs;
+mod shutdown;
 mod slow;
 mod snapshots;
 mod stores;

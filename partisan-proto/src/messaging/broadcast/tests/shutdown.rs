@@ -1,0 +1,117 @@
+//! What a node hands over in a graceful shutdown, and to whom.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::config;
+use super::flow::{LINE, SECOND, assert_nothing_is_lost, cluster, fill, lacking};
+use super::net::Net;
+
+fn begin_shutdown(net: &mut Net, node: usize) {
+    net.run(node, |broadcasts, cx| broadcasts.begin_shutdown(cx));
+}
+
+fn has_unsent(net: &Net, node: usize) -> bool {
+    net.peers[node].broadcasts.has_unsent(net.instance(node), &net.nodes[node].routes)
+}
+
+#[test]
+fn a_shutdown_waits_for_acknowledgments_and_then_sends_the_rest_at_once() {
+    let mut net = cluster(&LINE, |_| {});
+    net.broadcast(0);
+    begin_shutdown(&mut net, 0);
+    assert!(has_unsent(&net, 0));
+    net.advance(net.delay * 2);
+    assert!(!has_unsent(&net, 0));
+    net.congest(0, 1, true);
+    let ids = fill(&mut net, 0, usize::MAX);
+    net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+    net.advance(net.delay);
+    net.disconnect(0, 1);
+    assert_nothing_is_lost(&mut net, &ids);
+}
+
+/// Node 3 is a lazy neighbor of the origin, and gets its messages through node 2. Node 1 gets them
+/// directly, but cannot reach node 3.
+#[test]
+fn a_shutdown_bypasses_a_relay_that_stops_or_has_gone() {
+    for has_gone in [false, true] {
+        let mut net = cluster(&[(0, 1), (0, 2), (0, 3), (2, 3)], |_| {});
+        let lazy = net.id(3);
+        let tree = &mut net.peers[0].engine_mut().shared;
+        tree.parent = None;
+        tree.demote(lazy);
+        let id = net.broadcast(0);
+        net.lose_frames(0, 2);
+        if has_gone {
+            net.disconnect(0, 2);
+        } else {
+            let relay = net.id(2);
+            net.peers[0].engine_mut().links.get_mut(relay).unwrap().is_shutting_down = true;
+        }
+        let payloads = net.counters().payloads;
+        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+        assert!(net.counters().payloads > payloads);
+        net.advance(net.delay);
+        assert!(net.peers[3].has(id));
+    }
+}
+
+#[test]
+fn a_shutdown_serves_the_neighbor_that_stays_before_those_that_stop() {
+    let star = [1, 2, 3, 4, 5, 6, 7].map(|leaf| (0, leaf));
+    for staying in [1, 4, 7] {
+        let mut net = cluster(&star, |_| {});
+        let mut ids = fill(&mut net, 0, 1);
+        net.advance(net.delay);
+        star.iter().for_each(|(hub, leaf)| net.congest(*hub, *leaf, true));
+        ids.extend(fill(&mut net, 0, usize::MAX));
+        for leaf in (1..=7).filter(|leaf| *leaf != staying) {
+            begin_shutdown(&mut net, leaf);
+        }
+        net.advance(net.delay);
+        net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+        net.advance(net.delay);
+        assert_eq!(lacking(&net, staying, &ids), 0, "{staying}");
+    }
+}
+
+#[test]
+fn a_forwarder_hands_over_only_what_no_staying_neighbor_has() {
+    for does_origin_stay in [true, false] {
+        let mut net = cluster(&LINE[..2], |_| {});
+        net.filter = Box::new(|_, to, _| to != 2);
+        let id = net.broadcast(0);
+        if !does_origin_stay {
+            begin_shutdown(&mut net, 0);
+        }
+        net.advance(net.delay * 3);
+        net.filter = Box::new(|_, _, _| true);
+        begin_shutdown(&mut net, 1);
+        assert_eq!(has_unsent(&net, 1), !does_origin_stay);
+        net.run(1, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+        net.advance(net.delay);
+        assert_eq!(net.peers[2].has(id), !does_origin_stay);
+    }
+}
+
+#[test]
+fn a_node_whose_links_stop_with_it_turns_to_its_other_neighbors() {
+    const NODES: usize = 12;
+    let mut net = Net::with(NODES, config(|broadcast| broadcast.max_links = 4));
+    net.connect_all(&Vec::from_iter((0..NODES).flat_map(|a| (0..a).map(move |b| (a, b)))));
+    net.broadcast(0);
+    net.advance(SECOND);
+    let links =
+        |net: &Net| Vec::from_iter(net.peers[0].engine().links.nodes().map(|it| net.number(it)));
+    let before = links(&net);
+    assert!(before.len() < NODES - 1);
+    begin_shutdown(&mut net, 0);
+    assert_eq!(links(&net), before, "a node that stops alone needs no more links");
+    before.iter().for_each(|node| begin_shutdown(&mut net, *node));
+    net.advance(net.delay * 2);
+    assert_eq!(links(&net).len(), NODES - 1);
+    let is_told =
+        |node: usize| net.peers[node].engine().links.get(net.id(0)).unwrap().is_shutting_down;
+    assert!((1..NODES).all(is_told));
+}
