@@ -325,8 +325,8 @@ impl KeyedOptions {
 
     /// Stops a server that has had no request, no message and no timer of `AsyncContext::set_timer` for this
     /// long, at least 10 ms. A handler that still runs then may finish, but no background timer begins another.
-    /// A server also waits for each caller that has just located it, for up to five seconds. If that call is then
-    /// still on its way over a slow link, the server waits until it arrives.
+    /// A server also waits for each caller that has just located it, for up to five seconds. If the call of the
+    /// first remote one is then still on a slow link, the server waits until it arrives.
     #[doc(alias = "passivation")]
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {

@@ -122,7 +122,7 @@ impl Shard {
         self.idle_checks.insert(number, server.serial);
     }
 
-    /// Handles the router's answer. There is none if it has gone, or is of a release before 0.1.6.
+    /// Handles the router's answer. Any failure, such as the refusal of a router before 0.1.6, means "no call".
     pub(super) fn on_idle_check(
         &mut self,
         cx: &ActorContext<'_>,
@@ -130,7 +130,11 @@ impl Shard {
         answer: Option<Bytes>,
     ) {
         let Some(serial) = self.idle_checks.remove(&number) else { return };
-        let Some(slot) = self.servers.get_mut(&serial).filter(|it| it.state == State::Running)
+        // A stop that was queued or begun meanwhile owns the timer.
+        let Some(slot) = self
+            .servers
+            .get_mut(&serial)
+            .filter(|it| it.state == State::Running && it.ticket.is_none())
         else {
             return;
         };
