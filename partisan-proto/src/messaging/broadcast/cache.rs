@@ -358,6 +358,13 @@ impl Cache {
         self.find(id).map(|(entry, _)| entry.via)
     }
 
+    /// The highest cached number of an origin, and the neighbor that sent that message first.
+    pub(super) fn last_of(&self, origin: Instance) -> Option<(u64, Option<NodeId>)> {
+        let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
+        let (first, entry) = self.entries.range(all).next_back()?;
+        Some((first.sequence + entry.len() as u64 - 1, entry.via))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -163,11 +163,10 @@ impl Engine {
     /// messages, held heartbeats and flow control share.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
         self.wake_senders(cx);
-        if self.next_tick_at.is_none()
-            && (self.flows.busy > 0
-                || self.cache.has_retained()
-                || self.is_shutting_down && self.has_unsent(cx.me.instance, cx.routes))
-        {
+        if self.is_shutting_down {
+            self.continue_shutdown(cx);
+        }
+        if self.next_tick_at.is_none() && (self.flows.busy > 0 || self.cache.has_retained()) {
             self.start_ticking(cx);
         }
         // The updates wait for the timer, so that one status covers all events of the driver's turn.

@@ -45,7 +45,9 @@ impl Engine {
         }
         let abandoned = seen.limit_gaps(config.max_gaps, &mut self.counters);
         if abandoned > 0 {
-            self.report_missed(cx, alloc::vec![(first.origin, abandoned)], None);
+            let handlers = seen.traffic.iter().flat_map(|traffic| &traffic.handlers);
+            let by_handler = handlers.map(|(handler, _)| (*handler, abandoned)).collect();
+            self.report_loss(cx, first.origin, abandoned, by_handler);
         }
     }
 

@@ -5,7 +5,8 @@
 //! chooses half of `max_links` as links, and also accepts the neighbors that choose it. The choice
 //! depends on a hash of the two identifiers, so it hardly changes when other nodes come and go. The
 //! result is a random graph with about `max_links` links per node, which is almost certainly
-//! connected.
+//! connected. A node that shuts down together with most of its links may add all other neighbors
+//! (`shutdown.rs`).
 //!
 //! In every other overlay all neighbors are links, because any of them may be the only path to a
 //! part of the cluster.
@@ -48,6 +49,8 @@ pub(super) struct Link {
     pub(super) meter: Meter,
     /// Whether it has begun to shut down.
     pub(super) is_shutting_down: bool,
+    /// Whether it was told that this node is shutting down.
+    pub(super) knows_of_shutdown: bool,
 }
 
 impl Link {
@@ -64,6 +67,7 @@ impl Link {
             next_dose_at: None,
             meter: Meter::default(),
             is_shutting_down: false,
+            knows_of_shutdown: false,
         }
     }
 

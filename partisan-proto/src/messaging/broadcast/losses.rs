@@ -198,8 +198,20 @@ impl Engine {
         }
         if count > 0 {
             self.on_given_up(cx, count);
-            self.report_missed(cx, alloc::vec![(origin, count)], None);
+            self.report_loss(cx, origin, count, by_handler);
         }
+    }
+
+    /// Reports `count` messages that never arrived, and tells the subscribers of each handler how many of
+    /// them may have been theirs.
+    pub(super) fn report_loss(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Instance,
+        count: u64,
+        by_handler: Vec<(HandlerId, u64)>,
+    ) {
+        self.report_missed(cx, alloc::vec![(origin, count)], None);
         for (handler, count) in by_handler {
             if self.handlers.get(handler).is_some_and(|handler| !handler.has_store()) {
                 cx.notify(Notification::SubscribersMissed { handler, count });

@@ -6,6 +6,7 @@
 //! A message is forwarded only after the store's first response, because invalid messages must not
 //! spread. To bound the delay for other nodes, it is forwarded anyway after `question_timeout`, when
 //! more than `max_questions` messages or a quarter of a cache wait, and while the store is skipped.
+//! A node that stops also forwards it if it may hold the last copy.
 //!
 //! # Slow and failing stores
 //!
@@ -183,6 +184,16 @@ impl Engine {
         let handler = backlog.handler;
         self.set_consumer_state(cx, handler, state);
         state
+    }
+
+    /// Before the sessions close, forwards the unvalidated messages from neighbors that stop too or have
+    /// gone, because no other node may have them.
+    pub(super) fn forward_last_copies(&mut self, cx: &mut Context<'_>) {
+        let stays = |node| self.links.get(node).is_some_and(|link| !link.is_shutting_down);
+        let last_copies = self.merges.unforwarded.iter().filter(|(_, it)| !stays(it.via));
+        for serial in Vec::from_iter(last_copies.map(|(serial, _)| *serial)) {
+            self.merges.take_unforwarded(serial).inspect(|it| self.forward(cx, it));
+        }
     }
 
     fn forward_overdue(&mut self, cx: &mut Context<'_>) {

@@ -110,6 +110,8 @@ pub(crate) struct Broadcasts {
     /// When the node got its first neighbor. The engine takes this over too.
     joined_at: Instant,
     pub(crate) can_senders_wait: bool,
+    /// Whether a graceful shutdown has begun. A process may send the first broadcast as it exits.
+    is_shutting_down: bool,
     stopped: bool,
 }
 
@@ -122,6 +124,7 @@ impl Broadcasts {
             congested: Vec::new(),
             joined_at: Instant::FAR_FUTURE,
             can_senders_wait: false,
+            is_shutting_down: false,
             stopped: false,
         }
     }
@@ -142,6 +145,7 @@ impl Broadcasts {
             let mut engine =
                 Box::new(Engine::new(cx, self.random.clone(), congested, self.joined_at));
             engine.can_senders_wait = self.can_senders_wait;
+            engine.is_shutting_down = self.is_shutting_down;
             engine.activate(cx, by);
             self.engine = Some(engine);
         }
@@ -316,6 +320,7 @@ impl Broadcasts {
 
     /// Begins a graceful shutdown, by asking the neighbors to acknowledge this node's broadcasts.
     pub(crate) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
+        self.is_shutting_down = true;
         self.step(cx, Engine::begin_shutdown);
     }
 

@@ -10,8 +10,12 @@ use super::flow::{INITIAL_WINDOW, has_flow_control};
 use super::links::Link;
 use crate::interface::{Context, Routes};
 use crate::types::ranges::Ranges;
-use crate::types::{Instance, MessageId, NodeId};
+use crate::types::{Duration, Instance, NodeId};
 use crate::wire::StatusKind;
+
+/// After this long, a message that no backpressure holds up has reached all nodes of a full mesh, even if
+/// its tree needed repairs.
+const SPREAD_TIME: Duration = Duration::from_secs(10);
 
 /// The messages of an origin that a neighbor has not acknowledged, and that are neither queued nor
 /// counted as in flight.
@@ -25,28 +29,47 @@ impl Engine {
     /// Asks the neighbors for their acknowledgments, and tells them not to rely on this node.
     pub(super) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
         self.is_shutting_down = true;
-        self.links.nodes().for_each(|node| self.announce_shutdown(cx, node));
-        self.seek_staying_neighbors(cx);
+        self.continue_shutdown(cx);
         self.poll_links(cx);
         self.start_ticking(cx);
     }
 
-    /// Tells a link if this node is shutting down, unless no application has broadcast recently.
-    pub(super) fn announce_shutdown(&self, cx: &mut Context<'_>, node: NodeId) {
-        if self.is_shutting_down && !self.flows.all.is_empty() {
-            self.send_status(cx, node, StatusKind::Shutdown, &[cx.me.instance]);
+    /// Runs after each event of a shutdown, because processes may broadcast as they exit, and links may
+    /// begin to stop too.
+    pub(super) fn continue_shutdown(&mut self, cx: &mut Context<'_>) {
+        for index in 0..self.links.len() {
+            self.announce_shutdown(cx, self.links.at(index));
         }
-    }
-
-    /// Makes all neighbors links if most links shut down together with this node. In a large full mesh,
-    /// the few nodes that stay might otherwise be out of reach.
-    pub(super) fn seek_staying_neighbors(&mut self, cx: &mut Context<'_>) {
-        let stopping = self.links.iter().filter(|link| link.is_shutting_down).count();
-        if self.is_shutting_down && 2 * stopping > self.links.len() {
+        if self.needs_all_neighbors(cx) {
             for node in self.links.choice(cx.me.instance.node, cx.neighbors, usize::MAX) {
                 self.add_link(cx, node);
             }
         }
+        if self.next_tick_at.is_none() && self.has_unsent(cx.me.instance, cx.routes) {
+            self.start_ticking(cx);
+        }
+    }
+
+    /// Tells a link once if this node is shutting down, unless no application has broadcast recently.
+    pub(super) fn announce_shutdown(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if self.is_shutting_down
+            && !self.flows.all.is_empty()
+            && let Some(link) = self.links.get_mut(node)
+            && !core::mem::replace(&mut link.knows_of_shutdown, true)
+        {
+            self.send_status(cx, node, StatusKind::Shutdown, &[cx.me.instance]);
+        }
+    }
+
+    /// Whether most links shut down together with this node, while messages are still spreading. In a large
+    /// full mesh, the few nodes that stay may then be among the other neighbors.
+    fn needs_all_neighbors(&self, cx: &Context<'_>) -> bool {
+        let stopping = self.links.iter().filter(|link| link.is_shutting_down).count();
+        let is_recent = self.last_active_at.is_some_and(|at| cx.now.since(at) < SPREAD_TIME);
+        self.links.len() < cx.neighbors.len()
+            && 2 * stopping > self.links.len()
+            && (is_recent || self.flows.busy > 0)
+            && self.flows.all.keys().any(|origin| self.may_hold_last_copy(cx.routes, *origin))
     }
 
     /// Whether a graceful shutdown should wait: a neighbor that is not skipped still lacks messages that
@@ -59,24 +82,20 @@ impl Engine {
 
     /// Whether this node is shutting down, and waits for acknowledgments of an origin's messages.
     pub(super) fn is_handing_over(&self, me: Instance, routes: &Routes, origin: Instance) -> bool {
+        if !self.is_shutting_down || origin != me && !self.may_hold_last_copy(routes, origin) {
+            return false;
+        }
         // A new link may lack messages that were released before it was added.
         let is_behind = |link: &Link| {
             !link.meter.is_skipped && link.acknowledged(routes, origin) < self.received(origin)
         };
-        let is_pinned = || self.flows.all.get(&origin).is_some_and(|flow| flow.pins.weight > 0);
-        self.is_shutting_down
-            && match origin == me {
-                true => is_pinned() || self.links.iter().any(is_behind),
-                false => {
-                    self.may_hold_last_copy(routes, origin) && self.links.iter().any(is_behind)
-                }
-            }
+        self.links.iter().any(is_behind)
+            || origin == me && self.flows.all.get(&me).is_some_and(|flow| flow.pins.weight > 0)
     }
 
-    /// Whether no neighbor that stays has sent or acknowledged the last message of another origin.
+    /// Whether no neighbor that stays has sent or acknowledged the last cached message of an origin.
     fn may_hold_last_copy(&self, routes: &Routes, origin: Instance) -> bool {
-        let sequence = self.received(origin);
-        let Some(via) = self.cache.via(MessageId { origin, sequence }) else { return false };
+        let Some((sequence, via)) = self.cache.last_of(origin) else { return false };
         let has_it = |link: &Link| {
             via == Some(link.node)
                 || has_flow_control(routes, link.node)
@@ -90,6 +109,7 @@ impl Engine {
     /// to the neighbors that stay and are not skipped. The driver copies them for each lane, so the
     /// total is limited.
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
+        self.forward_last_copies(cx);
         let me = cx.me.instance;
         let lacking = self.lacking(cx.routes, me);
         let needs_bypass = self.needs_bypass(me, &lacking);
@@ -103,25 +123,29 @@ impl Engine {
                     && link.cursors.get(&me).is_some_and(|it| it.is_served || it.push.is_some())
             })
         };
-        let (children, mut others): (Vec<_>, _) = lacking.into_iter().partition(is_child);
-        if !needs_bypass {
-            others.clear();
-        }
-        for &origin in self.flows.all.keys() {
-            if origin != me && self.may_hold_last_copy(cx.routes, origin) {
-                others.extend(self.lacking(cx.routes, origin));
-            }
-        }
+        let (children, others): (Vec<_>, _) = lacking.into_iter().partition(is_child);
+        let others = if needs_bypass { others } else { Vec::new() };
+        let origins = self.flows.all.keys().copied().filter(|origin| *origin != me);
+        let origins = origins.filter(|origin| self.may_hold_last_copy(cx.routes, *origin));
+        let last_copies = origins.flat_map(|origin| self.lacking(cx.routes, origin)).collect();
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
         let mut budget = 4 * backlog;
-        self.flush(cx, children, &mut budget);
-        // These copies may not be needed, so they get only what is left, but enough for one neighbor.
-        budget = budget.max(backlog);
-        self.flush(cx, others, &mut budget);
+        for (lacking, excluded) in [(children, None), (others, None), (last_copies, Some(me))] {
+            // The later passes may not be needed, so they get only what is left, but enough for one neighbor.
+            budget = budget.max(backlog);
+            self.flush(cx, lacking, excluded, &mut budget);
+        }
     }
 
-    /// Queues the messages that some neighbors lack, and sends all queues within a budget.
-    fn flush(&mut self, cx: &mut Context<'_>, lacking: Vec<Lacking>, budget: &mut u64) {
+    /// Queues the messages that some neighbors lack, and sends all queues within a budget, except those
+    /// of the `excluded` origin.
+    fn flush(
+        &mut self,
+        cx: &mut Context<'_>,
+        lacking: Vec<Lacking>,
+        excluded: Option<Instance>,
+        budget: &mut u64,
+    ) {
         for Lacking { node, origin, numbers } in lacking {
             numbers.iter().for_each(|range| self.queue_unsent(cx, node, origin, range));
         }
@@ -135,6 +159,7 @@ impl Engine {
                 queues.push((rank, link.node, *origin));
             }
         }
+        queues.retain(|(.., origin)| Some(*origin) != excluded);
         queues.sort_unstable();
         let congested = core::mem::take(&mut self.congested);
         for (_, node, origin) in queues {
@@ -150,7 +175,7 @@ impl Engine {
     /// What each neighbor that stays lacks of an origin.
     fn lacking(&self, routes: &Routes, origin: Instance) -> Vec<Lacking> {
         let Some(flow) = self.flows.all.get(&origin) else { return Vec::new() };
-        let last = self.received(origin);
+        let last = self.cache.last_of(origin).map_or(0, |(last, _)| last);
         let lacking = |link: &Link| {
             let cursor = link.cursors.get(&origin);
             let mut acknowledged = link.acknowledged(routes, origin);

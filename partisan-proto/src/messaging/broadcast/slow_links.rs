@@ -177,7 +177,7 @@ impl Link {
         let tolerated = bytes_in(GRACE + round_trips, rate.unwrap_or_default());
         let tolerated = tolerated.saturating_add(2 * demand.max_frame).max(1);
         // Without a bound, a long run of duplicates would keep later new messages from counting.
-        meter.duplicates = owed.map_or(0, |_| meter.duplicates.min(tolerated / 2));
+        meter.duplicates = owed.map_or(0, |_| meter.duplicates.min(tolerated / 4));
         let max_silence = if is_poll_queued { MAX_QUEUED_SILENCE } else { MAX_SILENCE };
         meter.is_skipped = meter.deficit >= tolerated || meter.silence >= max_silence + round_trips;
         meter.is_warned = !meter.is_skipped && meter.deficit > tolerated / 2;
@@ -348,7 +348,7 @@ mod tests {
         for tick in 1..100_u64 {
             let status = reply(tick.saturating_sub(40) * 75_000, tick.min(40) * 75_000);
             link.meter.on_status(&status, Instant::ZERO);
-            assert!(!link.judge(demand(250_000)), "{tick}");
+            assert!(!link.judge(demand(250_000)) && !link.meter.is_warned, "{tick}");
         }
     }
 

@@ -152,9 +152,6 @@ impl Engine {
             link.meter.on_status(status, cx.now);
             link.is_shutting_down |= status.kind == StatusKind::Shutdown;
         }
-        if status.kind == StatusKind::Shutdown {
-            self.seek_staying_neighbors(cx);
-        }
         for progress in status.origins.iter() {
             let origin = progress.origin;
             // The neighbor may still rely on this node for the gap. If this node has forgotten the origin, it

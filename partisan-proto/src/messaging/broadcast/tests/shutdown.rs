@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::config;
 use super::flow::{LINE, SECOND, assert_nothing_is_lost, cluster, fill, lacking};
-use super::net::Net;
+use super::net::{Net, handler};
 
 fn begin_shutdown(net: &mut Net, node: usize) {
     net.run(node, |broadcasts, cx| broadcasts.begin_shutdown(cx));
@@ -96,22 +96,44 @@ fn a_forwarder_hands_over_only_what_no_staying_neighbor_has() {
 }
 
 #[test]
-fn a_node_whose_links_stop_with_it_turns_to_its_other_neighbors() {
+fn a_forwarder_hands_over_what_its_store_has_not_validated() {
+    let mut net = cluster(&LINE[..2], super::stores::stored);
+    let id = net.try_broadcast(0, handler("store"), b"last").unwrap();
+    net.advance(net.delay * 3);
+    net.disconnect(0, 1);
+    assert!(!net.peers[2].engine().seen.contains(id));
+    net.run(1, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+    net.advance(net.delay);
+    assert!(net.peers[2].engine().seen.contains(id));
+}
+
+#[test]
+fn a_first_broadcast_during_a_shutdown_is_handed_over() {
+    let mut net = Net::new(2);
+    net.connect(0, 1);
+    begin_shutdown(&mut net, 0);
+    net.broadcast(0);
+    assert!(has_unsent(&net, 0));
+    net.advance(SECOND / 10);
+    assert!(!has_unsent(&net, 0));
+    assert!(net.peers[1].engine().links.iter().all(|link| link.is_shutting_down));
+}
+
+#[test]
+fn a_node_whose_links_stop_with_it_hands_recent_messages_to_its_other_neighbors() {
     const NODES: usize = 12;
     let mut net = Net::with(NODES, config(|broadcast| broadcast.max_links = 4));
     net.connect_all(&Vec::from_iter((0..NODES).flat_map(|a| (0..a).map(move |b| (a, b)))));
     net.broadcast(0);
-    net.advance(SECOND);
-    let links =
-        |net: &Net| Vec::from_iter(net.peers[0].engine().links.nodes().map(|it| net.number(it)));
-    let before = links(&net);
-    assert!(before.len() < NODES - 1);
-    begin_shutdown(&mut net, 0);
-    assert_eq!(links(&net), before, "a node that stops alone needs no more links");
-    before.iter().for_each(|node| begin_shutdown(&mut net, *node));
+    net.advance(30 * SECOND);
+    let is_link = |node: &usize| net.peers[0].engine().links.contains(net.id(*node));
+    let (links, others): (Vec<_>, Vec<_>) = (1..NODES).partition(is_link);
+    links.iter().chain(&[0]).for_each(|node| begin_shutdown(&mut net, *node));
     net.advance(net.delay * 2);
-    assert_eq!(links(&net).len(), NODES - 1);
-    let is_told =
-        |node: usize| net.peers[node].engine().links.get(net.id(0)).unwrap().is_shutting_down;
-    assert!((1..NODES).all(is_told));
+    assert_eq!(net.peers[0].engine().links.len(), links.len(), "the first message has spread");
+    net.filter = Box::new(move |from, _, _| !links.contains(&from));
+    let id = net.broadcast(0);
+    net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+    net.advance(net.delay);
+    assert!(!others.is_empty() && others.iter().all(|node| net.peers[*node].has(id)));
 }

@@ -10,7 +10,7 @@ use crate::interface::{ExchangeResult, Fetched, Merged, Notification, Question, 
 use crate::types::{Bounded, Duration, HandlerName, MessageId};
 use crate::wire::{Announcement, PlumtreeMessage, Subject};
 
-fn stored(broadcast: &mut BroadcastConfig) {
+pub(super) fn stored(broadcast: &mut BroadcastConfig) {
     let store = StoreConfig::Application;
     let options = HandlerOptions { store, ..HandlerOptions::default() };
     broadcast.handlers.insert(HandlerName::new("store").unwrap(), options);
