@@ -358,11 +358,19 @@ impl Cache {
         self.find(id).map(|(entry, _)| entry.via)
     }
 
-    /// The highest cached number of an origin, and the neighbor that sent that message first.
-    pub(super) fn last_of(&self, origin: Instance) -> Option<(u64, Option<NodeId>)> {
+    /// The highest cached number of an origin, or 0.
+    pub(super) fn last_of(&self, origin: Instance) -> u64 {
+        self.runs_newest_first(origin).next().map_or(0, |(last, _)| last)
+    }
+
+    /// For each cached run of an origin, its last number and the neighbor that sent it first.
+    pub(super) fn runs_newest_first(
+        &self,
+        origin: Instance,
+    ) -> impl Iterator<Item = (u64, Option<NodeId>)> {
         let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
-        let (first, entry) = self.entries.range(all).next_back()?;
-        Some((first.sequence + entry.len() as u64 - 1, entry.via))
+        let runs = self.entries.range(all).rev();
+        runs.map(|(first, entry)| (first.sequence + (entry.len() as u64 - 1), entry.via))
     }
 
     pub(super) fn is_empty(&self) -> bool {

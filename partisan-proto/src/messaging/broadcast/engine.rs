@@ -306,7 +306,14 @@ impl Engine {
         self.schedule_exchanges(cx);
     }
 
-    pub(super) fn add_link(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Adds the neighbors that should be links under this limit.
+    pub(super) fn choose_links(&mut self, cx: &mut Context<'_>, max_links: usize) {
+        for node in self.links.choice(cx.me.instance.node, cx.neighbors, max_links) {
+            self.add_link(cx, node);
+        }
+    }
+
+    fn add_link(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if !self.links.insert(node) {
             return;
         }
@@ -356,11 +363,7 @@ impl Engine {
             }
         }
         // With fewer neighbors, more of them can be links, perhaps all.
-        let me = cx.me.instance.node;
-        let max_links = Links::max_links(cx.config);
-        for node in self.links.choice(me, cx.neighbors, max_links) {
-            self.add_link(cx, node);
-        }
+        self.choose_links(cx, Links::max_links(cx.config));
         self.release_all_acknowledged(cx);
     }
 

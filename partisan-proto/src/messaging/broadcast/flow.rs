@@ -64,6 +64,8 @@ pub(super) struct Flow {
     pub(super) blocked_on: Option<HandlerId>,
     /// The neighbor that pushes the origin's messages in place of the tree.
     pub(super) supplier: Option<Supplier>,
+    /// The highest cached number when this node began to shut down, if the origin was busy. Otherwise 0.
+    pub(super) last_before_shutdown: u64,
 }
 
 /// The subscribers or the store of a handler, while they are full or stalled.
@@ -129,6 +131,7 @@ impl Flow {
             unreported: 0,
             blocked_on: None,
             supplier: None,
+            last_before_shutdown: 0,
         }
     }
 

@@ -119,6 +119,15 @@ impl Links {
         self.0.iter()
     }
 
+    /// The links that have not announced a shutdown.
+    pub(super) fn staying(&self) -> impl Iterator<Item = &Link> {
+        self.0.iter().filter(|link| !link.is_shutting_down)
+    }
+
+    pub(super) fn is_staying(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(|link| !link.is_shutting_down)
+    }
+
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
         self.0.iter_mut()
     }
@@ -170,7 +179,7 @@ impl Links {
         self.0.iter().filter(|link| rank(me, link.node) < node_rank).count() < max_links / 2
     }
 
-    /// The neighbors that should become links.
+    /// The neighbors that should become links, also in place of those that shut down.
     pub(super) fn choice(
         &self,
         me: NodeId,
@@ -182,7 +191,7 @@ impl Links {
         // With too many neighbors, fill only half of the slots, with the best-ranked ones.
         if neighbors.len() > max_links {
             others.sort_unstable_by_key(|node| rank(me, *node));
-            others.truncate((max_links / 2).saturating_sub(self.len()));
+            others.truncate((max_links / 2).saturating_sub(self.staying().count()));
         }
         others
     }

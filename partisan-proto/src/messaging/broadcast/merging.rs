@@ -189,8 +189,8 @@ impl Engine {
     /// Before the sessions close, forwards the unvalidated messages from neighbors that stop too or have
     /// gone, because no other node may have them.
     pub(super) fn forward_last_copies(&mut self, cx: &mut Context<'_>) {
-        let stays = |node| self.links.get(node).is_some_and(|link| !link.is_shutting_down);
-        let last_copies = self.merges.unforwarded.iter().filter(|(_, it)| !stays(it.via));
+        let last_copies =
+            self.merges.unforwarded.iter().filter(|(_, it)| !self.links.is_staying(it.via));
         for serial in Vec::from_iter(last_copies.map(|(serial, _)| *serial)) {
             self.merges.take_unforwarded(serial).inspect(|it| self.forward(cx, it));
         }

@@ -1,7 +1,9 @@
 //! A graceful shutdown: the node waits a while for its neighbors, and then sends them the rest at once.
 //!
 //! Many nodes may stop together. So a node hands over not only its own messages, but also those of which
-//! it may hold the last copy.
+//! it may hold the last copy. Those include what it holds of a busy origin when the shutdown begins, because
+//! the nodes before it evict what it has acknowledged. Later messages are safe, since its neighbors then
+//! replace it as a link.
 
 use alloc::vec::Vec;
 
@@ -29,6 +31,9 @@ impl Engine {
     /// Asks the neighbors for their acknowledgments, and tells them not to rely on this node.
     pub(super) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
         self.is_shutting_down = true;
+        for (origin, flow) in self.flows.all.iter_mut().filter(|(_, it)| it.busy_at.is_some()) {
+            flow.last_before_shutdown = self.cache.last_of(*origin);
+        }
         self.continue_shutdown(cx);
         self.poll_links(cx);
         self.start_ticking(cx);
@@ -41,9 +46,7 @@ impl Engine {
             self.announce_shutdown(cx, self.links.at(index));
         }
         if self.needs_all_neighbors(cx) {
-            for node in self.links.choice(cx.me.instance.node, cx.neighbors, usize::MAX) {
-                self.add_link(cx, node);
-            }
+            self.choose_links(cx, usize::MAX);
         }
         if self.next_tick_at.is_none() && self.has_unsent(cx.me.instance, cx.routes) {
             self.start_ticking(cx);
@@ -64,10 +67,9 @@ impl Engine {
     /// Whether most links shut down together with this node, while messages are still spreading. In a large
     /// full mesh, the few nodes that stay may then be among the other neighbors.
     fn needs_all_neighbors(&self, cx: &Context<'_>) -> bool {
-        let stopping = self.links.iter().filter(|link| link.is_shutting_down).count();
         let is_recent = self.last_active_at.is_some_and(|at| cx.now.since(at) < SPREAD_TIME);
         self.links.len() < cx.neighbors.len()
-            && 2 * stopping > self.links.len()
+            && 2 * self.links.staying().count() < self.links.len()
             && (is_recent || self.flows.busy > 0)
             && self.flows.all.keys().any(|origin| self.may_hold_last_copy(cx.routes, *origin))
     }
@@ -82,26 +84,32 @@ impl Engine {
 
     /// Whether this node is shutting down, and waits for acknowledgments of an origin's messages.
     pub(super) fn is_handing_over(&self, me: Instance, routes: &Routes, origin: Instance) -> bool {
-        if !self.is_shutting_down || origin != me && !self.may_hold_last_copy(routes, origin) {
+        if !self.is_shutting_down {
             return false;
         }
+        let last = self.last_to_hand_over(me, routes, origin).min(self.received(origin));
         // A new link may lack messages that were released before it was added.
-        let is_behind = |link: &Link| {
-            !link.meter.is_skipped && link.acknowledged(routes, origin) < self.received(origin)
-        };
+        let is_behind =
+            |link: &Link| !link.meter.is_skipped && link.acknowledged(routes, origin) < last;
         self.links.iter().any(is_behind)
             || origin == me && self.flows.all.get(&me).is_some_and(|flow| flow.pins.weight > 0)
     }
 
-    /// Whether no neighbor that stays has sent or acknowledged the last cached message of an origin.
+    /// The number up to which this node must hand an origin's messages over.
+    fn last_to_hand_over(&self, me: Instance, routes: &Routes, origin: Instance) -> u64 {
+        if origin == me || self.may_hold_last_copy(routes, origin) {
+            return u64::MAX;
+        }
+        self.flows.all.get(&origin).map_or(0, |flow| flow.last_before_shutdown)
+    }
+
+    /// Whether the cache has a message of an origin that no staying neighbor has sent or acknowledged.
     fn may_hold_last_copy(&self, routes: &Routes, origin: Instance) -> bool {
-        let Some((sequence, via)) = self.cache.last_of(origin) else { return false };
-        let has_it = |link: &Link| {
-            via == Some(link.node)
-                || has_flow_control(routes, link.node)
-                    && link.acknowledged(routes, origin) >= sequence
-        };
-        !self.links.iter().filter(|link| !link.is_shutting_down).any(has_it)
+        let acknowledging = self.links.staying().filter(|link| has_flow_control(routes, link.node));
+        let acknowledged = acknowledging.map(|link| link.acknowledged(routes, origin)).max();
+        let runs = self.cache.runs_newest_first(origin);
+        runs.take_while(|(last, _)| Some(*last) > acknowledged)
+            .any(|(_, via)| via.is_none_or(|via| !self.links.is_staying(via)))
     }
 
     /// Hands the unsent messages to the driver before the sessions close, regardless of credit and
@@ -111,7 +119,7 @@ impl Engine {
     pub(super) fn send_all_unsent(&mut self, cx: &mut Context<'_>) {
         self.forward_last_copies(cx);
         let me = cx.me.instance;
-        let lacking = self.lacking(cx.routes, me);
+        let lacking = self.lacking(cx, me);
         let needs_bypass = self.needs_bypass(me, &lacking);
         // A new child may not have requested the messages from before the change yet.
         let is_child = |Lacking { node, .. }: &Lacking| {
@@ -125,12 +133,11 @@ impl Engine {
         };
         let (children, others): (Vec<_>, _) = lacking.into_iter().partition(is_child);
         let others = if needs_bypass { others } else { Vec::new() };
-        let origins = self.flows.all.keys().copied().filter(|origin| *origin != me);
-        let origins = origins.filter(|origin| self.may_hold_last_copy(cx.routes, *origin));
-        let last_copies = origins.flat_map(|origin| self.lacking(cx.routes, origin)).collect();
+        let origins = self.flows.all.keys().filter(|origin| **origin != me);
+        let forwarded = origins.flat_map(|origin| self.lacking(cx, *origin)).collect();
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
         let mut budget = 4 * backlog;
-        for (lacking, excluded) in [(children, None), (others, None), (last_copies, Some(me))] {
+        for (lacking, excluded) in [(children, None), (others, None), (forwarded, Some(me))] {
             // The later passes may not be needed, so they get only what is left, but enough for one neighbor.
             budget = budget.max(backlog);
             self.flush(cx, lacking, excluded, &mut budget);
@@ -172,11 +179,15 @@ impl Engine {
         self.congested = congested;
     }
 
-    /// What each neighbor that stays lacks of an origin.
-    fn lacking(&self, routes: &Routes, origin: Instance) -> Vec<Lacking> {
+    /// What each neighbor that stays lacks of the messages of an origin that this node must hand over.
+    fn lacking(&self, cx: &Context<'_>, origin: Instance) -> Vec<Lacking> {
+        let routes = &*cx.routes;
         let Some(flow) = self.flows.all.get(&origin) else { return Vec::new() };
-        let last = self.cache.last_of(origin).map_or(0, |(last, _)| last);
+        let last_cached = self.cache.last_of(origin);
+        let last_due = self.last_to_hand_over(cx.me.instance, routes, origin).min(last_cached);
         let lacking = |link: &Link| {
+            // A neighbor with a queue relies on this node for the later messages too.
+            let last = if link.has_unsent(origin) { last_cached } else { last_due };
             let cursor = link.cursors.get(&origin);
             let mut acknowledged = link.acknowledged(routes, origin);
             // Released messages go only to a link that is known to lack them, and is fast enough.
@@ -193,8 +204,11 @@ impl Engine {
             }
             Lacking { node: link.node, origin, numbers }
         };
-        let stays = |link: &&Link| !link.is_shutting_down && has_flow_control(routes, link.node);
-        self.links.iter().filter(stays).map(lacking).collect()
+        self.links
+            .staying()
+            .filter(|link| has_flow_control(routes, link.node))
+            .map(lacking)
+            .collect()
     }
 
     /// Whether the tree may be broken for this node's last messages: a neighbor is about to stop or has

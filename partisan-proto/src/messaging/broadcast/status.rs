@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::engine::Engine;
 use super::flow::{has_flow_control, is_origin};
-use super::links::Link;
+use super::links::{Link, Links};
 use crate::interface::{Context, Routes};
 use crate::types::{Bounded, Duration, Instance, MessageId, NodeId};
 use crate::wire::{ControlMessage, FlowStatus, MAX_STATUS_ORIGINS, Progress, StatusKind};
@@ -151,6 +151,10 @@ impl Engine {
         if let Some(link) = self.links.get_mut(from) {
             link.meter.on_status(status, cx.now);
             link.is_shutting_down |= status.kind == StatusKind::Shutdown;
+        }
+        // Its session may last for seconds more, during which the senders would not wait for this node.
+        if status.kind == StatusKind::Shutdown && !self.is_shutting_down {
+            self.choose_links(cx, Links::max_links(cx.config));
         }
         for progress in status.origins.iter() {
             let origin = progress.origin;

@@ -174,7 +174,7 @@ impl Plan {
     }
 
     /// A short burst of broadcasts in a mesh with more neighbors than links. All but a few nodes send,
-    /// and then shut down.
+    /// and then shut down. In odd seeds those few send too.
     pub(super) fn draw_scale_in(seed: u64) -> Self {
         let random = &mut Stream::new(seed, Label::Work, Way::ALL.len() as u64);
         let nodes = pick(random, &[8, 12, 16]);
@@ -187,9 +187,9 @@ impl Plan {
             max_links: 4,
             nodes,
             has_sessions_on_demand: false,
-            senders: senders.clone(),
+            senders: if seed % 2 == 1 { Vec::from_iter(0..nodes) } else { senders.clone() },
             stopping: senders,
-            size: plan.size.min(4_000),
+            size: plan.size.min(100_000),
             count: pick(random, &[1, 10, 50]),
             uplink: plan.uplink.map(|uplink| uplink.max(MIN_BANDWIDTH * (nodes as u64 - 1))),
             work: plan.work.min(ms(1)),

@@ -5,7 +5,18 @@ use alloc::vec::Vec;
 
 use super::config;
 use super::flow::{LINE, SECOND, assert_nothing_is_lost, cluster, fill, lacking};
-use super::net::{Net, handler};
+use super::net::{Net, handler, message};
+
+const NODES: usize = 12;
+
+/// A full mesh with more neighbors than links, in which one broadcast has spread.
+fn large_mesh() -> Net {
+    let mut net = Net::with(NODES, config(|broadcast| broadcast.max_links = 4));
+    net.connect_all(&Vec::from_iter((0..NODES).flat_map(|a| (0..a).map(move |b| (a, b)))));
+    net.broadcast(0);
+    net.advance(30 * SECOND);
+    net
+}
 
 fn begin_shutdown(net: &mut Net, node: usize) {
     net.run(node, |broadcasts, cx| broadcasts.begin_shutdown(cx));
@@ -121,19 +132,52 @@ fn a_first_broadcast_during_a_shutdown_is_handed_over() {
 
 #[test]
 fn a_node_whose_links_stop_with_it_hands_recent_messages_to_its_other_neighbors() {
-    const NODES: usize = 12;
-    let mut net = Net::with(NODES, config(|broadcast| broadcast.max_links = 4));
-    net.connect_all(&Vec::from_iter((0..NODES).flat_map(|a| (0..a).map(move |b| (a, b)))));
-    net.broadcast(0);
-    net.advance(30 * SECOND);
+    let mut net = large_mesh();
     let is_link = |node: &usize| net.peers[0].engine().links.contains(net.id(*node));
     let (links, others): (Vec<_>, Vec<_>) = (1..NODES).partition(is_link);
     links.iter().chain(&[0]).for_each(|node| begin_shutdown(&mut net, *node));
     net.advance(net.delay * 2);
-    assert_eq!(net.peers[0].engine().links.len(), links.len(), "the first message has spread");
+    assert!(net.peers[0].engine().links.len() < NODES - 1, "the first message has spread");
     net.filter = Box::new(move |from, _, _| !links.contains(&from));
     let id = net.broadcast(0);
     net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
     net.advance(net.delay);
     assert!(!others.is_empty() && others.iter().all(|node| net.peers[*node].has(id)));
+}
+
+#[test]
+fn a_node_that_stays_replaces_its_links_as_soon_as_they_announce_a_shutdown() {
+    let mut net = large_mesh();
+    let links = Vec::from_iter(net.peers[0].engine().links.nodes().map(|it| net.number(it)));
+    links.iter().for_each(|node| begin_shutdown(&mut net, *node));
+    net.advance(net.delay);
+    assert_eq!(net.peers[0].engine().links.staying().count(), 2);
+}
+
+/// Node 2 has sent the later message, which does not prove that it has the earlier one.
+#[test]
+fn a_forwarder_fills_the_gap_of_a_neighbor_that_is_ahead_of_it() {
+    let mut net = cluster(&LINE[..2], |_| {});
+    net.forge_message(0, 1, message(99, 1));
+    net.lose_frames(1, 2);
+    net.forge_message(2, 1, message(99, 2));
+    net.disconnect(0, 1);
+    net.run(1, |broadcasts, cx| broadcasts.send_all_unsent(cx));
+    net.advance(net.delay);
+    assert!(net.peers[2].has(message(99, 1).id));
+}
+
+/// The origin stays, but evicts what node 1 has acknowledged.
+#[test]
+fn a_forwarder_waits_for_what_it_holds_of_a_busy_origin_but_not_for_later_messages() {
+    let mut net = cluster(&LINE[..2], |_| {});
+    fill(&mut net, 0, 2);
+    net.advance(net.delay);
+    begin_shutdown(&mut net, 1);
+    assert!(has_unsent(&net, 1));
+    for _ in 0..10 {
+        net.broadcast(0);
+        net.advance(net.delay);
+    }
+    assert!(!has_unsent(&net, 1));
 }
