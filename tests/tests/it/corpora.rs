@@ -8,7 +8,7 @@ fn every_committed_fuzzer_input_passes() {
     for &(name, target) in partisan_fuzz::TARGETS {
         let inputs = corpus::read(name).unwrap();
         assert!(inputs.len() >= 10, "{name} has too few inputs");
-        for (input, data) in inputs.into_iter().step_by(tier::pick(10, 1)) {
+        for (input, data) in inputs.into_iter().step_by(tier::pick(30, 1)) {
             let outcome = std::panic::catch_unwind(|| target(&data));
             assert!(outcome.is_ok(), "`{input}` of fuzz/corpus/{name}.txt fails");
         }

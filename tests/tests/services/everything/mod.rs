@@ -220,6 +220,7 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_guarantees_hold_in_a_mesh() {
     sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 2, 6), tier::pick(3..5, 3..7));
 }

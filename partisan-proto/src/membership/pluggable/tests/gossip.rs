@@ -372,8 +372,8 @@ fn a_change_costs_only_the_changed_entry() {
 /// Prints the table in the documentation of [`full`](crate::membership::pluggable::full):
 /// `cargo test -p partisan-proto the_cost_of_a_round -- --ignored --nocapture`.
 #[test]
-#[ignore = "long tier"]
-fn the_cost_of_a_round_does_not_grow_with_the_cluster() {
+#[ignore = "nightly tier"]
+fn nightly_the_cost_of_a_round_does_not_grow_with_the_cluster() {
     let mut per_node = Vec::new();
     for count in [10, 30, 100] {
         let (bytes, messages) = round_cost(count);

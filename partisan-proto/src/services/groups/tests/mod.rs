@@ -332,8 +332,8 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
 }
 
 #[test]
-#[ignore = "long tier: fills two million places"]
-fn places_and_watches_are_limited_as_documented() {
+#[ignore = "nightly tier: fills two million places"]
+fn nightly_places_and_watches_are_limited_as_documented() {
     type Call = fn(ProcessName, ProcessId) -> GroupCall;
     let groups: Vec<_> = (0..1024).map(|number| name(&format!("{number:04}"))).collect();
     for call in [GroupCall::Join as Call, GroupCall::Watch] {
