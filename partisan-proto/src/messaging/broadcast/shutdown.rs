@@ -2,8 +2,8 @@
 //!
 //! Many nodes may stop together. So a node hands over not only its own messages, but also those of which
 //! it may hold the last copy. Those include what it holds of a busy origin when the shutdown begins, because
-//! the nodes before it evict what it has acknowledged. Later messages are safe, since its neighbors then
-//! replace it as a link.
+//! the nodes before it evict what it has acknowledged. It does not wait for later messages, which its neighbors
+//! get on their other links. In a large full mesh, they add one in its place.
 
 use alloc::vec::Vec;
 
