@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::flow::{CACHED, LINE, SECOND, cluster, fill, lacking, send_for};
-use super::net::{Net, handler, ms};
+use super::net::{Net, handler, message, ms};
 use crate::config::ManagerConfig;
 use crate::interface::Notification;
 use crate::messaging::broadcast::control;
@@ -167,4 +167,19 @@ fn any_number_of_gaps_is_repaired() {
     net.filter = Box::new(|_, _, _| true);
     net.advance(10 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), reported(&net, 3).0), (0, 0));
+}
+
+/// Node 1 offers one range with many holes, and each takes node 2 a request to find.
+#[test]
+fn a_loss_is_reported_however_many_requests_a_neighbor_denies() {
+    const HOLES: u64 = 20;
+    const SPACING: u64 = 1_000;
+    let mut net = cluster(&LINE, |broadcast| {
+        broadcast.cache = Default::default();
+        broadcast.max_missing = 64;
+    });
+    (0..=HOLES).for_each(|it| net.forge_message(0, 1, message(99, 1 + it * SPACING)));
+    net.disconnect(0, 1);
+    net.advance(10 * SECOND);
+    assert_eq!(reported(&net, 2).0 as u64, HOLES * (SPACING - 1));
 }
