@@ -108,11 +108,6 @@ impl Engine {
         let stored = self.missing.first_with_subject(origin);
         let last = stored.map_or(last, |stored| last.min(stored.saturating_sub(1)));
         if first <= last {
-            // This answers the request. Otherwise an offer with many holes would be dropped and renewed
-            // forever, and each time restart the wait before a loss is reported.
-            if let Some(offer) = self.missing.get_mut(origin).and_then(|gap| gap.offer(from)) {
-                offer.attempts = 0;
-            }
             self.withdraw_offer(cx, from, origin, (first, last));
         }
     }

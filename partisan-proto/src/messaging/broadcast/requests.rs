@@ -221,6 +221,11 @@ impl Engine {
         if let Some(request) = gap.request.as_mut().filter(|request| request.node == from) {
             request.numbers.remove_range(first, last);
             if request.numbers.skip_all_in(self.seen.numbers(origin)).is_none() {
+                // A denial answers the request. Otherwise a status with many holes would be dropped and
+                // renewed forever, and each time restart the wait before a loss is reported.
+                if let Some(offer) = gap.offer(from).filter(|offer| highest <= offer.received) {
+                    offer.attempts = 0;
+                }
                 gap.expedite(Some(from), cx.now);
             }
         }

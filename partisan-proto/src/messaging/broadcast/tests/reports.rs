@@ -172,14 +172,14 @@ fn any_number_of_gaps_is_repaired() {
 /// Node 1 offers one range with many holes, and each takes node 2 a request to find.
 #[test]
 fn a_loss_is_reported_however_many_requests_a_neighbor_denies() {
-    const HOLES: u64 = 20;
-    const SPACING: u64 = 1_000;
-    let mut net = cluster(&LINE, |broadcast| {
-        broadcast.cache = Default::default();
-        broadcast.max_missing = 64;
-    });
-    (0..=HOLES).for_each(|it| net.forge_message(0, 1, message(99, 1 + it * SPACING)));
-    net.disconnect(0, 1);
-    net.advance(10 * SECOND);
-    assert_eq!(reported(&net, 2).0 as u64, HOLES * (SPACING - 1));
+    for (holes, spacing) in [(20, 1_000), (100, 2)] {
+        let mut net = cluster(&LINE, |broadcast| {
+            broadcast.cache = Default::default();
+            broadcast.max_missing = 4;
+        });
+        (0..=holes).for_each(|it| net.forge_message(0, 1, message(99, 1 + it * spacing)));
+        net.disconnect(0, 1);
+        net.advance(10 * SECOND);
+        assert_eq!(reported(&net, 2).0 as u64, holes * (spacing - 1));
+    }
 }
