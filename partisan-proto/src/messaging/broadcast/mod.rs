@@ -318,7 +318,7 @@ impl Broadcasts {
         });
     }
 
-    /// Begins a graceful shutdown, by asking the neighbors to acknowledge this node's broadcasts.
+    /// Begins a graceful shutdown, by asking the neighbors to acknowledge what this node hands over.
     pub(crate) fn begin_shutdown(&mut self, cx: &mut Context<'_>) {
         self.is_shutting_down = true;
         self.step(cx, Engine::begin_shutdown);

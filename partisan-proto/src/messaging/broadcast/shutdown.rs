@@ -3,7 +3,7 @@
 //! Many nodes may stop together. So a node hands over not only its own messages, but also those of which
 //! it may hold the last copy. Those include what it holds of a busy origin when the shutdown begins, because
 //! the nodes before it evict what it has acknowledged. It does not wait for later messages, which its neighbors
-//! get on their other links. In a large full mesh, they add one in its place.
+//! get on their other links. In a large full mesh, they add one if too few are left.
 
 use alloc::vec::Vec;
 
