@@ -27,7 +27,7 @@ use partisan_proto::{
 pub use partisan_sim::Restart;
 pub use probe::{Notice, Probe};
 pub use simulated::{Simulated, simulated, simulated_with_faults};
-pub use tcp::{Tcp, over_tcp};
+pub use tcp::{Tcp, over_tcp, unique_cluster_name};
 
 /// A handle to a command that was submitted to a node. Its result may arrive later.
 #[doc(alias = "ticket")]

@@ -1,6 +1,7 @@
 //! Clusters of real nodes on this machine.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use partisan_proto::{
 };
 use partisan_sim::Restart;
 use partisan_tokio::{
-    Node, NodeError, NodeEvent, Overflow, SendError, SendOptions, Settings, SpawnOptions,
+    ClusterName, Node, NodeError, NodeEvent, Overflow, SendError, SendOptions, Settings,
+    SpawnOptions,
 };
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -32,11 +34,12 @@ const BARRIER: &str = "rest";
 
 /// A cluster of real nodes, all on one thread.
 ///
-/// Configured intervals are shortened to speed up the tests. The rest of a configuration is used
-/// unchanged.
+/// Configured intervals are shortened to speed up the tests, and the cluster gets a
+/// [unique name](unique_cluster_name). The rest of a configuration is used unchanged.
 #[derive(Debug)]
 pub struct Tcp {
     runtime: Runtime,
+    name: ClusterName,
     nodes: Vec<Running>,
     asked: u64,
     shared: Arc<Shared>,
@@ -84,6 +87,17 @@ pub fn over_tcp(scenario: impl FnOnce(&mut Tcp)) {
     cluster.check_alternation();
 }
 
+/// A name that no other cluster on this machine has.
+///
+/// Nodes keep dialing the port of a stopped member, which a node of another test may get next. With
+/// equal names, that node would be taken for the member, and the two clusters would merge.
+#[must_use]
+pub fn unique_cluster_name() -> ClusterName {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    let name = format!("test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    ClusterName::new(&name).expect("a valid name")
+}
+
 impl Default for Tcp {
     fn default() -> Self {
         Self::new()
@@ -100,6 +114,7 @@ impl Tcp {
         let runtime = Builder::new_current_thread().enable_all().build();
         Self {
             runtime: runtime.expect("a runtime"),
+            name: unique_cluster_name(),
             nodes: Vec::new(),
             asked: 0,
             shared: Arc::default(),
@@ -114,6 +129,7 @@ impl Tcp {
     fn add_with(&mut self, name: &str, config: Config, tags: Vec<Tag>) -> usize {
         let state = TempDir::new().expect("a temporary directory");
         let name = NodeName::new(name).expect("a valid name");
+        let config = Config { cluster: self.name.clone(), ..config };
         let settings = Settings::new(name).state_dir(state.path()).tags(tags).config(config);
         let (node, seen) = self.start_node(&settings);
         self.nodes.push(Running { node, dead: false, settings, state, seen });

@@ -11,6 +11,7 @@ use partisan_proto::endpoint::{EndpointOptions, Network};
 use partisan_proto::types::Tag;
 use partisan_proto::{Config, Contact, Duration, NodeName};
 use partisan_sim::{World, WorldOptions};
+use partisan_tests::unique_cluster_name;
 use partisan_tokio::{DriverConfig, Node, Settings, View};
 
 use super::{DEADLINE, cases};
@@ -85,10 +86,14 @@ impl Overlay {
         self,
         driver: &DriverConfig,
     ) -> Result<(Vec<Node>, [Node; 3]), Box<dyn Error>> {
+        let mut config = self.config();
+        if driver.network.is_none() {
+            config.cluster = unique_cluster_name();
+        }
         let mut nodes = Vec::new();
         for node in 0..self.size() {
             let name = NodeName::new(&format!("n{node}@127.0.0.1"))?;
-            let mut settings = Settings::new(name).config(self.config()).driver(driver.clone());
+            let mut settings = Settings::new(name).config(config.clone()).driver(driver.clone());
             settings.tags = self.tags(node);
             nodes.push(match self {
                 Self::Custom => Node::start_with(settings, Star::create).await?,
@@ -112,7 +117,10 @@ impl Overlay {
             };
             node.wait_until(DEADLINE, is_ready).await?;
         }
-        let three = self.choose(|one, other| nodes[one].is_connected(nodes[other].id()));
+        if self == Self::HyParView {
+            await_settled(&nodes).await?;
+        }
+        let three = self.choose(|one, other| is_neighbor(&nodes[one], &nodes[other]));
         let three = three.map(|number| nodes[number].clone());
         Ok((nodes, three))
     }
@@ -175,15 +183,7 @@ impl Overlay {
         let is_linked = |a, b| is_connected(a, b) || is_connected(b, a);
         let apart = |a, b| self == Self::Mesh || !is_linked(a, b);
         let has_bypass = |[a, b, c]: [usize; 3]| {
-            let mut reached = vec![a];
-            while let Some(next) = (0..self.size()).find(|it| {
-                *it != b
-                    && !reached.contains(it)
-                    && reached.iter().any(|from| is_linked(*from, *it))
-            }) {
-                reached.push(next);
-            }
-            reached.contains(&c)
+            reachable(a, self.size(), |from, to| to != b && is_linked(from, to)).contains(&c)
         };
         let pairs = (0..self.size()).flat_map(|c| (0..c).map(move |b| (b, c)));
         let ascending = pairs.flat_map(|(b, c)| (0..b).map(move |a| [a, b, c]));
@@ -193,4 +193,40 @@ impl Overlay {
             .find(|three| has_bypass(*three));
         three.unwrap_or_else(|| panic!("{self:?} has no three nodes that are apart"))
     }
+}
+
+/// Waits until a HyParView overlay is connected, and no node needs to split a link.
+///
+/// With three neighbors, joins in quick succession sometimes cut off a clique of four. One of the two
+/// parts then joins the other, because healing takes longer than a sender waits for an address.
+async fn await_settled(nodes: &[Node]) -> Result<(), Box<dyn Error>> {
+    let is_linked = |a, b| is_neighbor(&nodes[a], &nodes[b]) && is_neighbor(&nodes[b], &nodes[a]);
+    let has_enough = |view: &View| view.neighbors.len() >= 2;
+    for _ in 0..100 {
+        if let Some(node) = nodes.iter().find(|node| !has_enough(&node.view())) {
+            node.wait_until(DEADLINE, has_enough).await?;
+            continue;
+        }
+        let reached = reachable(0, nodes.len(), is_linked);
+        let Some(cut_off) = (0..nodes.len()).find(|it| !reached.contains(it)) else {
+            return Ok(());
+        };
+        nodes[cut_off].sync_join(Contact::from(&*nodes[0].spec()), DEADLINE).await?;
+    }
+    Err("the overlay does not settle".into())
+}
+
+fn is_neighbor(node: &Node, other: &Node) -> bool {
+    node.view().neighbors.iter().any(|neighbor| neighbor.node == other.id())
+}
+
+/// Those of `size` nodes to which a path leads from `start`.
+fn reachable(start: usize, size: usize, is_linked: impl Fn(usize, usize) -> bool) -> Vec<usize> {
+    let mut reached = vec![start];
+    while let Some(next) = (0..size)
+        .find(|to| !reached.contains(to) && reached.iter().any(|from| is_linked(*from, *to)))
+    {
+        reached.push(next);
+    }
+    reached
 }

@@ -28,19 +28,22 @@ fn start(cx: &mut ActorContext<'_>, services: impl IntoIterator<Item = Service>)
 
 /// A monitor and a link outlast the session's idle timeout, and then report the real exit reason.
 pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
-    let ends = |cx: &mut ActorContext<'_>, _| cx.end(ExitReason::Shutdown);
     let client = Steps::default()
         .then(move |cx, _| {
             cx.trap_exit(true);
             cx.monitor(Target::Name(b, name("watched")));
-            cx.send_after(10 * IDLE, Target::Name(b, name("watched")), Bytes::new())
+            cx.send(&Target::Name(b, name("watched")), Bytes::new());
         })
         .then(move |cx, _| {
             let me = write_whole(&cx.me()).unwrap();
             cx.send(&Target::Name(c, name("watched")), me);
         });
-    // The linker sets its own timer, because a timer message from the client could overtake a
-    // message that is waiting for the session to open.
+    // Both set their own timers, because a timer message from the client could overtake a monitor
+    // or a message that is waiting for the session to open.
+    let monitored = Scripted::on_input(move |cx, input| match input {
+        Input::Message { .. } => wake_after(cx, 10 * IDLE),
+        _ => cx.end(ExitReason::Shutdown),
+    });
     let linker = Scripted::on_input(move |cx, input| match input {
         Input::Message { payload, .. } => {
             cx.link(read_whole(&payload).unwrap());
@@ -48,11 +51,8 @@ pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
         }
         _ => cx.end(ExitReason::Shutdown),
     });
-    let processes = vec![
-        (1, "watched", Scripted::on_input(ends)),
-        (2, "watched", linker),
-        (0, "client", client.client(log)),
-    ];
+    let processes =
+        vec![(1, "watched", monitored), (2, "watched", linker), (0, "client", client.client(log))];
     Case { processes, expected: vec!["down shutdown", "exit shutdown"], stops: None }
 }
 

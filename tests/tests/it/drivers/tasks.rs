@@ -5,7 +5,7 @@ use std::error::Error;
 
 use partisan_sim::services::Sweep;
 use partisan_tokio::{
-    CallOptions, Contact, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions,
+    CallOptions, Config, Contact, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions,
     SendReliable, Settings, SpawnOptions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -149,7 +149,7 @@ async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> 
     b.shutdown().await;
     let _silent = std::net::TcpListener::bind(old)?;
     let hub = &all[0];
-    let b = Node::start(Settings::new(name).config(Overlay::Static.config())).await?;
+    let b = Node::start(Settings::new(name).config(Config::clone(hub.config()))).await?;
     hub.join(Contact::from(&*b.spec())).await?;
     b.join(Contact::from(&*hub.spec())).await?;
     b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await?;
