@@ -1,7 +1,7 @@
 //! A machine's uplink, whose bandwidth all its connections share.
 //!
 //! The connections with unsent data take turns, as under fair queuing. So a ping waits for one
-//! write of each busy connection, and not for their whole socket buffers.
+//! turn of each busy connection, and not for their whole socket buffers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -18,6 +18,9 @@ use crate::types::sync::Mutex;
 /// The resolution of tokio's timers. An uplink schedules this far ahead, so that it never idles
 /// while it waits for a timer.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+
+/// The bytes that a connection may send in one turn, whatever the size of its writes.
+const QUANTUM: usize = 16 << 10;
 
 /// Hands an uplink the pipes that begin to have unsent data.
 pub(super) type Uplink = mpsc::UnboundedSender<Arc<Mutex<Pipe>>>;
@@ -52,10 +55,19 @@ async fn transmit(
         let Some((shared, network)) = turns.pop_front().zip(network.upgrade()) else { return };
         let has_more = {
             let mut pipe = shared.lock();
-            let Some(data) = pipe.unsent.pop_front() else { continue };
-            let transfer = Duration::from_secs_f64(data.len() as f64 / speed as f64);
-            busy_until = busy_until.max(Instant::now()) + transfer;
-            pipe.depart(&SimulatedNetwork(network), data, busy_until);
+            let network = SimulatedNetwork(network);
+            let mut allowance = QUANTUM;
+            while allowance > 0
+                && let Some(mut data) = pipe.unsent.pop_front()
+            {
+                if data.len() > allowance {
+                    pipe.unsent.push_front(data.split_off(allowance));
+                }
+                allowance -= data.len();
+                let transfer = Duration::from_secs_f64(data.len() as f64 / speed as f64);
+                busy_until = busy_until.max(Instant::now()) + transfer;
+                pipe.depart(&network, data, busy_until);
+            }
             !pipe.unsent.is_empty()
         };
         if busy_until > Instant::now() + TIMER_RESOLUTION {
@@ -75,12 +87,16 @@ mod tests {
 
     const SPEED: usize = 1_000_000;
 
-    /// Sends `length` bytes from the first machine to another one. Returns how long that takes.
-    async fn transfer(network: &SimulatedNetwork, to: u32, length: usize) -> Duration {
+    /// Makes writes of one size from the first machine to another one. Returns how long that takes.
+    async fn transfer(network: &SimulatedNetwork, to: u32, writes: usize, size: usize) -> Duration {
         let (mut writer, mut reader) = network.connection(ip(0), ip(to));
         let began = Instant::now();
-        tokio::spawn(async move { writer.write_all(&vec![7; length]).await });
-        assert_eq!(reader.read_to_end(&mut Vec::new()).await.unwrap(), length);
+        tokio::spawn(async move {
+            for _ in 0..writes {
+                writer.write_all(&vec![7; size]).await.unwrap();
+            }
+        });
+        assert_eq!(reader.read_to_end(&mut Vec::new()).await.unwrap(), writes * size);
         began.elapsed()
     }
 
@@ -90,10 +106,11 @@ mod tests {
         network.limit_uplink(NodeId::from_u64(1), Some(SPEED as u64));
         let ping = async {
             sleep_until(Instant::now() + Duration::from_secs(1)).await;
-            transfer(&network, 3, 10).await
+            transfer(&network, 3, 1, 10).await
         };
-        let (one, other, ping) =
-            tokio::join!(transfer(&network, 1, SPEED), transfer(&network, 2, SPEED), ping);
+        let one_write = transfer(&network, 1, 1, SPEED);
+        let small_writes = transfer(&network, 2, 1_000, SPEED / 1_000);
+        let (one, other, ping) = tokio::join!(one_write, small_writes, ping);
         for bulk in [one, other] {
             assert!((1_950..2_050).contains(&bulk.as_millis()), "{bulk:?}");
         }
