@@ -287,7 +287,10 @@ impl Engine {
 
     /// Handles a neighbor's warning that this node is about to be skipped, by asking that neighbor.
     pub(super) fn on_warning(&mut self, cx: &mut Context<'_>, from: NodeId, origin: Instance) {
-        let is_settled = |it: Supplier| it.node == from || cx.now < it.since + MIN_TENURE;
+        // Even the supplier must be asked, because it does not push what it had before it took over.
+        let has_asked = self.missing.get_mut(origin).is_some_and(|gap| gap.request.is_some());
+        let is_settled =
+            |it: Supplier| (it.node == from && has_asked) || cx.now < it.since + MIN_TENURE;
         if self.supplier(origin).is_some_and(is_settled) || self.credit(cx, origin).1.is_some() {
             return;
         }
@@ -422,6 +425,7 @@ impl Engine {
         }
         let is_busy = has_flow_control(cx.routes, node) && (offer.is_busy || is_busy_here);
         let route = offer.route;
+        let last_offered = offer.numbers.last().unwrap_or_default();
         // A neighbor that takes over a busy origin must send all that it has, but another may find the
         // later messages in flight on the tree.
         let last = if is_busy { u64::MAX } else { wait.last };
@@ -433,14 +437,20 @@ impl Engine {
         gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
         let mut timeout = self.reply_timeout(cx, node, attempts);
         let mut tree = None;
+        let mut last_awaited = wait.last.max(last);
         if is_busy {
+            // A new supplier pushes only what it gets from now on. What does not fit into this request
+            // is overdue too, so that the next request follows as soon as this one is answered.
+            if self.supplier(origin).is_none_or(|supplier| supplier.node != node) {
+                last_awaited = last_awaited.max(last_offered);
+            }
             self.set_supplier(cx, origin, node);
             // Its reply shares a busy uplink, so the round trip says little about how long it takes.
             timeout = timeout.max(cx.config.broadcast.graft_timeout);
         } else if let Some((_, own)) = route {
             tree = Some(self.known_tree(own, MessageId { origin, sequence: first }));
         }
-        self.set_wait(origin, (first, wait.last.max(last)), wait.since, cx.now + timeout);
+        self.set_wait(origin, (first, last_awaited), wait.since, cx.now + timeout);
         self.send_grafts(cx, node, tree, origin, &sequences);
     }
 

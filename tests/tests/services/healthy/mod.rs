@@ -109,6 +109,14 @@ fn broadcasts_arrive_if_most_of_a_large_mesh_shuts_down() {
     sweep_plans(Plan::draw_scale_in, seeds, broadcasts::play);
 }
 
+/// Such a link has little to spare for duplicates, or for a pause during a change of supplier.
+#[test]
+#[ignore = "long tier"]
+fn a_link_just_above_the_minimum_rate_is_not_skipped() {
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..4, 0..300));
+    sweep_plans(Plan::draw_narrow_links, seeds, broadcasts::play);
+}
+
 /// For seconds, the stores validate no message of some origins.
 #[test]
 #[ignore = "long tier"]

@@ -197,6 +197,33 @@ impl Plan {
         }
     }
 
+    /// Plain loops of broadcasts that last for minutes, on links or uplinks that are just fast enough
+    /// to be waited for.
+    pub(super) fn draw_narrow_links(seed: u64) -> Self {
+        let random = &mut Stream::new(seed, Label::Work, Way::ALL.len() as u64 + 1);
+        let plan = Self::draw(Way::Broadcast, seed);
+        let shrink = pick(random, &[1, 1, 8]);
+        let size = pick(random, &[1_000, 1_000, 4_000, 32_000, 100_000]);
+        let min_uplink = MIN_BANDWIDTH * (plan.nodes as u64 - 1);
+        let (bandwidth, uplink) = match random.below(3) {
+            0 => (Some(MIN_BANDWIDTH), None),
+            1 => (Some(MIN_BANDWIDTH), Some(min_uplink)),
+            _ => (None, Some(min_uplink)),
+        };
+        Self {
+            shrink,
+            size,
+            count: (32_000_000 / size).div_ceil(plan.senders.len()),
+            rate: None,
+            bandwidth,
+            uplink,
+            slow_node: None,
+            slow_receivers: Vec::new(),
+            stopping: Vec::new(),
+            ..plan
+        }
+    }
+
     /// One of the options of a row. It is the same in each call with the same options.
     pub(super) fn variant<T: Copy>(&self, options: &[T]) -> T {
         options[self.variant % options.len()]
