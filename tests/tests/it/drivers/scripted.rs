@@ -26,10 +26,14 @@ impl Log {
         self.0.borrow().clone()
     }
 
-    /// Waits for `count` lines, or until the deadline. The caller reports any missing lines.
+    /// Waits for `count` lines, at most `deadline` for each. The caller reports any missing lines.
     pub(super) async fn await_lines(&self, count: usize, deadline: Duration) {
         let mut changes = self.0.subscribe();
-        _ = tokio::time::timeout(deadline, changes.wait_for(|lines| lines.len() >= count)).await;
+        while self.len() < count {
+            if tokio::time::timeout(deadline, changes.changed()).await.is_err() {
+                return;
+            }
+        }
     }
 }
 
