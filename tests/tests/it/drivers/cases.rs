@@ -20,8 +20,9 @@ use super::scripted::{Log, Scripted, Steps, describe, name};
 pub(super) use super::services::{groups, topics, watches};
 use super::{Case, WAITER};
 
-pub(super) const MAX_SERVED: usize = 4;
-pub(super) const MAX_ASKED: usize = 6;
+/// These limits hold in all cases, so they leave room for the calls of the library's services.
+pub(super) const MAX_SERVED: usize = 40;
+pub(super) const MAX_ASKED: usize = MAX_SERVED + 2;
 
 const SHORT_DELAY: Duration = Duration::from_millis(20);
 
@@ -96,7 +97,7 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     processes.extend([(2, "other", other), (0, "client", client.client(log))]);
     let expected = vec![
         "Overloaded",
-        "TooManyCalls { limit: 6 }",
+        "TooManyCalls { limit: 42 }",
         "message answer served",
         "exited shutdown",
         "exited shutdown",
