@@ -211,11 +211,17 @@ impl Engine {
             .collect()
     }
 
-    /// Whether the tree may be broken for this node's last messages: a neighbor is about to stop or has
-    /// gone, or none of those that stay gets all.
+    /// Whether the tree may be broken for this node's last messages: a neighbor is about to stop, has
+    /// gone or is overloaded, or none of those that stay gets all.
     fn needs_bypass(&self, me: Instance, lacking: &[Lacking]) -> bool {
+        // Such a neighbor may stop before it has caught up, and then hands over its own messages first.
+        let is_overloaded = |link: &Link| {
+            let is_sender = |it: &Instance| it.node == link.node && self.flows.is_busy(*it);
+            link.cursors.get(&me).is_some_and(|it| it.is_served && it.waits_for.is_some())
+                && self.flows.all.keys().any(is_sender)
+        };
         self.flows.all.get(&me).is_some_and(|flow| flow.pins.released < self.sent_before_lost_link)
-            || self.links.iter().any(|link| link.is_shutting_down)
+            || self.links.iter().any(|link| link.is_shutting_down || is_overloaded(link))
             || lacking.iter().all(|it| !it.numbers.is_empty())
     }
 }
