@@ -55,7 +55,7 @@ enum Number {
 #[derive(Serialize, Deserialize)]
 struct WireStatus(WireKind, u64, u64, Vec<WireProgress>);
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 enum WireKind {
     Update,
     Poll,
@@ -64,6 +64,8 @@ enum WireKind {
     Shutdown,
     Missing(u64),
     Hole(u64, u64),
+    Request(Vec<(u64, u64)>),
+    NotFound(Vec<(u64, u64)>),
 }
 
 type WireProgress =
@@ -210,9 +212,11 @@ impl Harness {
             WireKind::Shutdown,
             WireKind::Missing(last),
             WireKind::Hole(first, last),
+            WireKind::Request(vec![(first, last), (oldest, received)]),
+            WireKind::NotFound(vec![(first, last), (oldest, received)]),
         ];
         let status = WireStatus(
-            kinds[usize::from(kind) % kinds.len()],
+            kinds[usize::from(kind) % kinds.len()].clone(),
             new_bytes,
             link_bytes,
             vec![progress],

@@ -72,6 +72,11 @@ impl Ranges {
         }
     }
 
+    /// Removes all numbers that `other` has.
+    pub(crate) fn remove_all(&mut self, other: &Self) {
+        other.iter().for_each(|(first, last)| self.remove_range(first, last));
+    }
+
     /// Removes the lowest numbers as long as `other` has them. Returns the lowest that remains.
     pub(crate) fn skip_all_in(&mut self, other: &Self) -> Option<u64> {
         while let Some((first, last)) = self.ranges.front_mut() {
@@ -112,6 +117,13 @@ impl Ranges {
     /// The number of ranges.
     pub(crate) fn len(&self) -> usize {
         self.ranges.len()
+    }
+
+    /// How many numbers the set has, at most `u64::MAX`.
+    pub(crate) fn count(&self) -> u64 {
+        self.iter()
+            .map(|(first, last)| (last - first).saturating_add(1))
+            .fold(0, u64::saturating_add)
     }
 
     /// The highest number in the set.
@@ -167,6 +179,14 @@ impl Ranges {
             next = number.checked_add(1);
             (number <= last).then_some(number)
         })
+    }
+}
+
+impl FromIterator<(u64, u64)> for Ranges {
+    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(ranges: I) -> Self {
+        let mut set = Self::EMPTY;
+        ranges.into_iter().for_each(|(first, last)| set.insert_range(first, last));
+        set
     }
 }
 

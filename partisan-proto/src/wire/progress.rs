@@ -14,6 +14,11 @@ pub const FEATURE_BROADCAST_FLOW: u64 = 1 << 14;
 pub(crate) const MAX_STATUS_ORIGINS: usize = 64;
 /// The maximum number of handlers in a [`Traffic`].
 pub(crate) const MAX_TRAFFIC_HANDLERS: usize = 32;
+/// The maximum number of ranges in one [`FlowStatus`].
+pub(crate) const MAX_STATUS_RANGES: usize = 256;
+
+/// Ranges of sequence numbers, each as its first and its last.
+pub(crate) type RangeList = Bounded<(u64, u64), MAX_STATUS_RANGES>;
 
 /// A node's progress with the broadcasts of some origins, as it reports it to one neighbor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +36,7 @@ impl Custom for FlowStatus {
 }
 
 /// Why a [`FlowStatus`] was sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StatusKind {
     /// Something has changed.
     Update,
@@ -47,6 +52,10 @@ pub(crate) enum StatusKind {
     Missing { last: u64 },
     /// None of the messages from `first` to `last` is in the sender's cache, or in flight from it.
     Hole { first: u64, last: u64 },
+    /// Requests messages, like a GRAFT that names each of them and no tree.
+    Request(RangeList),
+    /// The sender cannot supply these messages of a `Request`.
+    NotFound(RangeList),
 }
 
 /// A node's progress with the broadcasts of one origin.
@@ -110,13 +119,19 @@ mod tests {
 
     #[test]
     fn a_status_has_its_golden_bytes() {
-        use StatusKind::{Hole, Missing, Poll, Reply, Shutdown, Update, Warning};
+        use StatusKind::{
+            Hole, Missing, NotFound, Poll, Reply, Request, Shutdown, Update, Warning,
+        };
         for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply, Shutdown]) {
             assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
         }
         assert_eq!(write_whole(&status(Missing { last: 9 }, 7, 0)).unwrap()[..], [5, 9, 7, 7, 0]);
         let hole = status(Hole { first: 8, last: 9 }, 7, 0);
         assert_eq!(write_whole(&hole).unwrap()[..], [6, 8, 9, 7, 7, 0]);
+        for (tag, kind) in (7..).zip([Request, NotFound]) {
+            let status = status(kind(Bounded::of_one((8, 9))), 7, 0);
+            assert_eq!(write_whole(&status).unwrap()[..], [tag, 1, 8, 9, 7, 7, 0]);
+        }
         let header = [1, 7, 7, 1];
         let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
         let traffic = [1, 7, 7, 1, 7, 7];
@@ -131,7 +146,8 @@ mod tests {
             number in prop_oneof![Just(u64::MAX), any::<u64>()],
             count in prop_oneof![Just(MAX_STATUS_ORIGINS), 0..MAX_STATUS_ORIGINS],
         ) {
-            let status = status(StatusKind::Hole { first: number, last: number }, number, count);
+            let ranges = Bounded::from_first([(number, number); MAX_STATUS_RANGES]);
+            let status = status(StatusKind::Request(ranges), number, count);
             let message = ControlMessage::custom(&status).unwrap();
             prop_assert_eq!(message.into_custom::<FlowStatus>().unwrap(), status);
         }

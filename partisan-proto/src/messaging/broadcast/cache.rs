@@ -370,7 +370,20 @@ impl Cache {
     ) -> impl Iterator<Item = (u64, Option<NodeId>)> {
         let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
         let runs = self.entries.range(all).rev();
-        runs.map(|(first, entry)| (first.sequence + (entry.len() as u64 - 1), entry.via))
+        runs.map(|(_, entry)| (entry.range().last, entry.via))
+    }
+
+    /// The cached runs of an origin, clipped to a range, with their handlers.
+    pub(super) fn runs_within(
+        &self,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) -> impl Iterator<Item = (HandlerId, (u64, u64))> {
+        let start = MessageId { origin, sequence: first };
+        let start = self.find(start).map_or(start, |(entry, _)| entry.first.id);
+        self.entries.range(start..=MessageId { origin, sequence: last }).map(move |(id, entry)| {
+            (entry.first.handler, (id.sequence.max(first), entry.range().last.min(last)))
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -226,7 +226,7 @@ impl Engine {
     }
 
     /// Whether a message that a neighbor requests was sent to it, and is probably still on its way.
-    fn is_in_flight(&mut self, cx: &Context<'_>, node: NodeId, id: MessageId) -> bool {
+    pub(super) fn is_in_flight(&mut self, cx: &Context<'_>, node: NodeId, id: MessageId) -> bool {
         let config = &cx.config.broadcast;
         let rate = config.min_link_rate / self.links.len().max(1) as u64;
         let Some(link) = self.links.get_mut(node) else { return false };
@@ -287,7 +287,7 @@ impl Engine {
         lacking: Vec<MessageId>,
     ) {
         if !lacking.is_empty() {
-            self.counters.not_found += lacking.len() as u64;
+            self.counters.not_found = self.counters.not_found.saturating_add(lacking.len() as u64);
             let list = Bounded::from_first(lacking);
             cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::NotFound(list)));
         }

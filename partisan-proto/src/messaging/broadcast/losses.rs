@@ -64,7 +64,7 @@ impl Engine {
         let first_new = core::mem::replace(&mut offer.received, received).saturating_add(1);
         let oldest = oldest.unwrap_or(u64::MAX);
         self.record_offer(cx, from, origin, (oldest.max(first_new).max(first_needed), received));
-        let first_supplied = self.missing.first_with_subject(origin).unwrap_or(oldest).min(oldest);
+        let first_supplied = self.missing.with_subject(origin).next().unwrap_or(oldest).min(oldest);
         self.withdraw_offer(cx, from, origin, (0, first_supplied.saturating_sub(1).min(received)));
         self.await_offered(cx, origin);
         let is_offered = self
@@ -105,7 +105,7 @@ impl Engine {
         origin: Instance,
         (first, last): (u64, u64),
     ) {
-        let stored = self.missing.first_with_subject(origin);
+        let stored = self.missing.with_subject(origin).next();
         let last = stored.map_or(last, |stored| last.min(stored.saturating_sub(1)));
         if first <= last {
             self.withdraw_offer(cx, from, origin, (first, last));
@@ -166,7 +166,7 @@ impl Engine {
             let poll = StatusKind::Missing { last: expected };
             for node in self.links.nodes() {
                 match has_flow_control(cx.routes, node) {
-                    true => self.send_status(cx, node, poll, &[origin]),
+                    true => self.send_status(cx, node, poll.clone(), &[origin]),
                     false => self.exchange_holdings(cx, node),
                 }
             }

@@ -233,10 +233,10 @@ impl Missing {
         }
     }
 
-    /// The first message of an origin that a store may supply even if no cache has it.
-    pub(super) fn first_with_subject(&self, origin: Instance) -> Option<u64> {
+    /// The messages of an origin that a store may supply even if no cache has them, ascending.
+    pub(super) fn with_subject(&self, origin: Instance) -> impl Iterator<Item = u64> {
         let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
-        self.subjects.range(all).next().map(|(id, _)| id.sequence)
+        self.subjects.range(all).map(|(id, _)| id.sequence)
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {

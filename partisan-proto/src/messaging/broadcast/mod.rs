@@ -60,6 +60,7 @@ mod missing;
 mod parents;
 mod pushing;
 mod questions;
+mod range_requests;
 mod requests;
 mod reused_numbers;
 mod run;

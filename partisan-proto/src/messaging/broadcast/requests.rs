@@ -8,7 +8,7 @@
 //! path is slow, and the next heartbeat would choose that path again. So the neighbor becomes its
 //! *supplier* instead: it pushes that origin's messages, and no other neighbor does, for as long as the
 //! origin is busy. Each change duplicates what is in flight, so each supplier that delivers is kept
-//! twice as long as the one before.
+//! twice as long as the one before, unless another neighbor warns that this node is about to be skipped.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -22,14 +22,26 @@ use crate::interface::{Context, Question};
 use crate::types::planted::Bug;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
-use crate::wire::{ControlMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
+use crate::wire::{
+    ControlMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, StatusKind, TreeId, Wanted,
+};
 
 /// The minimum timeout for the reply to a GRAFT.
 const MIN_WAIT: Duration = Duration::from_millis(20);
 /// After this many unanswered GRAFTs, a neighbor's offer is dropped.
 const MAX_ATTEMPTS: u8 = 6;
+/// The most messages that a request names one by one. Far more would overflow the send queue.
+const MAX_NAMED: usize = 8_192;
 /// How long the first supplier is kept at least.
 const MIN_TENURE: Duration = Duration::from_secs(1);
+
+/// How many of the offered messages a request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extent {
+    /// As many as fit into one GRAFT.
+    Start,
+    All,
+}
 
 /// What was known about a run before it arrived.
 #[derive(Debug, Default)]
@@ -297,7 +309,7 @@ impl Engine {
         let Some(gap) = self.missing.get_mut(origin) else { return };
         let first = gap.first_offered(self.seen.numbers(origin));
         if first.zip(gap.offer(from)).is_some_and(|(first, offer)| offer.numbers.contains(first)) {
-            self.request(cx, origin, from, usize::MAX);
+            self.request(cx, origin, from, Extent::All);
         }
     }
 
@@ -339,11 +351,11 @@ impl Engine {
         if self.query_staleness(cx, origin) {
             return;
         }
-        let Some((node, count)) = self.next_request(cx, origin, first, wait) else { return };
-        self.request(cx, origin, node, count);
+        let Some((node, extent)) = self.next_request(cx, origin, first, wait) else { return };
+        self.request(cx, origin, node, extent);
     }
 
-    /// The neighbor to ask for the overdue messages from `first` on, and for how many at most. `None`
+    /// The neighbor to ask for the overdue messages from `first` on, and for how many. `None`
     /// if the wait goes on.
     fn next_request(
         &mut self,
@@ -351,7 +363,7 @@ impl Engine {
         origin: Instance,
         first: u64,
         wait: Wait,
-    ) -> Option<(NodeId, usize)> {
+    ) -> Option<(NodeId, Extent)> {
         let tree = self.tree_of_offers(origin);
         let supplier = self.supplier(origin).filter(|supplier| {
             let tenure = MIN_TENURE * (1 << supplier.predecessors.min(6));
@@ -369,7 +381,7 @@ impl Engine {
             request => (None, request.as_ref().map(|request| request.node)),
         };
         if let Some(node) = answered.filter(has_first) {
-            return Some((node, usize::MAX));
+            return Some((node, Extent::All));
         }
         // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
         // later one, it is the one that is slow.
@@ -396,12 +408,13 @@ impl Engine {
         }
         // A repeated request only checks whether the first messages were dropped.
         let is_repeated = overdue == Some(node) || (gap.last_sender == Some(node) && !is_hole);
-        Some((node, if is_repeated { MAX_ANNOUNCED } else { usize::MAX }))
+        Some((node, if is_repeated { Extent::Start } else { Extent::All }))
     }
 
-    /// Asks a neighbor for at most `count` of the missing messages that it offers.
-    fn request(&mut self, cx: &mut Context<'_>, origin: Instance, node: NodeId, count: usize) {
-        let count = count.min((cx.config.broadcast.max_missing / self.missing.len()).max(1));
+    /// Asks a neighbor for the missing messages that it offers.
+    fn request(&mut self, cx: &mut Context<'_>, origin: Instance, node: NodeId, extent: Extent) {
+        let quota = (cx.config.broadcast.max_missing / self.missing.len()).max(1);
+        let has_other_supplier = self.supplier(origin).is_some_and(|it| it.node != node);
         let is_busy_here = self.flows.is_busy(origin);
         let seen = self.seen.numbers(origin);
         let Some(gap) = self.missing.get_mut(origin) else { return };
@@ -418,40 +431,46 @@ impl Engine {
             offer.attempts = 0;
             offer.received = 0;
             gap.unoffered = None;
-            let requested = gap.request.iter().flat_map(|request| request.numbers.iter());
-            let count = requested.map(|(first, last)| last - first + 1).sum();
+            let count = gap.request.as_ref().map_or(0, |request| request.numbers.count());
             self.on_given_up(cx, count);
             return self.withdraw_offer(cx, node, origin, (0, u64::MAX));
         }
         let is_busy = has_flow_control(cx.routes, node) && (offer.is_busy || is_busy_here);
         let route = offer.route;
-        let last_offered = offer.numbers.last().unwrap_or_default();
         // A neighbor that takes over a busy origin must send all that it has, but another may find the
         // later messages in flight on the tree.
         let last = if is_busy { u64::MAX } else { wait.last };
         let offered = offer.numbers.iter().flat_map(|it| seen.missing(it.0, it.1.min(last)));
-        let sequences: Vec<u64> = offered.take(count).collect();
-        let mut numbers = Ranges::EMPTY;
-        sequences.iter().for_each(|sequence| _ = numbers.insert(*sequence));
-        let (Some(&first), Some(&last)) = (sequences.first(), sequences.last()) else { return };
-        gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
+        let max_named = if is_busy || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
+        let mut named: Vec<u64> = offered.take(max_named.min(quota)).collect();
+        let (Some(&first), Some(&last_named)) = (named.first(), named.last()) else { return };
+        let mut rest = Ranges::EMPTY;
+        // A former supplier has dropped its queue, even if its last messages are still arriving.
+        if is_busy && (extent == Extent::All || has_other_supplier) {
+            rest = offer.numbers.clone();
+            rest.remove_range(0, last_named);
+            rest.remove_all(seen);
+            let stored = self.missing.with_subject(origin).filter(|it| rest.contains(*it));
+            named.extend(stored.take(MAX_NAMED));
+            named.iter().for_each(|sequence| rest.remove_range(*sequence, *sequence));
+        }
+        let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
+        let last = wait.last.max(numbers.last().unwrap_or(last_named));
+        self.counters.grafts = self.counters.grafts.saturating_add(numbers.count());
+        let request = Request { node, numbers, in_transit_until: cx.now };
+        self.missing.get_or_insert(origin).request = Some(request);
         let mut timeout = self.reply_timeout(cx, node, attempts);
         let mut tree = None;
-        let mut last_awaited = wait.last.max(last);
         if is_busy {
-            // A new supplier pushes only what it gets from now on. What does not fit into this request
-            // is overdue too, so that the next request follows as soon as this one is answered.
-            if self.supplier(origin).is_none_or(|supplier| supplier.node != node) {
-                last_awaited = last_awaited.max(last_offered);
-            }
             self.set_supplier(cx, origin, node);
             // Its reply shares a busy uplink, so the round trip says little about how long it takes.
             timeout = timeout.max(cx.config.broadcast.graft_timeout);
         } else if let Some((_, own)) = route {
             tree = Some(self.known_tree(own, MessageId { origin, sequence: first }));
         }
-        self.set_wait(origin, (first, last_awaited), wait.since, cx.now + timeout);
-        self.send_grafts(cx, node, tree, origin, &sequences);
+        self.set_wait(origin, (first, last), wait.since, cx.now + timeout);
+        self.send_grafts(cx, node, tree, origin, &named);
+        self.send_ranges(cx, node, StatusKind::Request, origin, &rest);
     }
 
     /// Makes a neighbor the supplier of a busy origin. None of its messages need have arrived yet.
@@ -496,7 +515,6 @@ impl Engine {
                 tree.attach(node);
             }
         }
-        self.counters.grafts += sequences.len() as u64;
         for chunk in sequences.chunks(MAX_ANNOUNCED) {
             let wanted = Bounded::from_first(chunk.iter().map(|sequence| {
                 let id = MessageId { origin, sequence: *sequence };

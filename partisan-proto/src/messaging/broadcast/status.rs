@@ -112,6 +112,7 @@ impl Engine {
         for chunk in all.chunks(MAX_STATUS_ORIGINS) {
             let origins = Bounded::from_first(chunk.iter().map(for_link));
             let new_bytes = self.flows.new_bytes;
+            let kind = kind.clone();
             let status = FlowStatus { kind, new_bytes, link_bytes: link.arrived, origins };
             // The bounds of its lists keep a status below the size limit.
             if let Ok(message) = ControlMessage::custom(&status) {
@@ -174,6 +175,8 @@ impl Engine {
                 StatusKind::Warning => self.on_warning(cx, from, origin),
                 StatusKind::Missing { last } => self.on_missing(cx, from, progress, last),
                 StatusKind::Hole { first, last } => self.on_hole(cx, from, origin, (first, last)),
+                StatusKind::Request(ref list) => self.on_range_request(cx, from, origin, list),
+                StatusKind::NotFound(ref list) => self.on_ranges_not_found(cx, from, origin, list),
                 _ => {}
             }
             self.release_acknowledged(cx, origin);

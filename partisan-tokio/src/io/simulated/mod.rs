@@ -245,7 +245,8 @@ impl SimulatedNetwork {
         self.wake();
     }
 
-    /// Limits the bandwidth from one node to another, or removes the limit if given `None`.
+    /// Limits the bandwidth of each connection from one node to another, or removes the limit if
+    /// given `None`.
     #[doc(alias = "throttle")]
     pub fn slow(&self, from: NodeId, to: NodeId, bytes_per_second: Option<u64>) {
         let mut state = self.0.lock();

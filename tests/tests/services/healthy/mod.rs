@@ -96,7 +96,7 @@ fn broadcasts_arrive() {
 #[test]
 #[ignore = "long tier"]
 fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
-    for seed in [70_368, 70_425, 70_456, 70_461, 200_190, 300_163] {
+    for seed in [70_368, 70_425, 70_456, 70_461, 200_190, 300_163, 340_602] {
         sweep_seeds(Way::Broadcast, seed..seed + 1, broadcasts::play);
     }
 }
@@ -115,6 +115,13 @@ fn broadcasts_arrive_if_most_of_a_large_mesh_shuts_down() {
 fn a_link_just_above_the_minimum_rate_is_not_skipped() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..4, 0..300));
     sweep_plans(Plan::draw_narrow_links, seeds, broadcasts::play);
+}
+
+/// Naming each of these messages in a request would take more bytes than sending it.
+#[test]
+#[ignore = "long tier"]
+fn a_backlog_of_small_broadcasts_arrives_at_the_rate_of_its_link() {
+    sweep_plans(Plan::draw_long_backlog, 0..1, broadcasts::play);
 }
 
 /// For seconds, the stores validate no message of some origins.

@@ -10,13 +10,14 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_sim::tier;
 use partisan_tokio::{Config, Settings};
 
+use super::tally::LABEL;
 use crate::support::{SECOND, ms, range};
 
 /// The lowest bandwidth of an ordinary link, in bytes per second. With its headers, a broadcast
 /// still has the 256 kB/s at which senders wait for a link.
 const MIN_BANDWIDTH: u64 = 320_000;
 /// The bandwidth of a clearly slow link.
-pub(super) const SLOW_BANDWIDTH: u64 = 64_000;
+const SLOW_BANDWIDTH: u64 = 64_000;
 /// A simulated connection has at most this many bytes in flight.
 const SOCKET_BUFFER: f64 = 262_144.0;
 /// An upper estimate of the headers of a message, in bytes.
@@ -83,6 +84,8 @@ pub(super) struct Plan {
     pub(super) uplink: Option<u64>,
     /// The node whose links have [`SLOW_BANDWIDTH`] in both directions.
     pub(super) slow_node: Option<usize>,
+    /// The node whose links have [`MIN_BANDWIDTH`] in both directions.
+    narrow_node: Option<usize>,
     pub(super) slow_receivers: Vec<usize>,
     /// How long a slow receiver takes for each message.
     pub(super) work: Duration,
@@ -166,6 +169,7 @@ impl Plan {
             },
             uplink: pick(random, &bandwidths).map(|uplink| uplink.max(min_uplink)),
             slow_node: random.one_in(6).then(|| random.below(nodes)),
+            narrow_node: None,
             slow_receivers: Vec::from_iter((0..slow_share).map(|it| (first_slow + it) % nodes)),
             work: (total_work / (count * senders.len()) as u32).min(SECOND),
             stopping: if has_shutdown { senders } else { Vec::new() },
@@ -203,25 +207,54 @@ impl Plan {
         let random = &mut Stream::new(seed, Label::Work, Way::ALL.len() as u64 + 1);
         let plan = Self::draw(Way::Broadcast, seed);
         let shrink = pick(random, &[1, 1, 8]);
-        let size = pick(random, &[1_000, 1_000, 4_000, 32_000, 100_000]);
+        let size = pick(random, &[16, 200, 1_000, 1_000, 4_000, 32_000, 100_000]);
         let min_uplink = MIN_BANDWIDTH * (plan.nodes as u64 - 1);
-        let (bandwidth, uplink) = match random.below(3) {
-            0 => (Some(MIN_BANDWIDTH), None),
-            1 => (Some(MIN_BANDWIDTH), Some(min_uplink)),
-            _ => (None, Some(min_uplink)),
+        let (bandwidth, uplink, narrow_node) = match random.below(4) {
+            0 => (Some(MIN_BANDWIDTH), None, None),
+            1 => (Some(MIN_BANDWIDTH), Some(min_uplink), None),
+            2 => (None, Some(min_uplink), None),
+            _ => (Some(20 * MIN_BANDWIDTH), None, Some(random.below(plan.nodes))),
         };
         Self {
             shrink,
             size,
-            count: (32_000_000 / size).div_ceil(plan.senders.len()),
+            count: (32_000_000 / size).min(600_000).div_ceil(plan.senders.len()),
             rate: None,
             bandwidth,
             uplink,
             slow_node: None,
+            narrow_node,
             slow_receivers: Vec::new(),
             stopping: Vec::new(),
             ..plan
         }
+    }
+
+    /// One node of a small mesh falls a whole window of the smallest messages behind.
+    pub(super) fn draw_long_backlog(seed: u64) -> Self {
+        Self {
+            variant: 0,
+            overlay: Overlay::Mesh,
+            nodes: 3,
+            has_sessions_on_demand: false,
+            shrink: 1,
+            senders: vec![2],
+            size: LABEL,
+            count: 600_000,
+            latency: ms(80),
+            bandwidth: Some(20 * MIN_BANDWIDTH),
+            uplink: None,
+            narrow_node: Some(1),
+            ..Self::draw_narrow_links(seed)
+        }
+    }
+
+    /// The bytes per second of the link between two nodes.
+    pub(super) fn bandwidth_between(&self, ends: [usize; 2]) -> Option<u64> {
+        let limit = |node: Option<usize>, limit| node.filter(|it| ends.contains(it)).map(|_| limit);
+        limit(self.slow_node, SLOW_BANDWIDTH)
+            .or(limit(self.narrow_node, MIN_BANDWIDTH))
+            .or(self.bandwidth)
     }
 
     /// One of the options of a row. It is the same in each call with the same options.
@@ -293,7 +326,12 @@ impl Plan {
     /// slowest receiver takes them.
     pub(super) fn time_to_drain(&self, messages: usize) -> Duration {
         let share_of_uplink = self.uplink.map(|uplink| uplink / (self.nodes as u64 - 1));
-        let limits = [self.bandwidth, share_of_uplink, self.slow_node.map(|_| SLOW_BANDWIDTH)];
+        let limits = [
+            self.bandwidth,
+            share_of_uplink,
+            self.slow_node.map(|_| SLOW_BANDWIDTH),
+            self.narrow_node.map(|_| MIN_BANDWIDTH),
+        ];
         let by_latency = SOCKET_BUFFER / self.latency.as_secs_f64();
         let speed = limits.into_iter().flatten().map(|it| it as f64).fold(by_latency, f64::min);
         let transfer = Duration::from_secs_f64(self.bytes(messages) as f64 / speed);

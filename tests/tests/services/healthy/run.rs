@@ -14,7 +14,7 @@ use partisan_tokio::{
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::plan::{Overlay, Plan, SLOW_BANDWIDTH, Way};
+use super::plan::{Overlay, Plan, Way};
 use super::tally::{Flow, Message, Shutdown, Tally};
 use crate::ledger::Ledger;
 use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
@@ -349,9 +349,7 @@ fn limit_bandwidth(plan: &Plan, network: &SimulatedNetwork) {
     for from in 0..plan.nodes {
         network.limit_uplink(name(from).id(), plan.uplink);
         for to in (0..plan.nodes).filter(|to| *to != from) {
-            let is_slow = plan.slow_node.is_some_and(|slow| slow == from || slow == to);
-            let bandwidth = if is_slow { Some(SLOW_BANDWIDTH) } else { plan.bandwidth };
-            network.slow(name(from).id(), name(to).id(), bandwidth);
+            network.slow(name(from).id(), name(to).id(), plan.bandwidth_between([from, to]));
         }
     }
 }

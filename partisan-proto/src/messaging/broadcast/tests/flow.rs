@@ -62,7 +62,7 @@ pub(super) fn lacking(net: &Net, node: usize, ids: &[MessageId]) -> usize {
     ids.iter().filter(|id| !net.peers[node].has(**id)).count()
 }
 
-pub(super) fn set_subscriber(net: &mut Net, node: usize, state: SubscriberState) {
+fn set_subscriber(net: &mut Net, node: usize, state: SubscriberState) {
     net.run(node, |broadcasts, cx| broadcasts.set_subscriber_state(cx, handler("default"), state));
 }
 

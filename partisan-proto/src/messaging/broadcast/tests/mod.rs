@@ -8,6 +8,7 @@ mod hostile;
 mod losses;
 pub(crate) mod net;
 mod parents;
+mod range_requests;
 mod reports;
 mod restarts;
 mod rules;

@@ -3,19 +3,17 @@
 use alloc::vec::Vec;
 
 use super::config;
-use super::flow::{lacking, set_subscriber};
 use super::net::{Net, Peer, handler, ms};
 use crate::config::Config;
-use crate::interface::{Notification, SubscriberState};
-use crate::messaging::broadcast::delay::DelayEstimator;
-use crate::types::{Bounded, Duration, MessageId};
+use crate::interface::Notification;
+use crate::types::{Bounded, Duration};
 use crate::wire::{Frame, Graft, PlumtreeMessage, TreeId};
 
 /// The two links on which node 3 can get the messages of node 0.
 const LAST_HOPS: [(usize, usize); 2] = [(1, 3), (2, 3)];
 
 /// Four nodes. The last one has two paths to the first, and the tree uses one of them.
-fn diamond(config: Config) -> Net {
+pub(super) fn diamond(config: Config) -> Net {
     let mut net = Net::with(4, config);
     net.connect_all(&[(0, 1), (0, 2)]);
     net.connect_all(&LAST_HOPS);
@@ -95,44 +93,6 @@ fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     net.congest(other, 3, false);
     net.advance(ms(50));
     assert!(ids.iter().all(|id| net.peers[3].has(*id)));
-}
-
-/// A diamond in which node 3 has just left its congested parent for a supplier, with a backlog of many
-/// requests. Returns the supplier and the messages.
-fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
-    let mut net = diamond(config(|broadcast| broadcast.max_missing = 8));
-    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
-    net.congest(parent, 3, true);
-    let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
-    let ids = Vec::from_iter((0..400).map(send));
-    for _ in 0..2_000 {
-        if net.peers[3].engine().supplier(ids[0].origin).is_none() {
-            net.advance(ms(1));
-        }
-    }
-    // On slow links, a node learns to wait this long for an eager push.
-    net.peers[3].engine_mut().eager_delays = [DelayEstimator::new(Duration::from_secs(5)); 2];
-    (net, 3 - parent, ids)
-}
-
-#[test]
-fn a_backlog_is_requested_from_a_new_supplier_without_pauses() {
-    let (mut net, _, ids) = diamond_with_backlog();
-    net.advance(Duration::from_secs(1));
-    assert_eq!(lacking(&net, 3, &ids), 0);
-}
-
-/// A full subscriber interrupts the requests. Afterward the node would wait for an eager push.
-#[test]
-fn a_warning_from_the_supplier_resumes_the_requests_for_a_backlog() {
-    let (mut net, supplier, ids) = diamond_with_backlog();
-    net.disconnect(3 - supplier, 3);
-    set_subscriber(&mut net, 3, SubscriberState::Full);
-    net.advance(Duration::from_secs(2));
-    assert!(lacking(&net, 3, &ids) > 100);
-    set_subscriber(&mut net, 3, SubscriberState::Ready);
-    net.advance(Duration::from_secs(3));
-    assert_eq!((lacking(&net, 3, &ids), net.peers[supplier].broadcasts.counters().skipped), (0, 0));
 }
 
 #[test]

@@ -1,0 +1,101 @@
+//! How a node gets the backlog of a busy origin from its supplier.
+
+use alloc::vec::Vec;
+
+use super::config;
+use super::flow::{LINE, SECOND, cluster, lacking};
+use super::net::{Net, handler, message, ms};
+use super::slow::diamond;
+use crate::messaging::broadcast::delay::DelayEstimator;
+use crate::types::ranges::Ranges;
+use crate::types::{Bounded, Instance, MessageId};
+use crate::wire::{FlowStatus, Frame, StatusKind};
+
+/// A diamond in which node 3 has just left its congested parent for a supplier, with a backlog far above
+/// `max_missing`. Returns the supplier and the messages.
+fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
+    let mut net = diamond(config(|broadcast| broadcast.max_missing = 8));
+    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    net.congest(parent, 3, true);
+    let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
+    let ids = Vec::from_iter((0..400).map(send));
+    let supplier = |net: &Net| net.peers[3].engine().supplier(ids[0].origin).map(|it| it.node);
+    for _ in 0..2_000 {
+        if supplier(&net).is_none() {
+            net.advance(ms(1));
+        }
+    }
+    assert_eq!((supplier(&net), lacking(&net, 3, &ids)), (Some(net.id(3 - parent)), ids.len()));
+    // On slow links, a node learns to wait this long for an eager push.
+    net.peers[3].engine_mut().eager_delays = [DelayEstimator::new(5 * SECOND); 2];
+    (net, 3 - parent, ids)
+}
+
+/// Gives node `to` a request of node `from`. Returns how many payloads it sends, and what it denies.
+fn request(
+    net: &mut Net,
+    (from, to): (usize, usize),
+    origin: Instance,
+    ranges: &[(u64, u64)],
+) -> (u64, Vec<(u64, u64)>) {
+    let from = net.id(from);
+    let list = Bounded::from_first(ranges.iter().copied());
+    let payloads = net.counters().payloads;
+    net.take_log();
+    net.run(to, |broadcasts, cx| {
+        let engine = broadcasts.engine.as_mut().unwrap();
+        engine.on_range_request(cx, from, origin, &list);
+        engine.send_unsent(cx, from);
+    });
+    let denied = net.take_log().into_iter().filter_map(|(.., frame)| match frame {
+        Frame::Control(message) => match message.into_custom::<FlowStatus>().ok()?.kind {
+            StatusKind::NotFound(list) => Some(list),
+            _ => None,
+        },
+        _ => None,
+    });
+    (net.counters().payloads - payloads, denied.flatten().collect())
+}
+
+#[test]
+fn a_whole_backlog_takes_one_round_trip() {
+    let (mut net, _, ids) = diamond_with_backlog();
+    net.advance(net.delay * 3);
+    assert_eq!(lacking(&net, 3, &ids), 0);
+}
+
+#[test]
+fn messages_in_flight_are_not_sent_again() {
+    let (mut net, supplier, ids) = diamond_with_backlog();
+    net.slow_down(supplier, 3, SECOND);
+    net.advance(net.delay * 3);
+    let all = (ids[0].sequence, ids[399].sequence);
+    assert_eq!(request(&mut net, (3, supplier), ids[0].origin, &[all]), (0, Vec::new()));
+}
+
+#[test]
+fn cached_messages_are_sent_once_and_all_others_are_denied() {
+    let mut net = cluster(&LINE[..2], |broadcast| broadcast.cache = Default::default());
+    [1, 2, 3, 5, 6].into_iter().for_each(|number| net.forge_message(0, 1, message(99, number)));
+    let ranges = [(5, u64::MAX), (2, 6), (9, 1)];
+    let (sent, denied) = request(&mut net, (2, 1), message(99, 1).id.origin, &ranges);
+    assert_eq!((sent, &denied[..]), (4, &[(4, 4), (7, u64::MAX)][..]));
+}
+
+/// The supplier has nothing queued, and the node has no open request, so it would wait for an eager push.
+#[test]
+fn a_warning_from_the_supplier_makes_a_node_request_its_backlog() {
+    let (mut net, supplier, ids) = diamond_with_backlog();
+    net.disconnect(3 - supplier, 3);
+    net.congest(supplier, 3, true);
+    net.advance(net.delay * 2);
+    let node = net.id(3);
+    let origin = ids[0].origin;
+    net.peers[supplier].engine_mut().cursor(node, origin).unwrap().unsent = Ranges::EMPTY;
+    let gap = net.peers[3].engine_mut().missing.get_mut(origin).unwrap();
+    gap.request = None;
+    gap.wait = None;
+    net.congest(supplier, 3, false);
+    net.advance(3 * SECOND);
+    assert_eq!((lacking(&net, 3, &ids), net.peers[supplier].broadcasts.counters().skipped), (0, 0));
+}
