@@ -63,8 +63,8 @@ pub struct BroadcastConfig {
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
     /// use all neighbors. At least 4. Default 16.
     pub max_links: usize,
-    /// The maximum number of missing messages that a node requests one by one at a time. The rest of a
-    /// busy sender's backlog is requested as ranges. A quarter of it limits the senders whose missing
+    /// The maximum number of missing messages that a node requests at a time, except that a busy
+    /// sender's backlog is requested whole. A quarter of it limits the senders whose missing
     /// messages one neighbor may offer. Default 8,192.
     pub max_missing: usize,
     /// The maximum number of senders that the node tracks for duplicate detection. Each incarnation

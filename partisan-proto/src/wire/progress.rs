@@ -24,7 +24,8 @@ pub(crate) type RangeList = Bounded<(u64, u64), MAX_STATUS_RANGES>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FlowStatus {
     pub(crate) kind: StatusKind,
-    /// The bytes of all broadcasts that have reached the node for the first time, on any link.
+    /// The bytes of all broadcasts that have reached the node for the first time, on any link, and of
+    /// the IHAVEs for stored messages on this link.
     pub(crate) new_bytes: u64,
     /// The bytes of all broadcasts that have reached it on this link, including duplicates.
     pub(crate) link_bytes: u64,
@@ -52,7 +53,7 @@ pub(crate) enum StatusKind {
     Missing { last: u64 },
     /// None of the messages from `first` to `last` is in the sender's cache, or in flight from it.
     Hole { first: u64, last: u64 },
-    /// Requests messages, like a GRAFT that names each of them and no tree.
+    /// Requests messages of the status's only origin, like a GRAFT that names each of them and no tree.
     Request(RangeList),
     /// The sender cannot supply these messages of a `Request`.
     NotFound(RangeList),

@@ -12,10 +12,10 @@ use partisan_proto::{Fetched, MessageId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{Broadcast, BroadcastHandler, HandlerError, Overflow};
-use partisan_tokio::{Config, DriverConfig, Input, LocalCluster, Node, Signal};
+use partisan_tokio::{Config, DriverConfig, Input, LocalCluster, Node, Settings, Signal};
 use tokio::time::Instant;
 
-use crate::support::{MINUTE, Outcome, SECOND, ms, pass};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, ms, name, pass};
 
 const PAYLOAD: usize = 50_000;
 /// The number of payloads that a cache or a mailbox holds.
@@ -195,6 +195,60 @@ fn a_suspended_node_is_told_of_its_loss_within_ten_seconds() {
             Ok(())
         });
     }
+}
+
+/// The node has learned long timeouts, and its neighbors have evicted much of what it has requested.
+#[test]
+#[ignore = "long tier"]
+fn a_node_whose_slow_links_recover_is_told_of_its_loss_within_ten_seconds() {
+    const COUNT: u64 = 200_000;
+    Sweep::new(tier::pick_with_nightly(0..1, 19..22, 0..40)).once().run(async |simulation| {
+        let cluster = cluster(&simulation, 4).await?;
+        let network = simulation.network().clone().latency(ms(54), ms(60));
+        for (from, to) in (0..4).flat_map(|from| (0..4).map(move |to| (from, to))) {
+            let rate = if to == SLOW { 50_000 } else { 1_000_000 };
+            network.slow(cluster.node(from).id(), cluster.node(to).id(), Some(rate));
+        }
+        let slow = subscribe_eagerly(cluster.node(SLOW), "default");
+        for _ in 0..COUNT {
+            cluster.node(0).broadcast_bytes("default", Bytes::new(), vec![7; 100].into()).await?;
+        }
+        pass(10 * SECOND).await;
+        network.heal();
+        pass(10 * SECOND).await;
+        let (received, missed) = slow.read();
+        assert!(missed > 0 && received + missed >= COUNT, "{received} {missed}");
+        Outcome::Ok(())
+    });
+}
+
+/// Its neighbors deny far more than `max_gaps` messages of one request.
+#[test]
+#[ignore = "long tier"]
+fn a_node_with_a_small_frame_limit_and_a_backlog_loses_only_the_large_messages() {
+    const COUNT: u64 = 300_000;
+    const LARGE_EVERY: u64 = 50;
+    sweep(async |simulation| {
+        let cluster = cluster(&simulation, 2).await?;
+        let mut settings = Settings::new(name(9)).driver(simulation.driver());
+        settings.config.connections.max_frame = 1_024;
+        let small = Node::start(settings).await?;
+        small.sync_join(&*cluster.node(0).spec(), MINUTE).await?;
+        pass(10 * SECOND).await;
+        let network = simulation.network().clone().latency(ms(54), ms(60));
+        network.slow(cluster.node(0).id(), cluster.node(1).id(), Some(10_000_000));
+        for node in cluster.nodes() {
+            network.slow(node.id(), small.id(), Some(500_000));
+        }
+        let tally = subscribe_eagerly(&small, "default");
+        for number in 0..COUNT {
+            let payload = vec![7; if number % LARGE_EVERY == 0 { 1_100 } else { 8 }];
+            cluster.node(0).broadcast_bytes("default", Bytes::new(), payload.into()).await?;
+        }
+        pass(2 * MINUTE).await;
+        assert_eq!(tally.read(), (COUNT - COUNT / LARGE_EVERY, COUNT / LARGE_EVERY));
+        Ok(())
+    });
 }
 
 /// Counts the inputs of a process, which starts to read after `nap`.

@@ -24,6 +24,8 @@ use crate::wire::{
 
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
+/// The usual size of the IHAVE for a stored message without its key, in bytes.
+const IHAVE_HEADER: u64 = 32;
 /// The hop count that marks an IHAVE as "payload in transit". Regular IHAVEs have at least one hop.
 pub(super) const IN_TRANSIT: u8 = 0;
 
@@ -67,6 +69,10 @@ impl Engine {
         }
         let config = &cx.config.broadcast;
         self.counters.announcements += list.len() as u64;
+        if let Some(link) = self.links.get_mut(from) {
+            let subjects = list.iter().filter_map(|it| it.subject.as_ref());
+            link.announced += subjects.map(|it| IHAVE_HEADER + it.key.len() as u64).sum::<u64>();
+        }
         for Announcement { id, hops, own, subject } in list {
             self.check_own_number(cx, id.origin, id.sequence);
             if hops == IN_TRANSIT && self.on_in_transit(cx, from, id.origin) {
@@ -110,10 +116,14 @@ impl Engine {
         // Sequence numbers start at 1.
         let first = self.seen.numbers(origin).missing(first.max(1), last).next()?;
         let offer = self.offer_of(cx, from, origin)?;
+        // Denials may have split the offer beyond the limit.
+        let max_ranges = cx.config.broadcast.max_gaps.max(offer.numbers.len());
         offer.numbers.insert_range(first, last);
-        // Later ranges are offered again when the earlier ones have arrived.
-        if offer.numbers.len() > cx.config.broadcast.max_gaps {
-            offer.numbers.pop_last();
+        if offer.numbers.len() > max_ranges
+            && let Some((dropped, _)) = offer.numbers.pop_last()
+        {
+            // The neighbor's next status offers these again, so they must not count as lost.
+            offer.received = offer.received.min(dropped - 1);
         }
         Some(offer)
     }

@@ -39,6 +39,8 @@ pub(super) struct Link {
     pub(super) offers: usize,
     /// The bytes of application broadcasts that have arrived from it.
     pub(super) arrived: u64,
+    /// The bytes of its IHAVEs for stored messages. Small messages take hardly more than these.
+    pub(super) announced: u64,
     /// Its progress with each origin for which this node has a [`Flow`](super::flow::Flow).
     pub(super) cursors: OrderedMap<Instance, Cursor>,
     /// The origin that was served last from `cursors`, so that they take turns.
@@ -62,6 +64,7 @@ impl Link {
             ihave_queue: Announcements::default(),
             offers: 0,
             arrived: 0,
+            announced: 0,
             cursors: OrderedMap::new(),
             last_served: None,
             next_dose_at: None,

@@ -1,13 +1,14 @@
 //! Requesting the backlog of a busy origin by ranges, and serving such requests.
 //!
 //! A GRAFT names each message, which takes more bytes than a small message in a batch. It is also limited
-//! in length, so a link would idle between two of them. A node therefore names only the start of a backlog
-//! and the messages that a store may supply, and requests all the rest at once.
+//! in length, so a link would idle between two of them. A node therefore names only the start of a backlog,
+//! and requests all the rest at once.
 
 use alloc::vec::Vec;
 
 use super::control::replayed;
 use super::engine::Engine;
+use super::requests::MAX_NAMED;
 use crate::interface::Context;
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Instance, MessageId, NodeId};
@@ -80,13 +81,24 @@ impl Engine {
         }
     }
 
+    /// Withdraws a neighbor's offer for messages that its cache lacks. Those that its store may have are
+    /// requested again with their keys instead.
     pub(super) fn on_ranges_not_found(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         origin: Instance,
         list: &RangeList,
     ) {
-        numbers_in(list).iter().for_each(|range| self.withdraw_offer(cx, from, origin, range));
+        let mut denied = numbers_in(list);
+        let mut stored =
+            Vec::from_iter(self.missing.with_subject(origin).filter(|it| denied.contains(*it)));
+        stored.iter().for_each(|sequence| denied.remove_range(*sequence, *sequence));
+        let request = self.missing.get_mut(origin).and_then(|gap| gap.request.as_ref());
+        if request.is_some_and(|request| request.node == from) {
+            stored.truncate(MAX_NAMED);
+            self.send_grafts(cx, from, None, origin, &stored);
+        }
+        denied.iter().for_each(|range| self.withdraw_offer(cx, from, origin, range));
     }
 }

@@ -31,7 +31,7 @@ const MIN_WAIT: Duration = Duration::from_millis(20);
 /// After this many unanswered GRAFTs, a neighbor's offer is dropped.
 const MAX_ATTEMPTS: u8 = 6;
 /// The most messages that a request names one by one. Far more would overflow the send queue.
-const MAX_NAMED: usize = 8_192;
+pub(super) const MAX_NAMED: usize = 8_192;
 /// How long the first supplier is kept at least.
 const MIN_TENURE: Duration = Duration::from_secs(1);
 
@@ -365,7 +365,8 @@ impl Engine {
         wait: Wait,
     ) -> Option<(NodeId, Extent)> {
         let tree = self.tree_of_offers(origin);
-        let supplier = self.supplier(origin).filter(|supplier| {
+        let current = self.supplier(origin);
+        let supplier = current.filter(|supplier| {
             let tenure = MIN_TENURE * (1 << supplier.predecessors.min(6));
             let is_active =
                 self.links.get(supplier.node).is_some_and(|it| it.arrived > wait.arrived);
@@ -396,8 +397,10 @@ impl Engine {
         };
         let supplier = supplier.map(|supplier| supplier.node).filter(has_first);
         let node = supplier.or_else(|| gap.choose(first, &self.links, rank))?;
+        // A former supplier has dropped its queue, even if the last message came from it.
+        let is_sending = gap.last_sender == Some(node) && current.is_none_or(|it| it.node == node);
         // There is no need to ask a neighbor for what it is already sending.
-        if first > wait.first && (supplier.is_some() || gap.last_sender == Some(node)) {
+        if first > wait.first && (supplier.is_some() || is_sending) {
             let deadline =
                 cx.now + self.reply_timeout(cx, node, 1).max(cx.config.broadcast.graft_timeout);
             self.set_wait(origin, (first, wait.last), wait.since, deadline);
@@ -407,14 +410,13 @@ impl Engine {
             self.links.sample_reply_time(offer.node, cx.now.since(offer.asked_at?));
         }
         // A repeated request only checks whether the first messages were dropped.
-        let is_repeated = overdue == Some(node) || (gap.last_sender == Some(node) && !is_hole);
+        let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
         Some((node, if is_repeated { Extent::Start } else { Extent::All }))
     }
 
     /// Asks a neighbor for the missing messages that it offers.
     fn request(&mut self, cx: &mut Context<'_>, origin: Instance, node: NodeId, extent: Extent) {
         let quota = (cx.config.broadcast.max_missing / self.missing.len()).max(1);
-        let has_other_supplier = self.supplier(origin).is_some_and(|it| it.node != node);
         let is_busy_here = self.flows.is_busy(origin);
         let seen = self.seen.numbers(origin);
         let Some(gap) = self.missing.get_mut(origin) else { return };
@@ -442,23 +444,18 @@ impl Engine {
         let last = if is_busy { u64::MAX } else { wait.last };
         let offered = offer.numbers.iter().flat_map(|it| seen.missing(it.0, it.1.min(last)));
         let max_named = if is_busy || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
-        let mut named: Vec<u64> = offered.take(max_named.min(quota)).collect();
+        let named: Vec<u64> = offered.take(max_named.min(quota)).collect();
         let (Some(&first), Some(&last_named)) = (named.first(), named.last()) else { return };
         let mut rest = Ranges::EMPTY;
-        // A former supplier has dropped its queue, even if its last messages are still arriving.
-        if is_busy && (extent == Extent::All || has_other_supplier) {
+        if is_busy && extent == Extent::All {
             rest = offer.numbers.clone();
             rest.remove_range(0, last_named);
             rest.remove_all(seen);
-            let stored = self.missing.with_subject(origin).filter(|it| rest.contains(*it));
-            named.extend(stored.take(MAX_NAMED));
-            named.iter().for_each(|sequence| rest.remove_range(*sequence, *sequence));
         }
         let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
         let last = wait.last.max(numbers.last().unwrap_or(last_named));
         self.counters.grafts = self.counters.grafts.saturating_add(numbers.count());
-        let request = Request { node, numbers, in_transit_until: cx.now };
-        self.missing.get_or_insert(origin).request = Some(request);
+        gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
         let mut timeout = self.reply_timeout(cx, node, attempts);
         let mut tree = None;
         if is_busy {
@@ -501,7 +498,7 @@ impl Engine {
     }
 
     /// Requests messages, and makes the link eager if a tree is named. The parent stays eager too.
-    fn send_grafts(
+    pub(super) fn send_grafts(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,

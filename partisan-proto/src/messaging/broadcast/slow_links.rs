@@ -37,7 +37,7 @@ const MAX_QUEUED_SILENCE: Duration = Duration::from_secs(60);
 #[derive(Debug, Default, Hash)]
 pub(super) struct Meter {
     pub(super) is_skipped: bool,
-    /// Whether a message could not be sent since the last tick, because its lane was not open.
+    /// Whether a message could not be sent in or after the last tick, because its lane was not open.
     pub(super) is_lane_down: bool,
     /// The counters of its last status.
     new_bytes: u64,
@@ -108,6 +108,9 @@ impl Meter {
         self.in_flight = self.in_flight.saturating_sub(arrived);
         if arrived > 0 {
             self.arrived_at = now;
+        }
+        // The poll or its reply may be queued behind IHAVEs, so any progress is a sign of life.
+        if arrived > 0 || (new > 0 && !self.is_lane_down) {
             self.silence = Duration::ZERO;
         }
         self.polled_at.take_if(|_| status.kind == StatusKind::Reply);
@@ -154,7 +157,7 @@ impl Link {
     /// Updates the meter for one tick. Returns whether the neighbor is skipped from now on.
     fn judge(&mut self, demand: Demand) -> bool {
         let meter = &mut self.meter;
-        let is_stalled = core::mem::take(&mut meter.is_lane_down) || meter.polled_at.is_some();
+        let is_stalled = meter.is_lane_down || meter.polled_at.is_some();
         meter.silence = if is_stalled { meter.silence + demand.elapsed } else { Duration::ZERO };
         let arrived = self.arrived - core::mem::replace(&mut meter.last_arrived, self.arrived);
         // Its reply may be queued behind its own payloads, so those count in its favor.
@@ -349,6 +352,23 @@ mod tests {
             let status = reply(tick.saturating_sub(40) * 75_000, tick.min(40) * 75_000);
             link.meter.on_status(&status, Instant::ZERO);
             assert!(!link.judge(demand(250_000)) && !link.meter.is_warned, "{tick}");
+        }
+    }
+
+    #[test]
+    fn progress_excuses_an_unanswered_poll_but_not_a_closed_lane() {
+        for is_lane_down in [false, true] {
+            let mut links = Links::default();
+            links.insert(NodeId::from_u64(1));
+            let link = links.iter_mut().next().unwrap();
+            link.meter.begin_poll(true, Instant::ZERO);
+            link.meter.is_lane_down = is_lane_down;
+            let skips = (1..100_u64).any(|tick| {
+                let update = FlowStatus { kind: StatusKind::Update, ..reply(tick * 75_000, 0) };
+                link.meter.on_status(&update, Instant::ZERO);
+                link.judge(demand(250_000))
+            });
+            assert_eq!(skips, is_lane_down);
         }
     }
 

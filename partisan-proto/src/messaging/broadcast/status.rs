@@ -111,7 +111,7 @@ impl Engine {
         };
         for chunk in all.chunks(MAX_STATUS_ORIGINS) {
             let origins = Bounded::from_first(chunk.iter().map(for_link));
-            let new_bytes = self.flows.new_bytes;
+            let new_bytes = self.flows.new_bytes + link.announced;
             let kind = kind.clone();
             let status = FlowStatus { kind, new_bytes, link_bytes: link.arrived, origins };
             // The bounds of its lists keep a status below the size limit.
@@ -175,11 +175,18 @@ impl Engine {
                 StatusKind::Warning => self.on_warning(cx, from, origin),
                 StatusKind::Missing { last } => self.on_missing(cx, from, progress, last),
                 StatusKind::Hole { first, last } => self.on_hole(cx, from, origin, (first, last)),
-                StatusKind::Request(ref list) => self.on_range_request(cx, from, origin, list),
-                StatusKind::NotFound(ref list) => self.on_ranges_not_found(cx, from, origin, list),
                 _ => {}
             }
             self.release_acknowledged(cx, origin);
+        }
+        match (&status.kind, &status.origins[..]) {
+            (StatusKind::Request(list), [only]) => {
+                self.on_range_request(cx, from, only.origin, list)
+            }
+            (StatusKind::NotFound(list), [only]) => {
+                self.on_ranges_not_found(cx, from, only.origin, list)
+            }
+            _ => {}
         }
         self.send_unsent(cx, from);
         if let StatusKind::Poll | StatusKind::Warning | StatusKind::Missing { .. } = status.kind {
@@ -232,6 +239,7 @@ impl Engine {
     pub(super) fn on_tick(&mut self, cx: &mut Context<'_>) {
         self.next_tick_at = None;
         let elapsed = self.tick_interval();
+        self.links.iter_mut().for_each(|link| link.meter.is_lane_down = false);
         let nodes: Vec<_> = self.links.nodes().collect();
         nodes.iter().for_each(|node| self.send_unsent(cx, *node));
         self.judge_links(cx, elapsed);

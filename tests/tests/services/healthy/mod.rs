@@ -117,6 +117,20 @@ fn a_link_just_above_the_minimum_rate_is_not_skipped() {
     sweep_plans(Plan::draw_narrow_links, seeds, broadcasts::play);
 }
 
+/// Their IHAVEs and GRAFTs carry keys, and take almost as many bytes as the messages.
+#[test]
+#[ignore = "long tier"]
+fn a_link_with_small_stored_messages_is_not_taken_for_a_slow_one() {
+    let draw = |seed| {
+        let mut plan = Plan::draw_narrow_links(seed);
+        plan.count = 100_000;
+        plan
+    };
+    for seed in [238, 245] {
+        sweep_plans(draw, seed..seed + 1, broadcasts::play);
+    }
+}
+
 /// Naming each of these messages in a request would take more bytes than sending it.
 #[test]
 #[ignore = "long tier"]

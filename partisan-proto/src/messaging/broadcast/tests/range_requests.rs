@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::config;
-use super::flow::{LINE, SECOND, cluster, lacking};
+use super::flow::{LINE, SECOND, cluster, lacking, send_for};
 use super::net::{Net, handler, message, ms};
 use super::slow::diamond;
 use crate::messaging::broadcast::delay::DelayEstimator;
@@ -31,6 +31,13 @@ fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
     (net, 3 - parent, ids)
 }
 
+fn take_statuses(net: &mut Net) -> impl Iterator<Item = StatusKind> + use<> {
+    net.take_log().into_iter().filter_map(|(.., frame)| match frame {
+        Frame::Control(message) => Some(message.into_custom::<FlowStatus>().ok()?.kind),
+        _ => None,
+    })
+}
+
 /// Gives node `to` a request of node `from`. Returns how many payloads it sends, and what it denies.
 fn request(
     net: &mut Net,
@@ -47,11 +54,8 @@ fn request(
         engine.on_range_request(cx, from, origin, &list);
         engine.send_unsent(cx, from);
     });
-    let denied = net.take_log().into_iter().filter_map(|(.., frame)| match frame {
-        Frame::Control(message) => match message.into_custom::<FlowStatus>().ok()?.kind {
-            StatusKind::NotFound(list) => Some(list),
-            _ => None,
-        },
+    let denied = take_statuses(net).filter_map(|kind| match kind {
+        StatusKind::NotFound(list) => Some(list),
         _ => None,
     });
     (net.counters().payloads - payloads, denied.flatten().collect())
@@ -98,4 +102,22 @@ fn a_warning_from_the_supplier_makes_a_node_request_its_backlog() {
     net.congest(supplier, 3, false);
     net.advance(3 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), net.peers[supplier].broadcasts.counters().skipped), (0, 0));
+}
+
+#[test]
+fn a_skipped_neighbor_is_told_of_the_messages_that_were_evicted_from_its_queue() {
+    let mut net = cluster(&[(0, 1), (0, 2)], |_| {});
+    net.congest(0, 1, true);
+    let ids = send_for(&mut net, 0, 100, 10 * SECOND);
+    let skipped = net.id(1);
+    let (first, last) = (ids[0].sequence, ids[9].sequence);
+    net.take_log();
+    net.run(0, |broadcasts, cx| {
+        let engine = broadcasts.engine.as_mut().unwrap();
+        engine.queue_unsent(cx, skipped, ids[0].origin, (first, last));
+        engine.send_unsent(cx, skipped);
+    });
+    let covers =
+        |kind| matches!(kind, StatusKind::Hole { first: a, last: b } if a == first && b >= last);
+    assert!(take_statuses(&mut net).any(covers));
 }

@@ -187,6 +187,29 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
     assert!(stores.fetches >= 2, "{}", stores.fetches);
 }
 
+/// Only its start is requested with keys at first. The rest is a range, which the cache denies.
+#[test]
+fn a_long_backlog_that_left_the_cache_is_fetched_from_the_store() {
+    let mut net = Net::with(
+        3,
+        config(|broadcast| {
+            stored(broadcast);
+            broadcast.cache.bytes = 3_000;
+        }),
+    );
+    net.connect_all(&[(0, 1), (0, 2)]);
+    let mut stores = Stores::default();
+    net.congest(0, 2, true);
+    let slow = net.id(2);
+    net.peers[0].engine_mut().links.get_mut(slow).unwrap().meter.is_skipped = true;
+    let ids = Vec::from_iter((0..400).map(|_| send(&mut net, 0, &mut stores, &[7; 2_000])));
+    stores.serve(&mut net, 1_000);
+    net.congest(0, 2, false);
+    stores.serve(&mut net, 20_000);
+    assert_eq!(ids.iter().filter(|id| stores.nodes_with(**id) != [0, 1, 2]).count(), 0);
+    assert!(stores.fetches >= 399, "{}", stores.fetches);
+}
+
 #[test]
 fn stale_messages_are_not_requested() {
     let mut net = Net::with(3, config(stored));
