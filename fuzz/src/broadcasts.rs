@@ -53,7 +53,7 @@ enum Number {
 
 /// The wire format of a status: its kind, two byte counters, and the progress by origin.
 #[derive(Serialize, Deserialize)]
-struct WireStatus(WireKind, u64, u64, Vec<WireProgress>);
+struct WireStatus(WireKind, u64, u64, u64, Vec<WireProgress>);
 
 #[derive(Clone, Serialize, Deserialize)]
 enum WireKind {
@@ -219,6 +219,7 @@ impl Harness {
             kinds[usize::from(kind) % kinds.len()].clone(),
             new_bytes,
             link_bytes,
+            link_bytes / 2,
             vec![progress],
         );
         let message = ControlMessage::custom(&status).expect("a short status");

@@ -63,9 +63,9 @@ pub struct BroadcastConfig {
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
     /// use all neighbors. At least 4. Default 16.
     pub max_links: usize,
-    /// The maximum number of missing messages that a node requests at a time, except that a busy
-    /// sender's backlog is requested whole. A quarter of it limits the senders whose missing
-    /// messages one neighbor may offer. Default 8,192.
+    /// The maximum number of missing messages that a node requests at a time, but at most 8,192 of one
+    /// sender. A busy sender's backlog is requested whole. A quarter of this number limits the senders
+    /// whose missing messages one neighbor may offer. Default 8,192.
     pub max_missing: usize,
     /// The maximum number of senders that the node tracks for duplicate detection. Each incarnation
     /// of a node counts as a sender. At the limit, the least recently active sender is evicted, and

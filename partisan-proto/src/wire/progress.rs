@@ -24,11 +24,12 @@ pub(crate) type RangeList = Bounded<(u64, u64), MAX_STATUS_RANGES>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FlowStatus {
     pub(crate) kind: StatusKind,
-    /// The bytes of all broadcasts that have reached the node for the first time, on any link, and of
-    /// the IHAVEs for stored messages on this link.
+    /// The bytes of all broadcasts that have reached the node for the first time, on any link.
     pub(crate) new_bytes: u64,
     /// The bytes of all broadcasts that have reached it on this link, including duplicates.
     pub(crate) link_bytes: u64,
+    /// The bytes of the IHAVEs for stored messages that have reached it on this link.
+    pub(crate) ihave_bytes: u64,
     pub(crate) origins: Bounded<Progress, MAX_STATUS_ORIGINS>,
 }
 
@@ -115,7 +116,7 @@ mod tests {
             traffic: Some(Traffic { first: number, age: number, handlers }),
         };
         let origins = Bounded::from_first(vec![progress; count]);
-        FlowStatus { kind, new_bytes: number, link_bytes: number, origins }
+        FlowStatus { kind, new_bytes: number, link_bytes: number, ihave_bytes: number, origins }
     }
 
     #[test]
@@ -124,16 +125,19 @@ mod tests {
             Hole, Missing, NotFound, Poll, Reply, Request, Shutdown, Update, Warning,
         };
         for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply, Shutdown]) {
-            assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 0]);
+            assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 7, 0]);
         }
-        assert_eq!(write_whole(&status(Missing { last: 9 }, 7, 0)).unwrap()[..], [5, 9, 7, 7, 0]);
+        assert_eq!(
+            write_whole(&status(Missing { last: 9 }, 7, 0)).unwrap()[..],
+            [5, 9, 7, 7, 7, 0]
+        );
         let hole = status(Hole { first: 8, last: 9 }, 7, 0);
-        assert_eq!(write_whole(&hole).unwrap()[..], [6, 8, 9, 7, 7, 0]);
+        assert_eq!(write_whole(&hole).unwrap()[..], [6, 8, 9, 7, 7, 7, 0]);
         for (tag, kind) in (7..).zip([Request, NotFound]) {
             let status = status(kind(Bounded::of_one((8, 9))), 7, 0);
-            assert_eq!(write_whole(&status).unwrap()[..], [tag, 1, 8, 9, 7, 7, 0]);
+            assert_eq!(write_whole(&status).unwrap()[..], [tag, 1, 8, 9, 7, 7, 7, 0]);
         }
-        let header = [1, 7, 7, 1];
+        let header = [1, 7, 7, 7, 1];
         let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
         let traffic = [1, 7, 7, 1, 7, 7];
         let expected = [&header[..], &progress, &traffic].concat();

@@ -71,7 +71,9 @@ impl Engine {
         self.counters.announcements += list.len() as u64;
         if let Some(link) = self.links.get_mut(from) {
             let subjects = list.iter().filter_map(|it| it.subject.as_ref());
-            link.announced += subjects.map(|it| IHAVE_HEADER + it.key.len() as u64).sum::<u64>();
+            let bytes = subjects.map(|it| IHAVE_HEADER + it.key.len() as u64).sum::<u64>();
+            link.announced += bytes;
+            link.meter.on_ihaves(bytes);
         }
         for Announcement { id, hops, own, subject } in list {
             self.check_own_number(cx, id.origin, id.sequence);

@@ -91,7 +91,7 @@ pub(super) struct Request {
     pub(super) node: NodeId,
     /// The requested messages that have not arrived.
     pub(super) numbers: Ranges,
-    /// Until when the neighbor's word holds that they are in transit.
+    /// Until when the neighbor's word holds that they are in transit, or else when the last one arrived.
     pub(super) in_transit_until: Instant,
 }
 

@@ -361,7 +361,9 @@ impl Engine {
         let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
             // These were evicted while the neighbor was skipped. It may be waiting for them.
             cursor.unsent.remove_range(first, cached.map_or(u64::MAX, |(next, _)| next - 1));
-            self.send_hole(cx, node, id);
+            if !self.links.get(node)?.meter.is_silent() {
+                self.send_hole(cx, node, id);
+            }
             return Some(0);
         };
         let allowance = match has_flow_control(cx.routes, node) {

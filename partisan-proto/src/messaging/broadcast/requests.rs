@@ -401,8 +401,11 @@ impl Engine {
         let is_sending = gap.last_sender == Some(node) && current.is_none_or(|it| it.node == node);
         // There is no need to ask a neighbor for what it is already sending.
         if first > wait.first && (supplier.is_some() || is_sending) {
-            let deadline =
-                cx.now + self.reply_timeout(cx, node, 1).max(cx.config.broadcast.graft_timeout);
+            // The timeout counts from its last reply, because it may have dropped the others.
+            let request = gap.request.as_ref().filter(|request| request.node == node);
+            let since = request.map_or(cx.now, |request| request.in_transit_until);
+            let earliest = cx.now + cx.config.broadcast.graft_timeout;
+            let deadline = earliest.max(since + self.reply_timeout(cx, node, 1));
             self.set_wait(origin, (first, wait.last), wait.since, deadline);
             return None;
         }

@@ -2,10 +2,12 @@
 //!
 //! While a neighbor has a backlog, it builds up a *deficit*: the bytes that it should have received at
 //! `min_link_rate`, less those that it did receive: new messages of any origin on any link, or all bytes
-//! on this link, including duplicates, if that is more. At half the tolerated deficit it is warned, so that
-//! it can fetch the backlog from this node if its own parent is the slow one. At the whole deficit, or after
-//! [`MAX_SILENCE`] without a sign of life, it is *skipped*: it still gets what it can take, but no message
-//! stays pinned for it until it has caught up.
+//! on this link, including duplicates and the IHAVEs for stored messages, if that is more.
+//!
+//! At half the tolerated deficit it is warned, so that it can fetch the backlog from this node if its
+//! own parent is the slow one. At the whole deficit, or after [`MAX_SILENCE`] without a sign of life,
+//! it is *skipped*: it still gets what it can take, but no message stays pinned for it until it has
+//! caught up.
 //!
 //! A neighbor that itself waits for another node has no backlog in this sense. Otherwise all nodes
 //! between an origin and a slow one would be skipped with it.
@@ -42,6 +44,7 @@ pub(super) struct Meter {
     /// The counters of its last status.
     new_bytes: u64,
     link_bytes: u64,
+    ihave_bytes: u64,
     /// The bytes that were pushed and have not arrived, and when some last did.
     in_flight: u64,
     arrived_at: Instant,
@@ -97,23 +100,32 @@ impl Meter {
     pub(super) fn on_status(&mut self, status: &FlowStatus, now: Instant) {
         let new = status.new_bytes.saturating_sub(self.new_bytes);
         let arrived = status.link_bytes.saturating_sub(self.link_bytes);
+        let announced = status.ihave_bytes.saturating_sub(self.ihave_bytes);
+        let carried = arrived.saturating_add(announced);
+        self.ihave_bytes = status.ihave_bytes;
         self.new_bytes = status.new_bytes;
         self.link_bytes = status.link_bytes;
         // After a change of supplier, a fast link may carry only duplicates for seconds. So the deficit is
         // the lower of two, one for each measure. With one for both, a message and its duplicate would add up.
         let by_new = self.deficit.saturating_add(self.duplicates).saturating_sub(new);
-        self.deficit = self.deficit.saturating_sub(arrived).min(by_new);
+        self.deficit = self.deficit.saturating_sub(carried).min(by_new);
         self.duplicates = by_new - self.deficit;
-        self.recovery.1 = self.recovery.1.saturating_add(arrived);
+        self.recovery.1 = self.recovery.1.saturating_add(carried);
         self.in_flight = self.in_flight.saturating_sub(arrived);
         if arrived > 0 {
             self.arrived_at = now;
-        }
-        // The poll or its reply may be queued behind IHAVEs, so any progress is a sign of life.
-        if arrived > 0 || (new > 0 && !self.is_lane_down) {
             self.silence = Duration::ZERO;
         }
+        self.on_ihaves(announced);
         self.polled_at.take_if(|_| status.kind == StatusKind::Reply);
+    }
+
+    /// Takes IHAVEs that have arrived at either end for a sign of life, because the poll or its reply may
+    /// be queued behind more of them.
+    pub(super) const fn on_ihaves(&mut self, bytes: u64) {
+        if bytes > 0 && !self.is_lane_down {
+            self.silence = Duration::ZERO;
+        }
     }
 
     /// Whether the bytes in flight may explain why a message has not arrived: at `rate`, they take longer
@@ -298,7 +310,13 @@ mod tests {
     }
 
     fn reply(new_bytes: u64, link_bytes: u64) -> FlowStatus {
-        FlowStatus { kind: StatusKind::Reply, new_bytes, link_bytes, origins: Bounded::default() }
+        FlowStatus {
+            kind: StatusKind::Reply,
+            new_bytes,
+            link_bytes,
+            ihave_bytes: 0,
+            origins: Bounded::default(),
+        }
     }
 
     #[test]
@@ -356,19 +374,25 @@ mod tests {
     }
 
     #[test]
-    fn progress_excuses_an_unanswered_poll_but_not_a_closed_lane() {
-        for is_lane_down in [false, true] {
+    fn ihaves_excuse_an_unanswered_poll_but_not_a_closed_lane() {
+        for (ihaves, is_lane_down, is_skipped) in
+            [(1, false, false), (1, true, true), (0, false, true)]
+        {
             let mut links = Links::default();
             links.insert(NodeId::from_u64(1));
             let link = links.iter_mut().next().unwrap();
             link.meter.begin_poll(true, Instant::ZERO);
             link.meter.is_lane_down = is_lane_down;
             let skips = (1..100_u64).any(|tick| {
-                let update = FlowStatus { kind: StatusKind::Update, ..reply(tick * 75_000, 0) };
+                let update = FlowStatus {
+                    kind: StatusKind::Update,
+                    ihave_bytes: tick * ihaves,
+                    ..reply(tick * 75_000, 0)
+                };
                 link.meter.on_status(&update, Instant::ZERO);
                 link.judge(demand(250_000))
             });
-            assert_eq!(skips, is_lane_down);
+            assert_eq!(skips, is_skipped);
         }
     }
 

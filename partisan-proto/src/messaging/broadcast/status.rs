@@ -111,9 +111,13 @@ impl Engine {
         };
         for chunk in all.chunks(MAX_STATUS_ORIGINS) {
             let origins = Bounded::from_first(chunk.iter().map(for_link));
-            let new_bytes = self.flows.new_bytes + link.announced;
-            let kind = kind.clone();
-            let status = FlowStatus { kind, new_bytes, link_bytes: link.arrived, origins };
+            let status = FlowStatus {
+                kind: kind.clone(),
+                new_bytes: self.flows.new_bytes,
+                link_bytes: link.arrived,
+                ihave_bytes: link.announced,
+                origins,
+            };
             // The bounds of its lists keep a status below the size limit.
             if let Ok(message) = ControlMessage::custom(&status) {
                 cx.send(node, message);

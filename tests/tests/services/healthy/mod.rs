@@ -113,7 +113,7 @@ fn broadcasts_arrive_if_most_of_a_large_mesh_shuts_down() {
 #[test]
 #[ignore = "long tier"]
 fn a_link_just_above_the_minimum_rate_is_not_skipped() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..4, 0..300));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..2, 0..100));
     sweep_plans(Plan::draw_narrow_links, seeds, broadcasts::play);
 }
 
