@@ -51,7 +51,7 @@ enum Number {
     Any(u64),
 }
 
-/// The wire format of a status: its kind, two byte counters, and the progress by origin.
+/// The wire format of a status: its kind, three byte counters, and the progress by origin.
 #[derive(Serialize, Deserialize)]
 struct WireStatus(WireKind, u64, u64, u64, Vec<WireProgress>);
 

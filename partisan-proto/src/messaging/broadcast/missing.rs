@@ -91,7 +91,8 @@ pub(super) struct Request {
     pub(super) node: NodeId,
     /// The requested messages that have not arrived.
     pub(super) numbers: Ranges,
-    /// Until when the neighbor's word holds that they are in transit, or else when the last one arrived.
+    /// Until when the neighbor's word holds that they are in transit. Without its word, the time of the
+    /// request or of its last reply.
     pub(super) in_transit_until: Instant,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! While a neighbor has a backlog, it builds up a *deficit*: the bytes that it should have received at
 //! `min_link_rate`, less those that it did receive: new messages of any origin on any link, or all bytes
-//! on this link, including duplicates and the IHAVEs for stored messages, if that is more.
+//! on this link, including duplicates, if that is more. This link's IHAVEs for stored messages add to both.
 //!
 //! At half the tolerated deficit it is warned, so that it can fetch the backlog from this node if its
 //! own parent is the slow one. At the whole deficit, or after [`MAX_SILENCE`] without a sign of life,
@@ -98,9 +98,9 @@ impl Meter {
     }
 
     pub(super) fn on_status(&mut self, status: &FlowStatus, now: Instant) {
-        let new = status.new_bytes.saturating_sub(self.new_bytes);
         let arrived = status.link_bytes.saturating_sub(self.link_bytes);
         let announced = status.ihave_bytes.saturating_sub(self.ihave_bytes);
+        let new = status.new_bytes.saturating_sub(self.new_bytes).saturating_add(announced);
         let carried = arrived.saturating_add(announced);
         self.ihave_bytes = status.ihave_bytes;
         self.new_bytes = status.new_bytes;
@@ -121,7 +121,7 @@ impl Meter {
     }
 
     /// Takes IHAVEs that have arrived at either end for a sign of life, because the poll or its reply may
-    /// be queued behind more of them.
+    /// be queued behind more of them. If only one direction works, the failure detector ends the wait.
     pub(super) const fn on_ihaves(&mut self, bytes: u64) {
         if bytes > 0 && !self.is_lane_down {
             self.silence = Duration::ZERO;
