@@ -253,7 +253,7 @@ impl Plan {
     pub(super) fn bandwidth_between(&self, ends: [usize; 2]) -> Option<u64> {
         let limit = |node: Option<usize>, limit| node.filter(|it| ends.contains(it)).map(|_| limit);
         limit(self.slow_node, SLOW_BANDWIDTH)
-            .or(limit(self.narrow_node, MIN_BANDWIDTH))
+            .or_else(|| limit(self.narrow_node, MIN_BANDWIDTH))
             .or(self.bandwidth)
     }
 
