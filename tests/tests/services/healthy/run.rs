@@ -83,13 +83,18 @@ impl Run {
             nodes.push(node);
         }
         pass(10 * SECOND).await;
-        limit_bandwidth(&plan, &network);
         let neighbors = Mutex::new(neighbors_of(&nodes));
         let tally = Mutex::new(Tally::new(plan.nodes));
         let mut run = Self { plan, ledger, nodes, neighbors, tally };
-        if !(0..run.plan.nodes).all(|number| run.has_path(0, number, |_| true)) {
-            return Err(format!("the overlay is not connected: {:?}", run.neighbors).into());
+        // With three neighbors, a join can cut off a few nodes, which then need several searches.
+        while !(0..run.plan.nodes).all(|number| run.has_path(0, number, |_| true)) {
+            if run.plan.overlay != Overlay::HyParView || simulation.elapsed() > 150 * SECOND {
+                return Err(format!("the overlay is not connected: {:?}", run.neighbors).into());
+            }
+            pass(10 * SECOND).await;
+            run.neighbors = Mutex::new(neighbors_of(&run.nodes));
         }
+        limit_bandwidth(&run.plan, &network);
         if !run.plan.can_split_overlay {
             run.keep_overlay_connected();
         }
