@@ -129,11 +129,19 @@ impl Tcp {
     fn add_with(&mut self, name: &str, config: Config, tags: Vec<Tag>) -> usize {
         let state = TempDir::new().expect("a temporary directory");
         let name = NodeName::new(name).expect("a valid name");
-        let config = Config { cluster: self.name.clone(), ..config };
+        let config = self.with_cluster_name(config);
         let settings = Settings::new(name).state_dir(state.path()).tags(tags).config(config);
         let (node, seen) = self.start_node(&settings);
         self.nodes.push(Running { node, dead: false, settings, state, seen });
         self.nodes.len() - 1
+    }
+
+    /// Replaces the default name, but keeps one that the scenario has chosen.
+    fn with_cluster_name(&self, mut config: Config) -> Config {
+        if config.cluster == Config::default().cluster {
+            config.cluster = self.name.clone();
+        }
+        config
     }
 
     /// The node itself, for operations that only real nodes have.
@@ -412,7 +420,7 @@ impl Cluster for Tcp {
     }
 
     fn reconfigure(&mut self, node: usize, config: Config) {
-        self.nodes[node].settings.config = with_short_intervals(config);
+        self.nodes[node].settings.config = self.with_cluster_name(with_short_intervals(config));
     }
 
     fn spawn(&mut self, node: usize, actor: impl Actor + 'static, trap_exit: bool) -> ProcessId {
