@@ -36,3 +36,8 @@ pub struct Fifth;
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.5/snippets.md")]
 pub struct Sixth;
+
+/// The examples in all documentation of 0.1.6, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.6/snippets.md")]
+pub struct Seventh;
