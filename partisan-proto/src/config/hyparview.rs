@@ -18,7 +18,8 @@ use crate::types::{ConfigError, Tag};
 #[doc(alias("partial view", "peer sampling"))]
 pub struct HyParViewConfig {
     /// The maximum number of neighbors, at least 2. Default 5. (Partisan's `active_max_size` of 6
-    /// includes the node itself.)
+    /// includes the node itself.) With 2 or 3, the overlay can split and stay split for hours, so the
+    /// node warns at its start.
     pub active_size: usize,
     /// The maximum number of nodes in the passive view. Default 30.
     pub passive_size: usize,

@@ -334,6 +334,11 @@ impl ManagerConfig {
         matches!(self, Self::Pluggable(_) | Self::HyParView(_) | Self::Custom)
             && !self.is_full_mesh()
     }
+
+    /// Whether discovery joins one contact instead of all. A custom manager may need them all.
+    pub(crate) fn joins_only_successor(&self) -> bool {
+        self.has_partial_view() && !matches!(self, Self::Custom)
+    }
 }
 
 impl From<HyParViewConfig> for ManagerConfig {

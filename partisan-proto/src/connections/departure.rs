@@ -36,15 +36,22 @@ impl Connections {
         if has_left { HAS_LEFT } else { 0 }
     }
 
-    /// Refuses an acceptor that has left, if only discovery has dialed it. A node that knows no peer
-    /// joins it all the same, because it may be the first node of a new cluster.
-    pub(super) fn check_departure(&self, id: ConnectionId, theirs: &Hello) -> Result<(), Refusal> {
+    /// Refuses an acceptor that has left, if only discovery has dialed it. A node that has never had
+    /// a peer joins it all the same, because it may be the first node of a new cluster.
+    pub(super) fn check_departure(
+        &self,
+        cx: &Context<'_>,
+        id: ConnectionId,
+        theirs: &Hello,
+    ) -> Result<(), Refusal> {
+        let had_peer = self.departure.last_connected_as == Some(cx.me.instance.incarnation);
         if theirs.features & u64::from(HAS_LEFT) != 0
             && let Some(Origin::ForContact(contact)) =
                 self.table.get(&id).and_then(Connection::origin)
             && let Some(dial) = self.contacts.get(&contact)
             && self.departure.discovered.contains(&dial.target)
-            && self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some())
+            && (had_peer
+                || self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some()))
         {
             return Err(Refusal::NotMember(theirs.incarnation));
         }

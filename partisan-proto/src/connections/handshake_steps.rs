@@ -235,7 +235,7 @@ impl Connections {
         check_local_incarnation(cx, ours)?;
         self.check_peer_hello(cx, theirs)?;
         let slot = self.dialed_slot(id, theirs)?;
-        self.check_departure(id, theirs).map_err(Abort::Refuse)?;
+        self.check_departure(cx, id, theirs).map_err(Abort::Refuse)?;
         if theirs.channel != ours.channel || theirs.lane != ours.lane {
             return Err(Abort::Misbehaved(Misbehaviour::OutOfTurn));
         }

@@ -40,6 +40,7 @@ mod info;
 mod keep_alive;
 mod lane_faults;
 mod liveness;
+pub(crate) mod manager_check;
 mod moved;
 mod on_demand;
 mod pending;
@@ -133,6 +134,7 @@ pub struct Connections {
     /// `None` if sessions on demand are disabled.
     on_demand: Option<Box<OnDemand>>,
     departure: departure::Departure,
+    peer_managers: manager_check::PeerManagers,
     pub(crate) rtt: RttEstimator,
 }
 
@@ -312,6 +314,7 @@ impl Connections {
             flushed: None,
             on_demand: None,
             departure: Default::default(),
+            peer_managers: manager_check::PeerManagers::Unknown,
             rtt: RttEstimator::default(),
         }
     }

@@ -192,6 +192,10 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                  stored it; list it, or remove it with `partisan ctl remove {0}` or `Node::remove`",
                 spec.name()
             ),
+            Notification::SmallActiveView => f.write_str(
+                "with fewer than 4 neighbors, the overlay can split and stay split for hours; set \
+                 `manager.hyparview.active_size` to 4 or more",
+            ),
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

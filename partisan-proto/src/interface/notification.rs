@@ -300,6 +300,9 @@ pub enum Notification {
     /// A peer is connected, but a lane to it stays missing or times out. This is reported once,
     /// until the lanes have recovered or the session ends.
     LaneFailing(Box<LaneFault>),
+    /// HyParView has an [`active_size`](crate::config::HyParViewConfig::active_size) of 2 or 3, with
+    /// which the overlay can stay split for hours. This is reported at each start.
+    SmallActiveView,
 }
 
 /// A lane that does not work, although its session does. `Display` adds the likely causes.

@@ -257,11 +257,10 @@ impl Parts<'_> {
             // Drop a manager message that the peer sent before it learned that the session had left
             // the overlay.
             _ if transport.connections.is_outside_overlay(from.node) => {}
-            of_manager => {
-                if transport.manager.receive(cx, from, of_manager).is_err() {
-                    transport.connections.on_manager_mismatch(cx, from.node);
-                }
-            }
+            of_manager => match transport.manager.receive(cx, from, of_manager) {
+                Ok(()) => transport.connections.on_manager_match(),
+                Err(_) => transport.connections.on_manager_mismatch(cx, from.node),
+            },
         }
     }
 

@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 pub use crate::membership::discovery::Finding;
 
 use super::{Node, NodeOptions};
+use crate::config::ManagerConfig;
+use crate::connections::manager_check::PeerManagers;
 use crate::interface::{LeaseStatus, Notification};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Incarnation, Instant};
@@ -23,7 +25,7 @@ const DISCOVERY_ENDED: &str = "this node has no peers, and its discovery has end
 /// runs a discovery that has not settled. Such a node becomes ready once it has had a session, or
 /// once all its discoveries have returned only the node itself, so that a new cluster can
 /// bootstrap. It then stays ready until it starts to shut down. A lookup that fails or hangs never
-/// makes a node ready.
+/// makes a node ready, and neither does a session with a node that runs another manager.
 ///
 /// The driver passes every notification to [`Readiness::on_notification`], and the result of every
 /// lookup to [`Readiness::on_finding`].
@@ -158,7 +160,8 @@ impl Readiness {
         if self.is_stopping {
             return Err(NotReady::Stopping);
         }
-        if !self.has_met_peer && !self.is_bootstrap_node {
+        let has_met_cluster = self.has_met_peer && can_trust_sessions(node);
+        if !has_met_cluster && !self.is_bootstrap_node {
             self.check_company(node)?;
         }
         if let Some(status @ (LeaseStatus::OtherOptions(_) | LeaseStatus::MissingVoters(_))) =
@@ -183,7 +186,7 @@ impl Readiness {
     /// [`NotReady`] `Alone` or `NotDiscovered`.
     #[doc(alias = "check_not_isolated")]
     pub fn check_company(&self, node: &Node) -> Result<(), NotReady> {
-        if node.routes().peers().next().is_some() {
+        if node.routes().peers().next().is_some() && can_trust_sessions(node) {
             return Ok(());
         }
         let failure = self.discoveries.values().find_map(|finding| match finding {
@@ -220,6 +223,18 @@ impl Readiness {
         let is_only_itself = |finding| matches!(finding, &Some(Finding::OnlyItself));
         self.is_bootstrap_node |=
             !self.discoveries.is_empty() && self.discoveries.values().all(is_only_itself);
+    }
+}
+
+/// Whether the node's sessions count, which they do not if its peers may all run another manager.
+fn can_trust_sessions(node: &Node) -> bool {
+    match node.connections.peer_managers(node.now) {
+        PeerManagers::Same => true,
+        PeerManagers::Different => false,
+        // The answer to a pending join will tell. The static manager gets none.
+        PeerManagers::Unknown => {
+            node.joins().is_empty() || matches!(node.config().manager, ManagerConfig::Static(_))
+        }
     }
 }
 

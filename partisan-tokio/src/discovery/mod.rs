@@ -33,6 +33,9 @@
 //! member, even if the provider stops returning it. It does not join nodes that have left the
 //! cluster, and it stops when this node leaves, or is removed while it runs.
 //!
+//! Under HyParView and SCAMP, a node joins only the first reachable contact after its own, so every
+//! listed node must run the same discovery.
+//!
 //! The node is [ready](crate::Node::ready) once it has connected to a peer, or once all its
 //! providers have returned only the node itself. A failed lookup never makes it ready. An empty
 //! result counts as a failure, unless it comes from a static list.
@@ -78,7 +81,8 @@ pub struct Found {
     /// All nodes that exist at present, as far as the provider knows. This node may be among them.
     pub contacts: Vec<Contact>,
     /// The delay until the next lookup, which is clamped to between a second and an hour.
-    /// [`Duration::MAX`] means that the result never changes.
+    /// [`Duration::MAX`] means that the result never changes. Otherwise a lookup comes sooner if a
+    /// known address is to be joined again.
     pub again: Duration,
 }
 

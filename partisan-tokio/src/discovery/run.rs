@@ -73,7 +73,7 @@ impl Task {
         task
     }
 
-    /// The task that joins each address of a host name once.
+    /// The task that joins the addresses of a host name once.
     #[cfg(feature = "service")]
     pub(crate) fn once(driver: &Arc<Driver>, address: partisan_proto::Address) -> Self {
         let machine = driver.machine.clone();

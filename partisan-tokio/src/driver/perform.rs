@@ -178,6 +178,7 @@ impl EventLoop {
             | Notification::TooManyPending { .. }
             | Notification::LaneFailing(_)
             | Notification::NeedsOnDemand
+            | Notification::SmallActiveView
             | Notification::UnconfiguredPeer { .. }
             | Notification::Unreachable { .. }
             | Notification::MessagesDropped { .. }

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use partisan_proto::driver::discovery::Discovery as Policy;
 use partisan_proto::{Address, Command, Contact};
 
 use super::ServiceError;
@@ -22,6 +23,8 @@ pub(crate) struct Components {
     discovery: Vec<Discovery>,
     /// The discovery of each host name in the `join` setting.
     names: Vec<(Address, Discovery)>,
+    /// The discovery of the whole `join` setting, if the overlay needs one.
+    list: Option<Discovery>,
 }
 
 impl Components {
@@ -33,20 +36,34 @@ impl Components {
             Some(options) => Some(serve(&host.node, options).await?),
             None => None,
         };
-        let discovery = discover(&host.node, &plan.settings.driver.discovery)?;
-        Ok(Self { control, http, discovery, names: Vec::new() })
+
+        let mut components =
+            Self { control, http, discovery: Vec::new(), names: Vec::new(), list: None };
+        components.set_list(&host.node, &plan.join);
+        components.discovery = discover(&host.node, &plan.settings.driver.discovery)?;
+        Ok(components)
     }
 
-    /// Joins one entry of the `join` setting. A host name may stand for several nodes, so each of its
-    /// addresses is joined too.
+    /// Joins one entry of the `join` setting, unless the discovery of the whole list decides that. A
+    /// host name may stand for several nodes, so it gets a discovery of its own.
     pub(crate) async fn join(&mut self, node: &Node, address: &Address) -> Result<(), NodeError> {
-        let command = Command::Join(Contact::at(address.clone()));
-        let reply = node.driver.ask_loop(|reply| LoopRequest::JoinSeed(command, reply)).await;
-        reply.ok_or(NodeError::Stopped)??;
+        if self.list.is_none() {
+            let command = Command::Join(Contact::at(address.clone()));
+            let reply = node.driver.ask_loop(|reply| LoopRequest::JoinSeed(command, reply)).await;
+            reply.ok_or(NodeError::Stopped)??;
+        }
         if matches!(address.host, partisan_proto::Host::Name(_)) {
             self.names.push((address.clone(), Task::once(&node.driver, address.clone()).spawn()));
         }
         Ok(())
+    }
+
+    /// Passes the `join` setting to the discovery of the whole list, if it has or needs one.
+    pub(crate) fn set_list(&mut self, node: &Node, join: &[Address]) {
+        if self.list.is_some() || Policy::is_needed_for(&node.driver.config.manager, join.len()) {
+            let contacts: Vec<Contact> = join.iter().cloned().map(Contact::at).collect();
+            self.list = Some(node.discover(contacts));
+        }
     }
 
     pub(crate) fn http_addresses(&self) -> &[SocketAddr] {

@@ -24,7 +24,11 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
             );
         }
     };
+
     let mut notes = Vec::new();
+    if new.join != plan.join {
+        components.set_list(&host.node, &new.join);
+    }
     for address in new.join.iter().filter(|address| !plan.join.contains(address)) {
         notes.push(match components.join(&host.node, address).await {
             Ok(()) => format!("joining {address}"),

@@ -20,6 +20,10 @@
 //! a hot spot. If members advertise different addresses than the provider returns, each node has to
 //! dial each discovered address once to learn who is there.
 //!
+//! Under HyParView and SCAMP, that ring is all: a node joins only the first contact that it reaches,
+//! its *successor*. It joins again when its successor changes or fails, or has not been a member for
+//! an hour, which merges a split overlay.
+//!
 //! Discovery stops when the node leaves its cluster, or is removed from it while it runs. A node
 //! that was removed while it was down starts over.
 //!
@@ -36,14 +40,18 @@
 //! the provider lists as many contacts as there are members, or once twelve rechecks in a row have
 //! reached that member.
 //!
-//! A contact is not rechecked while it might lead to a node that has left or was removed.
+//! A contact is not rechecked while it might lead to a member that has left or was removed. One that
+//! itself says that it has left is rechecked every five minutes, because it may have restarted.
+//!
+//! Each recheck follows a fresh lookup, because the address may have passed to another cluster.
 //!
 //! # Rate limits and failed lookups
 //!
 //! The whole cluster tries about ten contacts per second, and retries a silent contact with a
 //! backoff of 5 s to 5 min. At most 1,000 addresses per lookup are used.
 //!
-//! After a failed lookup, the node keeps the last good result. The tokio driver reports an empty
+//! After a failed lookup, the node keeps the last good result for its first joins.
+//! The tokio driver reports an empty
 //! DNS answer or a malformed line of a file once. Unless `resolvers` is set, it rereads
 //! `/etc/hosts` and the system's resolver configuration for each lookup.
 
@@ -58,7 +66,8 @@ use self::contacts::{Contacts, JoinOutcome, Mode};
 use crate::config::ManagerConfig;
 use crate::interface::{Answer, Command, Contact, DialError, Notification};
 use crate::types::{
-    CloseReason, CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeSpec, Refusal,
+    CloseReason, CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeId, NodeSpec,
+    Refusal,
 };
 
 /// The maximum number of addresses used from one lookup. Any others are ignored.
@@ -66,6 +75,8 @@ pub const MAX_FOUND: usize = 1000;
 /// The maximum number of concurrent joins per [`Discovery`].
 pub const MAX_JOINS: usize = 16;
 
+/// A `join` list of up to so many contacts is joined as a whole under every manager.
+const MAX_DIRECT_JOINS: usize = 8;
 /// How long a provider may take to respond.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum interval between lookups, and the initial backoff after a failed one.
@@ -147,6 +158,10 @@ pub struct Discovery {
     contacts: Option<Contacts>,
     /// When the next lookup begins. `None` during a lookup.
     lookup_at: Option<Instant>,
+    /// When the last lookup succeeded.
+    found_at: Instant,
+    /// Until when its result is fresh, or `None` if it is static.
+    fresh_until: Option<Instant>,
     /// The backoff to apply if the next lookup fails.
     lookup_backoff: Duration,
     /// Why the last lookup failed, if it did.
@@ -162,6 +177,8 @@ pub struct Discovery {
     /// only have been evicted from the view.
     sees_all_members: bool,
     mode: Mode,
+    is_once: bool,
+    node: NodeId,
     incarnation: Incarnation,
     stage: Stage,
 }
@@ -199,9 +216,16 @@ impl Discovery {
     /// Creates the discovery for a node that uses `manager`. The first lookup is due immediately.
     #[must_use]
     pub fn new(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
+        let mode = match manager {
+            _ if manager.is_full_mesh() => Mode::FullMesh,
+            _ if manager.joins_only_successor() => Mode::Ring,
+            _ => Mode::OtherOverlay,
+        };
         Self {
             contacts: None,
             lookup_at: Some(Instant::ZERO),
+            found_at: Instant::ZERO,
+            fresh_until: None,
             lookup_backoff: MIN_LOOKUP_INTERVAL,
             failure: None,
             is_failure_reported: false,
@@ -210,13 +234,15 @@ impl Discovery {
             next_join: 0,
             check_at: Instant::ZERO,
             sees_all_members: manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_)),
-            mode: if manager.is_full_mesh() { Mode::FullMesh } else { Mode::OtherOverlay },
+            mode,
+            is_once: false,
+            node: node.spec.id(),
             incarnation: node.incarnation,
             stage: if node.is_connected { Stage::Joined } else { Stage::Seeking },
         }
     }
 
-    /// Creates a discovery that joins each contact only until it first succeeds or is a member.
+    /// Creates a discovery that joins a contact only until it first succeeds or is a member.
     /// It ends when the node is connected and a lookup returns no other contacts.
     ///
     /// This complements the [`Command::Join`] of a host name that stands for several nodes. That
@@ -225,7 +251,14 @@ impl Discovery {
     /// [`Step::Report`].
     #[must_use]
     pub fn once(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
-        Self { mode: Mode::Once, ..Self::new(manager, node) }
+        Self { is_once: true, ..Self::new(manager, node) }
+    }
+
+    /// Whether a fixed list of so many contacts should go to a discovery, instead of a
+    /// [`Command::Join`] for each. Many joins would make HyParView churn, and SCAMP a full mesh.
+    #[must_use]
+    pub fn is_needed_for(manager: &ManagerConfig, contacts: usize) -> bool {
+        manager.joins_only_successor() && contacts > MAX_DIRECT_JOINS
     }
 
     /// When to call [`Discovery::poll`] next, or `None` after [`Step::End`]. Read it again after
@@ -250,12 +283,13 @@ impl Discovery {
             }
             Stage::Ended => return steps,
         }
-        if self.lookup_at.take_if(|at| *at <= now).is_some() {
-            steps.push(Step::LookUp { timeout: LOOKUP_TIMEOUT });
-        }
+
         self.check_at = now + CHECK_INTERVAL;
         self.continue_joins(now, &mut steps);
         self.begin_join(now, node, &mut steps);
+        if self.lookup_at.take_if(|at| *at <= now).is_some() {
+            steps.push(Step::LookUp { timeout: LOOKUP_TIMEOUT });
+        }
         self.report(&mut steps);
         steps
     }
@@ -272,11 +306,16 @@ impl Discovery {
         if contacts.is_empty() && !is_first_node {
             return self.on_failure(now, "no address was found".into());
         }
-        let known = self.contacts.get_or_insert_with(|| Contacts::new(self.mode));
+
+        let new = || Contacts::new(self.node, self.mode, self.is_once);
+        let known = self.contacts.get_or_insert_with(new);
         known.replace(contacts, self.stage == Stage::Joined);
-        if self.mode == Mode::Once && self.stage == Stage::Joined && known.is_complete() {
+        if self.stage == Stage::Joined && known.is_finished() {
             self.end();
         }
+
+        self.found_at = now;
+        self.fresh_until = (again != Duration::MAX).then_some(now + MIN_LOOKUP_INTERVAL);
         self.failure = None;
         self.lookup_at = Some(now + again.clamp(MIN_LOOKUP_INTERVAL, MAX_LOOKUP_INTERVAL));
         self.lookup_backoff = MIN_LOOKUP_INTERVAL;
@@ -322,6 +361,7 @@ impl Discovery {
             Err(CommandError::JoinTimeout {
                 last: Some(JoinError::Refused(Refusal::NotMember(_))),
             }) => JoinOutcome::Left,
+            Err(CommandError::Join(JoinError::Refused(Refusal::NotWanted))) => JoinOutcome::Busy,
             _ => JoinOutcome::Failed,
         };
         self.end_join(now, index, outcome);
@@ -336,6 +376,10 @@ impl Discovery {
     /// Handles a notification from the node. Pass those that come with a new incarnation before
     /// [`Discovery::poll`] sees that incarnation.
     pub fn on_notification(&mut self, notification: &Notification) {
+        if self.mode == Mode::Ring {
+            self.track_successor(notification);
+        }
+
         match notification {
             Notification::NodeUp { .. } if self.stage == Stage::Seeking => {
                 self.stage = Stage::Joined;
@@ -347,16 +391,13 @@ impl Discovery {
                 node: Some(node),
                 error: DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer)),
                 ..
-            } if self.mode == Mode::FullMesh => {
-                self.contacts.iter_mut().for_each(|contacts| contacts.on_displaced(*node));
-                self.check_at = Instant::ZERO;
-            }
+            } if self.mode == Mode::FullMesh && !self.is_once => self.on_displaced(*node),
             // Either node may have left. The next poll sees whether it was this one.
             Notification::NodeDown { reason: CloseReason::Left, .. } => {
                 self.check_at = Instant::ZERO
             }
             // The application has canceled the join that this discovery complements.
-            Notification::JoinEnded { result: Err(_) } if self.mode == Mode::Once => self.end(),
+            Notification::JoinEnded { result: Err(_) } if self.is_once => self.end(),
             Notification::RemovedWhileDown if self.stage == Stage::Joined => {
                 self.stage = Stage::Seeking;
             }
@@ -368,6 +409,27 @@ impl Discovery {
                 self.check_at = Instant::ZERO;
             }
             _ => {}
+        }
+    }
+
+    /// Notes which nodes cannot be the successor. One that a view has merely evicted still can.
+    fn track_successor(&mut self, notification: &Notification) {
+        let (node, is_gone) = match notification {
+            Notification::NodeUp { instance, .. } => (instance.node, false),
+            Notification::NodeDown { reason: CloseReason::NotWanted, .. } => return,
+            Notification::NodeDown { instance, .. } => (instance.node, true),
+            Notification::DialFailed { node: Some(node), failures: 2.., .. } => (*node, true),
+            _ => return,
+        };
+        // The next regular poll acts on it, so that a brief outage seldom causes a join.
+        self.contacts.iter_mut().for_each(|contacts| contacts.set_gone(node, is_gone));
+    }
+
+    /// Handles another node's answer at a member's address, which outdates the last lookup.
+    fn on_displaced(&mut self, member: NodeId) {
+        if self.contacts.as_mut().is_some_and(|contacts| contacts.on_displaced(member)) {
+            self.fresh_until = self.fresh_until.and(Some(Instant::ZERO));
+            self.check_at = Instant::ZERO;
         }
     }
 
@@ -407,8 +469,9 @@ impl Discovery {
     fn begin_join(&mut self, now: Instant, node: &NodeState<'_>, steps: &mut Vec<Step>) {
         let Some(contacts) = &mut self.contacts else { return };
         contacts.compare(now, node);
+        let is_fresh = self.fresh_until.is_none_or(|until| now < until);
         if self.joins.len() < MAX_JOINS
-            && let Some((contact, deadline)) = contacts.begin_join(now, node)
+            && let Some((contact, deadline)) = contacts.begin_join(now, is_fresh)
         {
             let id = JoinId(self.next_join);
             self.next_join += 1;
@@ -423,10 +486,22 @@ impl Discovery {
                 command: JoinCommand::TrySent,
             });
         }
-        // Wake up for the next join, unless the limit on concurrent joins would block it.
-        if let Some(at) = contacts.next_join_at().filter(|_| self.joins.len() < MAX_JOINS) {
-            self.check_at = self.check_at.min(at);
+        if self.joins.len() == MAX_JOINS {
+            return;
         }
+
+        // Wake up for the next join. If one is due and needs a fresh lookup, bring that forward.
+        let with_fresh_lookup = true;
+        let Some(at) = contacts.next_join_at(with_fresh_lookup) else { return };
+        let at = if at > now {
+            Some(at)
+        } else {
+            if let Some(lookup_at) = self.lookup_at.as_mut().filter(|_| self.failure.is_none()) {
+                *lookup_at = self.found_at + MIN_LOOKUP_INTERVAL;
+            }
+            contacts.next_join_at(is_fresh)
+        };
+        self.check_at = at.map_or(self.check_at, |at| at.min(self.check_at));
     }
 
     fn end_join(&mut self, now: Instant, index: usize, outcome: JoinOutcome) {

@@ -272,6 +272,11 @@ impl HyParView {
         contact: NodeId,
         why: Declined,
     ) {
+        // This node's next neighbor may come from its own overlay, which would prove no merge.
+        if !self.is_isolated() {
+            self.joining.end_declined(cx, contact);
+        }
+
         // Track the join under the local ID, so that any new neighbor completes it.
         self.joining.refer(contact, cx.me.instance.node);
         if self.is_isolated() {

@@ -81,6 +81,9 @@ use removal::Removals;
 use repair::Search;
 use xbot::Exchanges;
 
+/// With fewer neighbors, parts of the overlay can close into cycles, which no repair detects.
+const MIN_SAFE_ACTIVE_SIZE: usize = 4;
+
 /// The HyParView manager.
 #[derive(Debug)]
 pub struct HyParView {
@@ -392,6 +395,10 @@ impl Manager for HyParView {
         if self.stored == Incarnation::NONE {
             self.joined = cx.me.instance.incarnation;
         }
+        if self.config.active_size < MIN_SAFE_ACTIVE_SIZE {
+            cx.notify(Notification::SmallActiveView);
+        }
+
         let first = self.random.up_to(self.config.shuffle_interval);
         cx.set_timer(Timer::Shuffle, first);
         self.start_exchanges(cx);

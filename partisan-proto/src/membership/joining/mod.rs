@@ -239,8 +239,13 @@ impl Joining {
     }
 
     /// Records why a dial failed ([`Change::ContactFailed`]). The connection layer retries it.
-    pub fn failed(&mut self, _cx: &mut Context<'_>, contact: ContactId, error: DialError) {
+    pub fn failed(&mut self, cx: &mut Context<'_>, contact: ContactId, error: DialError) {
         self.joins.failed(contact, error);
+        // Discovery goes on to the next contact. If this join went on too, both could succeed.
+        if cx.config.manager.joins_only_successor() && cx.routes.peers().next().is_some() {
+            let last = Some(join_error(error));
+            self.end_if_discovered(cx, contact, &Err(CommandError::JoinTimeout { last }));
+        }
     }
 
     /// Handles a contact address that led to this node itself, as a host name for several nodes
@@ -258,7 +263,19 @@ impl Joining {
     /// Handles a closed session with `node` ([`Change::PeerDown`]). Pending joins through it
     /// redial: immediately the first time, and with backoff after that.
     pub fn lost(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
-        self.joins.interrupted(node, &join_error(DialError::Closed(reason)));
+        let error = DialError::Closed(reason);
+        self.joins.interrupted(node, &join_error(error));
+        // This mistake shows only after the handshake. Report it like a wrong cluster name.
+        if reason == CloseReason::OTHER_MANAGER {
+            for (_, join) in self.joins.iter().filter(|(_, join)| join.reached == Some(node)) {
+                let contact = join.target.clone().into();
+                cx.notify(Notification::ContactDialFailed {
+                    contact,
+                    error,
+                    failures: join.failed,
+                });
+            }
+        }
         self.retry(cx, node);
     }
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::{Joining, reply_to_waiters, without_own_addresses};
 use crate::interface::{Answer, Change, Contact, ContactId, Context};
-use crate::types::{CommandError, NodeId};
+use crate::types::{CommandError, JoinError, NodeId, Refusal};
 
 impl Joining {
     /// The target of a join of this seed, or `None` if the application is already joining it.
@@ -45,6 +45,16 @@ impl Joining {
             reply_to_waiters(cx, join, reply);
         }
         is_discovered
+    }
+
+    /// Ends the joins of discovery that `node` has declined, so that discovery tries it again.
+    pub(crate) fn end_declined(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let declined = self.joins.iter().filter(|(_, join)| join.reached == Some(node));
+        let declined: Vec<ContactId> = declined.map(|(contact, _)| contact).collect();
+        let reply = Err(CommandError::Join(JoinError::Refused(Refusal::NotWanted)));
+        for contact in declined {
+            self.end_if_discovered(cx, contact, &reply);
+        }
     }
 
     /// Ends the joins of discovery, as their deadline would. Call this after a removal, which such

@@ -109,9 +109,11 @@ impl Pluggable {
         } else if !cx.is_connected(node) {
             // The session has closed in the meantime, so dial the contact again.
             self.joining.retry(cx, node);
+        } else if self.joining.is_seed(node) {
+            self.step(cx, |strategy, cx, out| strategy.join_seed(cx, out, node));
+            self.check_seed(node);
         } else {
             self.step(cx, |strategy, cx, out| strategy.join(cx, out, node));
-            self.check_seed(node);
         }
     }
 

@@ -418,7 +418,11 @@ impl Pluggable {
         // In a simultaneous dial the contact's connection may win, so `contact` can be `None`
         // although a join is waiting for this peer.
         let joining = self.joining.is_through(instance.node);
-        self.step(cx, |strategy, cx, out| strategy.peer_up(cx, out, peer, joining));
+        let is_seed = self.joining.is_seed(instance.node);
+        self.step(cx, |strategy, cx, out| match is_seed {
+            true => strategy.seed_up(cx, out, peer),
+            false => strategy.peer_up(cx, out, peer, joining),
+        });
         self.check_seed(instance.node);
         self.check_neighbor(cx, instance.node);
     }

@@ -151,6 +151,23 @@ pub trait Strategy: fmt::Debug + Send {
     /// nothing by default, because the initial sync is already in progress.
     fn join(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, _node: NodeId) {}
 
+    /// Called in place of [`Strategy::peer_up`] if only joins of
+    /// [seeds](crate::membership::Manager::join_seed) are waiting for this peer. Calls it by default.
+    fn seed_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Outcomes,
+        peer: (Instance, &Arc<NodeSpec>),
+    ) {
+        let joining = true;
+        self.peer_up(cx, out, peer, joining);
+    }
+
+    /// Called in place of [`Strategy::join`] if the peer is only a seed. Calls it by default.
+    fn join_seed(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
+        self.join(cx, out, node);
+    }
+
     /// Called after [`Strategy::peer_up`] or [`Strategy::join`] if the peer is only a
     /// [seed](crate::membership::Manager::join_seed), which the application has not joined. Does nothing by
     /// default.

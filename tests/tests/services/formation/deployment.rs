@@ -7,7 +7,7 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::Simulation;
 use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings};
 
-use super::plan::{Addressing, Manager, Order, Plan, Source};
+use super::plan::{Addressing, Order, Plan, Source};
 use crate::support::{Outcome, name};
 
 /// The host name that stands for all contacts.
@@ -29,6 +29,7 @@ pub(super) struct Network {
     pub(super) listed: Vec<usize>,
     /// If set, a node finds only the nodes of its own group of this size.
     pub(super) group: Option<usize>,
+    running: Vec<usize>,
     plan: Plan,
     ids: Vec<NodeId>,
     random: Stream,
@@ -40,6 +41,7 @@ impl Deployment {
             addresses: (0..plan.nodes).map(|number| address(1, number)).collect(),
             listed: (0..plan.listed).collect(),
             group: None,
+            running: Vec::new(),
             plan: plan.clone(),
             ids: (0..plan.nodes).map(id).collect(),
             random: Stream::new(simulation.seed(), Label::Lookup, 0),
@@ -62,10 +64,17 @@ impl Deployment {
     }
 
     pub(super) fn start(&self, number: usize) {
+        self.network().running.push(number);
         let network = self.network.clone();
         self.simulation.start(name(number).as_str(), move |settings| {
             serve(settings, network.lock().unwrap().settings(number))
         });
+    }
+
+    /// Stops a machine for good.
+    pub(super) async fn stop(&self, number: usize) {
+        self.network().running.retain(|other| *other != number);
+        self.simulation.stop(id(number)).await;
     }
 }
 
@@ -85,12 +94,7 @@ impl Network {
             Source::Discovery => format!("discovery.dns = '{CLUSTER_NAME}:9000'"),
         };
         let role = if number < self.plan.listed { "server" } else { "client" };
-        let manager = match self.plan.manager {
-            Manager::Mesh => "",
-            Manager::HyParView => "[config.manager.hyparview]",
-            Manager::Scamp => "[config.manager.pluggable.strategy.scamp-v2]",
-            Manager::ClientServer => "[config.manager.client-server]",
-        };
+        let manager = self.plan.manager.table();
         format!("advertise = ['{advertised}:9000']\ntags = ['{role}']\n{source}\n{manager}")
     }
 
@@ -104,6 +108,7 @@ impl Network {
         }
         let asker = self.number(asker);
         let mut found = self.visible_to(asker);
+        found.retain(|number| !self.plan.lists_running || self.running.contains(number));
         match self.plan.order {
             Order::Fixed => {}
             Order::Shuffled => found.sort_by_cached_key(|_| self.random.next_u64()),
@@ -147,7 +152,7 @@ pub(super) fn address(subnet: u8, number: usize) -> IpAddr {
     [10, subnet, 0, number as u8 + 2].into()
 }
 
-async fn serve(settings: Settings, toml: String) -> Outcome {
+pub(super) async fn serve(settings: Settings, toml: String) -> Outcome {
     let service = Service::start(ServiceOptions::from(settings).toml(toml)).await?;
     service.node().register_function("ping", async |(): ()| Ok::<_, ()>(()))?;
     service.run().await;

@@ -10,7 +10,9 @@
 //! ```
 
 mod deployment;
+mod partial_views;
 mod plan;
+mod strangers;
 
 use std::time::Duration;
 
@@ -73,7 +75,8 @@ impl Run {
             self.check_rest().await?;
         }
         match self.plan.incident {
-            Incident::None | Incident::Takeover => {}
+            Incident::None | Incident::Takeover | Incident::StartApart => {}
+            Incident::ScaleIn => self.scale_in().await,
             Incident::Reset => {
                 self.reset_connections();
                 self.check_cluster("a cluster reconnects after a reset", &all).await;
@@ -100,16 +103,41 @@ impl Run {
             _ => None,
         };
         let mut random = Stream::new(self.deployment.simulation.seed(), Label::Story, 0);
+        let network = self.deployment.simulation.network();
+        if incident == Incident::StartApart {
+            let (one_side, other_side): (Vec<_>, Vec<_>) =
+                (0..nodes).partition(|_| random.one_in(2));
+            for one in one_side {
+                other_side.iter().for_each(|other| network.cut(id(one), id(*other)));
+            }
+        }
+
         let starts = (0..nodes).map(|number| (number, random.span(Duration::ZERO, spread)));
         join_all(starts.map(async |(number, delay)| {
             pass(delay).await;
             self.deployment.start(number);
         }))
         .await;
+
+        if incident == Incident::StartApart {
+            pass(2 * MINUTE).await;
+            network.heal();
+            // Discovery has backed off for about as long as the partition has lasted.
+            pass(MINUTE).await;
+        }
         if let Addressing::Balancer { apart_for, .. } = addressing {
             pass(apart_for).await;
             self.deployment.network().group = None;
         }
+    }
+
+    async fn scale_in(&self) {
+        let mut random = Stream::new(self.deployment.simulation.seed(), Label::Story, 1);
+        let mut all: Vec<usize> = (0..self.plan.nodes).collect();
+        all.sort_by_cached_key(|_| random.next_u64());
+        let (staying, going) = all.split_at((all.len() / 5).max(2));
+        join_all(going.iter().map(|number| self.deployment.stop(*number))).await;
+        self.check_cluster("the rest is one cluster after a scale-in", staying).await;
     }
 
     async fn take_over_addresses(&self) {

@@ -17,6 +17,8 @@ pub(super) struct Plan {
     pub(super) spread: Duration,
     pub(super) source: Source,
     pub(super) order: Order,
+    /// Whether DNS lists a node only while it runs.
+    pub(super) lists_running: bool,
     pub(super) addressing: Addressing,
     pub(super) incident: Incident,
 }
@@ -77,6 +79,10 @@ pub(super) enum Incident {
     RemovalWhileRunning,
     /// The last node is removed while it runs behind a network partition.
     RemovalWhileCutOff,
+    /// Four of five nodes stop for good.
+    ScaleIn,
+    /// The nodes start on the two sides of a network partition, which lasts two minutes.
+    StartApart,
 }
 
 impl Plan {
@@ -87,7 +93,8 @@ impl Plan {
         let sizes = range("PARTISAN_SIM_NODES", 2..tier::pick(5, 31));
         // Most clusters are small, because those split most easily and cost the least.
         let choices = (sizes.end - sizes.start) as usize;
-        let choices = if random.one_in(6) { choices } else { choices.min(7) };
+        let is_large = random.one_in(if manager.has_partial_view() { 2 } else { 6 });
+        let choices = if is_large { choices } else { choices.min(7) };
         let nodes = sizes.start as usize + random.below(choices);
         let listed = if manager == ClientServer { 1 + random.below(nodes.min(6)) } else { nodes };
         let spread = SECOND * pick(random, &[0, 0, 0, 1, 10, 60]);
@@ -118,8 +125,43 @@ impl Plan {
             incidents.push(Incident::Renumbering);
             incidents.extend((nodes >= 4).then_some(Incident::Takeover));
         }
+        if manager.has_partial_view() {
+            incidents.push(Incident::StartApart);
+            incidents.extend((source != Source::JoinName).then_some(Incident::ScaleIn));
+        }
         let incident = pick(random, &incidents);
-        Self { manager, nodes, listed, spread, source, order, addressing, incident }
+        let lists_running = manager.has_partial_view() && random.one_in(2);
+        Self { manager, nodes, listed, spread, source, order, lists_running, addressing, incident }
+    }
+
+    /// A plain deployment, whose nodes start half a second apart on average.
+    pub(super) fn new(manager: Manager, nodes: usize, source: Source) -> Self {
+        Self {
+            manager,
+            nodes,
+            listed: nodes,
+            spread: SECOND * nodes as u32 / 2,
+            source,
+            order: Order::Shuffled,
+            lists_running: true,
+            addressing: Addressing::Plain,
+            incident: Incident::None,
+        }
+    }
+}
+
+impl Manager {
+    pub(super) const fn has_partial_view(self) -> bool {
+        matches!(self, Self::HyParView | Self::Scamp)
+    }
+
+    pub(super) const fn table(self) -> &'static str {
+        match self {
+            Self::Mesh => "",
+            Self::HyParView => "[config.manager.hyparview]",
+            Self::Scamp => "[config.manager.pluggable.strategy.scamp-v2]",
+            Self::ClientServer => "[config.manager.client-server]",
+        }
     }
 }
 

@@ -323,3 +323,42 @@ fn a_declined_join_is_retried_even_if_the_active_view_is_full() {
     receive(&mut machine, 50, accept(0));
     assert_eq!((machine.manager.joining.len(), is_neighbor(&machine, 50)), (0, true));
 }
+
+#[test]
+fn a_node_with_fewer_than_four_slots_warns_at_its_start() {
+    for (active_size, expected) in [(2, true), (3, true), (4, false)] {
+        let output = new_node(0, sized(active_size)).start();
+        let has_warned = output.notifications().contains(&&Notification::SmallActiveView);
+        assert_eq!(has_warned, expected);
+    }
+}
+
+/// A node with `neighbors` neighbors, whose discovery joins node 9.
+fn discovering(neighbors: usize) -> Machine<HyParView> {
+    let mut machine = with_neighbors(config(), neighbors);
+    machine.config = crate::Config { manager: config().into(), ..Default::default() };
+    let contact = Contact::at(spec(9).addresses()[0].clone());
+    let command = Command::TryJoin { contact, deadline: Duration::from_secs(10) };
+    machine.run(|manager, cx| manager.join_seed(cx, Ticket(1), command));
+    machine
+}
+
+#[test]
+fn a_failed_dial_ends_a_discovered_join_unless_the_node_is_isolated() {
+    for (neighbors, pending) in [(0, 1), (2, 0)] {
+        let mut machine = discovering(neighbors);
+        let error = crate::types::OpenError::Refused.into();
+        machine.change(Change::ContactFailed { contact: ContactId(0), error });
+        assert_eq!(machine.manager.joins().len(), pending);
+    }
+}
+
+#[test]
+fn a_decline_ends_a_discovered_join_unless_the_node_is_isolated() {
+    for (neighbors, pending) in [(0, 1), (2, 0)] {
+        let mut machine = discovering(neighbors);
+        machine.up(&spec(9), INCARNATION, ConnectionId::accepted(9), Some(ContactId(0)));
+        receive(&mut machine, 9, decline(Declined::Placed));
+        assert_eq!(machine.manager.joins().len(), pending);
+    }
+}

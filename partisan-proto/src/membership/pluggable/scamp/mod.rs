@@ -32,6 +32,7 @@
 //! with a fixed probability of 0.4, the joining node distributes its own subscription, a node is in
 //! its own view, and version 2 sends `c - 1` extra copies instead of `c`.
 
+mod joining;
 mod leaving;
 mod rounds;
 mod subscribing;
@@ -53,6 +54,7 @@ use crate::types::{
     Refusal, Seed,
 };
 use crate::wire::{ControlMessage, Entry, Introduction, Presence, ScampMessage, StableHasher};
+use joining::Join;
 use leaving::Removals;
 use rounds::LostNodes;
 
@@ -106,8 +108,10 @@ struct Session {
     spec: Arc<NodeSpec>,
     /// Whether the peer has this node in its view.
     holds: bool,
-    /// Whether the peer has accepted a subscription of this node.
+    /// Whether the peer has accepted a join or a subscription of this node.
     synced: bool,
+    /// How this node has joined through the peer, if it has.
+    join: Option<Join>,
 }
 
 impl Scamp {
@@ -260,6 +264,10 @@ impl Scamp {
         };
         session.holds = holds;
         let instance = session.instance;
+        if session.join == Some(Join::Link) && !session.synced {
+            self.on_subscribed(out, from);
+        }
+
         if holds {
             self.last_heartbeat = now;
             cx.neighbor_up(instance);
@@ -337,55 +345,24 @@ impl Strategy for Scamp {
         (instance, spec): (Instance, &Arc<NodeSpec>),
         joining: bool,
     ) {
-        let Instance { node, incarnation } = instance;
-        let upto = self.removals.upto(node);
-        if incarnation <= upto {
-            // The peer has missed its own removal, so send it again.
-            return Self::send(cx, node, ScampMessage::Remove { node, upto });
-        }
-        let peer = Introduction { incarnation, spec: spec.clone() };
-        let holds = false;
-        let synced = false;
-        self.sessions.insert(node, Session { instance, spec: spec.clone(), holds, synced });
-        // If this node has redialed a lost node, that node may have been on the other side of a
-        // partition. Subscribe through it to merge the two sides.
-        let is_redialed_lost_node = self.lost_nodes.forget(node)
-            && cx
-                .routes
-                .membership_connection(node)
-                .is_some_and(|connection| connection.is_dialled());
-        let is_in_view = self.view.contains_key(&node);
-        if is_in_view {
-            Self::send(cx, node, ScampMessage::Holds(true));
-        } else if !(joining || is_redialed_lost_node) {
-            return Self::send(cx, node, ScampMessage::Holds(false));
-        }
-        if let Some(entry) = self.view.get_mut(&node) {
-            entry.last_seen = cx.now;
-        }
-        let is_added = self.add_to_view(cx, out, &peer);
-        if !is_added {
-            out.push(Outcome::Unwanted { node });
-            return out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
-        }
-        if joining || is_redialed_lost_node {
-            let is_renewal = false;
-            self.subscribe(cx, node, is_renewal);
-        }
+        self.on_session(cx, out, (instance, spec), joining.then_some(Join::Subscribe));
+    }
+
+    fn seed_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Outcomes,
+        peer: (Instance, &Arc<NodeSpec>),
+    ) {
+        self.on_session(cx, out, peer, Some(self.join_for_seed()));
     }
 
     fn join(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
-        let Some(session) = self.sessions.get(&node) else {
-            return;
-        };
-        let peer =
-            Introduction { incarnation: session.instance.incarnation, spec: session.spec.clone() };
-        if self.add_to_view(cx, out, &peer) {
-            let is_renewal = false;
-            self.subscribe(cx, node, is_renewal);
-        } else {
-            out.push(Outcome::Unwanted { node });
-        }
+        self.join_peer(cx, out, node, Join::Subscribe);
+    }
+
+    fn join_seed(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
+        self.join_peer(cx, out, node, self.join_for_seed());
     }
 
     /// If all nodes have changed addresses, the nodes that now listen at the view's addresses may
@@ -548,7 +525,7 @@ impl Strategy for Scamp {
             (node, entry.incarnation, entry.since, entry.last_seen).hash(hasher);
         }
         for (node, session) in &self.sessions {
-            (node, session.holds, session.synced).hash(hasher);
+            (node, session.holds, session.synced, session.join).hash(hasher);
         }
         self.removals.hash(hasher);
         self.lost_nodes.hash(hasher);

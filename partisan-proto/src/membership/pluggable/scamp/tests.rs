@@ -91,6 +91,39 @@ fn a_joining_node_subscribes_through_its_contact_and_adds_it_to_its_view() {
     assert!(output.notifications().contains(&&ended));
 }
 
+/// Joins the seed at this port, and returns whether the node subscribes through it.
+fn subscribes_through_seed(machine: &mut Machine<Pluggable>, port: u16, id: ContactId) -> bool {
+    let seed = spec_at(&alloc::format!("s{port}"), port);
+    let command = Command::Join(Contact::at(seed.addresses()[0].clone()));
+    machine.run(|manager, cx| manager.join_seed(cx, Ticket(1), command));
+    let output = machine.up(&seed, 1, membership(port), Some(id));
+    sent(&output).iter().any(|(_, message)| matches!(message, ScampMessage::Subscribe { .. }))
+}
+
+#[test]
+fn a_node_subscribes_through_its_first_seed_and_only_links_to_the_second() {
+    let mut machine = v2();
+    assert!(subscribes_through_seed(&mut machine, 2, ContactId(0)));
+    assert!(!subscribes_through_seed(&mut machine, 3, ContactId(1)));
+    assert_eq!(names(&machine), ["m", "s2", "s3"]);
+
+    let second = spec_at("s3", 3);
+    let output = machine.receive(instance(&second, 1), scamp(ScampMessage::Holds(false)));
+    let ended = crate::Notification::JoinEnded { result: Ok(second.id()) };
+    assert!(output.notifications().contains(&&ended));
+}
+
+#[test]
+fn a_node_subscribes_through_a_seed_only_if_it_is_in_few_views() {
+    for (views, expected) in [(2, true), (3, false)] {
+        let mut machine = v2();
+        for port in 2..2 + views {
+            add_in_view_peer(&mut machine, &alloc::format!("p{port}"), port);
+        }
+        assert_eq!(subscribes_through_seed(&mut machine, 9, ContactId(0)), expected);
+    }
+}
+
 #[test]
 fn a_contact_forwards_one_copy_per_view_entry_plus_c_extra() {
     let mut machine = v1();

@@ -1,8 +1,11 @@
 //! Tracks the contacts that a provider has returned, and schedules the joins to them.
 
-use alloc::vec::Vec;
-use core::net::IpAddr;
+mod entry;
+mod ring;
 
+use alloc::vec::Vec;
+
+use self::entry::{Entry, Recheck, State};
 use super::{Finding, MAX_FOUND, NodeState};
 use crate::interface::Contact;
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -19,7 +22,9 @@ const MIN_JOIN_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 /// The backoff after a contact's first failed join. It doubles with each further failure.
 const MIN_JOIN_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(300);
+pub(super) const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(300);
+/// The maximum backoff in a ring for an isolated node, and for a name in the `join` setting.
+const MAX_URGENT_BACKOFF: Duration = Duration::from_secs(20);
 /// How long to wait before joining a node again that is no longer among the members. Its absence
 /// means little with a partial view, where no node sees all members.
 const REJOIN_DELAY: Duration = Duration::from_secs(3600);
@@ -32,81 +37,31 @@ pub(super) const MAX_REPEATS: u8 = 12;
 /// The contacts from the last successful lookup, and the join state of each.
 #[derive(Clone, Debug)]
 pub(super) struct Contacts {
+    node: NodeId,
     mode: Mode,
+    /// See [`Discovery::once`](super::Discovery::once).
+    is_once: bool,
     /// Sorted by [`key`].
     all: Vec<Entry>,
     /// The nodes that have left or were removed, and have not returned. At most [`MAX_FOUND`].
     departed: OrderedSet<NodeId>,
-    /// No join begins before this time.
-    paused_until: Instant,
+    /// The index of the contact to try first.
+    first: usize,
+    /// Whether this node had a session at the last comparison.
+    is_connected: bool,
+    /// When the last join began, and the interval that follows it outside a ring.
+    last_join: Option<(Instant, Duration)>,
     /// Whether lookups no longer add contacts.
     is_closed: bool,
 }
 
-/// Whether and how soon a known contact is joined again.
+/// Which contacts are joined, and how soon a known one is joined again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     FullMesh,
+    /// Only the successor in the [`ring`] of contacts.
+    Ring,
     OtherOverlay,
-    /// Never: see [`Discovery::once`](super::Discovery::once).
-    Once,
-}
-
-#[derive(Clone, Debug)]
-struct Entry {
-    contact: Contact,
-    state: State,
-    /// Separate from `state`, because a contact stays known while it is rechecked.
-    recheck: Recheck,
-    /// The last node that left the cluster while this contact led to it.
-    left: Option<NodeId>,
-    /// How many rechecks in a row have reached the same node.
-    repeats: u8,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    /// The contact still has to be joined, at `from` or later.
-    Unknown {
-        failures: u32,
-        from: Instant,
-    },
-    Joining {
-        failures: u32,
-    },
-    ThisNode,
-    /// The contact is the node `id`, which was last seen as a member or joined at `seen`.
-    Node {
-        id: NodeId,
-        seen: Instant,
-    },
-    /// The contact is a node that left or was removed. It has to rejoin by itself.
-    Left {
-        id: Option<NodeId>,
-    },
-}
-
-impl State {
-    const NEW: Self = Self::Unknown { failures: 0, from: Instant::ZERO };
-}
-
-/// Whether a known contact is to be joined again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Recheck {
-    No,
-    /// At this time, because no member advertises the contact.
-    At(Instant),
-    /// Now, because another node has answered in place of the contact's member.
-    Displaced,
-    Running,
-}
-
-/// The kind of a contact's first address. A provider may list each node once for each kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Family {
-    Ipv4,
-    Ipv6,
-    Name,
 }
 
 /// The outcome of a join to one contact.
@@ -116,36 +71,47 @@ pub(super) enum JoinOutcome {
     ThisNode,
     /// The contact says that it has left its cluster.
     Left,
+    /// The contact runs, but has declined for now.
+    Busy,
     Failed,
 }
 
 impl Contacts {
-    pub(super) fn new(mode: Mode) -> Self {
+    pub(super) fn new(node: NodeId, mode: Mode, is_once: bool) -> Self {
         Self {
+            node,
             mode,
+            is_once,
             all: Vec::new(),
             departed: OrderedSet::new(),
-            paused_until: Instant::ZERO,
+            first: 0,
+            is_connected: false,
+            last_join: None,
             is_closed: false,
         }
     }
 
     /// Replaces the contacts with the [`usable`] ones of a new lookup, keeping known states.
     ///
-    /// [`Mode::Once`] takes no new contacts after a connected node's lookup has returned none. The
+    /// `is_once` takes no new contacts after a connected node's lookup has returned none. The
     /// name may later stand for another cluster, while a dead address keeps the discovery running.
     pub(super) fn replace(&mut self, mut found: Vec<Contact>, is_connected: bool) {
         let is_known = |contact: &Contact| self.index_of(contact).is_some();
         let is_closed = self.is_closed || (is_connected && found.iter().all(is_known));
-        if self.mode == Mode::Once && is_closed {
+        if self.is_once && is_closed {
             found.retain(is_known);
             self.is_closed = true;
         }
+
         let with_state = |contact| match self.index_of(&contact) {
             Some(index) => self.all[index].clone(),
             None => Entry::new(contact),
         };
-        self.all = found.into_iter().map(with_state).collect();
+        let all = found.into_iter().map(with_state).collect();
+        let before = core::mem::replace(&mut self.all, all);
+        // Keep the place in the ring until the next comparison.
+        let first = before.get(self.first).map(|entry| key(&entry.contact));
+        self.first = self.all.partition_point(|entry| Some(key(&entry.contact)) < first);
     }
 
     /// Forgets what is known about each contact.
@@ -163,6 +129,9 @@ impl Contacts {
         let addresses: OrderedMap<&Address, NodeId> =
             specs.flat_map(|spec| spec.addresses().iter().map(|at| (at, spec.id()))).collect();
         self.departed.retain(|id| !members.contains_key(id));
+        self.is_connected = node.is_connected;
+        self.first = self.find_first(node.spec);
+
         let listed = self.count(|_| true);
         let mut unadvertised = Vec::new();
         for (index, entry) in self.all.iter_mut().enumerate() {
@@ -187,13 +156,15 @@ impl Contacts {
                 {
                     State::Node { id, seen: now }
                 }
-                (State::Node { seen, .. }, None)
-                    if now >= seen + REJOIN_DELAY && self.mode != Mode::Once =>
-                {
+                (State::Node { seen, .. }, None) if now >= seen + REJOIN_DELAY && !self.is_once => {
                     State::NEW
                 }
                 _ => entry.state,
             };
+            entry.was_known |= entry.is_known();
+            entry.is_member = entry.node().is_some_and(|id| members.contains_key(&id));
+            entry.is_gone &= entry.node().is_some();
+
             let owner = match entry.state {
                 State::ThisNode => Some(node.spec),
                 _ => entry.node().and_then(|id| members.get(&id).copied()),
@@ -208,71 +179,87 @@ impl Contacts {
                 unadvertised.push(index);
             }
         }
+
+        if self.is_once {
+            return;
+        }
+        if self.mode == Mode::Ring && self.is_connected {
+            self.forget_former_members();
+        }
         self.schedule_rechecks(now, &unadvertised);
+    }
+
+    /// Joins begin after this node's own contact, if that is listed.
+    fn find_first(&self, spec: &NodeSpec) -> usize {
+        match self.all.iter().position(|entry| is_advertised_by(&entry.contact, spec)) {
+            Some(own) => own + 1,
+            None if self.mode == Mode::Ring => self.rendezvous(),
+            None => self.index_by_id(),
+        }
+    }
+
+    fn index_by_id(&self) -> usize {
+        (self.node.as_u64() % self.all.len().max(1) as u64) as usize
     }
 
     /// `unadvertised` has the sorted indexes of the known contacts that no member advertises.
     fn schedule_rechecks(&mut self, now: Instant, unadvertised: &[usize]) {
         let delay = match self.mode {
             Mode::FullMesh => RECHECK_INTERVAL * unadvertised.len() as u32,
-            Mode::OtherOverlay => REJOIN_DELAY,
-            Mode::Once => return,
+            Mode::Ring | Mode::OtherOverlay => REJOIN_DELAY,
         };
         for (index, entry) in self.all.iter_mut().enumerate() {
-            // An unadvertised contact may lead to any node, and so to one that has departed.
-            let expires = self.departed.is_empty() && unadvertised.binary_search(&index).is_ok();
+            let next = if entry.state == (State::Left { id: None }) {
+                Some(now + MAX_JOIN_BACKOFF)
+            } else {
+                // An unadvertised contact may lead to any node, and so to one that has departed.
+                let is_unadvertised = unadvertised.binary_search(&index).is_ok();
+                (is_unadvertised && self.departed.is_empty()).then_some(now + delay)
+            };
+
             let has_left = entry.left.is_some_and(|id| self.departed.contains(&id));
-            entry.recheck = match entry.recheck {
-                Recheck::Running => Recheck::Running,
-                Recheck::Displaced if !has_left => Recheck::Displaced,
-                Recheck::At(at) if expires => Recheck::At(at.min(now + delay)),
-                _ if expires => Recheck::At(now + delay),
-                _ => Recheck::No,
+            entry.recheck = match (entry.recheck, next) {
+                (Recheck::Running, _) => Recheck::Running,
+                (Recheck::Displaced, _) if !has_left => Recheck::Displaced,
+                (Recheck::At(at), Some(next)) => Recheck::At(at.min(next)),
+                (_, next) => next.map_or(Recheck::No, Recheck::At),
             };
         }
     }
 
-    /// Returns the contact to join now and the join's deadline, if one is due. The scan starts after
-    /// this node's own contact or, if that is not listed, at an index derived from the node ID.
+    /// Returns the contact to join now and the join's deadline, if one is due.
     pub(super) fn begin_join(
         &mut self,
         now: Instant,
-        node: &NodeState<'_>,
+        is_fresh: bool,
     ) -> Option<(Contact, Duration)> {
-        if now < self.paused_until || self.all.is_empty() {
-            return None;
-        }
-        let count = self.all.len();
-        let local_index = self.all.iter().position(|it| is_advertised_by(&it.contact, node.spec));
-        let by_id = (node.spec.id().as_u64() % count as u64) as usize;
-        let first = local_index.map_or(by_id, |index| index + 1);
-        let is_wanted = self.wanted();
-        let is_due = |entry: &Entry| is_wanted(entry) && entry.due_at().is_some_and(|at| at <= now);
-        let due = (first..count).chain(0..first).filter(|index| is_due(&self.all[*index]));
+        let due = self.pending(is_fresh).filter(|(_, at)| *at <= now).map(|(index, _)| index);
         // New contacts come first, so that those that keep failing cannot crowd them out.
         let index = due.min_by_key(|index| self.all[*index].failures().unwrap_or(u32::MAX))?;
-        let interval = match node.is_connected {
-            true => (JOIN_INTERVAL_PER_CONTACT * count as u32).max(MIN_JOIN_INTERVAL),
+        let interval = match self.is_connected {
+            true => (JOIN_INTERVAL_PER_CONTACT * self.all.len() as u32).max(MIN_JOIN_INTERVAL),
             false => JOIN_INTERVAL_ISOLATED,
         };
-        self.paused_until = now + interval;
+        self.last_join = Some((now, interval));
+
         let entry = &mut self.all[index];
         let failures = entry.failures();
         match failures {
             Some(failures) => entry.state = State::Joining { failures },
             None => entry.recheck = Recheck::Running,
         }
-        let deadline = match self.mode {
+        let deadline = match self.is_once && self.mode != Mode::Ring {
             // As with any join, the dials back off within it, and it stays in the list of joins.
             // The deadline only drops an address that the name no longer has.
-            Mode::Once => doubled(JOIN_DEADLINE, failures.unwrap_or(0)),
-            Mode::FullMesh | Mode::OtherOverlay => JOIN_DEADLINE,
+            true => doubled(JOIN_DEADLINE, failures.unwrap_or(0)),
+            false => JOIN_DEADLINE,
         };
         Some((entry.contact.clone(), deadline))
     }
 
     pub(super) fn end_join(&mut self, now: Instant, contact: &Contact, outcome: JoinOutcome) {
         let Some(index) = self.index_of(contact) else { return };
+        let retry = self.retry(now, self.all[index].failures().unwrap_or(0), outcome);
         let entry = &mut self.all[index];
         let is_recheck = core::mem::replace(&mut entry.recheck, Recheck::No) == Recheck::Running;
         entry.repeats = match (entry.state, outcome) {
@@ -282,27 +269,54 @@ impl Contacts {
             (State::ThisNode, JoinOutcome::ThisNode) => entry.repeats.saturating_add(1),
             _ => 0,
         };
+
         entry.state = match (entry.state, outcome) {
             (State::Joining { .. }, JoinOutcome::Left) => State::Left { id: None },
-            (State::Joining { failures }, JoinOutcome::Failed) => {
-                let backoff = match self.mode {
-                    Mode::Once => MIN_JOIN_INTERVAL,
-                    Mode::FullMesh | Mode::OtherOverlay => doubled(MIN_JOIN_BACKOFF, failures),
-                };
-                State::Unknown { failures: failures.saturating_add(1), from: now + backoff }
-            }
+            (State::Joining { .. }, JoinOutcome::Failed | JoinOutcome::Busy) => retry,
             (state, _) if !is_recheck && !matches!(state, State::Joining { .. }) => state,
             (_, JoinOutcome::Joined(id)) => State::Node { id, seen: now },
             (_, JoinOutcome::ThisNode) => State::ThisNode,
-            (state, JoinOutcome::Failed | JoinOutcome::Left) => state,
+            (state, JoinOutcome::Failed | JoinOutcome::Busy | JoinOutcome::Left) => state,
         };
     }
 
-    /// When the next join is due. `None` if no contact is waiting for one.
-    pub(super) fn next_join_at(&self) -> Option<Instant> {
-        let is_wanted = self.wanted();
-        let due = self.all.iter().filter(|entry| is_wanted(entry)).filter_map(Entry::due_at);
-        Some(due.min()?.max(self.paused_until))
+    /// The state of a contact whose join has not succeeded, after `failures` earlier failures.
+    fn retry(&self, now: Instant, failures: u32, outcome: JoinOutcome) -> State {
+        let backoff = doubled(MIN_JOIN_BACKOFF, failures);
+        let backoff = match (self.mode, outcome) {
+            (Mode::Ring, JoinOutcome::Busy) => {
+                return State::Unknown { failures: 0, from: now + self.busy_delay(now) };
+            }
+            (Mode::Ring, _) if self.is_once || !self.is_connected => {
+                backoff.min(MAX_URGENT_BACKOFF)
+            }
+            _ if self.is_once => MIN_JOIN_INTERVAL,
+            _ => backoff,
+        };
+        State::Unknown { failures: failures.saturating_add(1), from: now + backoff }
+    }
+
+    /// When the next join is due, with or without a fresh lookup. `None` if none is waiting.
+    pub(super) fn next_join_at(&self, is_fresh: bool) -> Option<Instant> {
+        self.pending(is_fresh).map(|(_, at)| at).min()
+    }
+
+    /// The index of each contact that waits for a join, and when that join may begin.
+    ///
+    /// The address of a node that is gone may belong to another cluster by now. So only a fresh
+    /// lookup justifies a second join of a contact, or the search for a new successor.
+    fn pending(&self, is_fresh: bool) -> impl Iterator<Item = (usize, Instant)> {
+        let paused_until = self.last_join.map_or(Instant::ZERO, |(at, interval)| match self.mode {
+            Mode::Ring => at + self.walk_interval(),
+            Mode::FullMesh | Mode::OtherOverlay => at + interval,
+        });
+        let wanted = self.wanted();
+        let has_lost_successor = wanted.iter().any(|index| self.all[*index].is_gone);
+        wanted.into_iter().filter_map(move |index| {
+            let entry = &self.all[index];
+            let is_justified = is_fresh || !(entry.was_known || has_lost_successor);
+            is_justified.then_some((index, entry.due_at()?.max(paused_until)))
+        })
     }
 
     /// Records that a node has left the cluster or was removed, so that it is not joined again.
@@ -316,19 +330,26 @@ impl Contacts {
         }
     }
 
-    /// Records that another node has answered a dial to this member.
-    pub(super) fn on_displaced(&mut self, member: NodeId) {
+    /// Records that another node has answered a dial to this member. Returns whether that is news.
+    pub(super) fn on_displaced(&mut self, member: NodeId) -> bool {
+        let mut is_news = false;
         for entry in &mut self.all {
             if entry.node() == Some(member) && entry.recheck == Recheck::No {
                 entry.recheck = Recheck::Displaced;
+                is_news = true;
             }
         }
+        is_news
+    }
+
+    /// Whether `is_once` has no work left: lookups add nothing, and the wanted contacts are known.
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_closed && self.is_complete()
     }
 
     /// Whether no contact remains to be joined for the first time.
-    pub(super) fn is_complete(&self) -> bool {
-        let is_wanted = self.wanted();
-        self.all.iter().all(|entry| entry.is_known() || !is_wanted(entry))
+    fn is_complete(&self) -> bool {
+        self.wanted().into_iter().all(|index| self.all[index].is_known())
     }
 
     /// Summarizes the states of the contacts.
@@ -342,22 +363,32 @@ impl Contacts {
         }
     }
 
-    /// Returns a filter for the contacts that may be joined. [`Mode::Once`] skips two kinds:
+    /// The indexes of the contacts that may be joined, in their order. `is_once` skips two kinds:
     ///
     /// - The only address of its family, because the join of the host name reaches it.
     /// - The addresses of one family once only the other has worked, because they stand for the
     ///   same nodes, which may not listen there.
-    fn wanted(&self) -> impl Fn(&Entry) -> bool + use<> {
-        let is_once = self.mode == Mode::Once;
-        let listed = self.count(|_| true);
-        let known = self.count(Entry::is_known);
-        move |entry| {
-            let family = entry.family() as usize;
-            !is_once || (listed[family] > 1 && (known[family] > 0 || known == [0; 3]))
+    fn wanted(&self) -> Vec<usize> {
+        let count = self.all.len();
+        let mut walk: Vec<usize> = (0..count).map(|step| (self.first + step) % count).collect();
+        if self.is_once {
+            let listed = self.count(|_| true);
+            let known = self.count(Entry::is_known);
+            walk.retain(|index| {
+                let family = self.all[*index].family() as usize;
+                listed[family] > 1 && (known[family] > 0 || known == [0; 3])
+            });
         }
+        if self.mode == Mode::Ring {
+            self.truncate_at_successor(&mut walk);
+            if let Some(shortcut) = self.shortcut() {
+                walk.insert(0, shortcut);
+            }
+        }
+        walk
     }
 
-    /// Counts the matching contacts of each [`Family`].
+    /// Counts the matching contacts of each [`Family`](entry::Family).
     fn count(&self, matches: impl Fn(&Entry) -> bool) -> [usize; 3] {
         let mut counts = [0; 3];
         self.all.iter().filter(|it| matches(it)).for_each(|it| counts[it.family() as usize] += 1);
@@ -366,49 +397,6 @@ impl Contacts {
 
     fn index_of(&self, contact: &Contact) -> Option<usize> {
         self.all.binary_search_by(|other| key(&other.contact).cmp(&key(contact))).ok()
-    }
-}
-
-impl Entry {
-    const fn new(contact: Contact) -> Self {
-        Self { contact, state: State::NEW, recheck: Recheck::No, left: None, repeats: 0 }
-    }
-
-    /// The other node that this contact leads to, unless that has left.
-    const fn node(&self) -> Option<NodeId> {
-        match self.state {
-            State::Node { id, .. } => Some(id),
-            _ => None,
-        }
-    }
-
-    /// How many joins have failed, or `None` for a known contact.
-    const fn failures(&self) -> Option<u32> {
-        match self.state {
-            State::Unknown { failures, .. } | State::Joining { failures } => Some(failures),
-            _ => None,
-        }
-    }
-
-    const fn is_known(&self) -> bool {
-        self.failures().is_none()
-    }
-
-    const fn due_at(&self) -> Option<Instant> {
-        match (self.state, self.recheck) {
-            (State::Joining { .. }, _) | (_, Recheck::Running) => None,
-            (State::Unknown { from, .. }, _) | (_, Recheck::At(from)) => Some(from),
-            (_, Recheck::Displaced) => Some(Instant::ZERO),
-            (_, Recheck::No) => None,
-        }
-    }
-
-    fn family(&self) -> Family {
-        match self.contact.addresses.first().map(|address| &address.host) {
-            Some(Host::Ip(IpAddr::V4(_))) => Family::Ipv4,
-            Some(Host::Ip(IpAddr::V6(_))) => Family::Ipv6,
-            Some(Host::Name(_)) | None => Family::Name,
-        }
     }
 }
 

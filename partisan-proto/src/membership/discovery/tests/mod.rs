@@ -1,8 +1,10 @@
 //! Unit tests for the discovery state machine of a single node.
 
+mod ring;
+
 use alloc::{format, vec};
 
-use super::contacts::{JOIN_DEADLINE, MAX_REPEATS, RECHECK_INTERVAL};
+use super::contacts::{JOIN_DEADLINE, MAX_JOIN_BACKOFF, MAX_REPEATS, RECHECK_INTERVAL};
 use super::*;
 use crate::config::{Channels, HyParViewConfig};
 use crate::types::{Epoch, Instance};
@@ -31,6 +33,8 @@ struct Driver {
     members: Vec<Member>,
     discovery: Discovery,
     now: Instant,
+    /// What [`Driver::next_join`] answers to a lookup. Without it, the lookup hangs.
+    listed: Option<Vec<Contact>>,
 }
 
 fn state(members: &[Member]) -> NodeState<'_> {
@@ -43,7 +47,7 @@ impl Driver {
     fn with(manager: &ManagerConfig) -> Self {
         let members = vec![member(2)];
         let discovery = Discovery::new(manager, &state(&members));
-        let mut driver = Self { members, discovery, now: Instant::ZERO };
+        let mut driver = Self { members, discovery, now: Instant::ZERO, listed: None };
         assert_eq!(driver.poll(), [Step::LookUp { timeout: LOOKUP_TIMEOUT }]);
         driver
     }
@@ -55,7 +59,12 @@ impl Driver {
     }
 
     fn find(&mut self, found: impl IntoIterator<Item = u16>) {
-        self.discovery.on_found(self.now, found.into_iter().map(contact).collect(), HOUR);
+        self.list(found.into_iter().map(contact).collect());
+    }
+
+    fn list(&mut self, contacts: Vec<Contact>) {
+        self.listed = Some(contacts.clone());
+        self.discovery.on_found(self.now, contacts, HOUR);
     }
 
     fn set_members(&mut self, others: &[u16]) {
@@ -72,6 +81,9 @@ impl Driver {
         let end = self.now + within;
         while self.discovery.wake_at().unwrap() <= end {
             for step in self.poll() {
+                if let (Step::LookUp { .. }, Some(listed)) = (&step, self.listed.clone()) {
+                    self.list(listed);
+                }
                 if let Step::Join { id, command: Command::TryJoin { contact, .. } } = step {
                     return Some((id, contact.addresses[0].port));
                 }
@@ -105,7 +117,7 @@ impl Driver {
         let members = vec![member(2)];
         let mut discovery = Discovery::once(&ManagerConfig::default(), &state(&members));
         discovery.on_found(Instant::ZERO, found.to_vec(), HOUR);
-        Self { members, discovery, now: Instant::ZERO }
+        Self { members, discovery, now: Instant::ZERO, listed: None }
     }
 
     fn time_out(&mut self, id: JoinId, last: Option<JoinError>) {
@@ -142,6 +154,8 @@ fn a_contact_that_turns_out_to_be_this_node_is_rechecked_without_a_new_finding()
     let (id, _) = driver.next_join(SECOND).unwrap();
     driver.time_out(id, Some(JoinError::Refused(Refusal::SelfConnection)));
     assert_eq!(driver.poll(), [Step::Report(Finding::OnlyItself)]);
+    assert!(matches!(driver.poll()[..], [Step::LookUp { .. }]));
+    driver.find([9]);
     assert!(matches!(driver.poll()[..], [Step::Join { .. }]));
     assert_eq!(driver.now, Instant::ZERO + RECHECK_INTERVAL);
 }
@@ -288,7 +302,7 @@ fn the_own_addresses_of_members_are_not_rechecked() {
 
     // Host names cannot be compared with the members' addresses, but there is one for each member.
     let names = ["a:8", "b:9"].map(|name| Contact::at(name.parse().unwrap()));
-    driver.discovery.on_found(driver.now, names.into(), HOUR);
+    driver.list(names.into());
     assert!(driver.join_reaches(3, SECOND).is_some() && driver.join_reaches(3, SECOND).is_some());
     assert_eq!(driver.next_join(2 * HOUR), None);
 }
@@ -359,7 +373,7 @@ fn a_name_is_not_joined_after_the_application_has_canceled_its_join() {
 #[test]
 fn a_host_name_that_always_leads_to_one_member_is_no_longer_rechecked() {
     let mut driver = Driver::with(&ManagerConfig::default());
-    driver.discovery.on_found(driver.now, vec![Contact::at("a:8".parse().unwrap())], HOUR);
+    driver.list(vec![Contact::at("a:8".parse().unwrap())]);
     driver.set_members(&[3, 4]);
     for node in [3, 3, 4].into_iter().chain([4; MAX_REPEATS as usize]) {
         assert_eq!(driver.join_reaches(node, 2 * RECHECK_INTERVAL), Some(8));
@@ -370,7 +384,7 @@ fn a_host_name_that_always_leads_to_one_member_is_no_longer_rechecked() {
 #[test]
 fn a_node_without_members_keeps_rechecking_a_host_name_that_leads_to_itself() {
     let mut driver = Driver::with(&ManagerConfig::default());
-    driver.discovery.on_found(driver.now, vec![Contact::at("a:8".parse().unwrap())], HOUR);
+    driver.list(vec![Contact::at("a:8".parse().unwrap())]);
     for _ in 0..3 * MAX_REPEATS {
         let (id, _) = driver.next_join(2 * RECHECK_INTERVAL).unwrap();
         driver.discovery.on_reply(driver.now, id, &Err(CommandError::SelfJoin));
@@ -378,11 +392,27 @@ fn a_node_without_members_keeps_rechecking_a_host_name_that_leads_to_itself() {
 }
 
 #[test]
-fn a_contact_that_says_it_has_left_is_not_joined_again() {
+fn a_contact_that_says_it_has_left_is_rechecked() {
     let mut driver = Driver::new([9]);
-    let (id, _) = driver.next_join(SECOND).unwrap();
-    driver.time_out(id, Some(JoinError::Refused(Refusal::NotMember(Incarnation(2)))));
-    assert_eq!(driver.next_join(2 * HOUR), None);
+    driver.set_members(&[3]);
+    for round in 0..3 {
+        let (id, _) = driver.next_join(HOUR).unwrap();
+        assert_eq!(driver.now, Instant::ZERO + MAX_JOIN_BACKOFF * round);
+        driver.time_out(id, Some(JoinError::Refused(Refusal::NotMember(Incarnation(2)))));
+    }
+}
+
+#[test]
+fn a_reused_address_is_joined_only_if_a_later_lookup_lists_it() {
+    let hangs = None;
+    for (answer, expected) in [(Some(vec![2, 3]), Some(3)), (Some(vec![2]), None), (hangs, None)] {
+        let mut driver = Driver::new([2, 3]);
+        driver.set_members(&[3]);
+        driver.poll();
+        driver.listed = answer.map(|numbers| numbers.into_iter().map(contact).collect());
+        driver.displace(3);
+        assert_eq!(driver.join_reaches(4, HOUR), expected);
+    }
 }
 
 #[test]

@@ -1,0 +1,100 @@
+//! Which contacts a node joins under a partial view.
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Node 2, whose only neighbor is node 1.
+fn connected(found: impl IntoIterator<Item = u16>) -> Driver {
+    let mut driver = Driver::with(&HyParViewConfig::default().into());
+    driver.find(found);
+    driver.set_members(&[1]);
+    driver
+}
+
+fn node_down(number: u16, reason: CloseReason) -> Notification {
+    let instance = Instance { node: member(number).spec.id(), incarnation: Incarnation(1) };
+    Notification::NodeDown { instance, epoch: Epoch::default(), reason }
+}
+
+#[test]
+fn a_node_joins_only_its_successor_and_again_after_an_hour_without_it() {
+    let mut driver = connected(1..=9);
+    for round in 0..3 {
+        assert_eq!(driver.join_reaches(3, 2 * HOUR), Some(3));
+        assert_eq!(driver.now, Instant::ZERO + HOUR * round);
+    }
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(3 * HOUR), None);
+}
+
+#[test]
+fn an_unreachable_successor_is_skipped_and_retried() {
+    let mut driver = connected(1..=9);
+    let (id, _) = driver.next_join(SECOND).unwrap();
+    driver.time_out(id, None);
+    assert_eq!(driver.join_reaches(4, SECOND), Some(4));
+    assert_eq!(driver.join_reaches(3, MINUTE), Some(3));
+    assert_eq!(driver.next_join(HOUR / 2), None);
+}
+
+#[test]
+fn a_busy_successor_is_not_skipped() {
+    let mut driver = connected(1..=9);
+    let (id, _) = driver.next_join(SECOND).unwrap();
+    let declined = Err(CommandError::Join(JoinError::Refused(Refusal::NotWanted)));
+    driver.discovery.on_reply(driver.now, id, &declined);
+    assert_eq!(driver.join_reaches(3, MINUTE), Some(3));
+}
+
+#[test]
+fn a_new_successor_is_joined_even_if_it_was_a_member_before() {
+    let mut driver = connected([1, 2, 5]);
+    assert_eq!(driver.join_reaches(5, SECOND), Some(5));
+    driver.find([1, 2, 4, 5, 6]);
+    assert_eq!(driver.join_reaches(4, SECOND), Some(4));
+    driver.find([1, 2, 5, 6]);
+    assert_eq!(driver.join_reaches(5, SECOND), Some(5));
+    assert_eq!(driver.next_join(HOUR / 2), None);
+}
+
+#[test]
+fn a_listed_successor_is_replaced_if_it_stops_but_not_if_it_is_evicted() {
+    for (reason, expected) in [(CloseReason::Stopped, Some(4)), (CloseReason::NotWanted, None)] {
+        let mut driver = connected(1..=9);
+        driver.join_reaches(3, SECOND).unwrap();
+        driver.discovery.on_notification(&node_down(3, reason));
+        assert_eq!(driver.join_reaches(4, MINUTE), expected);
+    }
+}
+
+#[test]
+fn nodes_that_do_not_find_their_own_address_all_begin_at_one_contact() {
+    let first_contact = |number| {
+        let members = vec![member(number)];
+        let discovery = Discovery::new(&HyParViewConfig::default().into(), &state(&members));
+        let listed = Some((100..120).map(contact).collect());
+        let mut driver = Driver { members, discovery, now: Instant::ZERO, listed };
+        driver.next_join(SECOND).unwrap().1
+    };
+    assert!((2..20).all(|number| first_contact(number) == first_contact(1)));
+}
+
+#[test]
+fn a_new_node_in_a_large_ring_first_joins_a_distant_contact() {
+    let mut driver = Driver::with(&HyParViewConfig::default().into());
+    driver.find(1..=1000);
+    assert!(driver.join_reaches(500, SECOND) > Some(3));
+    driver.set_members(&[500]);
+    assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+    assert_eq!(driver.next_join(HOUR / 2), None);
+}
+
+#[test]
+fn only_a_long_list_under_a_built_in_partial_view_needs_a_discovery() {
+    let hyparview = HyParViewConfig::default().into();
+    assert!(Discovery::is_needed_for(&hyparview, MAX_DIRECT_JOINS + 1));
+    assert!(!Discovery::is_needed_for(&hyparview, MAX_DIRECT_JOINS));
+    assert!(!Discovery::is_needed_for(&ManagerConfig::default(), 100));
+    assert!(!Discovery::is_needed_for(&ManagerConfig::Custom, 100));
+}

@@ -1,0 +1,104 @@
+//! Contacts that do not belong to the cluster: those of another one, those that have left, and
+//! those with another manager.
+
+use partisan_proto::{CloseReason, Notification};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{Node, NodeEvent};
+
+use super::deployment::{Deployment, id, serve};
+use super::plan::{Addressing, Manager, Plan, Source};
+use crate::support::{MINUTE, Outcome, SECOND, contact, name, pass};
+
+const MANAGERS: [Manager; 3] = [Manager::Mesh, Manager::HyParView, Manager::Scamp];
+
+#[test]
+fn two_meshes_stay_apart_when_an_address_passes_from_one_to_the_other() {
+    Sweep::new(tier::seeds(0..20)).once().run(async |simulation| -> Outcome {
+        let seed = simulation.seed() as usize;
+        let addressing = [Addressing::Plain, Addressing::Nat][seed % 2];
+        let plan = Plan { addressing, ..Plan::new(Manager::Mesh, 6, Source::Discovery) };
+        let deployment = Deployment::new(&simulation, &plan);
+        deployment.network().group = Some(3);
+        (0..5).for_each(|number| deployment.start(number));
+        pass(SECOND * (21 + seed as u32)).await;
+
+        deployment.stop(2).await;
+        pass(2 * SECOND).await;
+        deployment.network().addresses.swap(2, 5);
+        deployment.start(5);
+        pass(MINUTE).await;
+
+        assert_eq!([0, 3].map(|number| deployment.node(number).neighbors().len()), [1, 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_listed_node_that_has_left_is_joined_only_after_its_restart() {
+    for manager in MANAGERS {
+        Sweep::new(0..1).once().deadline(20 * MINUTE).run(async |simulation| -> Outcome {
+            for number in 0..4 {
+                start(&simulation, number, manager.table().into());
+            }
+            pass(SECOND).await;
+            let [first, _, worker, _] = [0, 1, 2, 3].map(|number| node(&simulation, number));
+            first.sync_join(contact(1), MINUTE).await?;
+            worker.sync_join(contact(3), MINUTE).await?;
+            worker.leave().await?;
+
+            first.discover(vec![contact(2)]).detach();
+            pass(6 * MINUTE).await;
+            assert_eq!(worker.neighbors().len(), 0, "{manager:?}");
+
+            simulation.restart_in_order(id(2)).await;
+            pass(6 * MINUTE).await;
+            assert!(first.is_connected(id(2)), "{manager:?}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_node_whose_contact_runs_another_manager_warns_and_is_never_ready() {
+    for (ours, theirs) in MANAGERS.into_iter().flat_map(|it| MANAGERS.map(|other| (it, other))) {
+        Sweep::new(0..2).once().run(async |simulation| -> Outcome {
+            let source =
+                ["join = ['h0:9000']", "discovery.dns = 'h0:9000'"][simulation.seed() as usize % 2];
+            start(&simulation, 0, theirs.table().into());
+            start(&simulation, 1, format!("{source}\n{}", ours.table()));
+            pass(SECOND / 1000).await;
+            let joiner = node(&simulation, 1);
+
+            let mut was_ready = false;
+            let mut has_warned = false;
+            let mut events = joiner.events();
+            let watch = async {
+                while let Some(NodeEvent::Notification(notification)) = events.next().await {
+                    was_ready |= joiner.ready().await.is_ok();
+                    has_warned |= is_warning_of_other_manager(&notification);
+                }
+            };
+            _ = tokio::time::timeout(MINUTE, watch).await;
+
+            let is_same = ours == theirs;
+            assert_eq!((was_ready, has_warned), (is_same, !is_same), "{ours:?} joins {theirs:?}");
+            assert_eq!(joiner.health().await.is_ok(), is_same);
+            assert!(node(&simulation, 0).ready().await.is_ok(), "the contact expects no peer");
+            Ok(())
+        });
+    }
+}
+
+fn is_warning_of_other_manager(notification: &Notification) -> bool {
+    let Notification::ContactDialFailed { error, .. } = notification else { return false };
+    *error == CloseReason::OTHER_MANAGER.into() && !notification.is_repetition()
+}
+
+fn start(simulation: &Simulation, number: usize, toml: String) {
+    simulation.start(name(number).as_str(), move |settings| serve(settings, toml.clone()));
+}
+
+fn node(simulation: &Simulation, number: usize) -> Node {
+    simulation.network().node(id(number)).expect("the node runs")
+}
