@@ -1,8 +1,9 @@
 //! One request across three nodes: its spans and its metrics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use partisan_proto::types::TraceParent;
@@ -18,18 +19,26 @@ use tracing::{Dispatch, Event, Instrument, Metadata, Subscriber, info_span};
 use tracing_core::span::Current;
 
 use super::exposition::Exposition;
-use crate::support::DEADLINE;
+use crate::support::{DEADLINE, joined};
 
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Records all spans of one thread. A span's ID is its index plus one.
+/// Records all spans of one test. A span's ID is its index plus one.
 #[derive(Clone, Default)]
 struct Spans(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     all: Vec<Kept>,
-    entered: Vec<u64>,
+    /// One stack for each thread, because a node's helper thread polls tasks when the runtime lags.
+    entered: HashMap<ThreadId, Vec<u64>>,
+}
+
+impl State {
+    /// The spans that the calling thread has entered.
+    fn entered(&mut self) -> &mut Vec<u64> {
+        self.entered.entry(thread::current().id()).or_default()
+    }
 }
 
 struct Kept {
@@ -51,7 +60,7 @@ impl Subscriber for Spans {
         span.record(&mut |field: &Field, value: &dyn Debug| {
             fields.insert(field.name(), format!("{value:?}").replace('"', ""));
         });
-        let parent = state.entered.last().copied().filter(|_| span.is_contextual());
+        let parent = state.entered().last().copied().filter(|_| span.is_contextual());
         state.all.push(Kept {
             about: span.metadata(),
             fields,
@@ -79,11 +88,11 @@ impl Subscriber for Spans {
 
     fn enter(&self, span: &Id) {
         self.change(span, |kept| kept.was_entered = true);
-        self.0.lock().unwrap().entered.push(span.into_u64());
+        self.0.lock().unwrap().entered().push(span.into_u64());
     }
 
     fn exit(&self, span: &Id) {
-        assert_eq!(self.0.lock().unwrap().entered.pop(), Some(span.into_u64()));
+        assert_eq!(self.0.lock().unwrap().entered().pop(), Some(span.into_u64()));
     }
 
     fn clone_span(&self, span: &Id) -> Id {
@@ -97,9 +106,10 @@ impl Subscriber for Spans {
     }
 
     fn current_span(&self) -> Current {
-        let state = self.0.lock().unwrap();
-        let current = |id: &u64| Current::new(Id::from_u64(*id), state.all[*id as usize - 1].about);
-        state.entered.last().map_or_else(Current::none, current)
+        let mut state = self.0.lock().unwrap();
+        let innermost = state.entered().last().copied();
+        let current = |id: u64| Current::new(Id::from_u64(id), state.all[id as usize - 1].about);
+        innermost.map_or_else(Current::none, current)
     }
 }
 
@@ -193,14 +203,13 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     let spans = Spans::default();
     let _second = Dispatch::new(Spans::default());
     let _installed = tracing::subscriber::set_default(spans.clone());
-    let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(3, driver).await;
     let [front, host, back] = [0, 1, 2].map(|index| cluster.node(index));
     spans.trace_calls(&cluster);
     let book = async |()| Ok::<_, ()>(info_span!("booked").is_disabled());
     back.register_function("book", book).unwrap();
     let bank = back.start_async_server(Bank(back.clone())).await.unwrap();
-    let voters = LeaseOptions::new(&[host.name()]).length(Duration::from_secs(2));
+    let voters = LeaseOptions::single_node(&host.name());
     let options = KeyedOptions::new("shops/east").unwrap();
     let reference = bank.reference().clone();
     let create = move |_| AsyncServerProcess::of_async(Shop(reference.clone()));
