@@ -1,9 +1,9 @@
 //! The addresses at which nodes listen, those that they advertise, and how they are reached.
 
-use std::net::TcpListener;
-use std::time::Duration;
-
-use crate::support::{DEADLINE, address, fully_connected, notified, settings, start};
+use crate::support::{
+    DEADLINE, LONG_TIMEOUT, address, eventually, fully_connected, notified, reserved_address,
+    settings, skip, start,
+};
 use partisan_tokio::{Address, Contact, Node, Notification, StartError};
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn a_link_local_address_is_reached_with_its_zone_and_without() {
 
 #[tokio::test]
 async fn a_peer_that_advertises_a_wrong_address_can_be_sent_to() {
-    let vacant = || Address::from(TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let vacant = || Address::from(reserved_address());
     let real = vacant();
     let a = Node::start(settings("a").listen([real.clone()]).advertise([vacant()])).await.unwrap();
     let b = start("b@127.0.0.1").await;
@@ -81,7 +81,7 @@ async fn a_peer_that_advertises_a_wrong_address_can_be_sent_to() {
 async fn a_missing_lane_is_a_concern_of_a_node_that_stays_ready_and_healthy() {
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxied = Address::from(proxy.local_addr().unwrap());
-    let real = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let real = reserved_address();
     let a = settings("a").listen([real.into()]).advertise([proxied.clone()]);
     let _a = Node::start(a).await.unwrap();
     // The proxy forwards one connection, and refuses all others.
@@ -91,10 +91,13 @@ async fn a_missing_lane_is_a_concern_of_a_node_that_stays_ready_and_healthy() {
         let mut to = tokio::net::TcpStream::connect(real).await.unwrap();
         let _ = tokio::io::copy_bidirectional(&mut from, &mut to).await;
     });
-    let mut b = settings("b@127.0.0.1");
-    b.config.connections.handshake_timeout = Duration::from_millis(400);
-    let (b, mut events) = Node::start_with_events(b).await.unwrap();
+
+    let (b, mut events) = Node::start_with_events(settings("b@127.0.0.1")).await.unwrap();
     b.join(Contact::at(proxied.clone())).await.unwrap();
+    eventually(|| b.counters().protocol.open_failed > 0).await;
+
+    // A lane is reported once it has been missing for two handshake timeouts.
+    skip(2 * LONG_TIMEOUT);
     notified(&mut events, |event| matches!(event, Notification::LaneFailing(_))).await;
     let concerns = b.overview().await.concerns();
     assert!(concerns[0].starts_with(&format!("a at {proxied} is connected, but")), "{concerns:?}");

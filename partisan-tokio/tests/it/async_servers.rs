@@ -10,7 +10,7 @@ use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-use crate::support::{pair, soon, start};
+use crate::support::{pair, soon, start_simulated};
 
 /// How long the handlers of these tests sleep.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -153,7 +153,7 @@ async fn handlers_await_any_future_and_a_busy_server_applies_backpressure() {
 
 #[tokio::test(start_paused = true)]
 async fn handlers_await_the_timers_of_tokio_one_after_the_other() {
-    let node = start("a@127.0.0.1").await;
+    let node = start_simulated("a@127.0.0.1").await;
     let doubler = node.start_async_server(Doubler).await.unwrap().reference().clone();
     let server = node.start_async_server(Awaiter { doubler, handled: 0 }).await.unwrap();
     for _ in 0..3 {

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, config, contact, eventually, joined, pair, pair_of, settings, simulated_driver, soon,
+    DEADLINE, config, contact, driver, eventually, in_network, joined, pair, pair_of, settings,
+    simulated_driver, soon,
 };
 use bytes::Bytes;
 use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreConfig};
@@ -27,16 +28,17 @@ fn subscribe(node: &Node) -> Broadcasts {
     node.broadcasts("default", Overflow::Wait).unwrap()
 }
 
-/// Starts nodes that are connected in a line.
-async fn line(count: usize, config: &Config) -> Vec<Node> {
+/// Starts nodes that are connected in a line. In a simulated network, their stores time out quickly.
+async fn line(count: usize, config: &Config, network: Option<&SimulatedNetwork>) -> Vec<Node> {
     let manager = ManagerConfig::Static(StaticConfig::default());
     let config = Config { manager, ..config.clone() };
-    let driver =
-        DriverConfig { answer_deadline: Duration::from_millis(100), ..DriverConfig::default() };
     let mut nodes: Vec<Node> = Vec::new();
     for number in 0..count {
-        let settings = settings(&format!("n{number}@127.0.0.1"));
-        let settings = settings.config(config.clone()).driver(driver.clone());
+        let mut settings = settings(&format!("n{number}@127.0.0.1")).config(config.clone());
+        if let Some(network) = network {
+            settings = in_network(network, settings);
+            settings.driver.answer_deadline = Duration::from_millis(100);
+        }
         let node = Node::start(settings).await.unwrap();
         if let Some(before) = nodes.last() {
             node.sync_join(contact(before), DEADLINE).await.unwrap();
@@ -53,7 +55,7 @@ async fn line(count: usize, config: &Config) -> Vec<Node> {
 
 #[tokio::test]
 async fn typed_and_raw_broadcasts_reach_every_node_once() {
-    let nodes = line(3, &config()).await;
+    let nodes = line(3, &config(), None).await;
     let mut all: Vec<Broadcasts> = nodes.iter().map(subscribe).collect();
     let typed = nodes[0].broadcast("default", &("hi", 7_u32)).await.unwrap();
     let key = Bytes::from_static(b"key");
@@ -134,7 +136,7 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_applies_backpressure
 
 #[tokio::test]
 async fn a_subscriber_with_overflow_drop_oldest_learns_how_many_it_missed() {
-    let small = DriverConfig { mailbox_messages: 3, ..DriverConfig::default() };
+    let small = DriverConfig { mailbox_messages: 3, ..driver() };
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(small)).await;
     let mut slow = b.broadcasts("default", Overflow::DropOldest).unwrap();
     for number in 0..50_u32 {
@@ -182,7 +184,7 @@ async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broadcasts_of_fast_senders_arrive_once_with_their_identifiers() {
-    let cluster = joined(3, DriverConfig::default()).await;
+    let cluster = joined(3, driver()).await;
     soon(broadcast_fast(&cluster, 3, 1_500)).await;
 }
 
@@ -277,9 +279,9 @@ async fn put(node: &Node, text: &'static str) {
     node.broadcast_bytes("kv", bytes.clone(), bytes).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
-    let nodes = line(3, &with_store()).await;
+    let nodes = line(3, &with_store(), Some(&SimulatedNetwork::new(1))).await;
     let (failing, asked) = FailingStore::new();
     let kept = Merged::default();
     let _failing = nodes[1].keep_broadcasts("kv", failing).unwrap();
@@ -310,7 +312,7 @@ async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
 
 #[tokio::test]
 async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
-    let nodes = line(2, &with_store()).await;
+    let nodes = line(2, &with_store(), None).await;
     let kept = Merged::default();
     let registration = nodes[1].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept))).unwrap();
     put(&nodes[0], "one").await;

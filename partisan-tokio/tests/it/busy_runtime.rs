@@ -102,7 +102,9 @@ impl Cluster {
     }
 }
 
-async fn start_host(settings: Settings, options: LeaseOptions) -> (Node, Keyed<Witness>) {
+async fn start_host(mut settings: Settings, options: LeaseOptions) -> (Node, Keyed<Witness>) {
+    // The default heartbeats must survive the load too.
+    settings.config.connections.keep_alive = Config::default().connections.keep_alive;
     let node = Node::start(settings).await.unwrap();
     let leases = node.leases(options).await.unwrap();
     let id = node.id();

@@ -1,18 +1,18 @@
-//! Calls over real TCP: each has exactly one outcome.
+//! Each call has exactly one outcome. Tests of timeouts run in virtual time, the others over TCP.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::proxy::{Cut, Proxy};
 use crate::support::{
-    DEADLINE, behind_proxy, contact, eventually, failed, fully_connected, me, named, pair, pair_of,
-    pair_with, settings, soon, start,
+    DEADLINE, contact, driver, eventually, failed, fully_connected, in_network, joined, me, named,
+    pair, pair_of, pair_with, poll_delay, settings, simulated_driver, simulated_pair, soon, start,
+    start_simulated,
 };
 use bytes::Bytes;
 use partisan_tokio::{
     CallError, CallOptions, CommandError, DriverConfig, ExitReason, Failure, Input, Node,
     NodeError, Process, ProcessId, Reference, ReplyTo, RequestCollection, RequestError,
-    SendOptions, Server, SpawnOptions,
+    SendOptions, Server, SimulatedNetwork, SpawnOptions,
 };
 use tokio::sync::{Notify, mpsc};
 
@@ -51,7 +51,7 @@ async fn await_no_pending_calls(nodes: &[&Node]) {
 async fn await_pending_calls(node: &Node, left: (usize, usize)) {
     soon(async {
         while node.calls_under_way().await.unwrap() != left {
-            tokio::task::yield_now().await;
+            poll_delay().await;
         }
     })
     .await;
@@ -138,13 +138,13 @@ async fn pending_calls_fail_when_the_calling_node_shuts_down() {
     await_no_pending_calls(&[&a]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_reply_never_reaches_another_call() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let (slow, mut requests) = spawn_silent_server(&a).await;
     let caller = me(&b).await;
     for round in 0..20_u64 {
-        let late = caller.call::<_, u64>(slow, &round, Duration::from_millis(5)).await;
+        let late = caller.call::<_, u64>(slow, &round, Duration::from_millis(50)).await;
         assert!(late.unwrap_err().is_timeout());
         let old = soon(requests.recv()).await.unwrap();
         let handle = caller.send_request::<_, u64>(slow, &(round + 100), DEADLINE).await.unwrap();
@@ -159,9 +159,9 @@ async fn a_late_reply_never_reaches_another_call() {
     assert!(caller.try_receive().is_none(), "late answers do not go to the mailbox");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_can_be_awaited_again_or_canceled() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let (silent, mut requests) = spawn_silent_server(&a).await;
     let mut handle = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
     assert!(handle.check().is_none());
@@ -234,12 +234,10 @@ async fn any_process_on_any_node_may_reply() {
     await_no_pending_calls(&[&a, &b, &c]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_to_several_nodes_reports_those_that_failed() {
-    let (a, b) = pair().await;
-    let c = start("c@127.0.0.1").await;
-    c.sync_join(contact(&a), DEADLINE).await.unwrap();
-    fully_connected(&a, &c).await;
+    let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
+    let [a, b, c] = cluster.nodes() else { unreachable!() };
     let answering = |number: u64| {
         move |mut process: Process| async move {
             while let Some(Input::Request(request)) = process.receive().await {
@@ -352,7 +350,7 @@ async fn a_caller_that_exits_leaks_no_pending_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_large_calls_wait_for_lane_capacity_and_all_succeed() {
-    let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..DriverConfig::default() };
+    let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..driver() };
     let (a, b) = pair_with(tight).await;
     let server = a.spawn(echo).await.unwrap();
     let mut callers = tokio::task::JoinSet::new();
@@ -374,7 +372,7 @@ async fn concurrent_large_calls_wait_for_lane_capacity_and_all_succeed() {
 
 #[tokio::test]
 async fn concurrent_large_replies_wait_for_lane_capacity_and_all_arrive() {
-    let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..DriverConfig::default() };
+    let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..driver() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(tight), settings("b@127.0.0.1")).await;
     let (server, mut requests) = spawn_silent_server(&a).await;
     let mut calls = Vec::new();
@@ -394,9 +392,9 @@ async fn concurrent_large_replies_wait_for_lane_capacity_and_all_arrive() {
     assert_eq!(a.counters().protocol.calls.unsent, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reply_is_deferred_until_an_injected_partition_is_resolved() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let (server, mut requests) = spawn_silent_server(&a).await;
     let mut call = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let request = soon(requests.recv()).await.unwrap();
@@ -410,9 +408,9 @@ async fn a_reply_is_deferred_until_an_injected_partition_is_resolved() {
     await_no_pending_calls(&[&a, &b]).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_timeout_also_expires_calls_that_nobody_awaits() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let never = |(): ()| async { std::future::pending::<Result<(), ()>>().await };
     a.register_function("never", never).unwrap();
     let limit = Duration::from_millis(50);
@@ -461,7 +459,7 @@ async fn calls_through_the_event_loop_share_the_limits_of_other_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_local_call_times_out_on_time_and_never_early() {
-    let node = start("a@127.0.0.1").await;
+    let node = start_simulated("a@127.0.0.1").await;
     let (silent, _requests) = spawn_silent_server(&node).await;
     for (millis, slack) in [(0, 0), (999, 1), (5_000, 102), (20, 1), (1_000, 102)] {
         let began = tokio::time::Instant::now();
@@ -488,26 +486,21 @@ async fn calls_that_fail_immediately_yield_to_other_tasks() {
     panic!("the server never started");
 }
 
-/// Two nodes that are connected through a proxy, with short failure detection timeouts.
-async fn pair_by_proxy() -> (Node, Node, Proxy) {
+/// Two nodes with short failure detection timeouts.
+async fn pair_with_short_keep_alive(network: &SimulatedNetwork) -> (Node, Node) {
     let mut config = crate::support::config();
     config.connections.keep_alive.idle_timeout = Duration::from_millis(100);
     config.connections.keep_alive.ping_timeout = Duration::from_millis(100);
     config.connections.keep_alive.max_attempts = 2;
-    let (a, proxy) = behind_proxy(settings("a@127.0.0.1").config(config.clone())).await;
-    // This node cannot be dialed, so every connection goes through the proxy.
-    let b = Node::start(settings("b@127.0.0.1").listen([]).config(config)).await.unwrap();
-    b.sync_join(contact(&a), DEADLINE).await.unwrap();
-    fully_connected(&a, &b).await;
-    fully_connected(&b, &a).await;
-    (a, b, proxy)
+    let settings = |name| in_network(network, settings(name).config(config.clone()));
+    pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").listen([])).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_half_open_connection_fires_monitors_and_fails_calls_once_on_both_sides() {
-    let both = Cut { there: true, back: true };
-    for cut in [both, Cut { there: true, back: false }, Cut { there: false, back: true }] {
-        let (a, b, proxy) = pair_by_proxy().await;
+    for cuts in [&[(0, 1), (1, 0)][..], &[(1, 0)], &[(0, 1)]] {
+        let network = SimulatedNetwork::new(1);
+        let (a, b) = pair_with_short_keep_alive(&network).await;
         let (on_a, _requests) = spawn_silent_server(&a).await;
         let (on_b, _others) = spawn_silent_server(&b).await;
         let mut watchers = [(me(&a).await, on_b), (me(&b).await, on_a)];
@@ -519,7 +512,12 @@ async fn a_half_open_connection_fires_monitors_and_fails_calls_once_on_both_side
         }
         await_pending_calls(&a, (1, 1)).await;
         await_pending_calls(&b, (1, 1)).await;
-        proxy.cut(cut);
+
+        let ids = [a.id(), b.id()];
+        for &(from, to) in cuts {
+            network.cut_one_way(ids[from], ids[to]);
+        }
+
         for call in calls {
             assert_eq!(soon(call.answer()).await.unwrap_err(), CallError::NoConnection.into());
         }

@@ -27,6 +27,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::program::{DEADLINE, Process, errors, output, partisan};
+use crate::support::{reserved_address, tcp_config};
 
 /// Starts the nodes a, b and c, and waits until all are connected.
 fn start_three_nodes(directory: &TempDir) -> [Process; 3] {
@@ -351,7 +352,7 @@ fn clients_reach_each_other_through_a_server() {
 #[test]
 fn a_join_in_progress_is_listed_with_its_failure() {
     let directory = tempfile::tempdir().unwrap();
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = reserved_address();
     let mut a = Process::start(directory.path(), "a", &[]);
     a.await_answer(&["joins"], "no joins in progress");
     let joining = a.ctl(&["join", &closed.to_string(), "--wait", "0s"]);
@@ -389,9 +390,16 @@ fn an_injected_partition_is_shown_and_resolved() {
     b.await_answer(&["partitions"], "no injected partitions");
     b.type_line("send a healed");
     a.await_line("b@127.0.0.1 on default: healed");
-    assert!(a.ctl(&["partition", "--ttl", "1", "--for", "500ms"]).status.success());
-    b.await_answer(&["partitions"], "a@127.0.0.1");
+
+    // A poll could miss a short partition, so look for this one in the output.
+    b.seen.clear();
+    assert!(a.ctl(&["partition", "--ttl", "1", "--for", "100ms"]).status.success());
+    b.await_line("nothing is sent to the neighbors");
+    b.await_line("is over");
     b.await_answer(&["partitions"], "no injected partitions");
+
+    assert!(a.ctl(&["partition", "--ttl", "1", "--for", "1h"]).status.success());
+    b.await_answer(&["partitions"], "a@127.0.0.1");
 }
 
 #[test]
@@ -403,7 +411,8 @@ fn ctl_shows_the_processes_names_and_calls_of_any_node() {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).enable_all().build().unwrap();
     let (library, process) = runtime.block_on(async {
-        let settings = Settings::new(NodeName::new("library@127.0.0.1").unwrap());
+        let settings =
+            Settings::new(NodeName::new("library@127.0.0.1").unwrap()).config(tcp_config());
         let node = Node::start(settings).await.unwrap();
         node.sync_join(contact, Duration::from_secs(30)).await.unwrap();
         let options = SpawnOptions::default().name(ProcessName::new("store").unwrap());

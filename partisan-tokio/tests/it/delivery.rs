@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, config, pair_of, pass, settings, soon};
+use crate::support::{DEADLINE, config, driver, pair_of, pass, settings, soon};
 use bytes::Bytes;
 use partisan_proto::{ChannelOptions, SendReliable};
 use partisan_tokio::{
@@ -103,7 +103,7 @@ async fn a_command_takes_effect_after_earlier_reliable_sends_of_its_task() {
 
 #[tokio::test]
 async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another() {
-    let small = DriverConfig { mailbox_messages: 100, ..DriverConfig::default() };
+    let small = DriverConfig { mailbox_messages: 100, ..driver() };
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1").driver(small)).await;
     let mut inbox = b.inbox().unwrap();
     let mut unread = b.register("unread").unwrap();

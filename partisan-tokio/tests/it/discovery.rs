@@ -11,17 +11,14 @@ use partisan_tokio::{
 };
 
 use crate::support::dns::DnsServer;
-use crate::support::{DEADLINE, contact, notified, settings, soon, start};
+use crate::support::{
+    DEADLINE, contact, notified, poll_delay, reserved_address, settings, soon, start,
+};
 
 const NAME: &str = "store.example.";
 
 fn ip(last: u8) -> IpAddr {
     [127, 0, 0, last].into()
-}
-
-/// A port that is free on the loopback interface.
-fn free_port() -> u16 {
-    std::net::TcpListener::bind((ip(2), 0)).unwrap().local_addr().unwrap().port()
 }
 
 /// The settings of a node at 127.0.0.`last`.
@@ -47,7 +44,7 @@ fn connects(count: usize) -> impl Fn(&View) -> bool {
 #[tokio::test]
 async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
     let server = DnsServer::start().await;
-    let port = free_port();
+    let port = reserved_address().port();
     server.host(NAME, (2..=7).map(ip));
     let mut starting = tokio::task::JoinSet::new();
     for last in 2..=7 {
@@ -65,7 +62,7 @@ async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
 #[tokio::test]
 async fn clusters_merge_when_a_dns_record_changes_to_list_both() {
     let server = DnsServer::start().await;
-    let port = free_port();
+    let port = reserved_address().port();
     server.host(NAME, [ip(2)]);
     let a = Node::start(at(2, port).discovery(by_name(&server, port))).await.unwrap();
     let b = Node::start(at(3, port)).await.unwrap();
@@ -84,8 +81,15 @@ async fn clusters_merge_when_a_dns_record_changes_to_list_both() {
 
 #[tokio::test]
 async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
-    let port = free_port();
-    let ready = async |node: &Node| soon(async { while node.ready().await.is_err() {} }).await;
+    let port = reserved_address().port();
+    let ready = async |node: &Node| {
+        soon(async {
+            while node.ready().await.is_err() {
+                poll_delay().await;
+            }
+        })
+        .await
+    };
     let first = Node::start(at(2, port)).await.unwrap();
     let _discovery = first.discover(vec![contact(&first)]);
     ready(&first).await;
@@ -108,7 +112,7 @@ async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
 #[tokio::test]
 async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itself() {
     let server = DnsServer::start().await;
-    let port = free_port();
+    let port = reserved_address().port();
     let settings = at(2, port).discovery(by_name(&server, port));
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
     let first = soon(events.next()).await;
@@ -118,7 +122,12 @@ async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itse
         assert!(reason.contains(NAME) && reason.contains("does not exist"), "{reason}");
     }
     server.host(NAME, [ip(2)]);
-    soon(async { while node.ready().await.is_err() {} }).await;
+    soon(async {
+        while node.ready().await.is_err() {
+            poll_delay().await;
+        }
+    })
+    .await;
     assert_eq!(node.health().await, Ok(()));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, pair_of, settings, soon};
+use crate::support::{DEADLINE, driver, eventually, pair_of, settings, simulated_pair_of, soon};
 use partisan_proto::wire::Destination;
 use partisan_tokio::{DriverConfig, Mailbox, Node, SendOptions, SendReliable, Settings};
 
@@ -15,12 +15,16 @@ fn to(name: &str) -> SendOptions {
 
 /// Settings with which a few messages fill a mailbox.
 fn small(name: &str) -> Settings {
-    let driver = DriverConfig { mailbox_messages: 16, ..DriverConfig::default() };
+    let driver = DriverConfig { mailbox_messages: 16, ..driver() };
     settings(name).driver(driver)
 }
 
 async fn pair() -> (Node, Node) {
     pair_of(settings("a@127.0.0.1"), small("b@127.0.0.1")).await
+}
+
+async fn simulated_pair() -> (Node, Node) {
+    simulated_pair_of(settings("a@127.0.0.1"), small("b@127.0.0.1")).await
 }
 
 /// Sends numbered messages until the receiver's mailbox and the queues before it are full.
@@ -76,9 +80,9 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sends_time_out_when_two_nodes_fill_each_others_mailboxes() {
-    let (a, b) = pair_of(small("a@127.0.0.1"), small("b@127.0.0.1")).await;
+    let (a, b) = simulated_pair_of(small("a@127.0.0.1"), small("b@127.0.0.1")).await;
     let options = SendOptions::default();
     let (there, back) = tokio::join!(fill(&a, &b, &options), fill(&b, &a, &options));
     assert!(there >= MAILBOX_CAPACITY && back >= MAILBOX_CAPACITY);
@@ -90,15 +94,20 @@ async fn sends_time_out_when_two_nodes_fill_each_others_mailboxes() {
 async fn senders_continue_when_a_full_mailbox_is_dropped() {
     let (a, b) = pair().await;
     let mailbox = b.register("gone").unwrap();
-    fill(&a, &b, &to("gone")).await;
+    for number in 0..MAILBOX_CAPACITY {
+        a.send(b.id(), &number, &to("gone")).await.unwrap();
+    }
+    eventually(|| a.try_send(b.id(), "more", &to("gone")).is_err_and(|error| error.is_full()))
+        .await;
+
     let sending = tokio::spawn(async move { a.send(b.id(), "late", &to("gone")).await });
     drop(mailbox);
     soon(sending).await.unwrap().unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
     let mut sent = 0_u64;
@@ -121,9 +130,9 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), sent);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn reliable_messages_are_blocked_only_by_their_own_receiver() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let mut paused = b.register("paused").unwrap();
     let mut busy = b.register("busy").unwrap();
     let sent = fill(&a, &b, &to("paused")).await;

@@ -11,7 +11,7 @@ use partisan_tokio::{
 };
 use tokio::sync::mpsc;
 
-use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, soon};
+use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, simulated_pair, soon};
 
 /// Spawns a process that reports the texts that it receives.
 async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
@@ -177,9 +177,9 @@ async fn groups_work_with_a_server_that_the_application_has_started() {
     assert_eq!(soon(heard.recv()).await.unwrap(), "hello");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_one_process_keeps_a_cluster_name_after_a_conflict() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let (sender, mut ends) = mpsc::unbounded_channel();
     let mut processes = Vec::new();
     for node in [&a, &b] {

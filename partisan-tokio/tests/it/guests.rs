@@ -2,9 +2,8 @@
 //! not affect the node, and its state is dropped when the node stops.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use crate::support::{DEADLINE, pair, soon, start};
+use crate::support::{DEADLINE, pair, settings, soon, start};
 use partisan_proto::messaging::interposition::{Passing, Verdict};
 use partisan_tokio::{Node, NodeError, ProcessName, RequestError, SendOptions, SpawnOptions};
 
@@ -61,7 +60,10 @@ async fn arguments_and_results_with_extra_bytes_are_errors() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
     for round in 0..20 {
-        let node = start(&format!("a{round}@127.0.0.1")).await;
+        let mut settings = settings(&format!("a{round}@127.0.0.1"));
+        // A process that misses its signal delays the shutdown beyond the deadline.
+        settings.driver.process_grace = 2 * DEADLINE;
+        let node = Node::start(settings).await.unwrap();
         let spawner = tokio::spawn({
             let node = node.clone();
             async move {
@@ -81,9 +83,7 @@ async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
                 }
             }
         });
-        tokio::time::timeout(Duration::from_secs(4), node.shutdown())
-            .await
-            .expect("all processes end at once");
+        tokio::time::timeout(DEADLINE, node.shutdown()).await.expect("all processes end at once");
         spawner.await.unwrap();
     }
 }

@@ -1,8 +1,9 @@
 //! Peers that violate the protocol. Each one damages only its own connection.
 
-use std::time::Duration;
-
-use crate::support::{DEADLINE, RawPeer, config, eventually, name, notified, pair, settings, soon};
+use crate::support::{
+    DEADLINE, LONG_TIMEOUT, RawPeer, cluster_name, config, eventually, name, notified, pair,
+    settings, skip, soon,
+};
 use partisan_proto::wire::{
     BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, PartitionMessage,
     RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
@@ -66,18 +67,22 @@ async fn long_messages_before_the_end_of_the_handshake_are_refused() {
 
 #[tokio::test]
 async fn a_truncated_frame_and_a_silent_client_hit_the_handshake_timeout() {
-    let mut quick = config();
-    quick.connections.handshake_timeout = Duration::from_millis(200);
-    let (a, b) = crate::support::pair_of(
-        settings("a@127.0.0.1").config(quick.clone()),
-        settings("b@127.0.0.1").config(quick),
-    )
-    .await;
+    let (a, b) = pair().await;
     let mut whole = Vec::new();
-    partisan_proto::wire::encode(&Frame::Hello(Box::new(hello("test"))), &mut whole);
+    partisan_proto::wire::encode(
+        &Frame::Hello(Box::new(hello(cluster_name().as_str()))),
+        &mut whole,
+    );
     let mut cut = RawPeer::connect(&a).await;
     cut.write(&whole[..whole.len() / 2]).await;
     let mut silent = RawPeer::connect(&a).await;
+
+    // The node accepts connections in order, so both timers run once it has refused a later one.
+    let mut later = RawPeer::connect(&a).await;
+    later.send(&Frame::Hello(Box::new(hello("elsewhere")))).await;
+    later.frames_until_closed().await;
+    skip(LONG_TIMEOUT);
+
     let frames = cut.frames_until_closed().await;
     assert!(frames.iter().all(|frame| matches!(frame, Frame::Refuse(_))), "{frames:?}");
     silent.frames_until_closed().await;
@@ -87,6 +92,7 @@ async fn a_truncated_frame_and_a_silent_client_hit_the_handshake_timeout() {
         }
     })
     .await;
+
     // Closed by the client in the middle of a frame.
     let mut gone = RawPeer::connect(&a).await;
     gone.write(&whole[..7]).await;
@@ -98,7 +104,7 @@ async fn a_truncated_frame_and_a_silent_client_hit_the_handshake_timeout() {
 async fn messages_during_the_handshake_are_not_delivered_and_count_as_misbehavior() {
     let (a, b) = pair().await;
     let mut raw = RawPeer::connect(&a).await;
-    raw.send(&Frame::Hello(Box::new(hello("test")))).await;
+    raw.send(&Frame::Hello(Box::new(hello(cluster_name().as_str())))).await;
     let message = Frame::App {
         destination: Destination::Inbox,
         payload: bytes::Bytes::from_static(b"smuggled"),

@@ -1,4 +1,4 @@
-//! Keyed servers and fencing tokens, over TCP.
+//! Keyed servers and fencing tokens.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -15,7 +15,9 @@ use partisan_tokio::{
 };
 use tokio::sync::{Barrier, Mutex, mpsc};
 
-use crate::support::DEADLINE;
+use crate::support::{
+    DEADLINE, LONG_TIMEOUT, driver, eventually, joined, simulated, skip, tcp_config,
+};
 
 #[derive(Debug)]
 struct Counter(Activation, u64);
@@ -54,12 +56,16 @@ impl GenServer for Counter {
 async fn a_key_has_one_server_which_moves_when_its_node_stops() {
     let directory = tempfile::tempdir().unwrap();
     // Keyed servers do not count against these limits.
-    let mut config = Config::default();
+    let mut config = tcp_config();
     (config.processes.max_monitors, config.processes.max_timers) = (8, 8);
-    let cluster = LocalCluster::builder(3).config(config).state_dir(directory.path());
+    let cluster =
+        LocalCluster::builder(3).config(config).driver(driver()).state_dir(directory.path());
     let cluster = cluster.start().await.unwrap();
-    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));
+    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(LONG_TIMEOUT);
     let leases = cluster.node(0).leases(voters.clone()).await.unwrap();
+    // A new voter does not vote for one lease length.
+    skip(LONG_TIMEOUT);
+
     cluster.join_all(DEADLINE).await.unwrap();
     let options = KeyedOptions::new("counters").unwrap();
     let client = Keyed::<Counter>::client(cluster.node(0), options.clone()).await.unwrap();
@@ -139,9 +145,9 @@ impl AsyncServer for Saver {
 }
 
 /// Node 0 votes and only calls, nodes 1 and 2 run the servers.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn shutdown_awaits_the_running_call_and_final_write_and_a_hung_handler_is_killed() {
-    let cluster = LocalCluster::builder(3).start().await.unwrap();
+    let cluster = simulated(1, 3, Config::default()).await;
     let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(3));
     cluster.node(0).leases(voters.clone()).await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
@@ -169,9 +175,7 @@ async fn shutdown_awaits_the_running_call_and_final_write_and_a_hung_handler_is_
         let (node, _) = hosts.iter().find(|(_, host)| host.counts().servers() == 1).unwrap();
         // Once the next call is queued in the router, the shutdown has begun.
         let next = async {
-            while client.counts().waiting() == 0 {
-                tokio::task::yield_now().await;
-            }
+            eventually(|| client.counts().waiting() > 0).await;
             steps.wait().await;
         };
         tokio::join!(node.shutdown(), client.call_with("a", &false, DEADLINE), next).1.unwrap()
@@ -220,9 +224,8 @@ impl AsyncServer for Bell {
 
 #[tokio::test]
 async fn a_timer_outlasts_the_idle_timeout_and_fires_at_its_wall_clock_time() {
-    let cluster = LocalCluster::builder(2).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
-    let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(Duration::from_secs(2));
+    let cluster = joined(2, driver()).await;
+    let voters = LeaseOptions::single_node(&cluster.node(0).name());
     let leases = cluster.node(0).leases(voters).await.unwrap();
     let options = KeyedOptions::new("bells").unwrap().idle(Duration::from_millis(10));
     let (ring, mut rings) = mpsc::unbounded_channel();

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, LocalCluster};
+use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::support::DEADLINE;
+use crate::support::{DEADLINE, driver, joined};
 
 /// A mock database client. It replies to `None` immediately. For any other call it sends the test a
 /// handle, and blocks until the test drops it.
@@ -31,10 +31,9 @@ impl AsyncServer for Client {
 
 #[tokio::test]
 async fn server_kinds_share_a_configured_concurrency_limit_that_the_metrics_name() {
-    let cluster = LocalCluster::builder(2).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(2, driver()).await;
     let (host, caller) = (cluster.node(0), cluster.node(1));
-    let voters = LeaseOptions::new(&[host.name()]).length(Duration::from_secs(2));
+    let voters = LeaseOptions::single_node(&host.name());
     let leases = host.leases(voters).await.unwrap();
     let (sender, mut queries) = mpsc::unbounded_channel();
     let start = async |kind| {

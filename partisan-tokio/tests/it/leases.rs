@@ -6,12 +6,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseServer, MAX_LEASES};
 use partisan_tokio::{
-    DriverConfig, ExitReason, HealthError, LeaseError, LeaseLoss, LeaseOptions, Leases,
-    LocalCluster, Node, NodeName, Notification, ProcessId, ProcessName, SendOptions,
-    SimulatedNetwork,
+    Config, ExitReason, HealthError, LeaseError, LeaseLoss, LeaseOptions, Leases, LocalCluster,
+    Node, NodeName, Notification, ProcessId, ProcessName, SendOptions, SimulatedNetwork,
 };
 
-use crate::support::{DEADLINE, joined, notified, pass, simulated_driver, soon};
+use crate::support::{
+    DEADLINE, cluster_name, joined, notified, pass, simulated_driver, soon, tcp_config,
+};
 
 /// The delay between retries.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -75,7 +76,7 @@ async fn a_lease_has_one_holder_which_is_killed_when_the_quorum_is_lost() {
 
 #[tokio::test]
 async fn conflicting_lease_options_are_rejected_with_the_id_of_the_node() {
-    let cluster = LocalCluster::builder(1).start().await.unwrap();
+    let cluster = LocalCluster::builder(1).config(tcp_config()).start().await.unwrap();
     let node = cluster.node(0);
     let options = LeaseOptions::new(&[node.name()]);
     node.leases(options.clone()).await.unwrap();
@@ -297,7 +298,11 @@ async fn a_holder_keeps_its_lease_during_the_shutdown_grace_period_and_releases_
 #[ignore = "long tier"]
 async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
     let length = Duration::from_secs(6);
-    let cluster = joined(2, DriverConfig::default()).await;
+    // The default heartbeats must survive the load too.
+    let config = Config { cluster: cluster_name(), ..Config::default() };
+    let cluster = LocalCluster::builder(2).config(config).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+
     let options = LeaseOptions::new(&[cluster.node(1).name()]).length(length);
     cluster.node(1).leases(options.clone()).await.unwrap();
     let leases = cluster.node(0).leases(options).await.unwrap();

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
 use crate::support::{
-    DEADLINE, address, config, contact, name, notified, pair, settings, soon, start,
+    DEADLINE, address, config, contact, name, notified, pair, reserved_address, settings, soon,
+    start, start_simulated,
 };
 use partisan_tokio::{
     CommandError, LocalCluster, Node, NodeError, NodeEvent, Notification, ProcessName,
@@ -53,9 +54,9 @@ async fn a_node_on_a_wildcard_address_advertises_its_host_or_the_configured_addr
     assert_eq!(told.spec().addresses(), [address("10.1.2.3:77")]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sync_join_times_out_if_the_join_cannot_succeed() {
-    let a = start("a@127.0.0.1").await;
+    let a = start_simulated("a@127.0.0.1").await;
     let unresolved = partisan_tokio::Contact::at(address("no-such-host.invalid:1"));
     let short = std::time::Duration::from_millis(300);
     match a.sync_join(unresolved, short).await.unwrap_err() {
@@ -66,7 +67,7 @@ async fn sync_join_times_out_if_the_join_cannot_succeed() {
 
 #[tokio::test]
 async fn a_join_in_progress_shows_why_its_last_attempt_failed() {
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let closed = reserved_address();
     let a = start("a@127.0.0.1").await;
     let mut events = a.events();
     let nobody = partisan_tokio::Contact::at(closed.into());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{DEADLINE, contact, notified, pair, settings, soon};
+use crate::support::{DEADLINE, contact, notified, pair, settings, soon, tcp_config};
 use partisan_proto::config::{ManagerConfig, PluggableConfig};
 use partisan_proto::membership::pluggable::Pluggable;
 use partisan_proto::wire::ControlMessage;
@@ -12,7 +12,7 @@ use partisan_proto::{
     Ticket, Timer, Views,
 };
 use partisan_tokio::{
-    CostOracle, Node, NodeId, Notification, Overflow, SendOptions, Settings, Tag,
+    Config, CostOracle, Node, NodeId, Notification, Overflow, SendOptions, Settings, Tag,
 };
 
 #[tokio::test]
@@ -38,6 +38,7 @@ async fn check_manager(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig)
         let settings = Settings::from_toml(&format!("name = '{name}'\n[config.manager.{manager}"));
         let mut settings = settings.unwrap();
         assert!(is_it(&settings.config.manager), "{manager}");
+        settings.config = Config { manager: settings.config.manager.clone(), ..tcp_config() };
         settings.tags = (!tag.is_empty()).then(|| Tag::new(tag).unwrap()).into_iter().collect();
         nodes.push(Node::start(settings).await.unwrap());
     }

@@ -1,6 +1,6 @@
 //! Messages between two real nodes.
 
-use crate::support::{DEADLINE, joined, pair, pair_of, pair_with, settings, soon, start};
+use crate::support::{DEADLINE, driver, joined, pair, pair_of, pair_with, settings, soon, start};
 use bytes::Bytes;
 use partisan_tokio::{
     CommandError, DriverConfig, Message, Node, NodeError, SendError, SendOptions,
@@ -69,11 +69,7 @@ async fn messages_with_the_same_ordering_key_stay_in_order_on_four_lanes() {
 
 #[tokio::test]
 async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
-    let tight = DriverConfig {
-        lane_queue_bytes: 64 << 10,
-        mailbox_messages: 16,
-        ..DriverConfig::default()
-    };
+    let tight = DriverConfig { lane_queue_bytes: 64 << 10, mailbox_messages: 16, ..driver() };
     let (a, b) = pair_with(tight).await;
     let mut inbox = b.inbox().unwrap();
     let payload = Bytes::from(vec![1; 8 << 10]);
@@ -112,7 +108,7 @@ async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
 
 #[tokio::test]
 async fn a_shutdown_delivers_everything_that_was_queued_even_to_a_slow_receiver() {
-    let tight = DriverConfig { mailbox_messages: 4, ..DriverConfig::default() };
+    let tight = DriverConfig { mailbox_messages: 4, ..driver() };
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(tight)).await;
     let bulk = a.channel("bulk").unwrap();
     let mut inbox = b.inbox().unwrap();
@@ -155,8 +151,7 @@ async fn each_reason_why_a_message_cannot_be_sent_has_its_own_error() {
 
 #[tokio::test]
 async fn a_waiting_sender_fails_when_the_session_ends() {
-    let tight =
-        DriverConfig { lane_queue_bytes: 1 << 10, mailbox_messages: 1, ..DriverConfig::default() };
+    let tight = DriverConfig { lane_queue_bytes: 1 << 10, mailbox_messages: 1, ..driver() };
     let (a, b) = pair_with(tight).await;
     let waiting = tokio::spawn({
         let a = a.clone();
@@ -187,7 +182,7 @@ async fn two_nodes_in_one_process_share_nothing() {
 
 #[tokio::test]
 async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
-    let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
+    let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..driver() };
     let cluster = joined(2, tight).await;
     let (a, b) = (cluster.node(0), cluster.node(1));
     let server = b.spawn(|mut process| async move {

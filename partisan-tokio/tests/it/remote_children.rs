@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::support::counter::{Counter, Ends};
-use crate::support::{DEADLINE, contact, eventually, named, pair, settings, soon};
+use crate::support::{
+    DEADLINE, contact, eventually, named, pair, pair_of, reserved_address, settings, soon,
+};
 use partisan_proto::processes::behaviour::supervisor::{
     Answer, Ask, ChildInfo, Lost, Place, Strategy,
 };
@@ -84,15 +86,15 @@ async fn a_remote_child_is_restarted_and_exits_with_its_supervisor() {
 
 #[tokio::test]
 async fn a_child_whose_node_is_down_is_started_once_the_node_is_back() {
-    let (a, b) = pair().await;
+    let of_b = settings("b@127.0.0.1").listen([reserved_address().into()]);
+    let (a, b) = pair_of(settings("a@127.0.0.1"), of_b.clone()).await;
     host(&b).await;
     let owner = owner(&a, &b).await;
     let first = child(&owner).await.process.unwrap();
-    let address = b.spec().addresses()[0].clone();
     b.shutdown().await;
     soon(async { while child(&owner).await.process.is_some() {} }).await;
     // The restart intensity is 1, but attempts to reach a lost node do not count as restarts.
-    let again = Node::start(settings("b@127.0.0.1").listen([address])).await.unwrap();
+    let again = Node::start(of_b).await.unwrap();
     again.sync_join(contact(&a), DEADLINE).await.unwrap();
     host(&again).await;
     let second = another(&owner, first).await;

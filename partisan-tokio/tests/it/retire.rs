@@ -1,12 +1,10 @@
 //! Hosts that are drained, leave and retire, over TCP.
 
-use std::time::Duration;
-
 use futures_util::future::try_join_all;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, LocalCluster, NodeId};
+use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, NodeId};
 
-use crate::support::{DEADLINE, soon};
+use crate::support::{DEADLINE, LONG_TIMEOUT, driver, joined, skip, soon};
 
 #[derive(Debug)]
 struct Room;
@@ -26,12 +24,14 @@ impl AsyncServer for Room {
 /// Node 0 votes and calls, nodes 1 and 2 run the servers.
 #[tokio::test]
 async fn no_call_fails_while_a_host_is_drained_leaves_comes_back_and_retires() {
-    let cluster = LocalCluster::start(3).await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(3, driver()).await;
     let [voter, _, host] = cluster.nodes() else { unreachable!() };
-    let voters = LeaseOptions::new(&[voter.name()]).length(Duration::from_secs(2));
+    let voters = LeaseOptions::new(&[voter.name()]).length(LONG_TIMEOUT);
     let kind = KeyedOptions::new("rooms").unwrap();
     voter.leases(voters.clone()).await.unwrap();
+    // A new voter does not vote for one lease length.
+    skip(LONG_TIMEOUT);
+
     for node in &cluster.nodes()[1..] {
         let leases = node.leases(voters.clone()).await.unwrap();
         Keyed::start(&leases, kind.clone(), |_| AsyncServerProcess::of_async(Room)).await.unwrap();
@@ -41,17 +41,18 @@ async fn no_call_fails_while_a_host_is_drained_leaves_comes_back_and_retires() {
         let call = async |key| rooms.call_with(&format!("{key}"), &(), DEADLINE).await;
         try_join_all((0..20).map(call)).await.unwrap().contains(&host.id())
     };
-    let until_hosting = async || while !is_hosting().await {};
+    let until_hosting = async || soon(async { while !is_hosting().await {} }).await;
+
     let changes = async {
         until_hosting().await;
         assert!(voter.drain(host.id(), &kind, DEADLINE).await.unwrap());
         assert!(!is_hosting().await);
         voter.undrain(host.id(), &kind, DEADLINE).await.unwrap();
         until_hosting().await;
-        host.leave().await.unwrap();
+        soon(host.leave()).await.unwrap();
         host.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
         until_hosting().await;
-        host.retire().await.unwrap();
+        soon(host.retire()).await.unwrap();
         cluster.await_members(&[0, 1], DEADLINE).await.unwrap();
     };
     let load = async {
@@ -59,11 +60,8 @@ async fn no_call_fails_while_a_host_is_drained_leaves_comes_back_and_retires() {
             is_hosting().await;
         }
     };
-    soon(async {
-        tokio::select! {
-            () = changes => {}
-            () = load => {}
-        }
-    })
-    .await;
+    tokio::select! {
+        () = changes => {}
+        () = load => {}
+    }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, contact, notified, settings, soon};
+use crate::support::{DEADLINE, cluster_name, contact, notified, reserved_address, settings, soon};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::{CloseReason, ClusterName, DialError, JoinError, Notification, Refusal};
 use partisan_tokio::{Address, Node, Settings};
@@ -32,7 +32,7 @@ fn address_of(node: &Node) -> Address {
 async fn cluster(settings: impl IntoIterator<Item = Settings>) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for settings in settings {
-        let node = Node::start(settings).await.unwrap();
+        let node = Node::start(settings.listen([reserved_address().into()])).await.unwrap();
         if let Some(seed) = nodes.first() {
             node.sync_join(contact(seed), DEADLINE).await.unwrap();
         }
@@ -81,8 +81,8 @@ async fn hyparview_nodes_that_return_at_each_others_addresses_find_each_other() 
 
 #[tokio::test]
 async fn a_join_is_retried_until_the_contact_is_in_the_right_cluster() {
-    let mut elsewhere = settings("a@127.0.0.1");
-    elsewhere.config.cluster = ClusterName::new("elsewhere").unwrap();
+    let mut elsewhere = settings("a@127.0.0.1").listen([reserved_address().into()]);
+    elsewhere.config.cluster = ClusterName::new(&format!("not-{}", cluster_name())).unwrap();
     let wrong = Node::start(elsewhere).await.unwrap();
     let node = Node::start(settings("b@127.0.0.1")).await.unwrap();
     let address = address_of(&wrong);

@@ -1,11 +1,12 @@
-//! Remote procedure calls and remote spawning, over real TCP.
+//! Remote procedure calls and remote spawning.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, eventually, named, pair, pair_of, settings, signal, soon, start, trapping,
+    DEADLINE, driver, eventually, named, pair, pair_of, settings, signal, simulated_pair,
+    simulated_pair_of, soon, start, trapping,
 };
 use bytes::Bytes;
 use partisan_tokio::{
@@ -150,7 +151,7 @@ async fn a_slow_call_does_not_delay_others() {
 
 #[tokio::test]
 async fn the_number_of_running_functions_is_limited() {
-    let bounded = DriverConfig { running_functions: 2, ..DriverConfig::default() };
+    let bounded = DriverConfig { running_functions: 2, ..driver() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(bounded), settings("b@127.0.0.1")).await;
     let gate = register_gated(&a, "wait");
     let mut running = Vec::new();
@@ -166,9 +167,9 @@ async fn the_number_of_running_functions_is_limited() {
     b.rpc::<_, ()>(a.id(), "wait", &(), DEADLINE).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_multicall_returns_its_results_in_the_order_of_the_nodes() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     a.register_function("who", |()| async { Ok::<_, ()>("a".to_owned()) }).unwrap();
     b.register_function("who", |()| async { std::future::pending::<Result<String, ()>>().await })
         .unwrap();
@@ -205,9 +206,9 @@ async fn a_cast_runs_the_function_and_ignores_its_result() {
     assert_eq!(count.load(Ordering::Relaxed), 20, "each once");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn zero_and_maximum_timeouts_are_allowed() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     a.register_function("halve", halve).unwrap();
     let none = b.rpc::<_, u64>(a.id(), "halve", &2_u64, Duration::ZERO).await;
     assert!(none.unwrap_err().is_timeout());
@@ -230,11 +231,11 @@ async fn functions_can_be_removed_and_have_their_own_set_of_names() {
     assert_eq!(failure(gone), Failure::NoFunction);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shutdown_cancels_functions_that_outlast_the_grace_period() {
-    let hasty =
-        DriverConfig { process_grace: Duration::from_millis(50), ..DriverConfig::default() };
-    let (a, b) = pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
+    let hasty = DriverConfig { process_grace: Duration::from_millis(50), ..driver() };
+    let (a, b) =
+        simulated_pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
     let running = Arc::new(Semaphore::new(0));
     let begun = Arc::clone(&running);
     a.register_function("forever", move |()| {

@@ -1,8 +1,10 @@
-//! Servers over real TCP: starting, calls and casts, stopping, and system requests.
+//! Servers: starting, calls and casts, stopping, and system requests.
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, exit_reason, failed, me, named, pair, soon, start};
+use crate::support::{
+    DEADLINE, exit_reason, failed, me, named, pair, simulated_pair, soon, start, start_simulated,
+};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerProcess, ServerRef, Status,
@@ -146,9 +148,9 @@ async fn calls_and_casts_reach_a_server_by_identifier_and_by_name_from_either_no
     nobody.cast(&Tell::Add(1)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
-    let node = start("a@127.0.0.1").await;
+    let node = start_simulated("a@127.0.0.1").await;
     for (begin, error) in [
         (Begin::Ignore, ServerStartError::Ignored),
         (Begin::Stop, ServerStartError::Init(exit_reason("no money"))),
@@ -169,9 +171,9 @@ async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
     assert_eq!(node.processes().len(), 1, "nothing else is left running");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stop_waits_for_the_exit_and_reports_its_outcome() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let there = b.server::<Bank>(bank(&a).await.reference().clone());
     assert_eq!(there.stop(ExitReason::Shutdown, DEADLINE).await, Ok(()));
     assert_eq!(there.stop(ExitReason::Shutdown, None).await, Err(StopError::NoProcess));
@@ -197,9 +199,9 @@ async fn callers_get_the_exit_reason_of_the_server() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reply_can_be_deferred_sent_from_another_node_or_too_late() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let here = bank(&a).await;
     let later = here.send_request(&Ask::SumLater, DEADLINE).await.unwrap();
     here.call(&Ask::Sum).await.unwrap();
@@ -215,7 +217,7 @@ async fn a_reply_can_be_deferred_sent_from_another_node_or_too_late() {
     b.answer(caller, &8).await.unwrap();
     assert_eq!(soon(handed_on.answer()).await, Ok(7), "the first counts");
     let there = b.server::<Bank>(here.reference().clone());
-    let timed_out = there.call_with(&Ask::SumLater, Duration::from_millis(1)).await;
+    let timed_out = there.call_with(&Ask::SumLater, Duration::from_millis(50)).await;
     assert_eq!(timed_out, Err(CallError::Timeout.into()));
     there.cast(&Tell::Pay).await;
     there.cast(&Tell::Add(5)).await;

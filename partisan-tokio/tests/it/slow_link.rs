@@ -1,16 +1,21 @@
 //! A connection stays open while bytes move, however slowly.
+//!
+//! The link moves the clock by the time that its bytes take. All timeouts are long, so real time
+//! hardly counts.
 
 use std::time::Duration;
 
-use crate::support::{contact, settings, soon};
+use crate::support::{DEADLINE, contact, reserved_address, settings, skip, soon};
 use bytes::Bytes;
 use partisan_tokio::{Address, Node, NodeEvent, Notification, SendOptions, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Bytes per second, in each direction of each connection.
-const RATE: usize = 1_000_000;
+/// Bytes per second.
+const RATE: usize = 10_000;
+/// The size of the message, which takes three times as long as a lane may be silent.
+const SIZE: usize = 3 << 20;
 
 /// Forwards connections to `target` slowly. Returns the address of this link.
 async fn slow_link(target: Address) -> Address {
@@ -33,39 +38,48 @@ async fn slow_link(target: Address) -> Address {
 }
 
 async fn pass_slowly(mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
-    let mut every = tokio::time::interval(Duration::from_millis(10));
-    let mut buffer = vec![0; RATE / 100];
+    // Nagle's algorithm would hold a pong back in real time, while the clock runs ahead.
+    to.as_ref().set_nodelay(true).unwrap();
+    let mut buffer = vec![0; RATE];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
-        every.tick().await;
+        skip(transfer_time(count));
+        tokio::task::yield_now().await;
         if to.write_all(&buffer[..count]).await.is_err() {
             return;
         }
     }
 }
 
-/// Settings with which a silent peer or lane is declared dead after one second.
+fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / RATE as f64)
+}
+
+/// Settings with which a silent peer or lane is declared dead after 100 seconds.
 fn impatient(name: &str) -> Settings {
     let mut settings = settings(name);
     let keep_alive = &mut settings.config.connections.keep_alive;
-    keep_alive.idle_timeout = Duration::from_millis(250);
-    keep_alive.ping_timeout = Duration::from_millis(250);
-    keep_alive.lane_timeout = Duration::from_secs(1);
+    keep_alive.idle_timeout = Duration::from_secs(25);
+    keep_alive.ping_timeout = Duration::from_secs(25);
+    keep_alive.lane_timeout = Duration::from_secs(100);
     settings
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_long_message_arrives_over_a_slow_link_without_losing_the_session() {
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let port = reserved_address();
     let link = slow_link(Address::from(port)).await;
     let b = impatient("b@127.0.0.1").listen([Address::from(port)]).advertise([link]);
     let b = Node::start(b).await.unwrap();
     let a = Node::start(impatient("a@127.0.0.1")).await.unwrap();
     let mut events = a.events();
-    soon(a.sync_join(contact(&b), crate::support::DEADLINE)).await.unwrap();
+    soon(a.sync_join(contact(&b), DEADLINE)).await.unwrap();
+
     let mut inbox = b.inbox().unwrap();
-    let payload = Bytes::from(vec![1; 3 << 20]);
+    let payload = Bytes::from(vec![1; SIZE]);
     a.send_bytes(b.id(), payload.clone(), &SendOptions::default()).await.unwrap();
-    assert!(soon(inbox.recv()).await.unwrap().payload == payload);
+    let received = tokio::time::timeout(transfer_time(SIZE) + DEADLINE, inbox.recv()).await;
+    assert!(received.unwrap().unwrap().payload == payload);
+
     a.shutdown().await;
     while let Some(event) = events.next().await {
         if let NodeEvent::Notification(told) = event {

@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
 use crate::support::counter::Counter;
-use crate::support::{eventually, pair, pair_of, settings, soon, start};
+use crate::support::{eventually, pair, pair_of, settings, simulated_pair, soon, start};
 
 const MOMENT: Duration = Duration::from_millis(5);
 
@@ -64,10 +64,10 @@ async fn next_number(process: &mut Process) -> usize {
     usize::from_le_bytes(*input.payload().unwrap().first_chunk().unwrap())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_actor_under_backpressure_gets_timers_and_replies_but_no_new_messages() {
     const COUNT: usize = 3 * OUTPUT_PAUSE;
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     for (host, bytes) in [(&a, 8), (&b, 8 << 10)] {
         let mut receiver = slow(host).await;
         let mut other = slow(host).await;

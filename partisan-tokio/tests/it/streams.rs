@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use partisan_proto::types::read_whole;
 use partisan_tokio::{
-    CallError, CallOptions, Config, Failure, Node, ProcessId, ProcessName, RequestError,
-    StreamError, StreamListener, StreamReader, StreamWindow, StreamWriter,
+    CallError, CallOptions, Failure, Node, ProcessId, ProcessName, RequestError, StreamError,
+    StreamListener, StreamReader, StreamWindow, StreamWriter,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 
-use crate::support::{DEADLINE, pair, pair_of, settings, soon};
+use crate::support::{DEADLINE, pair, pair_of, settings, simulated_pair, soon, tcp_config};
 
 fn depot() -> ProcessName {
     ProcessName::new("depot").unwrap()
@@ -59,7 +59,7 @@ async fn transfer(mut writer: StreamWriter, mut reader: StreamReader, length: us
 #[tokio::test]
 async fn a_stream_larger_than_the_maximum_frame_arrives_intact() {
     let config = || {
-        let mut config = Config::default();
+        let mut config = tcp_config();
         config.connections.max_frame = 100_000;
         config
     };
@@ -233,9 +233,9 @@ async fn an_unread_stream_cannot_be_confirmed() {
     assert!(matches!(reader.confirm(), Err(StreamError::NotRead)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sender_that_ignores_the_window_is_refused() {
-    let (node, _) = pair().await;
+    let (node, _) = simulated_pair().await;
     let mut listener = listen(&node).await;
     listener.set_window(StreamWindow::new(1).unwrap());
     let opening = vec![0xFF, b's', b't', 1].into();

@@ -6,17 +6,18 @@ use std::os::unix::net::UnixListener;
 
 use serde_json::{Value, json};
 
-use crate::support::DEADLINE;
 use crate::support::program::{Process, errors, output};
+use crate::support::{DEADLINE, cluster_name};
 use crate::telemetry::application::{Chat, HOSTILE, STUCK};
 
 #[tokio::test]
 async fn ctl_shows_a_service_that_has_no_control_socket() {
     let chat = Chat::start().await;
     let contact = chat.a.spec().addresses()[0].to_string();
+    let cluster = cluster_name();
     let asking = tokio::task::spawn_blocking(move || {
         let directory = tempfile::tempdir().unwrap();
-        let flags = ["--cluster", "test", "--join", &contact];
+        let flags = ["--cluster", cluster.as_str(), "--join", &contact];
         let mut node = Process::start(directory.path(), "ops", &flags);
         node.await_answer(&["shards"], "rooms  b@127.0.0.1  client");
         let text = |arguments: &[&str]| String::from_utf8(node.ctl(arguments).stdout).unwrap();

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use partisan_tokio::{Settings, SettingsFile};
 use toml::Value;
 
+use crate::support::cluster_name;
 use crate::support::program::{Process, errors, partisan};
 
 type Variables = Vec<(OsString, OsString)>;
@@ -103,12 +104,13 @@ fn an_invalid_value_is_reported_with_the_name_of_its_variable() {
 #[test]
 fn a_node_runs_from_its_environment_alone() {
     let directory = tempfile::tempdir().unwrap();
-    let a = Process::start(directory.path(), "a", &["--cluster", "shop"]);
+    let cluster = format!("shop-{}", cluster_name());
+    let a = Process::start(directory.path(), "a", &["--cluster", &cluster]);
     let socket = directory.path().join("b.sock");
     let mut command = partisan(&["node"]);
     command
         .env("PARTISAN_NAME", "b@127.0.0.1")
-        .env("PARTISAN_CLUSTER", "shop")
+        .env("PARTISAN_CLUSTER", &cluster)
         .env("PARTISAN_DISCOVER", "file:/dev/null")
         .env("PARTISAN_JOIN", a.address())
         .env("PARTISAN_CONTROL", &socket)

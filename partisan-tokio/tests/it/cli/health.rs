@@ -8,6 +8,7 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::support::program::{DEADLINE, Process, errors, partisan};
+use crate::support::reserved_address;
 
 #[test]
 fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
@@ -37,7 +38,7 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
 fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let missing = format!("file:{}", directory.path().join("missing").display());
-    let gone = Process::start(directory.path(), "gone", &[]).address();
+    let gone = reserved_address().to_string();
     let unreached = format!("the contact at {gone} cannot be reached");
     for format in ["text", "json"] {
         for (flag, value, message) in

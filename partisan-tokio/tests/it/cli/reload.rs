@@ -5,13 +5,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::program::{Process, partisan};
+use crate::support::reserved_address;
 
 #[test]
 fn sighup_reconfigures_the_control_socket_http_and_discovery() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let a = Process::start(directory.path(), "a", &[]);
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = reserved_address();
     let write = |more: &str| {
         let text = format!("name = 'b@127.0.0.1'\nhttp = '{port}'\n{more}\n");
         fs::write(at("b.toml"), text).unwrap();
@@ -96,7 +97,7 @@ fn a_cluster_changes_its_secret_without_a_restart() {
 fn http_rebinds_to_an_overlapping_address_and_survives_a_failed_bind() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("a.toml");
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = reserved_address();
     let write = |host| fs::write(&file, format!("http = '{host}:{}'", address.port())).unwrap();
     write("127.0.0.1");
     let mut node = Process::start(directory.path(), "a", &["--config", file.to_str().unwrap()]);

@@ -3,11 +3,12 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
 use crate::support::authority::{Authority, host};
 use crate::support::program::{Process, errors, partisan};
+use crate::support::reserved_address;
 
 const SECRET: &str = "hush hush, not a word";
 
@@ -20,7 +21,7 @@ fn get(port: &str, path: &str) -> String {
 }
 
 fn free_port() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    reserved_address().to_string()
 }
 
 #[test]

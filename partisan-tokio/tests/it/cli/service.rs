@@ -5,6 +5,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use crate::support::program::{DEADLINE, Process, errors, output, partisan};
+use crate::support::reserved_address;
 
 /// A mock service manager that receives a node's `sd_notify` messages.
 struct Manager(UnixDatagram);
@@ -29,8 +30,7 @@ impl Manager {
 #[test]
 fn the_service_manager_is_notified_when_a_node_is_ready_reloads_and_stops() {
     let directory = tempfile::tempdir().unwrap();
-    let mut a = Process::start(directory.path(), "a", &[]);
-    let contact = a.address();
+    let contact = reserved_address().to_string();
     let name = format!("partisan-test-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).unwrap();
     let manager = Manager(UnixDatagram::bind_addr(&address).unwrap());
@@ -38,9 +38,7 @@ fn the_service_manager_is_notified_when_a_node_is_ready_reloads_and_stops() {
     let settings = directory.path().join("b.toml");
     std::fs::write(&settings, "").unwrap();
 
-    // Kill a, so that b cannot join until a restarts.
-    a.child.kill().unwrap();
-    a.child.wait().unwrap();
+    // b cannot join until a starts.
     let mut command = partisan(&["node", "--name", "b@127.0.0.1", "--join", &contact, "--config"]);
     command
         .arg(&settings)

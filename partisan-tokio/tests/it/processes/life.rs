@@ -26,11 +26,11 @@ async fn shutdown_terminates_processes_with_a_grace_period_for_those_that_trap_e
     assert_eq!(a.spawn(exit_on_message).await.unwrap_err(), NodeError::Stopped);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_process_that_outlasts_the_grace_period_is_killed() {
-    let hasty =
-        DriverConfig { process_grace: Duration::from_millis(50), ..DriverConfig::default() };
-    let (a, b) = pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
+    let hasty = DriverConfig { process_grace: Duration::from_millis(50), ..driver() };
+    let (a, b) =
+        simulated_pair_of(settings("a@127.0.0.1").driver(hasty), settings("b@127.0.0.1")).await;
     let stubborn = a
         .spawn_with(SpawnOptions::default().trap_exit(), |mut process: Process| async move {
             while process.receive().await.is_some() {}

@@ -60,7 +60,7 @@ async fn selective_receive_keeps_skipped_messages_in_order() {
 
 #[tokio::test]
 async fn a_full_mailbox_applies_backpressure_but_accepts_signals() {
-    let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
+    let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..driver() };
     let (a, b) = pair_with(tight).await;
     let mut receiver = a.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await.unwrap();
     let id = receiver.id();

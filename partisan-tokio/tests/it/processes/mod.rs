@@ -1,4 +1,4 @@
-//! Processes over real TCP: messages, names, monitors, links, exits, timers.
+//! Processes: messages, names, monitors, links, exits, timers.
 
 mod life;
 mod links;
@@ -10,8 +10,9 @@ mod timers;
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, contact, eventually, exit_reason, fully_connected, me, named, pair, pair_of,
-    pair_with, settings, signal, soon, start, trapping,
+    DEADLINE, contact, driver, eventually, exit_reason, fully_connected, me, named, pair,
+    pair_with, poll_delay, settings, signal, simulated_pair, simulated_pair_of, soon, start,
+    trapping,
 };
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext};
@@ -67,7 +68,7 @@ async fn settled(process: &Process) {
 async fn eventually_watched(node: &Node, process: ProcessId) {
     soon(async {
         while node.process_info(process).await.unwrap().unwrap().watched_by == 0 {
-            tokio::task::yield_now().await;
+            poll_delay().await;
         }
     })
     .await;

@@ -12,12 +12,12 @@ async fn messages_and_calls_stay_in_order() {
         let sender = me(node).await;
         let mut requests = Vec::new();
         for number in 0..200_u32 {
-            let by_process = sender.send_request::<_, ()>(id, &number, CallOptions::default());
+            let by_process = sender.send_request::<_, ()>(id, &number, CallOptions::from(DEADLINE));
             requests.push(by_process.await.unwrap());
             sender.send(id, &number).await.unwrap();
         }
         for number in 200..400_u32 {
-            let by_handle = node.send_request::<_, ()>(id, &number, CallOptions::default());
+            let by_handle = node.send_request::<_, ()>(id, &number, CallOptions::from(DEADLINE));
             requests.push(by_handle.await.unwrap());
             node.cast(id, &number).await;
         }

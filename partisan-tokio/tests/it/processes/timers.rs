@@ -2,9 +2,9 @@
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
-    let (a, b) = pair().await;
+    let (a, b) = simulated_pair().await;
     let mut process = me(&a).await;
     let soon_after = Duration::from_millis(20);
     let to_itself = process.send_after(soon_after, process.id(), "tick").await.unwrap();

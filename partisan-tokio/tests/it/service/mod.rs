@@ -201,7 +201,7 @@ async fn sessions_on_demand_default_to_enabled_if_the_overlay_needs_them() {
 async fn a_failed_start_leaves_nothing_running() {
     let directory = tempfile::tempdir().unwrap();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let settings = Settings::new("a".parse().unwrap()).state_dir(directory.path());
+    let settings = crate::support::settings("a").state_dir(directory.path());
     let text = format!("leases.single_node = true\nhttp = '{}'", taken.local_addr().unwrap());
     let error =
         Service::start(ServiceOptions::from(settings.clone()).toml(text)).await.unwrap_err();

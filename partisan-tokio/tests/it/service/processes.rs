@@ -11,6 +11,7 @@ use partisan_tokio::{Service, ServiceOptions};
 use serde::Deserialize;
 
 use crate::support::program::{Process, errors};
+use crate::support::tcp_variables;
 
 /// If this environment variable is set, the test binary runs as a service.
 pub(super) const IS_CHILD: &str = "IS_A_SERVICE";
@@ -35,7 +36,7 @@ pub(super) fn child(
     command.args(["--exact", &format!("service::{test}"), "--nocapture", "--include-ignored"]);
     command.env(IS_CHILD, "1").env("PARTISAN_NAME", name).env("PARTISAN_CONTROL", &socket);
     let errors = fs::File::create(directory.join(format!("{name}.errors"))).unwrap();
-    command.envs(variables.iter().copied()).stderr(Stdio::from(errors));
+    command.envs(tcp_variables()).envs(variables.iter().copied()).stderr(Stdio::from(errors));
     Process::run(command, socket)
 }
 

@@ -10,8 +10,8 @@ use partisan_tokio::prelude::*;
 use tokio::runtime::Runtime;
 
 use super::processes::child;
-use crate::support::eventually;
 use crate::support::program::DEADLINE;
+use crate::support::{eventually, tcp_config};
 
 const VERSION: &str = "VERSION_OF_THE_INTERFACE";
 const LEASES: &str = "leases = { voters = ['old@127.0.0.1'], length = '3s' }";
@@ -74,7 +74,8 @@ async fn host<S: AsyncServer>(create: fn(Activation) -> S) {
 }
 
 async fn client<P: Protocol>(name: &str) -> (Service, Keyed<P>) {
-    let settings = Settings::new(NodeName::new(&format!("{name}@127.0.0.1")).unwrap());
+    let settings =
+        Settings::new(NodeName::new(&format!("{name}@127.0.0.1")).unwrap()).config(tcp_config());
     let service = Service::start(ServiceOptions::from(settings).toml(LEASES)).await.unwrap();
     let devices = Keyed::client(service.node(), kind()).await.unwrap();
     (service, devices)

@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use partisan_tokio::TlsConfig;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
-    IsCa, KeyIdMethod, KeyPair, PKCS_ECDSA_P384_SHA384, RevokedCertParams, SanType, date_time_ymd,
+    IsCa, KeyIdMethod, KeyPair, PKCS_ECDSA_P384_SHA384, RevokedCertParams, SanType,
+    SignatureAlgorithm, date_time_ymd,
 };
 
 pub const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -16,14 +17,25 @@ pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     /// Its own certificate, if it is an intermediate.
     chain: String,
+    algorithm: &'static SignatureAlgorithm,
     directory: tempfile::TempDir,
 }
 
 impl Authority {
     pub fn new() -> Self {
-        let issuer = CertifiedIssuer::self_signed(of_authority(), new_key());
+        Self::with_algorithm(&PKCS_ECDSA_P384_SHA384)
+    }
+
+    /// A root CA with this algorithm for its own key and for those that it issues.
+    pub fn with_algorithm(algorithm: &'static SignatureAlgorithm) -> Self {
+        let issuer = CertifiedIssuer::self_signed(of_authority(), new_key(algorithm));
         let issuer = issuer.unwrap();
-        let root = Self { issuer, chain: String::new(), directory: tempfile::tempdir().unwrap() };
+        let root = Self {
+            issuer,
+            chain: String::new(),
+            algorithm,
+            directory: tempfile::tempdir().unwrap(),
+        };
         root.write("authority", root.issuer.pem());
         root
     }
@@ -33,9 +45,14 @@ impl Authority {
         let mut params = of_authority();
         params.distinguished_name.push(DnType::CommonName, "intermediate");
         params.serial_number = Some(b"intermediate".to_vec().into());
-        let issuer = CertifiedIssuer::signed_by(params, new_key(), &self.issuer);
+        let issuer = CertifiedIssuer::signed_by(params, new_key(self.algorithm), &self.issuer);
         let issuer = issuer.unwrap();
-        let below = Self { chain: issuer.pem(), issuer, directory: tempfile::tempdir().unwrap() };
+        let below = Self {
+            chain: issuer.pem(),
+            issuer,
+            algorithm: self.algorithm,
+            directory: tempfile::tempdir().unwrap(),
+        };
         below.write("authority", self.issuer.pem());
         below
     }
@@ -71,7 +88,7 @@ impl Authority {
         params.serial_number = Some(file.as_bytes().to_vec().into());
         params.not_after = date_time_ymd(1970, 1, 1) + end.duration_since(UNIX_EPOCH).unwrap();
         params.not_before = params.not_after - 2 * DAY;
-        let key = new_key();
+        let key = new_key(self.algorithm);
         let (pem, key_file) = (format!("{file}.pem"), format!("{file}.key"));
         self.write(&pem, params.signed_by(&key, &self.issuer).unwrap().pem() + &self.chain);
         self.write(&key_file, key.serialize_pem());
@@ -104,8 +121,8 @@ impl Authority {
     }
 }
 
-fn new_key() -> KeyPair {
-    KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap()
+fn new_key(algorithm: &'static SignatureAlgorithm) -> KeyPair {
+    KeyPair::generate_for(algorithm).unwrap()
 }
 
 fn of_authority() -> CertificateParams {

@@ -4,6 +4,7 @@
 pub mod authority;
 pub mod counter;
 pub mod dns;
+mod isolation;
 pub mod program;
 pub mod proxy;
 
@@ -12,15 +13,16 @@ use std::time::Duration;
 use partisan_proto::Epoch;
 use partisan_proto::wire::{self, Confirm, ControlMessage, Decoded, Frame, Hello};
 use partisan_tokio::{
-    Address, CallError, Channels, ClusterName, Config, Contact, DriverConfig, ExitReason, Failure,
-    Input, LocalCluster, Node, NodeName, NodeSpec, Notification, Process, ProcessName,
-    RequestError, Settings, Signal, SimulatedNetwork, SpawnOptions,
+    Address, CallError, Channels, Config, Contact, DriverConfig, ExitReason, Failure, Input,
+    LocalCluster, Node, NodeName, NodeSpec, Notification, Process, ProcessName, RequestError,
+    Settings, Signal, SimulatedNetwork, SpawnOptions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep_until};
 
+pub use self::isolation::*;
 use self::proxy::Proxy;
 
 /// Long enough for any machine. A test that passes does not wait this long.
@@ -47,19 +49,15 @@ pub fn address(text: &str) -> Address {
 }
 
 pub fn settings(text: &str) -> Settings {
-    Settings::new(name(text)).config(config())
+    Settings::new(name(text)).config(config()).driver(driver())
 }
 
-/// A configuration with quick retries, so that tests need not wait for them, and a channel with
+/// As [`tcp_config`], with quick retries, so that tests need not wait for them, and a channel with
 /// four lanes.
 pub fn config() -> Config {
     let options = partisan_proto::ChannelOptions::lanes(4);
     let bulk = partisan_tokio::ChannelName::new("bulk").unwrap();
-    let mut config = Config {
-        channels: Channels::new([(bulk, options)]).unwrap(),
-        cluster: ClusterName::new("test").unwrap(),
-        ..Config::default()
-    };
+    let mut config = Config { channels: Channels::new([(bulk, options)]).unwrap(), ..tcp_config() };
     config.connections.retry_least = Duration::from_millis(50);
     config.connections.retry_most = Duration::from_millis(200);
     config
@@ -103,9 +101,7 @@ pub(crate) async fn behind_proxy(settings: Settings) -> (Node, Proxy) {
     let (tell, target) = watch::channel(None);
     let proxy = Proxy::start(target).await;
     // The node listens at the address to which the proxy connects.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = Address::from(listener.local_addr().unwrap());
-    drop(listener);
+    let address = Address::from(reserved_address());
     tell.send_replace(Some(address.clone()));
     let settings = settings.listen([address]).advertise([proxy.address.clone()]);
     (Node::start(settings).await.unwrap(), proxy)
@@ -116,6 +112,29 @@ pub fn simulated_driver(network: &SimulatedNetwork) -> DriverConfig {
     DriverConfig { network: Some(network.clone()), ..DriverConfig::default() }
 }
 
+/// Moves a node into a simulated network. Its cluster name is fixed, so that every run is the same.
+pub fn in_network(network: &SimulatedNetwork, mut settings: Settings) -> Settings {
+    settings.driver.network = Some(network.clone());
+    settings.config.cluster = Config::default().cluster;
+    settings
+}
+
+/// As [`start`], for a test in virtual time.
+pub async fn start_simulated(text: &str) -> Node {
+    Node::start(in_network(&SimulatedNetwork::new(1), settings(text))).await.unwrap()
+}
+
+/// As [`pair`], for a test in virtual time.
+pub async fn simulated_pair() -> (Node, Node) {
+    simulated_pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await
+}
+
+/// As [`pair_of`], for a test in virtual time.
+pub async fn simulated_pair_of(a: Settings, b: Settings) -> (Node, Node) {
+    let network = SimulatedNetwork::new(1);
+    pair_of(in_network(&network, a), in_network(&network, b)).await
+}
+
 /// Starts nodes in a simulated network. They have not joined each other.
 pub async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
     let driver = simulated_driver(&SimulatedNetwork::new(seed));
@@ -124,7 +143,8 @@ pub async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster 
 
 /// Starts nodes that have all joined each other.
 pub async fn joined(count: usize, driver: DriverConfig) -> LocalCluster {
-    let cluster = LocalCluster::builder(count).driver(driver).start().await.unwrap();
+    let config = if driver.network.is_some() { Config::default() } else { tcp_config() };
+    let cluster = LocalCluster::builder(count).config(config).driver(driver).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     cluster
 }
@@ -178,10 +198,16 @@ pub async fn notified(
 pub async fn eventually(condition: impl Fn() -> bool) {
     soon(async {
         while !condition() {
-            tokio::task::yield_now().await;
+            poll_delay().await;
         }
     })
     .await;
+}
+
+/// The delay between two checks of a condition. Unlike a yield, it leaves the CPU to other tests,
+/// and lets virtual time pass.
+pub async fn poll_delay() {
+    sleep_until(Instant::now() + Duration::from_millis(1)).await;
 }
 
 /// A TCP client that speaks the wire protocol by hand.

@@ -18,7 +18,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn partisan(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_partisan"));
-    command.args(arguments);
+    command.args(arguments).envs(super::tcp_variables());
     command
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::exposition::Exposition;
 use super::{get, serve};
-use crate::support::{DEADLINE, name, pair, pass, soon, start};
+use crate::support::{DEADLINE, LONG_TIMEOUT, name, pair, pass, skip, soon, start};
 
 /// A topic and room name that would inject markup into HTML, metrics and terminals if unescaped.
 pub(crate) const HOSTILE: &str = "<b>\"x\"} 1\n\\\u{1b}[2J";
@@ -50,9 +50,12 @@ impl Chat {
     pub(crate) async fn start() -> Self {
         let (a, b) = pair().await;
         let voters = LeaseOptions::new(&[a.name(), b.name(), name("c@h")]);
-        let voters = voters.length(Duration::from_secs(2));
+        let voters = voters.length(LONG_TIMEOUT);
         let leases = a.leases(voters.clone()).await.unwrap();
         b.leases(voters).await.unwrap();
+        // A new voter does not vote for one lease length.
+        skip(LONG_TIMEOUT);
+
         let options = KeyedOptions::new("rooms").unwrap();
         let create = |_| AsyncServerProcess::of_async(Room);
         Keyed::start(&leases, options.clone(), create).await.unwrap();
@@ -70,7 +73,7 @@ impl Chat {
 
         rooms.call_with(HOSTILE, &false, DEADLINE).await.unwrap();
         for rooms in vec![rooms; STUCK + 1] {
-            tokio::spawn(async move { rooms.call_with(HOSTILE, &true, DEADLINE).await });
+            tokio::spawn(async move { rooms.call_with(HOSTILE, &true, 10 * DEADLINE).await });
         }
         until(&a, |overview| {
             overview.mailboxes.fullest.iter().any(|row| row.messages == STUCK)

@@ -17,7 +17,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::{
-    DEADLINE, address, contact, eventually, pair, pair_of, settings, soon, start,
+    DEADLINE, LONG_TIMEOUT, address, contact, eventually, pair, pair_of, poll_delay, settings,
+    skip, soon, start,
 };
 use exposition::Exposition;
 
@@ -230,7 +231,12 @@ async fn a_node_that_cannot_store_its_membership_is_not_healthy() {
     eventually(|| a.counters().persist_failures > 0).await;
     assert!(matches!(a.health().await, Err(HealthError::NotStored { .. })));
     std::fs::create_dir(&state).unwrap();
-    soon(async { while a.health().await.is_err() {} }).await;
+    soon(async {
+        while a.health().await.is_err() {
+            poll_delay().await;
+        }
+    })
+    .await;
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -260,9 +266,8 @@ async fn silent_clients_are_disconnected_and_others_are_served() {
     for _ in 0..40 {
         silent.push(TcpStream::connect(at).await.unwrap());
     }
-    // With time paused, tokio jumps to the next timer whenever all tasks are idle.
-    tokio::time::pause();
     assert_eq!(get(at, "/ready").await.0, 200);
+    skip(LONG_TIMEOUT);
     assert_eq!(soon(silent[0].read(&mut [0])).await.unwrap(), 0);
     node.shutdown().await;
 }

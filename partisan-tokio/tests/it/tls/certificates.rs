@@ -6,7 +6,8 @@ use partisan_proto::types::TlsError;
 use partisan_proto::wire::{self, Decoded, Frame};
 use partisan_proto::{CloseReason, DialError, Incarnation, Refusal};
 use partisan_tokio::{
-    Address, Contact, EventStream, Node, NodeEvent, Notification, SendOptions, Settings, TlsConfig,
+    Address, Channels, Config, Contact, EventStream, Node, NodeEvent, Notification, SendOptions,
+    Settings, TlsConfig,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -16,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::{encrypted, failed_dial, secret};
 use crate::support::authority::{Authority, DAY, host, whole};
 use crate::support::{
-    DEADLINE, contact, eventually, fully_connected, notified, pair_of, settings, soon,
+    DEADLINE, config, contact, eventually, fully_connected, notified, pair_of, settings, soon,
 };
 
 pub(super) fn certified(name: &str, tls: TlsConfig) -> Settings {
@@ -200,9 +201,13 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
 
 #[tokio::test]
 async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_closes_them() {
-    let authority = Authority::new();
-    let end = SystemTime::now() + Duration::from_secs(3);
-    let short = |name| certified(name, authority.issue_until(name, host(), end));
+    // Certificates expire by the wall clock, which a test cannot move. The nodes must connect and
+    // renew before then, so they have few connections and the fastest curve.
+    let authority = Authority::with_algorithm(&rcgen::PKCS_ECDSA_P256_SHA256);
+    let end = SystemTime::now() + Duration::from_secs(6);
+    let config = Config { channels: Channels::default(), ..config() };
+    let short =
+        |name| certified(name, authority.issue_until(name, host(), end)).config(config.clone());
     let (a, b) = pair_of(short("a"), short("b")).await;
     let c = Node::start(short("c")).await.unwrap();
     let mut on_a = a.events();
@@ -215,12 +220,14 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_closes_t
     let before = lanes();
     let mut inbox = b.inbox().unwrap();
     assert!(c.certificate().unwrap().warnings[0].contains("expires in"));
+
     _ = ["a", "b"].map(|name| authority.issue(name, host()));
     notified(&mut on_a, failed(TlsError::Expired)).await;
     assert!(SystemTime::now() > end);
     warned(&mut on_c, "has expired").await;
     await_rejection(&a, &c, TlsError::Expired).await;
     await_rejection(&b, &c, TlsError::Expired).await;
+
     a.send(b.id(), "still here", &SendOptions::default()).await.unwrap();
     assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "still here");
     assert_eq!(lanes(), before);
