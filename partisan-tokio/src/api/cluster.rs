@@ -51,6 +51,14 @@ impl LocalClusterBuilder {
         self
     }
 
+    /// Gives the cluster a name that no other test has. Call this after [`Self::config`].
+    #[cfg(test)]
+    pub(crate) fn unique_name(mut self) -> Self {
+        let name = format!("test-{}-{:?}", std::process::id(), std::thread::current().id());
+        self.config.cluster = name.parse().expect("the generated name is valid");
+        self
+    }
+
     /// Starts the nodes, without joining them to each other.
     ///
     /// # Errors

@@ -33,7 +33,6 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// It is cheap to clone, and keeps its node running.
 ///
 /// ```
-/// use std::time::Duration;
 /// use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 /// use partisan_tokio::leases::LeaseOptions;
 /// use partisan_tokio::testing::LocalCluster;
@@ -59,7 +58,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let cluster = LocalCluster::builder(1).start().await?;
 /// let node = cluster.node(0);
-/// let leases = node.leases(LeaseOptions::new(&[node.name()]).length(Duration::from_secs(1))).await?;
+/// let leases = node.leases(LeaseOptions::single_node(&node.name())).await?;
 /// let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, |_| Room::default()).await?;
 /// assert_eq!(rooms.call("lobby", &"ada".into()).await?, 1);
 /// # Ok(())

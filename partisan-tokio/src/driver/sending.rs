@@ -258,7 +258,13 @@ mod tests {
         let channels = Channels::new([(name, ChannelOptions::lanes(4))]).unwrap();
         let config = Config { channels, ..Config::default() };
         let driver = DriverConfig { lane_queue_bytes: QUEUE, ..DriverConfig::default() };
-        let cluster = LocalCluster::builder(2).config(config).driver(driver).start().await.unwrap();
+        let cluster = LocalCluster::builder(2)
+            .config(config)
+            .driver(driver)
+            .unique_name()
+            .start()
+            .await
+            .unwrap();
         cluster.join_all(Duration::from_secs(20)).await.unwrap();
         let from = cluster.node(0);
         let to = cluster.node(1).id();

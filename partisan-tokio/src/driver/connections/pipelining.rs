@@ -79,7 +79,7 @@ mod tests {
     async fn a_server_starts_mid_burst_and_receives_all_requests_in_order() {
         const BURST: usize = 2 * REQUESTS_PER_YIELD;
         let timeout = Duration::from_secs(20);
-        let cluster = LocalCluster::builder(2).start().await.unwrap();
+        let cluster = LocalCluster::builder(2).unique_name().start().await.unwrap();
         cluster.join_all(timeout).await.unwrap();
         let mut server = cluster.node(1).attach(SpawnOptions::default()).await.unwrap();
         let mut calls = Vec::new();

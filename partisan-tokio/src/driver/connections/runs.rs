@@ -124,7 +124,7 @@ mod tests {
     #[tokio::test]
     async fn a_malformed_message_in_a_run_closes_the_connection_after_earlier_ones_are_delivered() {
         let deadline = Duration::from_secs(20);
-        let cluster = LocalCluster::builder(2).start().await.unwrap();
+        let cluster = LocalCluster::builder(2).unique_name().start().await.unwrap();
         cluster.join_all(deadline).await.unwrap();
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         let mut inbox = receiver.inbox().unwrap();

@@ -161,7 +161,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_is_reused_even_after_a_function_panics() {
-        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let cluster = LocalCluster::builder(1).unique_name().start().await.unwrap();
         let node = cluster.node(0);
         let task = async |panics: bool| {
             assert!(!panics, "as it was asked to");
@@ -178,7 +178,7 @@ mod tests {
     async fn idle_workers_are_capped_after_a_burst_and_exit_on_shutdown() {
         const BURST: usize = 3 * MAX_IDLE;
         let alive = || Handle::current().metrics().num_alive_tasks();
-        let cluster = LocalCluster::builder(1).start().await.unwrap();
+        let cluster = LocalCluster::builder(1).unique_name().start().await.unwrap();
         let node = cluster.node(0);
         let all = Arc::new(Barrier::new(BURST));
         let meet = move |()| {

@@ -162,7 +162,7 @@ mod tests {
     async fn the_shard_of_a_key_is_found_on_a_host_that_is_not_a_neighbor() {
         let manager = ManagerConfig::Static(StaticConfig::default());
         let config = Config { manager, on_demand: OnDemandConfig::enabled(), ..Config::default() };
-        let cluster = LocalCluster::builder(3).config(config).start().await.unwrap();
+        let cluster = LocalCluster::builder(3).config(config).unique_name().start().await.unwrap();
         let [host, client, observer] = cluster.nodes() else { unreachable!() };
         let deadline = Duration::from_secs(60);
         for end in [0, 2] {

@@ -1,10 +1,11 @@
 //! Injected partitions: listing them, healing them on a timer, and warning while they are active.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use partisan_proto::config::duration_text;
 use partisan_proto::types::ordered::OrderedMap;
+use tokio::time::Instant;
 
 use super::overlay::names;
 use super::requests::PartitionRow;
@@ -73,7 +74,7 @@ pub(super) async fn inject(
         tokio::spawn(async move {
             tokio::select! {
                 biased;
-                () = tokio::time::sleep_until(end.into()) => {}
+                () = tokio::time::sleep_until(end) => {}
                 () = node.stopped() => return,
             }
             // The entry is gone if `resolve` or `heal_all` has already healed the partition.
@@ -130,13 +131,15 @@ pub(crate) async fn remind(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::LocalCluster;
+    use crate::{DriverConfig, LocalCluster, SimulatedNetwork};
 
     const DEADLINE: Duration = Duration::from_secs(30);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_partition_is_reported_while_active_and_heals_on_time() {
-        let cluster = LocalCluster::start(2).await.unwrap();
+        let network = Some(SimulatedNetwork::new(1));
+        let driver = DriverConfig { network, ..DriverConfig::default() };
+        let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
         cluster.join_all(DEADLINE).await.unwrap();
         let node = cluster.node(0);
         let heal_deadlines = HealDeadlines::default();
