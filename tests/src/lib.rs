@@ -27,7 +27,10 @@ use partisan_proto::{
 pub use partisan_sim::Restart;
 pub use probe::{Notice, Probe};
 pub use simulated::{Simulated, simulated, simulated_with_faults};
-pub use tcp::{Tcp, over_tcp, unique_cluster_name};
+pub use tcp::{Tcp, over_tcp, tcp_config, unique_cluster_name};
+
+/// A timeout or delay that load on the machine does not make expire. See [`Cluster::skip`].
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A handle to a command that was submitted to a node. Its result may arrive later.
 #[doc(alias = "ticket")]
@@ -136,6 +139,10 @@ pub trait Cluster: Sized {
     /// application channel of every session in both directions.
     #[doc(alias = "settle")]
     fn rest(&mut self);
+
+    /// Moves the clock forward without a real wait. A scenario that needs a timeout to fire makes it
+    /// [`LONG_TIMEOUT`], waits for what must happen first, and then calls this.
+    fn skip(&mut self, span: Duration);
 
     /// Starts `count` nodes with the same configuration, not joined to each other.
     fn start(&mut self, count: usize, config: &Config) {
@@ -249,6 +256,13 @@ pub trait Cluster: Sized {
     /// Waits until a node has emitted a notification that matches.
     fn wait_for_note(&mut self, node: usize, what: &str, matches: impl Fn(&Notification) -> bool) {
         self.wait(what, |cluster| cluster.notifications(node).iter().any(&matches));
+    }
+
+    /// Waits until a dial of this node has failed.
+    fn wait_for_failed_dial(&mut self, node: usize) {
+        self.wait_for_note(node, "a failed dial", |note| {
+            matches!(note, Notification::DialFailed { .. })
+        });
     }
 
     /// Waits until these nodes form a full mesh ([`Cluster::is_mesh`]).

@@ -274,4 +274,8 @@ impl Cluster for Simulated {
     fn rest(&mut self) {
         self.world.run_for(Duration::from_secs(120));
     }
+
+    fn skip(&mut self, span: Duration) {
+        self.world.run_for(span);
+    }
 }

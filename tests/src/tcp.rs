@@ -1,6 +1,8 @@
 //! Clusters of real nodes on this machine.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,8 +13,8 @@ use partisan_proto::messaging::interposition::Interposer;
 use partisan_proto::processes::Actor;
 use partisan_proto::wire::{Destination, PartitionId, ProcessAt};
 use partisan_proto::{
-    Answer, BroadcastTree, Command, CommandError, Config, ConnectionInfo, Counters, Delivery,
-    Member, NodeId, NodeName, NodeSpec, Notification, ProcessId, Routes, Tag,
+    Address, Answer, BroadcastTree, Command, CommandError, Config, ConnectionInfo, Counters,
+    Delivery, Member, NodeId, NodeName, NodeSpec, Notification, ProcessId, Routes, Tag,
 };
 use partisan_sim::Restart;
 use partisan_tokio::{
@@ -20,10 +22,12 @@ use partisan_tokio::{
     SpawnOptions,
 };
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use crate::{Answered, Asked, Cluster, Notice, Told};
+use crate::{Answered, Asked, Cluster, LONG_TIMEOUT, Notice, Told};
 
 /// The time limit of a wait. It is long enough for slow machines, and only failing scenarios reach
 /// it.
@@ -34,8 +38,8 @@ const BARRIER: &str = "rest";
 
 /// A cluster of real nodes, all on one thread.
 ///
-/// Configured intervals are shortened to speed up the tests, and the cluster gets a
-/// [unique name](unique_cluster_name). The rest of a configuration is used unchanged.
+/// Configured intervals are shortened to speed up the tests, and the cluster gets its name and
+/// connection timeouts as in [`tcp_config`]. The rest of a configuration is used unchanged.
 #[derive(Debug)]
 pub struct Tcp {
     runtime: Runtime,
@@ -87,6 +91,15 @@ pub fn over_tcp(scenario: impl FnOnce(&mut Tcp)) {
     cluster.check_alternation();
 }
 
+/// Prepares a configuration for a cluster over real TCP: gives it a name of its own, and connection
+/// timeouts that load on the machine does not make fire.
+#[must_use]
+pub fn tcp_config(mut config: Config) -> Config {
+    config.cluster = unique_cluster_name();
+    config.on_demand.timeout = LONG_TIMEOUT;
+    with_long_timeouts(config)
+}
+
 /// A name that no other cluster on this machine has.
 ///
 /// Nodes keep dialing the port of a stopped member, which a node of another test may get next. With
@@ -129,11 +142,16 @@ impl Tcp {
     fn add_with(&mut self, name: &str, config: Config, tags: Vec<Tag>) -> usize {
         let state = TempDir::new().expect("a temporary directory");
         let name = NodeName::new(name).expect("a valid name");
-        let config = self.with_cluster_name(config);
+        let config = self.with_cluster_name(with_long_timeouts(config));
         let settings = Settings::new(name).state_dir(state.path()).tags(tags).config(config);
+        let settings = settings.listen([self.new_address()]);
         let (node, seen) = self.start_node(&settings);
         self.nodes.push(Running { node, dead: false, settings, state, seen });
         self.nodes.len() - 1
+    }
+
+    fn new_address(&self) -> Address {
+        self.block_on(reserved_address()).expect("a free port").into()
     }
 
     /// Replaces the default name, but keeps one that the scenario has chosen.
@@ -405,9 +423,7 @@ impl Cluster for Tcp {
         let Running { node: dead, .. } = &self.nodes[node];
         let last = dead.spec().addresses().to_vec();
         let mut settings = self.nodes[node].settings.clone();
-        if !how.new_address {
-            settings.listen = last;
-        }
+        settings.listen = if how.new_address { vec![self.new_address()] } else { last };
         if !how.keep_state {
             self.nodes[node].state = TempDir::new().expect("a temporary directory");
             settings.state_dir = Some(self.nodes[node].state.path().to_owned());
@@ -420,7 +436,8 @@ impl Cluster for Tcp {
     }
 
     fn reconfigure(&mut self, node: usize, config: Config) {
-        self.nodes[node].settings.config = self.with_cluster_name(with_short_intervals(config));
+        let config = with_long_timeouts(with_short_intervals(config));
+        self.nodes[node].settings.config = self.with_cluster_name(config);
     }
 
     fn spawn(&mut self, node: usize, actor: impl Actor + 'static, trap_exit: bool) -> ProcessId {
@@ -459,6 +476,16 @@ impl Cluster for Tcp {
         for direction in 0..2 {
             self.barrier_one_way(direction);
         }
+    }
+
+    fn skip(&mut self, span: Duration) {
+        // The clock does not stay paused, because tokio would then jump to the next timeout
+        // whenever all tasks wait for sockets.
+        self.runtime.block_on(async {
+            tokio::time::pause();
+            tokio::time::advance(span).await;
+            tokio::time::resume();
+        });
     }
 }
 
@@ -563,6 +590,33 @@ fn command_error(error: NodeError) -> CommandError {
     }
 }
 
+/// A free loopback address that stays free while its node is down.
+///
+/// The port is left in `TIME_WAIT`. For about a minute, the system then gives it to no other test
+/// that asks for a free port, but a listener with `SO_REUSEADDR` can bind it.
+async fn reserved_address() -> io::Result<SocketAddr> {
+    let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+    let listener = TcpListener::bind(any_port).await?;
+    let client = TcpSocket::new_v4()?;
+    client.set_reuseaddr(true)?;
+    client.bind(any_port)?;
+    let mut client = client.connect(listener.local_addr()?).await?;
+    let _server = listener.accept().await?;
+
+    // The side that closes first enters `TIME_WAIT`.
+    client.shutdown().await?;
+    client.local_addr()
+}
+
+/// The same configuration with connection timeouts that outlast a skip of [`LONG_TIMEOUT`].
+fn with_long_timeouts(mut config: Config) -> Config {
+    let connections = &mut config.connections;
+    connections.dial_timeout = 2 * LONG_TIMEOUT;
+    connections.handshake_timeout = 2 * LONG_TIMEOUT;
+    connections.keep_alive.ping_timeout = 2 * LONG_TIMEOUT;
+    config
+}
+
 /// The same configuration with short intervals.
 fn with_short_intervals(mut config: Config) -> Config {
     let connections = &mut config.connections;
@@ -570,7 +624,6 @@ fn with_short_intervals(mut config: Config) -> Config {
     connections.retry_most = Duration::from_millis(200);
     connections.dial_grace = Duration::from_millis(200);
     connections.keep_alive.idle_timeout = Duration::from_millis(250);
-    connections.keep_alive.ping_timeout = Duration::from_secs(1);
     match &mut config.manager {
         ManagerConfig::Pluggable(pluggable) => {
             pluggable.gossip_interval = Duration::from_millis(200);

@@ -49,6 +49,7 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
     let file = directory.path().join("state");
     let any_port = "127.0.0.1:0".parse().unwrap();
     let mut settings = Settings::new("tokio@127.0.0.1".parse().unwrap());
+    // The example has the default cluster name, so the secret keeps other tests out.
     settings.config.secret = Some(Secret(SECRET.into()));
     settings.driver.tls.encryption = EncryptionMode::Required;
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();

@@ -108,7 +108,18 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
 
 /// A server skips requests whose callers have given up, unless the request has no timeout or the
 /// server opts in with `carry_out_late_requests`.
-pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
+pub(super) fn abandoned_requests(nodes: [NodeId; 3], log: &Log) -> Case {
+    let has_expiry = false;
+    skipped_requests(nodes, log, has_expiry)
+}
+
+/// As [`abandoned_requests`], with one more request that times out in the server's mailbox.
+pub(super) fn late_requests(nodes: [NodeId; 3], log: &Log) -> Case {
+    let has_expiry = true;
+    skipped_requests(nodes, log, has_expiry)
+}
+
+fn skipped_requests([a, b, _]: [NodeId; 3], log: &Log, has_expiry: bool) -> Case {
     const LONG: Duration = Duration::from_secs(600);
     // The server reads no request until a later call to its node has returned. By then the
     // cancellations, which were sent before that call, have arrived.
@@ -132,6 +143,7 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         });
         server.full_while(move || !is_awake.load(Ordering::SeqCst))
     };
+
     let mut steps = Steps::default();
     let mut processes = Vec::new();
     let mut expected = Vec::new();
@@ -150,7 +162,11 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
                 let number = ask(cx, payload, timeout);
                 cx.abandon(number);
             }
-            ask(cx, "expired", Some(SHORT_DELAY))
+            if has_expiry {
+                ask(cx, "expired", Some(SHORT_DELAY))
+            } else {
+                call(cx, at(node, "echo"), "between")
+            }
         });
         let is_awake = Arc::new(AtomicBool::new(false));
         processes.push((index, text, server(text == "erlang", Arc::clone(&is_awake))));
@@ -158,13 +174,14 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             ask(cx, "last", Some(LONG));
             is_awake.store(true, Ordering::SeqCst);
         });
-        expected.extend(["answer ahead", "Timeout", "answer behind"]);
-        expected.extend(match text {
-            "erlang" => {
-                &["request dropped", "request untimed", "request expired", "answer last"][..]
-            }
-            _ => &["request untimed", "answer last"],
-        });
+
+        let between = if has_expiry { "Timeout" } else { "answer between" };
+        let takes_late = text == "erlang";
+        expected.extend(["answer ahead", between, "answer behind"]);
+        expected.extend(takes_late.then_some("request dropped"));
+        expected.push("request untimed");
+        expected.extend((takes_late && has_expiry).then_some("request expired"));
+        expected.push("answer last");
     }
     processes.extend([(0, "echo", echo()), (1, "echo", echo()), (0, "client", steps.client(log))]);
     Case { processes, expected, stops: None }

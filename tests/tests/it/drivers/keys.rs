@@ -17,7 +17,9 @@ use partisan_proto::{Duration, NodeId, Signal, Target};
 use super::scripted::{Log, Scripted, name};
 use super::{Case, DEADLINE};
 
-const LEASE: Duration = Duration::from_secs(2);
+/// A new voter waits this long, and a holder survives a stall of half as long. The clock of a
+/// runtime with two threads cannot be moved, so over TCP both are real time.
+pub(super) const LEASE: Duration = Duration::from_secs(4);
 /// The delay between two calls.
 const INTERVAL: Duration = Duration::from_millis(2);
 

@@ -43,29 +43,36 @@ struct Case {
 
 type MakeCase = fn([NodeId; 3], &Log) -> Case;
 
+/// The tests of a case under the drivers with virtual time.
+macro_rules! in_virtual_time {
+    ($case:ident) => {
+        #[test]
+        fn in_a_world() {
+            for overlay in super::overlays(stringify!($case)) {
+                super::in_a_world(overlay, super::cases::$case);
+            }
+        }
+
+        #[test]
+        fn on_endpoints() {
+            for overlay in super::overlays(stringify!($case)) {
+                super::on_endpoints(overlay, super::cases::$case);
+            }
+        }
+
+        #[test]
+        fn in_the_service_simulator() {
+            for overlay in super::overlays(stringify!($case)) {
+                super::in_the_service_simulator(overlay, super::cases::$case);
+            }
+        }
+    };
+}
+
 macro_rules! under_every_driver {
     ($($case:ident),*) => {$(
         mod $case {
-            #[test]
-            fn in_a_world() {
-                for overlay in super::overlays(stringify!($case)) {
-                    super::in_a_world(overlay, super::cases::$case);
-                }
-            }
-
-            #[test]
-            fn on_endpoints() {
-                for overlay in super::overlays(stringify!($case)) {
-                    super::on_endpoints(overlay, super::cases::$case);
-                }
-            }
-
-            #[test]
-            fn in_the_service_simulator() {
-                for overlay in super::overlays(stringify!($case)) {
-                    super::in_the_service_simulator(overlay, super::cases::$case);
-                }
-            }
+            in_virtual_time!($case);
 
             #[tokio::test]
             async fn over_tcp() {
@@ -81,8 +88,13 @@ macro_rules! under_every_driver {
 }
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
-under_every_driver!(steps, crash, oldest_first, panics, last_step, late_requests);
+under_every_driver!(steps, crash, oldest_first, panics, last_step, abandoned_requests);
 under_every_driver!(watches, groups, topics);
+
+/// A request must arrive before its short timeout, which real time does not guarantee.
+mod late_requests {
+    in_virtual_time!(late_requests);
+}
 
 fn named(text: &str) -> SpawnOptions {
     SpawnOptions { name: Some(name(text)), ..SpawnOptions::default() }

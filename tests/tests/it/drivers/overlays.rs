@@ -11,7 +11,7 @@ use partisan_proto::endpoint::{EndpointOptions, Network};
 use partisan_proto::types::Tag;
 use partisan_proto::{Config, Contact, Duration, NodeName};
 use partisan_sim::{World, WorldOptions};
-use partisan_tests::unique_cluster_name;
+use partisan_tests::tcp_config;
 use partisan_tokio::{DriverConfig, Node, Settings, View};
 
 use super::{DEADLINE, cases};
@@ -88,7 +88,7 @@ impl Overlay {
     ) -> Result<(Vec<Node>, [Node; 3]), Box<dyn Error>> {
         let mut config = self.config();
         if driver.network.is_none() {
-            config.cluster = unique_cluster_name();
+            config = tcp_config(config);
         }
         let mut nodes = Vec::new();
         for node in 0..self.size() {

@@ -133,6 +133,9 @@ fn coordinator(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
         let all: Vec<Target> =
             round.processes.iter().map(|it| Target::from(*it)).chain([far.clone()]).collect();
         match &input {
+            // The monitor keeps a session on demand open however long a round takes. While one
+            // reopens, the coordinator's calls could overtake the messages of the subject.
+            None => _ = cx.monitor(far.clone()),
             Some(down @ Input::Signal(Signal::Down { .. })) => {
                 return line.insert_str(0, &format!("ended: {}; ", describe(down)));
             }

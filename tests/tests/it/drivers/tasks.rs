@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::DEADLINE;
+use super::keys::LEASE;
 use super::overlays::{IDLE, Overlay};
 use super::scripted::name;
 
@@ -94,7 +95,7 @@ async fn presence(a: &Node, b: &Node) -> Outcome {
 }
 
 async fn lease(a: &Node, b: &Node) -> Outcome {
-    let options = LeaseOptions::new(&[b.name()]).length(DEADLINE / 30);
+    let options = LeaseOptions::new(&[b.name()]).length(LEASE);
     let here = a.leases(options.clone()).await?;
     let there = b.leases(options).await?;
     let holder = a.attach(SpawnOptions::default()).await?;

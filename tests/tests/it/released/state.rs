@@ -15,6 +15,7 @@ use partisan_proto::endpoint::{Endpoint, EndpointOptions};
 use partisan_proto::{
     Config, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox, Snapshot, Tag,
 };
+use partisan_tests::tcp_config;
 use partisan_tokio::{LeaseOptions, NodeName, Settings};
 
 use super::release;
@@ -131,7 +132,8 @@ async fn the_driver_names_every_manager_as_0_1_1_does() {
 async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
     const STORED: u64 = 6_000_000_000_256;
     let directory = copy(&release("0.1.2").join("state/voter"));
-    let settings = Settings::new(name(1)).state_dir(directory.path());
+    let settings =
+        Settings::new(name(1)).state_dir(directory.path()).config(tcp_config(Config::default()));
     let node = partisan_tokio::Node::start(settings).await.unwrap();
     assert_eq!(node.recovered(), None);
     let options = LeaseOptions::new(&[name(1)]).length(Duration::from_secs(1));
@@ -192,7 +194,7 @@ fn copy(folder: &Path) -> tempfile::TempDir {
 }
 
 async fn start_and_stop(manager: ManagerConfig, directory: &Path) {
-    let config = Config { manager, ..Config::default() };
+    let config = tcp_config(Config { manager, ..Config::default() });
     let mut settings = Settings::new(name(1)).state_dir(directory).config(config);
     settings.tags = vec![Tag::new("server").unwrap()];
     let node = partisan_tokio::Node::start(settings).await.unwrap();

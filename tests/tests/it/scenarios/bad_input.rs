@@ -3,9 +3,9 @@
 
 use partisan_proto::config::Secret;
 use partisan_proto::{
-    ChannelId, ClusterName, CommandError, Config, Duration, JoinError, Notification, Refusal,
+    ChannelId, ClusterName, CommandError, Config, JoinError, Notification, Refusal,
 };
-use partisan_tests::{Cluster, Tcp, over_tcp};
+use partisan_tests::{Cluster, LONG_TIMEOUT, Tcp, over_tcp};
 
 on_both! {
     another_cluster_name_is_refused: 8;
@@ -51,11 +51,18 @@ fn assert_refused(cluster: &mut impl Cluster, ours: &Config, theirs: Config, ref
     let outsider = cluster.add(theirs);
     let before = (cluster.counters(0).sessions, cluster.counters(1).sessions);
     let joins = [(outsider, 0), (1, outsider)];
-    for asked in joins.map(|(node, other)| cluster.sync_join(node, other, Duration::from_secs(3))) {
+    let pending = joins.map(|(node, other)| cluster.sync_join(node, other, LONG_TIMEOUT));
+    for (node, _) in joins {
+        cluster.wait_for_failed_dial(node);
+    }
+
+    cluster.skip(LONG_TIMEOUT);
+    for asked in pending {
         let last = Some(JoinError::Refused(refusal));
         let answer = cluster.wait_for_answer(asked);
         assert_eq!(answer, Err(CommandError::JoinTimeout { last }));
     }
+
     let refusals = |node| {
         let counters = cluster.counters(node);
         counters.refused + counters.refused_by_peer

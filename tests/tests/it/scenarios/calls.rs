@@ -5,7 +5,7 @@ use partisan_proto::interface::Server;
 use partisan_proto::processes::Input;
 use partisan_proto::types::{CallError, Failure, ReplyTo};
 use partisan_proto::{Config, Duration, ExitReason, ProcessName, Signal, Target};
-use partisan_tests::{Cluster, Probe};
+use partisan_tests::{Cluster, LONG_TIMEOUT, Probe};
 
 use super::NO_TRAP_EXIT;
 
@@ -102,8 +102,9 @@ fn late_replies_are_dropped(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
-    let number = call(cluster, &client, server.id, Some(Duration::from_secs(2)));
+    let number = call(cluster, &client, server.id, Some(LONG_TIMEOUT));
     let late = request(cluster, &server, 1);
+    cluster.skip(LONG_TIMEOUT);
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
     reply(cluster, &server, late, "late");
     let number = call(cluster, &client, server.id, None);

@@ -13,8 +13,11 @@ on_both! {
     two_messages_reordered: 8;
     transitive_three_nodes: 8;
     lost_then_retransmitted_in_order: 8;
-    labels_do_not_wait_for_each_other: 4;
     a_stored_causal_past_survives_a_restart: 8;
+}
+
+in_virtual_time! {
+    labels_do_not_wait_for_each_other: 4;
 }
 
 fn label(name: &str) -> LabelName {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
 use partisan_proto::wire::Destination;
-use partisan_proto::{Answer, ChannelId, Config, Duration, NodeId};
-use partisan_tests::Cluster;
+use partisan_proto::{Answer, ChannelId, Config, NodeId};
+use partisan_tests::{Cluster, LONG_TIMEOUT};
 
 on_both! {
     drop_on_send_then_remove: 8;
@@ -96,13 +96,15 @@ fn delay_reenqueues_and_delivers(cluster: &mut impl Cluster) {
         let mut first = true;
         cluster.interpose(node, "delay", move |passing: &Passing<'_>| {
             match is_for_inbox(passing, side) && std::mem::take(&mut first) {
-                true => Verdict::Delay(Duration::from_millis(1500)),
+                true => Verdict::Delay(LONG_TIMEOUT),
                 false => Verdict::Pass,
             }
         });
         let before = cluster.texts(1, 0).len();
         send_text(cluster, 0, 1, "late");
         send_text(cluster, 0, 1, "not late");
+        cluster.wait("the first", |cluster| cluster.texts(1, 0).len() > before);
+        cluster.skip(LONG_TIMEOUT);
         cluster.wait("both", |cluster| cluster.texts(1, 0).len() == before + 2);
         assert_eq!(cluster.texts(1, 0)[before..], ["not late", "late"]);
         cluster.remove_interposer(node, "delay");

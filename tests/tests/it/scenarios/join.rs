@@ -4,7 +4,7 @@ use partisan_proto::{
     Answer, ChannelId, CloseReason, Command, CommandError, Config, Contact, DialError, Duration,
     JoinError, NodeName, Notification, Refusal,
 };
-use partisan_tests::{Cluster, Restart, with_channels};
+use partisan_tests::{Cluster, LONG_TIMEOUT, Restart, with_channels};
 
 const LONG: Duration = Duration::from_secs(60);
 const SHORT: Duration = Duration::from_millis(700);
@@ -44,7 +44,9 @@ fn sync_join_returns_after_connected(cluster: &mut impl Cluster) {
 fn sync_join_timeout(cluster: &mut impl Cluster) {
     cluster.start(2, &Config::default());
     cluster.crash(0);
-    let asked = cluster.sync_join(1, 0, SHORT);
+    let asked = cluster.sync_join(1, 0, LONG_TIMEOUT);
+    cluster.wait_for_failed_dial(1);
+    cluster.skip(LONG_TIMEOUT);
     match cluster.wait_for_answer(asked) {
         Err(CommandError::JoinTimeout { last: Some(JoinError::Open(_)) }) => {}
         other => panic!("{other:?}"),

@@ -12,7 +12,7 @@ use partisan_proto::{
     Answer, ChannelId, Command, CommandError, Config, Contact, Duration, JoinError, Notification,
     Refusal, Send, Tag,
 };
-use partisan_tests::{Cluster, Simulated, is_down, is_joined};
+use partisan_tests::{Cluster, LONG_TIMEOUT, Simulated, is_down, is_joined};
 
 on_both! {
     cs_membership_views: 12;
@@ -27,8 +27,11 @@ on_both! {
     scamp2_connectivity: 12;
     scamp1_unsubscribe: 12;
     scamp2_unsubscribe: 12;
-    a_join_with_another_manager_reports_the_reason: 12;
     every_manager_supports_the_common_commands: 4;
+}
+
+in_virtual_time! {
+    a_join_with_another_manager_reports_the_reason: 12;
 }
 
 fn with(manager: ManagerConfig) -> Config {
@@ -176,7 +179,9 @@ fn static_lists_only_joined_nodes(cluster: &mut impl Cluster) {
 
 fn static_refuses_unlisted_nodes(cluster: &mut impl Cluster) {
     cluster.start(2, &static_config(true));
-    let asked = cluster.sync_join(0, 1, Duration::from_secs(3));
+    let asked = cluster.sync_join(0, 1, LONG_TIMEOUT);
+    cluster.wait_for_failed_dial(0);
+    cluster.skip(LONG_TIMEOUT);
     let last = Some(JoinError::Refused(Refusal::NotWanted));
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::JoinTimeout { last }));
 }

@@ -53,6 +53,21 @@ macro_rules! on_both_and_with_faults {
     };
 }
 
+/// Creates only the test in the simulator, for scenarios whose outcome depends on how long their
+/// steps take.
+macro_rules! in_virtual_time {
+    ($($scenario:ident: $seeds:expr;)*) => {
+        $(
+            mod $scenario {
+                #[test]
+                fn simulated() {
+                    partisan_tests::simulated(0..$seeds, |cluster| super::$scenario(cluster));
+                }
+            }
+        )*
+    };
+}
+
 mod acknowledged;
 mod affinity;
 mod bad_input;
