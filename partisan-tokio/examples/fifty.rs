@@ -41,7 +41,8 @@ async fn main() -> ExitCode {
 pub(crate) async fn run(count: usize, deaths: usize, say: Say<'_>) -> Result<(), Failure> {
     let began = Instant::now();
     let manager = ManagerConfig::from(HyParViewConfig::default());
-    let config = Config { manager, ..Config::default() };
+    let name = format!("fifty-{}", std::process::id()).parse()?;
+    let config = Config { cluster: name, manager, ..Config::default() };
     let cluster = LocalCluster::builder(count).config(config).start().await?;
     let mut watched = Watched::new(&cluster)?;
     say(&format!("{count} nodes listen on ports of their own ({})", since(began)));

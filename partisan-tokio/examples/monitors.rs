@@ -101,12 +101,13 @@ async fn work(mut process: Process) -> ExitReason {
     }
 }
 
-/// Settings with which a silent connection is noticed within half a second.
+/// Settings with which a silent connection is noticed in about three seconds.
 fn settings(name: &str) -> Result<Settings, Failure> {
-    let mut config = Config::default();
+    let cluster = format!("monitors-{}", std::process::id()).parse()?;
+    let mut config = Config { cluster, ..Config::default() };
     let keep_alive = &mut config.connections.keep_alive;
     keep_alive.idle_timeout = Duration::from_millis(100);
-    keep_alive.ping_timeout = Duration::from_millis(100);
+    keep_alive.ping_timeout = Duration::from_secs(1);
     keep_alive.max_attempts = 3;
     Ok(Settings::new(NodeName::new(name)?).config(config))
 }

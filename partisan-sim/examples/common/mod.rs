@@ -31,6 +31,9 @@ pub fn conclude(outcome: Result<(), Failure>) -> ExitCode {
 
 /// Starts three nodes that are connected to each other.
 pub async fn three(config: Config) -> Result<LocalCluster, Failure> {
+    // Another example may get the port of a killed node. A unique name keeps the clusters apart.
+    let name = format!("{}-{}", module_path!(), std::process::id());
+    let config = Config { cluster: name.parse()?, ..config };
     let cluster = LocalCluster::builder(3).config(config).start().await?;
     cluster.join_all(DEADLINE).await?;
     Ok(cluster)

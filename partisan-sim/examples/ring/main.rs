@@ -65,7 +65,8 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
 
 /// Starts a node of the ring on tokio.
 pub(crate) async fn start(settings: Settings) -> Result<Node, partisan_tokio::StartError> {
-    let config = Config { manager: ManagerConfig::Custom, ..Config::default() };
+    let cluster = settings.config.cluster.clone();
+    let config = Config { cluster, manager: ManagerConfig::Custom, ..Config::default() };
     Node::start_with(settings.config(config), Ring::create).await
 }
 
@@ -73,7 +74,9 @@ pub(crate) async fn over_tcp() -> Result<(), Box<dyn Error>> {
     const DEADLINE: Duration = Duration::from_secs(30);
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"] {
-        let node = start(Settings::new(name.parse()?).listen(["127.0.0.1:0".parse()?])).await?;
+        let mut settings = Settings::new(name.parse()?).listen(["127.0.0.1:0".parse()?]);
+        settings.config.cluster = format!("ring-{}", std::process::id()).parse()?;
+        let node = start(settings).await?;
         if let Some(contact) = nodes.last() {
             node.sync_join(&*contact.spec(), DEADLINE).await?;
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use partisan_tokio::leases::LeaseOptions;
 use partisan_tokio::process::Input;
+use partisan_tokio::settings::Config;
 use partisan_tokio::testing::LocalCluster;
 use partisan_tokio::{Keyed, KeyedOptions, Node, NodeName, TopicEvent};
 
@@ -28,7 +29,9 @@ async fn main() -> Result<()> {
 
 /// Plays one game. Returns the scores of the two players, and the number of ticks.
 pub(crate) async fn run() -> Result<([u64; 2], u32)> {
-    let cluster = LocalCluster::start(2).await?;
+    let name = format!("tick-{}", std::process::id()).parse()?;
+    let config = Config { cluster: name, ..Config::default() };
+    let cluster = LocalCluster::builder(2).config(config.clone()).start().await?;
     let directory = tempfile::tempdir()?;
     cluster.join_all(Duration::from_secs(10)).await?;
     let [ada, bob] = [0, 1].map(|it| cluster.node(it));
@@ -36,7 +39,7 @@ pub(crate) async fn run() -> Result<([u64; 2], u32)> {
     let voters = LeaseOptions::new(&[ada.name(), bob.name(), referee.clone()]);
     let voters = voters.length(Duration::from_secs(3));
 
-    let mut sockets = Sockets::start(referee, directory.path().join("state"))?;
+    let mut sockets = Sockets::start(referee, config, directory.path().join("state"))?;
     sockets.endpoint.join(sockets.now(), cluster.contact(0))?;
     let options = voters.clone();
     let game = std::thread::spawn(move || play(&mut sockets, options));

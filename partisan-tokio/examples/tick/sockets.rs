@@ -13,7 +13,7 @@ use mio::{Events, Interest, Poll, Token};
 use partisan_proto::endpoint::{Endpoint, EndpointOptions, Io};
 use partisan_proto::interface::Snapshot;
 use partisan_proto::types::{ConnectionId, OpenError};
-use partisan_proto::{Instant, NodeName};
+use partisan_proto::{Config, Instant, NodeName};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -29,7 +29,7 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    pub(crate) fn start(name: NodeName, file: PathBuf) -> Result<Self> {
+    pub(crate) fn start(name: NodeName, config: Config, file: PathBuf) -> Result<Self> {
         let mut listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let poll = Poll::new()?;
         let started = std::time::Instant::now();
@@ -42,6 +42,7 @@ impl Sockets {
         let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let addresses = vec![listener.local_addr()?.into()];
         let mut options = EndpointOptions::new(name, addresses, since_1970(), entropy);
+        options.config = config;
         options.set_clocks(move || Instant::ZERO + started.elapsed(), since_1970);
         // A turn delays a tick by this much at most, and by the step that has begun.
         options.limits.turn_time = Duration::from_millis(2);
