@@ -14,6 +14,9 @@ use crate::wire::Hello;
 
 /// The hello bit with which an acceptor says that it has left. Nodes before 0.1.6 ignore it.
 const HAS_LEFT: u32 = 1 << 15;
+/// How often a new node that joins only one contact refuses one that has left. That takes about two
+/// seconds, in which discovery tries the others.
+const MAX_REFUSALS: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Departure {
@@ -44,16 +47,19 @@ impl Connections {
         id: ConnectionId,
         theirs: &Hello,
     ) -> Result<(), Refusal> {
-        let had_peer = self.departure.last_connected_as == Some(cx.me.instance.incarnation);
         if theirs.features & u64::from(HAS_LEFT) != 0
             && let Some(Origin::ForContact(contact)) =
                 self.table.get(&id).and_then(Connection::origin)
             && let Some(dial) = self.contacts.get(&contact)
             && self.departure.discovered.contains(&dial.target)
-            && (had_peer
-                || self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some()))
         {
-            return Err(Refusal::NotMember(theirs.incarnation));
+            let has_cluster = self.departure.last_connected_as == Some(cx.me.instance.incarnation)
+                || self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some());
+            let prefers_others =
+                cx.config.manager.joins_only_successor() && dial.failures < MAX_REFUSALS;
+            if has_cluster || prefers_others {
+                return Err(Refusal::NotMember(theirs.incarnation));
+            }
         }
         Ok(())
     }

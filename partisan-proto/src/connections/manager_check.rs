@@ -3,17 +3,28 @@
 //! The handshake does not name the manager, so a session with another one is up until the first
 //! message shows the difference. Such a session must not make a node ready.
 
+use super::on_demand::OverlayState;
 use super::{Connections, Session};
-use crate::types::{CloseReason, Duration, Instant};
+use crate::interface::{Contact, Context, Notification};
+use crate::types::{CloseReason, Duration, Instant, NodeSpec};
 
 /// A session of this age counts as a match, because some managers send no messages.
 const MATCH_AGE: Duration = Duration::from_secs(2);
 
+#[derive(Debug, Default)]
+pub(super) struct ManagerCheck {
+    seen: PeerManagers,
+    /// How many dials have reached another manager.
+    failed_dials: u32,
+}
+
 /// What the sessions of this node have shown so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PeerManagers {
+    #[default]
     Unknown,
-    /// A peer has run another manager, and none the same.
+    /// No peer has run the same manager. One has run another, or was dropped before any message,
+    /// as client-server does with a peer that has no role.
     Different,
     /// At least one peer has run the same manager.
     Same,
@@ -23,24 +34,49 @@ impl Connections {
     pub(crate) fn peer_managers(&self, now: Instant) -> PeerManagers {
         let mut sessions = self.peers.values().filter_map(|peer| peer.session.as_ref());
         let has_match = sessions.any(|session| has_lasted(session, now));
-        if has_match { PeerManagers::Same } else { self.peer_managers }
+        if has_match { PeerManagers::Same } else { self.manager_check.seen }
     }
 
     /// Records that this node's manager has understood a peer's message.
     pub(crate) const fn on_manager_match(&mut self) {
-        self.peer_managers = PeerManagers::Same;
+        self.manager_check.seen = PeerManagers::Same;
+    }
+
+    /// Records that either manager has dropped a session from the overlay.
+    pub(super) fn on_peer_unwanted(&mut self) {
+        self.manager_check.seen = self.manager_check.seen.max(PeerManagers::Different);
     }
 
     /// Records what a session has shown that is closing.
-    pub(super) fn check_manager(&mut self, now: Instant, session: &Session, reason: CloseReason) {
-        if reason == CloseReason::OTHER_MANAGER {
-            self.peer_managers = self.peer_managers.max(PeerManagers::Different);
-        } else if has_lasted(session, now) {
+    pub(super) fn check_manager(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &Session,
+        spec: &NodeSpec,
+        reason: CloseReason,
+    ) {
+        let is_mismatch = reason == CloseReason::OTHER_MANAGER;
+        if !is_mismatch && has_lasted(session, cx.now) {
             self.on_manager_match();
+        } else if is_mismatch || reason == CloseReason::NotWanted {
+            self.on_peer_unwanted();
+        }
+
+        // The dialer reports the mistake as it would a wrong cluster name.
+        if is_mismatch && session.is_connector {
+            let check = &mut self.manager_check;
+            check.failed_dials = check.failed_dials.saturating_add(1);
+            cx.notify(Notification::ContactDialFailed {
+                contact: Contact::from(spec).into(),
+                error: reason.into(),
+                failures: check.failed_dials,
+            });
         }
     }
 }
 
 fn has_lasted(session: &Session, now: Instant) -> bool {
-    now.since(session.began) >= MATCH_AGE && session.goodbye != Some(CloseReason::OTHER_MANAGER)
+    session.overlay_state == OverlayState::Inside
+        && now.since(session.began) >= MATCH_AGE
+        && session.goodbye != Some(CloseReason::OTHER_MANAGER)
 }

@@ -134,7 +134,7 @@ pub struct Connections {
     /// `None` if sessions on demand are disabled.
     on_demand: Option<Box<OnDemand>>,
     departure: departure::Departure,
-    peer_managers: manager_check::PeerManagers,
+    manager_check: manager_check::ManagerCheck,
     pub(crate) rtt: RttEstimator,
 }
 
@@ -314,7 +314,7 @@ impl Connections {
             flushed: None,
             on_demand: None,
             departure: Default::default(),
-            peer_managers: manager_check::PeerManagers::Unknown,
+            manager_check: Default::default(),
             rtt: RttEstimator::default(),
         }
     }

@@ -404,7 +404,7 @@ impl Connections {
             cx.on_demand(interface::Step::Down(peer, (!is_agreed).then_some(reason)));
             return self.after_session_outside(cx, node);
         }
-        self.check_manager(cx.now, &session, reason);
+        self.check_manager(cx, &session, &spec, reason);
         cx.notify(Notification::NodeDown { instance, epoch, reason });
         cx.change(Change::PeerDown { instance, spec, epoch, reason });
         self.after_session(cx, node, &session, reason);

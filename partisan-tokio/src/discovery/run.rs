@@ -73,6 +73,14 @@ impl Task {
         task
     }
 
+    /// The task for a long list in the `join` setting.
+    #[cfg(feature = "service")]
+    pub(crate) fn of_list(driver: &Arc<Driver>, contacts: Vec<partisan_proto::Contact>) -> Self {
+        let mut task = Self::with_policy(driver, Box::new(contacts), Policy::of_list);
+        task.id = Some(driver.readiness.lock().begin_discovery());
+        task
+    }
+
     /// The task that joins the addresses of a host name once.
     #[cfg(feature = "service")]
     pub(crate) fn once(driver: &Arc<Driver>, address: partisan_proto::Address) -> Self {

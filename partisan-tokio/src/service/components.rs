@@ -62,7 +62,7 @@ impl Components {
     pub(crate) fn set_list(&mut self, node: &Node, join: &[Address]) {
         if self.list.is_some() || Policy::is_needed_for(&node.driver.config.manager, join.len()) {
             let contacts: Vec<Contact> = join.iter().cloned().map(Contact::at).collect();
-            self.list = Some(node.discover(contacts));
+            self.list = Some(Task::of_list(&node.driver, contacts).spawn());
         }
     }
 

@@ -277,6 +277,7 @@ impl Connections {
         let epoch = peer.epoch;
         let reason = CloseReason::NotWanted;
         cx.notify(Notification::NodeDown { instance, epoch, reason });
+        self.on_peer_unwanted();
         self.set_overlay_state(node, OverlayState::Outside);
         cx.routes.set_overlay(node, false);
         cx.on_demand(Step::Released(peer));

@@ -62,7 +62,7 @@ mod tests;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use self::contacts::{Contacts, JoinOutcome, Mode};
+use self::contacts::{Contacts, JoinOutcome, Mode, Source};
 use crate::config::ManagerConfig;
 use crate::interface::{Answer, Command, Contact, DialError, Notification};
 use crate::types::{
@@ -177,7 +177,7 @@ pub struct Discovery {
     /// only have been evicted from the view.
     sees_all_members: bool,
     mode: Mode,
-    is_once: bool,
+    source: Source,
     node: NodeId,
     incarnation: Incarnation,
     stage: Stage,
@@ -235,7 +235,7 @@ impl Discovery {
             check_at: Instant::ZERO,
             sees_all_members: manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_)),
             mode,
-            is_once: false,
+            source: Source::Provider,
             node: node.spec.id(),
             incarnation: node.incarnation,
             stage: if node.is_connected { Stage::Joined } else { Stage::Seeking },
@@ -251,10 +251,17 @@ impl Discovery {
     /// [`Step::Report`].
     #[must_use]
     pub fn once(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
-        Self { is_once: true, ..Self::new(manager, node) }
+        Self { source: Source::Name, ..Self::new(manager, node) }
     }
 
-    /// Whether a fixed list of so many contacts should go to a discovery, instead of a
+    /// Creates a discovery for a list of seeds, which may be out of date. It joins each contact at
+    /// most once. Under HyParView and SCAMP, it goes on to the next contact if its successor fails.
+    #[must_use]
+    pub fn of_list(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
+        Self { source: Source::List, ..Self::new(manager, node) }
+    }
+
+    /// Whether a list of so many seeds should go to [`Discovery::of_list`], instead of a
     /// [`Command::Join`] for each. Many joins would make HyParView churn, and SCAMP a full mesh.
     #[must_use]
     pub fn is_needed_for(manager: &ManagerConfig, contacts: usize) -> bool {
@@ -307,7 +314,7 @@ impl Discovery {
             return self.on_failure(now, "no address was found".into());
         }
 
-        let new = || Contacts::new(self.node, self.mode, self.is_once);
+        let new = || Contacts::new(self.node, self.mode, self.source);
         let known = self.contacts.get_or_insert_with(new);
         known.replace(contacts, self.stage == Stage::Joined);
         if self.stage == Stage::Joined && known.is_finished() {
@@ -391,13 +398,15 @@ impl Discovery {
                 node: Some(node),
                 error: DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer)),
                 ..
-            } if self.mode == Mode::FullMesh && !self.is_once => self.on_displaced(*node),
+            } if self.mode == Mode::FullMesh && self.source != Source::Name => {
+                self.on_displaced(*node)
+            }
             // Either node may have left. The next poll sees whether it was this one.
             Notification::NodeDown { reason: CloseReason::Left, .. } => {
                 self.check_at = Instant::ZERO
             }
             // The application has canceled the join that this discovery complements.
-            Notification::JoinEnded { result: Err(_) } if self.is_once => self.end(),
+            Notification::JoinEnded { result: Err(_) } if self.source == Source::Name => self.end(),
             Notification::RemovedWhileDown if self.stage == Stage::Joined => {
                 self.stage = Stage::Seeking;
             }

@@ -24,7 +24,7 @@ pub(super) struct Join {
     pub(super) last: Option<JoinError>,
     began: Instant,
     /// How many attempts have failed.
-    pub(super) failed: u32,
+    failed: u32,
     /// How many of the failed attempts had reached the contact.
     lost: u32,
 }

@@ -263,19 +263,7 @@ impl Joining {
     /// Handles a closed session with `node` ([`Change::PeerDown`]). Pending joins through it
     /// redial: immediately the first time, and with backoff after that.
     pub fn lost(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
-        let error = DialError::Closed(reason);
-        self.joins.interrupted(node, &join_error(error));
-        // This mistake shows only after the handshake. Report it like a wrong cluster name.
-        if reason == CloseReason::OTHER_MANAGER {
-            for (_, join) in self.joins.iter().filter(|(_, join)| join.reached == Some(node)) {
-                let contact = join.target.clone().into();
-                cx.notify(Notification::ContactDialFailed {
-                    contact,
-                    error,
-                    failures: join.failed,
-                });
-            }
-        }
+        self.joins.interrupted(node, &join_error(DialError::Closed(reason)));
         self.retry(cx, node);
     }
 
@@ -284,6 +272,13 @@ impl Joining {
     pub fn declined(&mut self, cx: &mut Context<'_>, node: NodeId, answer: &JoinError) {
         self.joins.interrupted(node, answer);
         for (contact, target, failures) in self.joins.lost(node) {
+            if let JoinError::Refused(refusal) = *answer {
+                cx.notify(Notification::ContactDialFailed {
+                    contact: target.clone().into(),
+                    error: CloseReason::Refused(refusal).into(),
+                    failures: failures.saturating_add(1),
+                });
+            }
             self.dial(cx, contact, target, failures.max(1));
         }
     }

@@ -10,7 +10,7 @@ use super::Run;
 use super::deployment::Deployment;
 use super::plan::{Addressing, Manager, Plan, Source};
 use crate::ledger;
-use crate::support::{MINUTE, Outcome, pass};
+use crate::support::{MINUTE, Outcome, SECOND, pass};
 
 const SOURCES: [Source; 3] = [Source::JoinName, Source::JoinList, Source::Discovery];
 
@@ -36,6 +36,26 @@ fn scamp_keeps_the_views_of_its_paper() {
             assert!((8..=25).contains(&view), "{source:?}: views of {view}");
         });
     }
+}
+
+/// Each node's successor has just started, and so has nobody to pass a subscription to.
+#[test]
+#[ignore = "long tier"]
+fn scamp_is_more_than_a_ring_if_listed_nodes_start_in_their_order() {
+    Sweep::new(0..2).once().run(async |simulation| -> Outcome {
+        let plan = Plan::new(Manager::Scamp, 40, Source::JoinList);
+        let deployment = Deployment::new(&simulation, &plan);
+        for number in 0..plan.nodes {
+            deployment.start(number);
+            pass(SECOND / 2).await;
+        }
+        pass(MINUTE).await;
+
+        let views = (0..plan.nodes).map(|number| deployment.node(number).members().len() - 1);
+        let view = views.sum::<usize>() / plan.nodes;
+        assert!((6..=25).contains(&view), "views of {view}");
+        Ok(())
+    });
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Contacts that do not belong to the cluster: those of another one, those that have left, and
 //! those with another manager.
 
-use partisan_proto::{CloseReason, Notification};
+use partisan_proto::{CloseReason, Notification, Refusal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{Node, NodeEvent};
@@ -60,13 +60,39 @@ fn a_listed_node_that_has_left_is_joined_only_after_its_restart() {
 }
 
 #[test]
+fn a_new_node_joins_a_seed_that_has_left_only_if_no_other_answers() {
+    Sweep::new(0..6).once().run(async |simulation| -> Outcome {
+        let seed = simulation.seed() as usize;
+        let manager = [Manager::HyParView, Manager::Scamp][seed % 2];
+        let plan = Plan { listed: 3, ..Plan::new(manager, 5, Source::Discovery) };
+        let deployment = Deployment::new(&simulation, &plan);
+        (0..3).for_each(|number| deployment.start(number));
+        pass(5 * SECOND).await;
+        let leaver = deployment.node(seed % 3);
+        leaver.leave().await?;
+
+        deployment.start(3);
+        pass(10 * SECOND).await;
+        assert_eq!(leaver.neighbors().len(), 0);
+        assert_ne!(deployment.node(3).neighbors().len(), 0);
+
+        deployment.network().listed = vec![seed % 3];
+        deployment.start(4);
+        pass(10 * SECOND).await;
+        assert!(leaver.is_connected(id(4)));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_whose_contact_runs_another_manager_warns_and_is_never_ready() {
-    for (ours, theirs) in MANAGERS.into_iter().flat_map(|it| MANAGERS.map(|other| (it, other))) {
+    let joiners = MANAGERS.into_iter().chain([Manager::ClientServer]);
+    for (ours, theirs) in joiners.flat_map(|it| MANAGERS.map(|other| (it, other))) {
         Sweep::new(0..2).once().run(async |simulation| -> Outcome {
             let source =
                 ["join = ['h0:9000']", "discovery.dns = 'h0:9000'"][simulation.seed() as usize % 2];
             start(&simulation, 0, theirs.table().into());
-            start(&simulation, 1, format!("{source}\n{}", ours.table()));
+            start(&simulation, 1, format!("tags = ['client']\n{source}\n{}", ours.table()));
             pass(SECOND / 1000).await;
             let joiner = node(&simulation, 1);
 
@@ -92,7 +118,8 @@ fn a_node_whose_contact_runs_another_manager_warns_and_is_never_ready() {
 
 fn is_warning_of_other_manager(notification: &Notification) -> bool {
     let Notification::ContactDialFailed { error, .. } = notification else { return false };
-    *error == CloseReason::OTHER_MANAGER.into() && !notification.is_repetition()
+    let reasons = [CloseReason::OTHER_MANAGER, CloseReason::Refused(Refusal::NotWanted)];
+    reasons.map(Into::into).contains(error) && !notification.is_repetition()
 }
 
 fn start(simulation: &Simulation, number: usize, toml: String) {

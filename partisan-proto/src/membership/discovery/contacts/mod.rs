@@ -23,7 +23,7 @@ pub(super) const JOIN_DEADLINE: Duration = Duration::from_secs(10);
 /// The backoff after a contact's first failed join. It doubles with each further failure.
 const MIN_JOIN_BACKOFF: Duration = Duration::from_secs(5);
 pub(super) const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(300);
-/// The maximum backoff in a ring for an isolated node, and for a name in the `join` setting.
+/// The maximum backoff in a ring for an isolated node, and for the `join` setting.
 const MAX_URGENT_BACKOFF: Duration = Duration::from_secs(20);
 /// How long to wait before joining a node again that is no longer among the members. Its absence
 /// means little with a partial view, where no node sees all members.
@@ -39,8 +39,7 @@ pub(super) const MAX_REPEATS: u8 = 12;
 pub(super) struct Contacts {
     node: NodeId,
     mode: Mode,
-    /// See [`Discovery::once`](super::Discovery::once).
-    is_once: bool,
+    source: Source,
     /// Sorted by [`key`].
     all: Vec<Entry>,
     /// The nodes that have left or were removed, and have not returned. At most [`MAX_FOUND`].
@@ -64,6 +63,16 @@ pub(super) enum Mode {
     OtherOverlay,
 }
 
+/// Where the contacts come from. Only those of a provider are joined more than once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Provider,
+    /// See [`Discovery::of_list`](super::Discovery::of_list).
+    List,
+    /// See [`Discovery::once`](super::Discovery::once).
+    Name,
+}
+
 /// The outcome of a join to one contact.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinOutcome {
@@ -77,11 +86,11 @@ pub(super) enum JoinOutcome {
 }
 
 impl Contacts {
-    pub(super) fn new(node: NodeId, mode: Mode, is_once: bool) -> Self {
+    pub(super) fn new(node: NodeId, mode: Mode, source: Source) -> Self {
         Self {
             node,
             mode,
-            is_once,
+            source,
             all: Vec::new(),
             departed: OrderedSet::new(),
             first: 0,
@@ -93,12 +102,12 @@ impl Contacts {
 
     /// Replaces the contacts with the [`usable`] ones of a new lookup, keeping known states.
     ///
-    /// `is_once` takes no new contacts after a connected node's lookup has returned none. The
+    /// [`Source::Name`] takes no new contacts after a connected node's lookup has returned none. The
     /// name may later stand for another cluster, while a dead address keeps the discovery running.
     pub(super) fn replace(&mut self, mut found: Vec<Contact>, is_connected: bool) {
         let is_known = |contact: &Contact| self.index_of(contact).is_some();
         let is_closed = self.is_closed || (is_connected && found.iter().all(is_known));
-        if self.is_once && is_closed {
+        if self.source == Source::Name && is_closed {
             found.retain(is_known);
             self.is_closed = true;
         }
@@ -156,7 +165,9 @@ impl Contacts {
                 {
                     State::Node { id, seen: now }
                 }
-                (State::Node { seen, .. }, None) if now >= seen + REJOIN_DELAY && !self.is_once => {
+                (State::Node { seen, .. }, None)
+                    if now >= seen + REJOIN_DELAY && self.source == Source::Provider =>
+                {
                     State::NEW
                 }
                 _ => entry.state,
@@ -180,7 +191,7 @@ impl Contacts {
             }
         }
 
-        if self.is_once {
+        if self.source != Source::Provider {
             return;
         }
         if self.mode == Mode::Ring && self.is_connected {
@@ -248,7 +259,7 @@ impl Contacts {
             Some(failures) => entry.state = State::Joining { failures },
             None => entry.recheck = Recheck::Running,
         }
-        let deadline = match self.is_once && self.mode != Mode::Ring {
+        let deadline = match self.source == Source::Name && self.mode != Mode::Ring {
             // As with any join, the dials back off within it, and it stays in the list of joins.
             // The deadline only drops an address that the name no longer has.
             true => doubled(JOIN_DEADLINE, failures.unwrap_or(0)),
@@ -287,10 +298,10 @@ impl Contacts {
             (Mode::Ring, JoinOutcome::Busy) => {
                 return State::Unknown { failures: 0, from: now + self.busy_delay(now) };
             }
-            (Mode::Ring, _) if self.is_once || !self.is_connected => {
+            (Mode::Ring, _) if self.source != Source::Provider || !self.is_connected => {
                 backoff.min(MAX_URGENT_BACKOFF)
             }
-            _ if self.is_once => MIN_JOIN_INTERVAL,
+            _ if self.source == Source::Name => MIN_JOIN_INTERVAL,
             _ => backoff,
         };
         State::Unknown { failures: failures.saturating_add(1), from: now + backoff }
@@ -342,7 +353,7 @@ impl Contacts {
         is_news
     }
 
-    /// Whether `is_once` has no work left: lookups add nothing, and the wanted contacts are known.
+    /// Whether [`Source::Name`] has no work left: lookups add nothing, and the wanted contacts are known.
     pub(super) fn is_finished(&self) -> bool {
         self.is_closed && self.is_complete()
     }
@@ -363,7 +374,7 @@ impl Contacts {
         }
     }
 
-    /// The indexes of the contacts that may be joined, in their order. `is_once` skips two kinds:
+    /// The indexes of the contacts that may be joined, in their order. [`Source::Name`] skips two kinds:
     ///
     /// - The only address of its family, because the join of the host name reaches it.
     /// - The addresses of one family once only the other has worked, because they stand for the
@@ -371,7 +382,7 @@ impl Contacts {
     fn wanted(&self) -> Vec<usize> {
         let count = self.all.len();
         let mut walk: Vec<usize> = (0..count).map(|step| (self.first + step) % count).collect();
-        if self.is_once {
+        if self.source == Source::Name {
             let listed = self.count(|_| true);
             let known = self.count(Entry::is_known);
             walk.retain(|index| {

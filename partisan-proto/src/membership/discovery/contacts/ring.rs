@@ -11,7 +11,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::{Contacts, JOIN_INTERVAL_ISOLATED, State};
+use super::{Contacts, JOIN_INTERVAL_ISOLATED, Source, State};
 use crate::types::{Duration, Instant, NodeId};
 use crate::wire::StableHasher;
 
@@ -49,7 +49,8 @@ impl Contacts {
     pub(super) fn shortcut(&self) -> Option<usize> {
         let has_place = self.all.iter().any(|entry| entry.state == State::ThisNode);
         let is_new = self.last_join.is_none() && !self.all.iter().any(|entry| entry.is_member);
-        let is_needed = self.all.len() > MAX_PLAIN_RING && has_place && is_new && !self.is_once;
+        let is_needed =
+            self.all.len() > MAX_PLAIN_RING && has_place && is_new && self.source != Source::Name;
         is_needed.then(|| self.index_by_id())
     }
 
@@ -64,7 +65,7 @@ impl Contacts {
                 State::Node { .. } if is_reached => return walk.truncate(step + 1),
                 // The other new nodes begin here, and older nodes no longer look the name up. Only
                 // this node can connect the two groups.
-                State::ThisNode if self.is_once => return,
+                State::ThisNode if self.source == Source::Name => return,
                 _ => {}
             }
         }

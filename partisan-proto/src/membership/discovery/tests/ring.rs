@@ -91,6 +91,18 @@ fn a_new_node_in_a_large_ring_first_joins_a_distant_contact() {
 }
 
 #[test]
+fn a_list_of_seeds_replaces_a_failed_successor_and_joins_no_contact_twice() {
+    let members = vec![member(2), member(1)];
+    let discovery = Discovery::of_list(&HyParViewConfig::default().into(), &state(&members));
+    let listed = Some((1..=9).map(contact).collect());
+    let mut driver = Driver { members, discovery, now: Instant::ZERO, listed };
+    assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+    driver.discovery.on_notification(&node_down(3, CloseReason::Left));
+    assert_eq!(driver.join_reaches(4, MINUTE), Some(4));
+    assert_eq!(driver.next_join(3 * HOUR), None);
+}
+
+#[test]
 fn only_a_long_list_under_a_built_in_partial_view_needs_a_discovery() {
     let hyparview = HyParViewConfig::default().into();
     assert!(Discovery::is_needed_for(&hyparview, MAX_DIRECT_JOINS + 1));

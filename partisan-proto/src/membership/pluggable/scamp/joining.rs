@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use super::{Scamp, Session};
 use crate::interface::Context;
 use crate::membership::pluggable::strategy::{Outcome, Outcomes};
-use crate::types::{CloseReason, Instance, NodeId, NodeSpec};
+use crate::types::{CloseReason, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{Introduction, ScampMessage};
 
 /// A node counts as subscribed if it is in so many views. Fewer may have it only as their seed.
@@ -25,10 +25,26 @@ pub(super) enum Join {
 }
 
 impl Scamp {
-    pub(super) fn join_for_seed(&self) -> Join {
-        let in_view = self.sessions.values().filter(|session| session.holds).count();
+    /// Decides how to join through a seed.
+    pub(super) fn join_for_seed(&mut self) -> Join {
         let has_contact = self.sessions.values().any(|it| it.join == Some(Join::Subscribe));
-        if has_contact || in_view >= MIN_IN_VIEW { Join::Link } else { Join::Subscribe }
+        if has_contact || self.is_in_enough_views() {
+            return Join::Link;
+        }
+        self.is_subscription_unchecked = true;
+        Join::Subscribe
+    }
+
+    /// Returns true, once, if a subscription through a seed has reached too few views. That happens
+    /// if the seed has just started itself, and so knows no node to pass the copies to.
+    pub(super) fn has_subscription_failed(&mut self, now: Instant) -> bool {
+        now.since(self.last_subscribed) >= self.period / 2
+            && core::mem::take(&mut self.is_subscription_unchecked)
+            && !self.is_in_enough_views()
+    }
+
+    fn is_in_enough_views(&self) -> bool {
+        self.sessions.values().filter(|session| session.holds).count() >= MIN_IN_VIEW
     }
 
     /// Handles a new session. `join` is set if a join is waiting for this peer.

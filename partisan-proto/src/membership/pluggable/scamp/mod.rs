@@ -87,6 +87,8 @@ pub struct Scamp {
     last_heartbeat: Instant,
     /// When this node last subscribed.
     last_subscribed: Instant,
+    /// Whether it has subscribed through a seed, and has not counted its in-view since.
+    is_subscription_unchecked: bool,
     counters: MembershipCounters,
 }
 
@@ -139,6 +141,7 @@ impl Scamp {
             lost_nodes: LostNodes::default(),
             last_heartbeat: Instant::ZERO,
             last_subscribed: Instant::ZERO,
+            is_subscription_unchecked: false,
             counters: MembershipCounters::default(),
         };
         for Entry { node: other, removed, presence } in saved.entries {
@@ -354,7 +357,8 @@ impl Strategy for Scamp {
         out: &mut Outcomes,
         peer: (Instance, &Arc<NodeSpec>),
     ) {
-        self.on_session(cx, out, peer, Some(self.join_for_seed()));
+        let join = self.join_for_seed();
+        self.on_session(cx, out, peer, Some(join));
     }
 
     fn join(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
@@ -362,7 +366,8 @@ impl Strategy for Scamp {
     }
 
     fn join_seed(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
-        self.join_peer(cx, out, node, self.join_for_seed());
+        let join = self.join_for_seed();
+        self.join_peer(cx, out, node, join);
     }
 
     /// If all nodes have changed addresses, the nodes that now listen at the view's addresses may
@@ -529,6 +534,7 @@ impl Strategy for Scamp {
         }
         self.removals.hash(hasher);
         self.lost_nodes.hash(hasher);
+        self.is_subscription_unchecked.hash(hasher);
         (self.joined, self.ended, self.last_heartbeat, self.last_subscribed).hash(hasher);
     }
 }

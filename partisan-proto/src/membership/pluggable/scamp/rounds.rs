@@ -64,8 +64,10 @@ impl Scamp {
             Self::send(cx, *peer, ScampMessage::Heartbeat);
         }
         self.dial_lost_node(cx);
+
         let isolation_timeout = self.period.saturating_mul(self.config.window);
-        let isolated = cx.now.since(self.last_heartbeat) >= isolation_timeout;
+        let isolated = cx.now.since(self.last_heartbeat) >= isolation_timeout
+            || self.has_subscription_failed(cx.now);
         let lease = self.config.lease;
         // Renew now if the lease would expire before the next period. Zero means no lease.
         let expiring =
