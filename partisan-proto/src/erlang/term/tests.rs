@@ -305,3 +305,33 @@ fn the_data_of_elixir_programs_is_read_and_written() {
         [Dialect::Erlang, Dialect::Elixir].map(|it| it.to_term(&value).unwrap().to_string());
     assert_eq!(written, ["{[undefined],undefined}", "{[nil],undefined}"]);
 }
+
+#[test]
+fn under_a_tag_undefined_is_a_missing_value_and_no_variant() {
+    use ::serde::Deserialize;
+    use alloc::string::String;
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum State {
+        Undefined,
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(tag = "kind", rename_all = "snake_case")]
+    enum Tagged<T> {
+        Door { state: T },
+        Undefined,
+    }
+
+    let tagged = |kind| {
+        let entries = [("kind", kind), ("state", "undefined")].into_iter();
+        Term::Map(entries.map(|(key, value)| (Term::atom(key), Term::atom(value))).collect())
+    };
+    // The reader cannot tell these three apart.
+    assert_eq!(from_term(tagged("door")), Ok(Tagged::Door { state: None::<String> }));
+    assert_eq!(from_term(tagged("door")), Ok(Tagged::Door { state: None::<State> }));
+    assert!(from_term::<Tagged<State>>(tagged("door")).is_err());
+
+    assert_eq!(from_term(tagged("undefined")), Ok(Tagged::<State>::Undefined));
+    assert_eq!(from_term(Term::atom("undefined")), Ok(State::Undefined));
+}

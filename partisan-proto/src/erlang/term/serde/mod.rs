@@ -16,6 +16,9 @@
 //! | [`Term`], [`Atom`] | what they are |
 //!
 //! Erlang's atoms are in lower case, so most enums need `#[serde(rename_all = "snake_case")]`.
+//!
+//! Under `tag`, `untagged` and `flatten`, serde buffers a field before it knows its type. There
+//! `undefined` and `nil` always mean `None`, so read an enum with such a variant as an `Option`.
 
 mod read;
 mod write;
