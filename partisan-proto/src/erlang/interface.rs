@@ -1,6 +1,7 @@
 //! The interface between a node and its driver: events and commands in, actions out.
 
 use alloc::string::String;
+use alloc::vec;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
@@ -399,6 +400,35 @@ pub enum Message {
         /// The content.
         payload: Term,
     },
+}
+
+impl Message {
+    /// Estimates the memory of the message's terms, in bytes. A list takes many times more than its frame.
+    #[must_use]
+    pub fn heap_size(&self) -> usize {
+        let mut pending = match self {
+            Self::Info(term) | Self::Cast(term) | Self::Call { request: term, .. } => vec![term],
+            Self::Rpc { arguments, .. } => arguments.iter().collect(),
+            Self::Broadcast { id, payload, .. } => vec![id, payload],
+        };
+
+        let mut size = 0;
+        while let Some(term) = pending.pop() {
+            size += size_of::<Term>();
+            match term {
+                Term::Tuple(terms) | Term::List(terms) | Term::ImproperList(terms) => {
+                    pending.extend(terms.iter())
+                }
+                Term::Map(map) => pending.extend(map.iter().flat_map(|(key, value)| [key, value])),
+                Term::Binary(bytes) | Term::BitString(bytes, _) => size += bytes.len(),
+                Term::Atom(atom) => size += atom.as_str().len(),
+                Term::BigInteger(integer) => size += integer.magnitude().len(),
+                Term::Opaque(opaque) => size += opaque.as_bytes().len(),
+                Term::Integer(_) | Term::Float(_) => {}
+            }
+        }
+        size
+    }
 }
 
 /// Register this name to receive broadcasts, deduplicated. While it is unregistered, the node

@@ -417,6 +417,7 @@ impl EventLoop {
             return;
         };
         let requests = self.requests.clone();
+        let heap_size = delivery.message.heap_size();
         let content = match delivery.message {
             Message::Info(message) => Content::Info(message),
             Message::Cast(message) => Content::Cast(message),
@@ -431,7 +432,7 @@ impl EventLoop {
                 Content::Broadcast { handler, id, payload }
             }
         };
-        mailbox.push(Received { from: delivery.from, content });
+        mailbox.push(Received { from: delivery.from, content }, heap_size);
         if mailbox.load(&self.settings) != MailboxLoad::Low {
             self.state.backlogs.insert(delivery.to, 0);
         }

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
 use partisan_proto::erlang::MailboxLoad;
-use partisan_proto::erlang::term::Term;
 use tokio::sync::{Notify, mpsc};
 
-use super::mailbox::{Content, Received};
+use super::mailbox::Received;
 use super::settings::Settings;
 
 /// The event loop's end. It pushes only what the node delivers, and the node delivers nothing to a
@@ -43,8 +42,8 @@ pub(super) fn channel() -> (Sender, Receiver) {
 }
 
 impl Sender {
-    pub(super) fn push(&self, received: Received) {
-        let size = size_of::<Received>() + heap_size(&received.content);
+    pub(super) fn push(&self, received: Received, heap_size: usize) {
+        let size = size_of::<Received>() + heap_size;
         self.fill.messages.fetch_add(1, SeqCst);
         self.fill.bytes.fetch_add(size, SeqCst);
         // An error means that the name is about to be unregistered.
@@ -95,29 +94,4 @@ impl Receiver {
         self.fill.taken.notify_waiters();
         Poll::Ready(Some(received))
     }
-}
-
-/// Estimates the memory of a message. A list takes many times more than its frame.
-fn heap_size(content: &Content) -> usize {
-    let mut pending = match content {
-        Content::Info(term) | Content::Cast(term) => vec![term],
-        Content::Call(call) | Content::Rpc { call, .. } => vec![call.term()],
-        Content::Broadcast { id, payload, .. } => vec![id, payload],
-    };
-    let mut size = 0;
-    while let Some(term) = pending.pop() {
-        size += size_of::<Term>();
-        match term {
-            Term::Tuple(terms) | Term::List(terms) | Term::ImproperList(terms) => {
-                pending.extend(terms.iter())
-            }
-            Term::Map(map) => pending.extend(map.iter().flat_map(|(key, value)| [key, value])),
-            Term::Binary(bytes) | Term::BitString(bytes, _) => size += bytes.len(),
-            Term::Atom(atom) => size += atom.as_str().len(),
-            Term::BigInteger(integer) => size += integer.magnitude().len(),
-            Term::Opaque(opaque) => size += opaque.as_bytes().len(),
-            Term::Integer(_) | Term::Float(_) => {}
-        }
-    }
-    size
 }

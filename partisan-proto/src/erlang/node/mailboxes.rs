@@ -2,8 +2,9 @@
 //!
 //! The driver owns the mailboxes, and reports how full they are. The first message that does not fit
 //! *pauses* its connection, which applies backpressure to the sender. The mailbox must then take a
-//! batch of messages within each timeout, or it *overflows*: whatever does not fit is dropped at once,
-//! until it has drained to half. So a slow server cannot hold up the other names for long. A dropped message is counted and reported, is not acknowledged, and fails its call.
+//! batch, counted in messages or in bytes, within each timeout, or it *overflows*: whatever does not fit
+//! is dropped at once, until it has drained to half. So a slow server cannot hold up the other names for
+//! long. A dropped message is counted and reported, is not acknowledged, and fails its call.
 
 use alloc::string::String;
 
@@ -18,6 +19,8 @@ use crate::types::{Duration, Instant};
 
 /// A batch is half of a full mailbox, but at most this many messages.
 pub(super) const MAX_BATCH: usize = 512;
+/// Fewer messages are a batch too, if they take this much memory.
+const MAX_BATCH_BYTES: usize = 16 << 20;
 
 /// How full a mailbox is: see [`Node::set_mailbox_load`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,12 +53,19 @@ pub struct Pause {
 #[derive(Debug)]
 pub(super) struct Backlog {
     load: MailboxLoad,
-    /// When it overflows unless it takes a batch. `None` until a message has had to wait.
-    overflows_at: Option<Instant>,
-    /// What is left of that batch.
-    batch_left: usize,
+    /// `None` until a message has had to wait.
+    batch: Option<Batch>,
     /// The messages that were dropped since it overflowed.
     dropped: u64,
+}
+
+/// What a full mailbox has yet to take. It is enough to reach either of the two amounts.
+#[derive(Debug)]
+struct Batch {
+    messages: usize,
+    bytes: usize,
+    /// When the mailbox overflows otherwise.
+    deadline: Instant,
 }
 
 impl Node {
@@ -70,10 +80,7 @@ impl Node {
         } else if let Some(backlog) = self.backlogs.get_mut(name) {
             backlog.load = load;
         } else if self.names.contains(name) {
-            self.backlogs.insert(
-                name.into(),
-                Backlog { load, overflows_at: None, batch_left: 0, dropped: 0 },
-            );
+            self.backlogs.insert(name.into(), Backlog { load, batch: None, dropped: 0 });
         }
     }
 
@@ -96,10 +103,12 @@ impl Node {
         let mailbox = self.mailbox_of(to, message)?;
         let backlog = self.backlogs.get_mut(mailbox)?;
         let MailboxLoad::Full { len, timeout } = backlog.load else { return None };
-        let until = *backlog.overflows_at.get_or_insert_with(|| {
-            backlog.batch_left = (len / 2).min(max_batch);
-            self.now + timeout
+        let batch = backlog.batch.get_or_insert_with(|| Batch {
+            messages: (len / 2).min(max_batch),
+            bytes: MAX_BATCH_BYTES,
+            deadline: self.now + timeout,
         });
+        let until = batch.deadline;
         (self.now < until).then(|| Pause { mailbox: mailbox.into(), until })
     }
 
@@ -114,7 +123,7 @@ impl Node {
         let backlog = match self.backlogs.get_mut(&delivery.to) {
             Some(backlog) if backlog.is_full() => backlog,
             backlog => {
-                backlog.into_iter().for_each(Backlog::on_delivered);
+                backlog.into_iter().for_each(|it| it.on_delivered(&delivery.message));
                 return self.actions.push(Action::Deliver(delivery));
             }
         };
@@ -145,9 +154,11 @@ impl Node {
 
 impl Backlog {
     /// Counts a message that has fitted, because the mailbox has taken another.
-    fn on_delivered(&mut self) {
-        self.batch_left = self.batch_left.saturating_sub(1);
-        self.overflows_at.take_if(|_| self.batch_left == 0 && self.dropped == 0);
+    fn on_delivered(&mut self, message: &Message) {
+        let Some(batch) = self.batch.as_mut().filter(|_| self.dropped == 0) else { return };
+        batch.messages = batch.messages.saturating_sub(1);
+        batch.bytes = batch.bytes.saturating_sub(message.heap_size());
+        self.batch.take_if(|batch| batch.messages == 0 || batch.bytes == 0);
     }
 
     const fn is_full(&self) -> bool {

@@ -76,3 +76,36 @@ async fn a_member_beside_a_native_node_shares_its_machine() {
     other.wait_until(HOUR, |view| view.connected.is_empty()).await.unwrap();
     assert_eq!(member.leave().await, Err(NodeError::Stopped));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_steady_server_of_large_messages_loses_none_and_a_slower_one_blocks_no_other() {
+    const CASTS: u64 = 70;
+    // Neither server takes half of its 44 messages within the timeout, but the first takes 16 MiB.
+    for (millis, is_steady) in [(280, true), (1_000, false)] {
+        let network = SimulatedNetwork::new(1);
+        let mut settings = Settings::new("server@one").network(network.clone());
+        settings.mailbox_bytes = 44 << 20;
+        let server = Node::start(settings).await.unwrap();
+        let client = start_in(&network, "client@two", 0).await;
+        client.sync_join(server.address(), DEADLINE).await.unwrap();
+        wait_for_full_mesh(&[&client, &server]).await;
+        tokio::spawn(serve(server.register("calc").await.unwrap()));
+
+        let mut mailbox = server.register("worker").await.unwrap();
+        tokio::spawn(async move {
+            let mut pace = tokio::time::interval(Duration::from_millis(millis));
+            while mailbox.recv().await.is_some() {
+                pace.tick().await;
+            }
+        });
+
+        let began = Instant::now();
+        let worker = RemoteRef::name(server.name().clone(), "worker");
+        for _ in 0..CASTS {
+            client.cast(&worker, &Term::Binary(vec![0; 1 << 20])).await.unwrap();
+        }
+        assert_eq!(add(&client, &server).await, Ok(5));
+        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+        assert_eq!(server.view().counters.overflowed == 0, is_steady);
+    }
+}

@@ -73,6 +73,26 @@ fn a_full_mailbox_pauses_once_and_what_it_drops_is_not_acknowledged() {
 }
 
 #[test]
+fn sixteen_mebibytes_renew_the_timeout_of_a_full_mailbox() {
+    let full = MailboxLoad::Full { len: 256, timeout: TIMEOUT };
+    let frame = forward(&message::name("sink"), Term::Binary(vec![0; 512 << 10])).unwrap();
+    for (taken, is_renewed) in [(31, false), (32, true)] {
+        let mut bob = with_sink();
+        let mut is_paused = |load, delay| {
+            bob.advance(delay);
+            bob.node.set_mailbox_load("sink", load);
+            bob.receive_term(FROM_ALICE, &frame);
+            bob.node.take_pause().is_some()
+        };
+        assert!(is_paused(full, Duration::ZERO));
+        for _ in 0..taken {
+            assert!(!is_paused(MailboxLoad::High, Duration::ZERO));
+        }
+        assert_eq!(is_paused(full, TIMEOUT), is_renewed);
+    }
+}
+
+#[test]
 fn a_reply_to_a_caller_that_has_gone_is_no_error() {
     let mut bob = with_sink();
     let caller = RemoteRef { node: alice("").node, kind: RefKind::Pid("<0.9.0>".into()) };
