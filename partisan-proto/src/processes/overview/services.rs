@@ -151,7 +151,7 @@ pub struct Keyed<N = NodeId> {
     pub detours: Vec<Detour<N>>,
 }
 
-/// The path of keyed calls to a host whose link with this node is dead.
+/// The path of keyed calls to a host whose link with this node is dead or stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Detour<N = NodeId> {

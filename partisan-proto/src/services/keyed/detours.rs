@@ -1,10 +1,11 @@
 //! Detours to hosts that this node cannot reach, although other nodes can.
 //!
-//! A router that loses a host, or has a member that does not connect, asks its neighbors, one at a
-//! time, to probe it. The first one that gets an answer becomes the *relay*: it routes the calls for
-//! that host, and never takes a detour with them. The probe is repeated until the host can be
-//! reached directly again. It also carries the host's presence, so both ends of a dead link keep
-//! agreeing with all other nodes on the owner of each shard.
+//! A router seeks a detour if it loses a host, if a member does not connect, or if a host leaves a
+//! question unanswered. It asks its neighbors, one at a time, to probe that node. The first one that
+//! gets an answer becomes the *relay*: it routes the calls and restarts for that host, and never takes
+//! a detour with them. The probe is repeated until the host answers directly again. It also carries the
+//! host's presence, so both ends of a dead link keep agreeing with all other nodes on the owner of
+//! each shard. A node that only calls needs no detour, so its probe is not repeated.
 //!
 //! No call takes a detour to a dead host, because that host answers no probe. Routers before 0.1.6
 //! refuse to probe, so they never become relays.
@@ -21,6 +22,8 @@ use crate::types::{Duration, Instant, NodeId, ProcessId};
 
 /// The interval between two probes through a relay.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval between two probes of a node that only calls. It may restart as a host.
+const CLIENT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a relay waits for the answer to its probe, on a fast network.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay before the next neighbor is asked.
@@ -109,31 +112,34 @@ impl Detours {
     }
 
     /// Handles the outcome of a call, if that was a probe. `presence` is `None` if the host did not
-    /// answer. Returns whether a detour has changed.
+    /// answer. Returns the host, if its detour has changed.
     pub(super) fn on_answer(
         &mut self,
         now: Instant,
         number: u64,
         presence: impl FnOnce() -> Option<Presence>,
-    ) -> bool {
-        let mut searches = self.hosts.iter_mut();
-        let Some((&node, search)) = searches.find(|(_, search)| search.call == Some(number)) else {
-            return false;
-        };
-        let host = presence().filter(|host| host.router.node == node);
+    ) -> Option<NodeId> {
+        let (&node, search) = self.hosts.iter_mut().find(|(_, it)| it.call == Some(number))?;
+        let mut host = presence().filter(|host| host.router.node == node);
+        let is_client = host.take_if(|host| host.is_pure_client()).is_some();
         let found = search.asked.zip(host).map(|(relay, host)| Detour { relay, host });
         let before = mem::replace(&mut search.found, found);
-        let delay = match (before, found) {
-            (_, Some(_)) => PROBE_INTERVAL,
-            (Some(_), None) => Duration::ZERO,
-            (None, None) => RETRY_DELAY,
-        };
-        if found.is_some() {
+
+        let delay = if is_client {
+            // The search ends after the delay, unless the node is sought again meanwhile.
+            search.tries_left = 0;
+            CLIENT_PROBE_INTERVAL
+        } else if found.is_some() {
             search.tries_left = MAX_TRIES;
-        }
+            PROBE_INTERVAL
+        } else if before.is_some() {
+            Duration::ZERO
+        } else {
+            RETRY_DELAY
+        };
         search.call = None;
         self.agenda.reschedule(&mut search.due, now + delay, || node);
-        before != found
+        (before != found).then_some(node)
     }
 
     /// Sends the probes that are due. `relays` lists the routers that can be asked, by ascending
@@ -145,16 +151,14 @@ impl Detours {
     ) -> Vec<NodeId> {
         let mut checked = Vec::new();
         while let Some(host) = self.agenda.take(cx) {
+            let next = self.next_relay(cx.me(), host, relays.clone());
             let Some(search) = self.hosts.get_mut(&host) else { continue };
-            // Starting after this node spreads the searches of all nodes over all relays.
-            let last = search.asked.unwrap_or_else(|| cx.me()).node;
-            let mut others = relays.clone().filter(|relay| relay.node != host);
             search.asked = match search.found {
                 Some(Detour { relay, .. }) => Some(relay),
                 None if search.tries_left == 0 => None,
                 None => {
                     search.tries_left -= 1;
-                    others.clone().find(|relay| relay.node > last).or_else(|| others.next())
+                    next
                 }
             };
             let Some(relay) = search.asked else {
@@ -166,5 +170,18 @@ impl Detours {
             search.call = Some(cx.call(relay, write_probe_of(host), Some(QUESTION_TIMEOUT)));
         }
         checked
+    }
+
+    /// Returns the router to ask next about a host. One that needs a detour itself is skipped.
+    fn next_relay(
+        &self,
+        me: ProcessId,
+        host: NodeId,
+        relays: impl Iterator<Item = ProcessId> + Clone,
+    ) -> Option<ProcessId> {
+        // Starting after this node spreads the searches of all nodes over all relays.
+        let last = self.hosts.get(&host)?.asked.unwrap_or(me).node;
+        let mut others = relays.filter(|it| it.node != host && self.get(it.node).is_none());
+        others.clone().find(|relay| relay.node > last).or_else(|| others.next())
     }
 }

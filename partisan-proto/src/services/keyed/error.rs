@@ -72,7 +72,7 @@ pub enum KeyedError {
     #[error("the answer is of another type: {0}")]
     Decode(String),
     /// The call timed out because this host of the key was not connected, or did not answer for
-    /// two seconds.
+    /// two seconds. A call also fails so, at once, if the detour around a stalled lane is full.
     #[error(
         "{0:?} hosts this key, and is not connected or does not answer; if it has crashed, the key \
          is back after the length of a lease"

@@ -113,7 +113,8 @@ pub(super) enum Question {
     Tell(Presence),
     /// The answer is a [`Found`]: the process to ask next. A shard that serves names itself.
     Find(ShardId),
-    /// The answer is a [`Found`]: the key's running server.
+    /// The answer is a [`Found`]: the key's running server. Since 0.1.7 a router answers it too, for a
+    /// restart that is taking a detour.
     Locate(String),
 }
 
@@ -153,6 +154,12 @@ impl Presence {
     pub(super) const fn is_ready(&self) -> bool {
         let changes = (self.version / Self::FIRST_VERSION).saturating_sub(1);
         changes.is_multiple_of(2)
+    }
+
+    /// Whether the router was created only to call. Any other starts as [`Role::CutOff`], so it has a
+    /// later version by the time that it is drained or on standby.
+    pub(super) const fn is_pure_client(&self) -> bool {
+        matches!((self.role, self.version), (Role::Client, 0 | Self::FIRST_VERSION))
     }
 
     /// Whether a router that is no host would be one, but for its probation.
@@ -251,6 +258,11 @@ impl Question {
 /// Encodes a [`Request::Restart`].
 pub(super) fn write_restart(keys: &[String]) -> Bytes {
     write_behind(&[RESTART], &keys).unwrap_or_default()
+}
+
+/// Decodes the answer to a [`Request::Restart`].
+pub(super) fn is_restart_accepted(result: &Result<Bytes, CallError>) -> bool {
+    result.as_ref().is_ok_and(|payload| read_whole(payload) == Ok(true))
 }
 
 /// Encodes a [`Request::ProbeOf`].

@@ -68,8 +68,9 @@
 //!   A call made through another process, a task or a node of 0.1.2 waits for the next host. If the
 //!   move is itself waiting for the calling handler, that handler is killed after the grace period.
 //! - Callers, hosts and voters must be connected to each other, or reach each other
-//!   [on demand](crate::config::OnDemandConfig). If the link between a caller and a host is dead, calls
-//!   take a detour through one other node that runs a router of this kind. Votes take none.
+//!   [on demand](crate::config::OnDemandConfig). If the link between a caller and a host is dead or
+//!   stalled, calls and restarts take a detour through one other node that runs a router of this kind.
+//!   Votes take none.
 //!
 //! **How it works.** A hash puts each key into one of [`SHARDS`] shards. The number is fixed,
 //! because nodes that disagreed about it would run a key twice. Rendezvous hashing with bounded

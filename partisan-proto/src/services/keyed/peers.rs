@@ -73,6 +73,8 @@ enum Purpose {
     Probe,
     /// Sends this router's presence.
     Tell,
+    /// Asks whether a neighbor's router answers directly. Unlike a probe, it is not retried.
+    Check,
 }
 
 impl Peers {
@@ -131,15 +133,16 @@ impl Peers {
         self.detours.get(host).map(|detour| detour.relay)
     }
 
-    /// Looks for a detour to the node of a process that has not answered, unless that node is
-    /// connected or known to be dead.
-    pub(super) fn seek_detour(&mut self, now: Instant, process: ProcessId) {
+    /// Looks for a detour to the node of a process that has not answered, unless it is known to be dead.
+    pub(super) fn seek_detour(&mut self, cx: &mut ActorContext<'_>, process: ProcessId) {
         let node = process.node;
-        if node != self.me.router.node
-            && !self.neighbors.contains_key(&node)
-            && !self.is_dead(process)
-        {
-            self.detours.seek(now, node);
+        if self.neighbors.contains_key(&node) {
+            // The lane may have stalled. But if it is only slow, or the host is, a brief detour just costs
+            // the cached routes. So the search waits for a direct check, whose answer ends it.
+            self.call_once(cx, node, Purpose::Check);
+            self.detours.seek(cx.now() + QUESTION_TIMEOUT, node);
+        } else if node != self.me.router.node && !self.is_dead(process) {
+            self.detours.seek(cx.now(), node);
         }
     }
 
@@ -207,7 +210,7 @@ impl Peers {
 
     /// Probes a host that may be dead, unless the directory will report its death.
     pub(super) fn suspect(&mut self, now: Instant, node: NodeId) {
-        if self.needs_probes(node) && !self.is_probing(node) {
+        if self.needs_probes(node) && !self.is_calling(node, Purpose::Probe) {
             self.probes.add(now, node);
         }
     }
@@ -249,8 +252,17 @@ impl Peers {
         }
     }
 
-    /// Records what a router says about itself.
+    /// Handles what a router says directly about itself, which ends a detour to it.
     pub(super) fn on_presence(&mut self, cx: &mut ActorContext<'_>, presence: Presence) {
+        let node = presence.router.node;
+        let is_new = self.record(cx, presence);
+        if self.detours.on_reached(node) || is_new {
+            self.on_changed(cx.now(), node);
+        }
+    }
+
+    /// Records the presence of a router. Returns whether it is new.
+    fn record(&mut self, cx: &mut ActorContext<'_>, presence: Presence) -> bool {
         let router = presence.router;
         // Only a host that lists itself can be reached on demand.
         let list = self.host_list.as_mut().filter(|list| list.get(router.node).is_some());
@@ -276,9 +288,7 @@ impl Peers {
             }
             None => {}
         }
-        if self.detours.on_reached(router.node) || is_new {
-            self.on_changed(cx.now(), router.node);
-        }
+        is_new
     }
 
     /// Handles the signals that concern nodes and routers. Ignores all others.
@@ -292,11 +302,12 @@ impl Peers {
                 self.host_list.iter_mut().for_each(|list| list.on_node_up(now));
             }
             Signal::NodeDown { instance, reason } => {
-                let lost = self.presence_of(instance.node).filter(|it| it.role == Role::Host);
+                let can_host = |it: &Presence| !it.is_pure_client() && it.role != Role::Leaving;
+                let lost = self.presence_of(instance.node).filter(can_host);
                 self.forget_neighbor(cx, instance.node);
                 self.neighbors.remove(&instance.node);
                 if let Some(host) = lost.filter(|_| !reason.is_on_purpose()) {
-                    self.seek_detour(now, host.router);
+                    self.seek_detour(cx, host.router);
                 }
                 if *reason != CloseReason::NotWanted {
                     self.suspect(now, instance.node);
@@ -333,7 +344,9 @@ impl Peers {
                     answer(cx, asker, &read_reply::<Presence>(result));
                 } else {
                     let presence = || read_reply::<Option<Presence>>(result).flatten();
-                    self.has_changed |= self.detours.on_answer(now, *number, presence);
+                    if let Some(host) = self.detours.on_answer(now, *number, presence) {
+                        self.on_detour_changed(cx, host);
+                    }
                 }
             }
             _ => {}
@@ -350,9 +363,11 @@ impl Peers {
         let neighbors = self.neighbors.values().flatten().map(|peer| peer.presence);
         let relays = neighbors.filter(|it| it.role != Role::Leaving).map(|it| it.router);
         for host in self.detours.run(cx, relays) {
-            // In a full mesh the node redials by itself. A session on demand needs a call.
-            if self.can_be_dialed() && !self.is_probing(host) {
-                self.call(cx, host, Purpose::Probe, Bytes::new());
+            if self.neighbors.contains_key(&host) {
+                self.call_once(cx, host, Purpose::Check);
+            } else if self.can_be_dialed() {
+                // In a full mesh the node redials by itself. A session on demand needs a call.
+                self.call_once(cx, host, Purpose::Probe);
             }
         }
     }
@@ -381,8 +396,15 @@ impl Peers {
             && self.host_list.as_ref().is_some_and(|list| list.is_outside_directory(node))
     }
 
-    fn is_probing(&self, node: NodeId) -> bool {
-        self.calls.values().any(|call| *call == (node, Purpose::Probe))
+    fn is_calling(&self, node: NodeId, purpose: Purpose) -> bool {
+        self.calls.values().any(|call| *call == (node, purpose))
+    }
+
+    /// Asks the router of a node for its presence, unless such a call is in flight.
+    fn call_once(&mut self, cx: &mut ActorContext<'_>, node: NodeId, purpose: Purpose) {
+        if !self.is_calling(node, purpose) {
+            self.call(cx, node, purpose, Bytes::new());
+        }
     }
 
     /// Calls the router of a node by its name.
@@ -410,6 +432,7 @@ impl Peers {
                     self.calls.insert(call, (node, Purpose::Tell));
                 }
             }
+            _ if purpose == Purpose::Check => {}
             // No retry is needed: a router that starts there later probes this one.
             Ok(_) | Err(CallError::Failed(Failure::NoProcess | Failure::NotUnderstood)) => {
                 self.on_probe_failed(cx.now(), node);
@@ -420,6 +443,20 @@ impl Peers {
                 self.on_probe_failed(cx.now(), node);
             }
             Err(_) => self.probes.add(cx.now() + PROBE_INTERVAL, node),
+        }
+    }
+
+    /// Handles a detour that has begun or ended, or has brought another presence of its host.
+    fn on_detour_changed(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        self.has_changed = true;
+        let Some(Detour { host, .. }) = self.detours.get(node) else { return };
+
+        // A neighbor's session lives on, so nothing else tells that its routes and its role are out of date.
+        if self.is_neighbor(node) && self.is_router(host.router) {
+            self.stale.push(node);
+            if self.record(cx, host) {
+                self.on_changed(cx.now(), node);
+            }
         }
     }
 

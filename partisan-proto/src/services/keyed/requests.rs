@@ -4,6 +4,7 @@
 mod detour;
 pub(super) mod hedge;
 mod route;
+mod window;
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -13,10 +14,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use self::route::Route;
+use self::window::Window;
 use super::agenda::Agenda;
 use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, read_found, write_outcome};
+use super::messages::{Found, KeyedCall, is_restart_accepted, read_found, write_outcome};
 use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
@@ -29,7 +31,9 @@ use crate::processes::ActorContext;
 use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::sync::Mutex;
-use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
+use crate::types::{
+    CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo, write_whole,
+};
 
 /// The bounds of the exponential backoff between retries.
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
@@ -64,6 +68,7 @@ pub(super) struct Requests {
     routes: OrderedMap<ShardId, Route>,
     /// What the open calls and monitors are for, by their numbers.
     open: OrderedMap<u64, Open>,
+    window: Window,
     agenda: Agenda<Task>,
     /// A shard whose lookup has just failed for lack of a quorum, until that is reported.
     wait: Option<ShardId>,
@@ -88,6 +93,7 @@ struct Entry {
 #[derive(Debug)]
 struct Call {
     reply_to: ReplyTo,
+    /// Empty if another router only wants the server [located](Requests::locate_for).
     payload: Bytes,
     deadline: Instant,
     /// The number of the last call to the server.
@@ -108,6 +114,10 @@ enum Open {
     Entry(u64, ProcessId),
     /// The call of an entry, to a relay.
     Detour(u64),
+    /// The restart of an entry, for which this relay locates the key.
+    Restart(u64, ProcessId),
+    /// The restart of an entry, which a relay of 0.1.6 is asked to take over.
+    Transfer(u64),
 }
 
 /// Where a call comes from.
@@ -145,6 +155,7 @@ impl Requests {
             bytes: 0,
             routes: OrderedMap::new(),
             open: OrderedMap::new(),
+            window: Window::new(),
             agenda: Agenda::new(),
             wait: None,
             is_sweeping: false,
@@ -228,24 +239,29 @@ impl Requests {
         restarts.iter().filter_map(|id| Some(self.entries.remove(id)?.key)).collect()
     }
 
-    /// Drops the routes to a node that is leaving or gone, so that no later call waits for a dial to it.
+    /// Drops the routes to a node that is leaving, gone or behind a detour, so that no later call
+    /// waits for it.
     pub(super) fn forget_node(&mut self, cx: &mut ActorContext<'_>, peers: &Peers, node: NodeId) {
         for part in 0..Locations::PARTS {
             self.locations.with(part, &mut |locations| locations.forget_node(node));
         }
+
+        let has_detour = peers.relay_to(node).is_some();
         // A leaving neighbor needs no dial, and its shards still serve nested calls.
-        if peers.is_neighbor(node) {
+        if peers.is_neighbor(node) && !has_detour {
             return;
         }
         for route in self.routes.values_mut() {
             route.process.take_if(|shard| shard.node == node);
         }
+
         let is_hopeless = |open: &Open| match open {
             Open::Find(_, asked) | Open::Locate(_, asked) => {
-                asked.node == node && peers.is_dead(*asked)
+                asked.node == node && (has_detour || peers.is_dead(*asked))
             }
             // The call may have run, so it must not be repeated elsewhere.
             Open::Entry(..) | Open::Detour(_) => false,
+            Open::Restart(..) | Open::Transfer(_) => false,
         };
         let hopeless = self.open.iter().filter(|(_, open)| is_hopeless(open));
         for number in hopeless.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -286,8 +302,13 @@ impl Requests {
         };
         if let (Open::Find(_, asked), Signal::Answer { result: Err(_), .. }) = (&open, &signal) {
             placement.peers.suspect(cx.now(), asked.node);
-            placement.peers.seek_detour(cx.now(), *asked);
         }
+        if let Open::Find(_, asked) | Open::Locate(_, asked) = &open
+            && matches!(&signal, Signal::Answer { result: Err(error), .. } if is_unanswered(error))
+        {
+            placement.peers.seek_detour(cx, *asked);
+        }
+
         let peers = &placement.peers;
         match (open, signal) {
             (Open::Find(shard, asked), Signal::Answer { result, .. }) => {
@@ -316,6 +337,12 @@ impl Requests {
             }
             (Open::Detour(id), Signal::Answer { result, .. }) => {
                 self.on_relay_answer(cx, id, result)
+            }
+            (Open::Restart(id, relay), Signal::Answer { result, .. }) => {
+                self.on_located_by_relay(cx, id, relay, &result);
+            }
+            (Open::Transfer(id), Signal::Answer { result, .. }) => {
+                self.on_restarted(cx.now(), id, is_restart_accepted(&result));
             }
             (Open::Entry(id, server), _) => {
                 let Some(entry) = self.entries.get(&id) else { return };
@@ -354,25 +381,28 @@ impl Requests {
         let mut server = None;
         self.locations.at(key, |locations| server = locations.get(key));
         // For a restart, the location may be that of the server that has ended.
-        if let Some(server) = server.filter(|_| !self.restarts.contains(&id)) {
+        let is_restart = self.restarts.contains(&id) || call.as_ref().is_some_and(Call::is_lookup);
+        if let Some(server) = server.filter(|_| !is_restart) {
             return self.send(cx, peers, id, server);
         }
+
         let shard = shard_of(key);
         let route = self.routes.entry(shard).or_default();
-        // The search is backing off, so a call that waited for it would be delayed.
-        if let Some(KeyedError::Unreachable(host)) =
-            route.error.as_ref().filter(|_| route.is_searching)
-            && let Some(relay) = peers.relay_to(*host).filter(|_| entry.can_take_detour())
-        {
-            return self.send_to_relay(cx, id, relay);
-        }
         let waiting = route.keys.entry(key.clone()).or_default();
         waiting.entries.insert(id);
         waiting.is_nested |= is_nested;
         waiting.trace = waiting.trace.or_else(|| cx.trace_of(&call.as_ref()?.reply_to));
+
         match route.process {
             Some(process) => waiting.ask(cx, peers, &mut self.open, key, process),
-            None if route.is_searching => {}
+            None if route.is_searching => {
+                // The search is backing off, so a call that waited for it would be delayed.
+                if let Some(KeyedError::Unreachable(host)) = route.error
+                    && self.can_take_detour(id)
+                {
+                    self.divert(cx, peers, shard, host);
+                }
+            }
             None => {
                 route.is_searching = true;
                 route.tries = 0;
@@ -512,6 +542,9 @@ impl Requests {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let number = match &mut entry.call {
             None => cx.monitor(server),
+            Some(call) if call.is_lookup() => {
+                return self.finish(cx, id, Ok(write_whole(&server).unwrap_or_default()));
+            }
             // Leave it to `Task::Expire`, whose error tells the caller that the call has not run.
             Some(call) if call.deadline <= cx.now() => return,
             Some(call) if cx.is_abandoned(&call.reply_to) => return self.forget(cx, id),
@@ -628,6 +661,7 @@ impl Requests {
     fn remove(&mut self, id: u64) -> Option<(String, Call)> {
         let Entry { key, call, .. } = self.entries.remove(&id)?;
         let call = call?;
+        self.window.release(id);
         self.calls -= 1;
         self.bytes -= call.payload.len();
         self.agenda.remove(call.deadline, Task::Expire(id));
@@ -660,13 +694,16 @@ impl Requests {
 /// Reads the outcome of a question.
 fn read_answer(asked: ProcessId, result: &Result<Bytes, CallError>) -> Found {
     match result {
-        Err(CallError::NotSent(_) | CallError::NoConnection | CallError::Timeout) => {
-            Err(KeyedError::Unreachable(asked.node))
-        }
+        Err(error) if is_unanswered(error) => Err(KeyedError::Unreachable(asked.node)),
         Err(CallError::TooManyCalls { .. }) => Err(KeyedError::TooManyWaiting),
         Err(CallError::Failed(Failure::Overloaded)) => Err(KeyedError::Failed(Failure::Overloaded)),
         _ => read_found(result),
     }
+}
+
+/// Whether a call has failed without any answer from its node.
+const fn is_unanswered(error: &CallError) -> bool {
+    matches!(error, CallError::NotSent(_) | CallError::NoConnection | CallError::Timeout)
 }
 
 /// Whether a question that has failed in this way is worth asking again.

@@ -3,18 +3,20 @@
 //! The router starts each one on its new host by locating its key, as for a call. It locates a few at a time, so
 //! that they do not crowd out starts for which a caller waits. A router whose node is leaving has no time for that,
 //! and transfers the keys to another host. If all hosts refuse, as those before 0.1.4 do, it restarts what it can.
+//!
+//! If the new host is behind a dead link, the relay of the [detour](super::detours) locates the key.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::messages::{MAX_RESTART_BATCH, QUESTION_TIMEOUT, write_restart};
+use super::messages::{MAX_RESTART_BATCH, QUESTION_TIMEOUT, is_restart_accepted, write_restart};
 use super::placement::Placement;
 use super::requests::Requests;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::Role;
+use crate::types::ProcessId;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{ProcessId, read_whole};
 
 /// How many keys the router locates at once.
 const MAX_IN_FLIGHT: usize = 32;
@@ -50,9 +52,8 @@ impl Restarts {
     pub(super) fn on_signal(&mut self, signal: &Signal) {
         let Signal::Answer { number, result } = signal else { return };
         let Some((router, keys)) = self.transfers.remove(number) else { return };
-        let is_accepted = result.as_ref().is_ok_and(|payload| read_whole(payload) == Ok(true));
         // If only the answer was lost, both routers locate the keys. That is harmless: each server starts once.
-        if !is_accepted {
+        if !is_restart_accepted(result) {
             self.refusing.push(router);
             self.add(keys);
         }
@@ -81,9 +82,10 @@ impl Restarts {
         }
     }
 
-    /// Picks the first host to which no transfer has failed.
+    /// Picks the first host that needs no detour, and to which no transfer has failed.
     fn transfer_target(&self, placement: &Placement) -> Option<ProcessId> {
         let hosts = placement.peers.all().filter(|peer| peer.role == Role::Host);
+        let hosts = hosts.filter(|host| placement.peers.relay_to(host.router.node).is_none());
         hosts.map(|host| host.router).find(|router| !self.refusing.contains(router))
     }
 

@@ -174,6 +174,9 @@ impl KeyRouter {
             Some(Request::Relayed(call)) => {
                 self.requests.on_call(cx, reply_to, call, Source { is_relayed: true, ..source });
             }
+            Some(Request::Question(Question::Locate(key))) => {
+                self.requests.locate_for(cx, reply_to, key);
+            }
             Some(Request::HasCall(server)) => {
                 answer(cx, reply_to, &self.requests.has_call_to(server));
             }

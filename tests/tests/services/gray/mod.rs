@@ -10,6 +10,7 @@
 //!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture gray::
 //! ```
 
+mod detours;
 mod service;
 
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! A service with the default settings under a steady load, and what its callers see.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use partisan_sim::services::Simulation;
@@ -15,7 +15,7 @@ use crate::support::{Outcome, SECOND, contact, name, pass};
 
 /// Machines 0 to 2 vote.
 pub(super) const HOSTS: usize = 5;
-/// The machine that only calls.
+/// The machine that only calls, as do any after it.
 pub(super) const CLIENT: usize = HOSTS;
 
 #[derive(Clone)]
@@ -30,6 +30,10 @@ struct Record {
     /// The fencing token of the newest server of each key.
     newest: BTreeMap<String, u64>,
     calls: Vec<Call>,
+    /// When the timer of each server is due, if servers set one.
+    deadline: Option<Instant>,
+    /// The keys whose timers have fired.
+    fired: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,14 +56,25 @@ impl Service {
     pub(super) async fn start(simulation: &Simulation, ledger: &Ledger, config: &Config) -> Self {
         let service = Self { ledger: ledger.clone(), record: Arc::default() };
         for number in 0..=CLIENT {
-            let service = service.clone();
-            let config = config.clone();
-            let program =
-                move |it: Settings| service.clone().run(number, it.config(config.clone()));
-            simulation.start(name(number).as_str(), program);
+            service.start_machine(simulation, number, config.clone());
         }
         pass(15 * SECOND).await;
         service
+    }
+
+    pub(super) fn start_machine(&self, simulation: &Simulation, number: usize, config: Config) {
+        let service = self.clone();
+        let program = move |it: Settings| service.clone().run(number, it.config(config.clone()));
+        simulation.start(name(number).as_str(), program);
+    }
+
+    /// Makes each server that starts from now on set a timer for this time.
+    pub(super) fn set_deadline(&self, deadline: Instant) {
+        self.record().deadline = Some(deadline);
+    }
+
+    pub(super) fn fired_timers(&self) -> usize {
+        self.record().fired.len()
     }
 
     pub(super) fn node(&self, number: usize) -> Node {
@@ -111,8 +126,8 @@ impl Service {
     async fn run(self, number: usize, settings: Settings) -> Outcome {
         let node = Node::start(settings).await?;
         node.discover([0, 1, 2].map(contact).to_vec()).detach();
-        let options = KeyedOptions::new("cells")?;
-        let cells = if number == CLIENT {
+        let options = options();
+        let cells = if number >= CLIENT {
             Keyed::client(&node, options).await?
         } else {
             let leases = node.leases(LeaseOptions::new(&[0, 1, 2].map(name))).await?;
@@ -134,11 +149,20 @@ impl Protocol for Cell {
 }
 
 impl AsyncServer for Cell {
-    async fn started(&mut self, _: &AsyncContext) {
+    async fn started(&mut self, cx: &AsyncContext) {
         let Activation { key, fence, .. } = &self.activation;
         let before = self.service.record().newest.insert(key.clone(), *fence);
         let describe = || format!("{key} starts with {fence} after {before:?}");
         self.service.ledger.check("fencing tokens increase", before < Some(*fence), describe);
+
+        let deadline = self.service.record().deadline;
+        if let Some(deadline) = deadline {
+            cx.set_timer("deadline", deadline - Instant::now());
+        }
+    }
+
+    async fn handle_named_timer(&mut self, _: &str, _: &AsyncContext) {
+        self.service.record().fired.insert(self.activation.key.clone());
     }
 
     async fn handle_call(&mut self, number: usize, _: &AsyncContext) {
@@ -154,4 +178,8 @@ impl std::fmt::Debug for Cell {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.activation.fmt(f)
     }
+}
+
+pub(super) fn options() -> KeyedOptions {
+    KeyedOptions::new("cells").unwrap().restart_for_timers()
 }

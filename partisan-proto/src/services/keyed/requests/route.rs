@@ -76,8 +76,8 @@ impl Requests {
         process: ProcessId,
         named_by: NodeId,
     ) {
-        if let Some(relay) = peers.relay_to(process.node) {
-            self.divert(cx, shard, relay);
+        if peers.relay_to(process.node).is_some() {
+            self.divert(cx, peers, shard, process.node);
             let route = self.routes.entry(shard).or_default();
             // The requests that remain wait until the link works or the shard moves.
             let error = KeyedError::Unreachable(process.node);

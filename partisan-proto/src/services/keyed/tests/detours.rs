@@ -2,7 +2,9 @@
 
 use super::router::{Outcome, call};
 use super::*;
-use crate::services::keyed::messages::{write_outcome, write_probe_of};
+use crate::services::keyed::messages::{
+    QUESTION_TIMEOUT, write_outcome, write_probe_of, write_restart,
+};
 use crate::types::{Channels, CloseReason, Instance, NodeName, NodeSpec};
 
 const HOST: u64 = 2;
@@ -29,7 +31,7 @@ fn connected() -> Solo<KeyRouter> {
     let mut solo = Solo::start(KeyRouter::client(options()));
     connect(&mut solo, host(HOST));
     for node in RELAYS {
-        connect(&mut solo, Presence { role: Role::Client, ..host(node) });
+        connect(&mut solo, Presence { role: Role::Client, version: 0, ..host(node) });
     }
     solo
 }
@@ -119,4 +121,144 @@ fn a_relay_vouches_only_for_a_host_that_has_just_answered() {
     }
     let request = solo.request(write_probe_of(NodeId::from_u64(9)));
     assert_eq!(reply(&mut solo, request), Some(None::<Presence>));
+}
+
+/// A [`Question::Locate`] for the key `a`.
+const LOCATE: &[u8] = b"\x02\x02\x01a";
+
+/// Checks that the router's only new call is this request to the router of `node`, and answers it.
+#[track_caller]
+fn exchange(
+    solo: &mut Solo<KeyRouter>,
+    node: u64,
+    request: &[u8],
+    result: Result<impl Serialize, CallError>,
+) {
+    let [(number, to, payload)] = <[_; 1]>::try_from(calls(solo)).unwrap();
+    assert_eq!((to.node().as_u64(), &payload[..]), (node, request));
+    solo.signal(Signal::Answer { number, result: result.map(|it| write_whole(&it).unwrap()) });
+    solo.run();
+}
+
+#[test]
+fn a_restart_takes_the_detour_until_a_relay_has_located_its_key() {
+    let mut solo = with_detour();
+    solo.request(write_restart(&["a".into()]));
+    let unreachable = KeyedError::Unreachable(NodeId::from_u64(HOST));
+    for result in [Err(CallError::NoConnection), Ok(Err(unreachable)), Ok(Ok(process(HOST, 7)))] {
+        exchange(&mut solo, RELAYS[0], LOCATE, result);
+        solo.advance(SECOND / 4);
+    }
+    assert_eq!(calls(&mut solo), []);
+}
+
+#[test]
+fn a_relay_of_0_1_6_takes_the_restart_over() {
+    let mut solo = with_detour();
+    solo.request(write_restart(&["a".into()]));
+    exchange(&mut solo, RELAYS[0], LOCATE, Err::<(), _>(CallError::Failed(Failure::NotUnderstood)));
+    exchange(&mut solo, RELAYS[0], b"\x04\x01\x01a", Ok(true));
+    solo.advance(10 * SECOND);
+    assert!(calls(&mut solo).iter().all(|(.., payload)| payload != LOCATE));
+}
+
+#[test]
+fn a_relay_locates_a_key_anew_for_each_restart() {
+    let mut solo = connected();
+    // The first lookup asks the router and the shard for the shard, and then for the server.
+    for serials in [&[5, 5, 7][..], &[8]] {
+        let request = solo.request(Bytes::from_static(LOCATE));
+        let mut found = None;
+        for serial in serials {
+            answer_call(&mut solo, Ok(found.insert(Found::Ok(process(HOST, *serial)))));
+        }
+        assert_eq!(reply(&mut solo, request), found);
+        assert_eq!(calls(&mut solo), []);
+    }
+}
+
+#[test]
+fn a_relayed_restart_takes_no_second_detour() {
+    let mut solo = with_detour();
+    let request = solo.request(Bytes::from_static(LOCATE));
+    solo.advance(4 * SECOND);
+    let unreachable = KeyedError::Unreachable(NodeId::from_u64(HOST));
+    assert_eq!(reply(&mut solo, request), Some(Found::Err(unreachable)));
+    exchange(&mut solo, RELAYS[0], &write_probe_of(NodeId::from_u64(HOST)), Ok(Some(host(HOST))));
+}
+
+#[test]
+fn a_drained_host_is_probed_again_but_a_node_that_only_calls_is_not() {
+    for (changes, probes) in [(2, 1), (0, 0)] {
+        let mut solo = connected();
+        disconnect(&mut solo, HOST);
+        let version = Presence::FIRST_VERSION + changes;
+        answer_call(&mut solo, Ok(Some(Presence { role: Role::Client, version, ..host(HOST) })));
+        solo.advance(60 * SECOND);
+        assert_eq!(calls(&mut solo).len(), probes);
+    }
+}
+
+/// A router whose question to the connected host has timed out. Returns the number of its direct check.
+fn with_silent_host() -> (Solo<KeyRouter>, u64) {
+    let mut solo = connected();
+    call(&mut solo, "a");
+    answer_call(&mut solo, Err::<(), _>(CallError::Timeout));
+    let sent = calls(&mut solo);
+    assert!(sent.iter().all(|(_, to, _)| to.node().as_u64() == HOST));
+    let (check, ..) = sent.iter().find(|(.., payload)| payload.is_empty()).unwrap();
+    (solo, *check)
+}
+
+#[test]
+fn a_slow_answer_causes_no_detour_if_the_router_of_the_host_answers() {
+    let (mut solo, number) = with_silent_host();
+    solo.advance(QUESTION_TIMEOUT - SECOND);
+    solo.signal(Signal::Answer { number, result: Ok(write_whole(&host(HOST)).unwrap()) });
+    solo.advance(10 * SECOND);
+    assert_eq!(calls(&mut solo), []);
+}
+
+#[test]
+fn a_silent_neighbor_is_reached_by_the_detour_until_it_answers() {
+    let (mut solo, number) = with_silent_host();
+    solo.advance(QUESTION_TIMEOUT);
+    exchange(&mut solo, RELAYS[0], &write_probe_of(NodeId::from_u64(HOST)), Ok(Some(host(HOST))));
+    call(&mut solo, "a");
+    assert_eq!(answer_call(&mut solo, Ok(Outcome::Ok(7))), host(RELAYS[0]).router.into());
+
+    solo.signal(Signal::Answer { number, result: Ok(write_whole(&host(HOST)).unwrap()) });
+    solo.advance(SECOND);
+    call(&mut solo, "a");
+    assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, 5)))), host(HOST).router.into());
+}
+
+#[test]
+fn the_relay_reports_the_role_of_a_silent_neighbor() {
+    let (mut solo, _) = with_silent_host();
+    solo.advance(QUESTION_TIMEOUT);
+    answer_call(&mut solo, Ok(Some(Presence { role: Role::Client, version: 2, ..host(HOST) })));
+    let mut overview = Overview::default();
+    solo.actor().inspect(solo.now(), &mut overview);
+    assert_eq!(overview.keyed[0].hosts(), 0);
+}
+
+#[test]
+fn only_the_detour_to_a_connected_host_sheds_calls_beyond_its_window() {
+    let (mut stalled, _) = with_silent_host();
+    stalled.advance(QUESTION_TIMEOUT);
+    answer_call(&mut stalled, Ok(Some(host(HOST))));
+
+    let shed = Outcome::Err(KeyedError::Unreachable(NodeId::from_u64(HOST)));
+    for (mut solo, expected) in [(stalled, Some(shed)), (with_detour(), None)] {
+        let large = KeyedCall { key: "a".into(), timeout: SECOND, call: vec![0; 32 << 10].into() };
+        solo.request(large.write());
+        let request = call(&mut solo, "a");
+        assert_eq!(reply(&mut solo, request), expected);
+
+        let (number, ..) = calls(&mut solo)[0];
+        solo.signal(Signal::Answer { number, result: Err(CallError::Timeout) });
+        call(&mut solo, "a");
+        assert_eq!(calls(&mut solo).len(), 1);
+    }
 }
