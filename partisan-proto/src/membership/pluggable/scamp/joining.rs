@@ -41,6 +41,8 @@ impl Scamp {
         now.since(self.last_subscribed) >= self.period / 2
             && core::mem::take(&mut self.is_subscription_unchecked)
             && !self.is_in_enough_views()
+            // The first nodes of a cluster are in few views too, but their own views fill up.
+            && self.view.len() < 2 * MIN_IN_VIEW
     }
 
     fn is_in_enough_views(&self) -> bool {
