@@ -37,9 +37,9 @@ pub struct Settings {
     pub mailbox: usize,
     /// A mailbox is also full once its messages take this much memory. Default 256 MiB.
     pub mailbox_bytes: usize,
-    /// The connections that wait for a full mailbox are not read. It must then take 512 messages,
-    /// 16 MiB or half of its messages within this time. Otherwise whatever does not fit is dropped at
-    /// once, until it is half empty. Default 5 s.
+    /// The connections that wait for a full mailbox are not read. It must then take 512 messages or
+    /// half of its own, or admit 16 MiB of new ones, within this time. Otherwise whatever does not fit
+    /// is dropped at once, until it is half empty. Default 5 s.
     #[doc(alias = "mailbox_timeout")]
     pub mailbox_patience: Duration,
     /// The capacity of each connection's send queue, in bytes. Backpressure starts at half of it.

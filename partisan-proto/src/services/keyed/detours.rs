@@ -85,6 +85,14 @@ impl Detours {
         }
     }
 
+    /// Like [`Detours::seek`], for a node that is known to host, even if it was last seen as a client.
+    pub(super) fn seek_host(&mut self, now: Instant, host: NodeId) {
+        self.seek(now, host);
+        if let Some(search) = self.hosts.get_mut(&host).filter(|it| it.due > now + PROBE_INTERVAL) {
+            self.agenda.reschedule(&mut search.due, now, || host);
+        }
+    }
+
     /// Cancels the search for a node that has connected, if no neighbor has been asked yet.
     pub(super) fn on_connected(&mut self, node: NodeId) {
         if self.hosts.get(&node).is_some_and(|search| search.asked.is_none()) {

@@ -142,7 +142,7 @@ impl Peers {
             self.call_once(cx, node, Purpose::Check);
             self.detours.seek(cx.now() + QUESTION_TIMEOUT, node);
         } else if node != self.me.router.node && !self.is_dead(process) {
-            self.detours.seek(cx.now(), node);
+            self.detours.seek_host(cx.now(), node);
         }
     }
 

@@ -130,7 +130,7 @@ async fn check_timers(simulation: &Simulation, ledger: &Ledger, cause: Move, con
     match cause {
         Move::Drain => _ = peer.drain(peer.id(), &options(), MINUTE).await.unwrap(),
         Move::Shutdown => _ = peer.shutdown().await,
-        Move::Undrain => _ = sick.undrain(sick.id(), &options(), MINUTE).await.unwrap(),
+        Move::Undrain => sick.undrain(sick.id(), &options(), MINUTE).await.unwrap(),
     }
     sleep_until(deadline + SECOND).await;
 

@@ -18,7 +18,9 @@ use crate::services::keyed::messages::{
 };
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::{KeyedError, ShardId, nested_request};
-use crate::types::{CallError, CommandError, Duration, Failure, NodeId, ProcessId, ReplyTo};
+use crate::types::{
+    CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo,
+};
 
 /// The relay's deadline is earlier by this much on a fast network, so that its error arrives in
 /// time. Only that error can tell that the call has not run.
@@ -66,18 +68,33 @@ impl Requests {
         let Some(relay) = peers.relay_to(host) else { return };
         let keys = self.routes.get(&shard).into_iter().flat_map(|route| route.keys.values());
         let waiting = keys.flat_map(|waiting| waiting.entries.iter().copied());
+        let now = cx.now();
+        let is_limited = peers.is_neighbor(host);
+        let must_wait = |this: &Self, id| is_limited && this.waits_for_window(now, id);
+        let ready =
+            waiting.filter(|id| self.can_take_detour(*id)).take_while(|id| !must_wait(self, *id));
 
-        for id in waiting.filter(|id| self.can_take_detour(*id)).collect::<Vec<_>>() {
+        for id in ready.collect::<Vec<_>>() {
+            // The next search for the shard diverts the rest, or finds that the lane works again.
+            if must_wait(self, id) {
+                return;
+            }
             self.stop_waiting(id);
             let call = self.entries.get(&id).and_then(|entry| entry.call.as_ref());
-            match call.filter(|_| peers.is_neighbor(host)) {
-                // Queued calls would be sent just before their deadlines, and leave the window while in flight.
+            match call.filter(|_| is_limited) {
+                // If it waited, it would be sent just before its deadline, and leave the window while in flight.
                 Some(call) if !self.window.admit(id, call.payload.len()) => {
                     self.finish(cx, id, Err(KeyedError::Unreachable(host)));
                 }
                 _ => self.send_to_relay(cx, id, relay),
             }
         }
+    }
+
+    /// Whether the window is full, and this entry is a call with enough time left to wait for it.
+    fn waits_for_window(&self, now: Instant, id: u64) -> bool {
+        let call = self.entries.get(&id).and_then(|entry| entry.call.as_ref());
+        self.window.is_full() && call.is_some_and(|call| call.deadline > now + QUESTION_TIMEOUT)
     }
 
     fn send_to_relay(&mut self, cx: &mut ActorContext<'_>, id: u64, relay: ProcessId) {

@@ -27,13 +27,17 @@ impl Window {
 
     /// Counts the call of an entry. Returns `false` if the window is full.
     pub(super) fn admit(&mut self, id: u64, bytes: usize) -> bool {
-        let replies = self.reply_bytes.saturating_mul(self.requests.len());
-        let has_room = self.request_bytes.saturating_add(replies) < MAX_BYTES;
-        if has_room {
+        let has_capacity = !self.is_full();
+        if has_capacity {
             self.requests.insert(id, bytes);
             self.request_bytes += bytes;
         }
-        has_room
+        has_capacity
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        let replies = self.reply_bytes.saturating_mul(self.requests.len());
+        self.request_bytes.saturating_add(replies) >= MAX_BYTES
     }
 
     /// Stops counting the call of an entry, if it was counted.

@@ -262,3 +262,33 @@ fn only_the_detour_to_a_connected_host_sheds_calls_beyond_its_window() {
         assert_eq!(calls(&mut solo).len(), 1);
     }
 }
+
+#[test]
+fn a_call_with_a_long_timeout_waits_for_the_window() {
+    let (mut solo, _) = with_silent_host();
+    solo.advance(QUESTION_TIMEOUT);
+    answer_call(&mut solo, Ok(Some(host(HOST))));
+    let large = KeyedCall { key: "a".into(), timeout: 60 * SECOND, call: vec![0; 32 << 10].into() };
+    solo.request(large.write());
+    let second = solo.request(large.write());
+    assert_eq!(reply(&mut solo, second), None::<Outcome>);
+
+    answer_call(&mut solo, Err::<(), _>(CallError::Timeout));
+    solo.advance(2 * SECOND);
+    assert!(calls(&mut solo).iter().any(|(.., payload)| payload.len() > 32 << 10));
+}
+
+#[test]
+fn a_former_client_is_probed_at_once_when_it_turns_out_to_host() {
+    let mut solo = connected();
+    connect(&mut solo, host(9));
+    disconnect(&mut solo, HOST);
+    let client = Presence { role: Role::Client, version: Presence::FIRST_VERSION, ..host(HOST) };
+    answer_call(&mut solo, Ok(Some(client)));
+
+    call(&mut solo, "a");
+    answer_call(&mut solo, Ok(Found::Ok(process(HOST, 5))));
+    answer_call(&mut solo, Err::<(), _>(CallError::NoConnection));
+    let probe = write_probe_of(NodeId::from_u64(HOST));
+    assert!(calls(&mut solo).iter().any(|(.., payload)| *payload == probe));
+}
