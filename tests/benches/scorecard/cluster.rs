@@ -1,0 +1,220 @@
+//! The machines of a scene, with their settings and the name that lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use partisan_sim::services::Simulation;
+use partisan_tokio::discovery::{Discover, Discovering, Found};
+use partisan_tokio::{
+    Contact, NetworkEvent, Node, NodeId, NodeName, Service, ServiceOptions, Settings,
+    SimulatedNetwork,
+};
+use tokio::time::sleep;
+
+use crate::scenes::{Overlay, Scene, Source};
+use crate::service::{Application, HOSTS, Probe, Traffic};
+use crate::table::Figures;
+use crate::tally::Tally;
+use crate::{Outcome, SECOND, heap};
+
+/// The diameter of a split overlay.
+const SPLIT: u64 = 99;
+
+#[derive(Clone)]
+pub(crate) struct Cluster {
+    scene: Scene,
+    simulation: Simulation,
+    listed: Listed,
+    applications: Arc<Mutex<BTreeMap<usize, Application>>>,
+    tally: Arc<Mutex<Tally>>,
+}
+
+/// The running machines that serve as contacts.
+#[derive(Clone, Default)]
+struct Listed(Arc<Mutex<BTreeSet<usize>>>);
+
+impl Cluster {
+    pub(crate) fn new(scene: Scene, simulation: Simulation) -> Self {
+        let tally = Arc::<Mutex<Tally>>::default();
+        let observed = tally.clone();
+        simulation.network().observe(move |_, event| {
+            if let NetworkEvent::Sent { data, .. } = event {
+                observed.lock().unwrap().counts.bytes += data.len() as u64;
+            }
+        });
+
+        let listed = Listed::default();
+        #[cfg(not(feature = "no-resolver"))]
+        simulation.network().set_resolver({
+            let listed = listed.clone();
+            move |_, host| (host == "all").then(|| listed.machines().into_iter().map(ip).collect())
+        });
+        Self { scene, simulation, listed, applications: Arc::default(), tally }
+    }
+
+    pub(crate) fn network(&self) -> &SimulatedNetwork {
+        self.simulation.network()
+    }
+
+    pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap()
+    }
+
+    pub(crate) fn application(&self, machine: usize) -> Application {
+        self.applications.lock().unwrap()[&machine].clone()
+    }
+
+    /// Sends one item in the background, unless the machine is not serving.
+    pub(crate) fn send(&self, machine: usize, traffic: Traffic, turn: usize) {
+        if self.tally().serving().contains(&machine) {
+            tokio::spawn(self.application(machine).send(traffic, turn));
+        }
+    }
+
+    /// Starts a new machine. Machines get their addresses in the order of their first start.
+    pub(crate) fn start(&self, machine: usize) {
+        let cluster = self.clone();
+        let program = move |settings| cluster.clone().run(machine, settings);
+        self.simulation.start(&name(machine), program);
+    }
+
+    /// Restarts a machine gracefully, and waits until it is ready.
+    pub(crate) async fn restart(&self, machine: usize) {
+        self.on_down(machine);
+        self.simulation.restart_in_order(id(machine)).await;
+    }
+
+    pub(crate) async fn stop(&self, machine: usize) {
+        self.on_down(machine);
+        self.simulation.stop(id(machine)).await;
+    }
+
+    pub(crate) fn crash(&self, machine: usize) {
+        self.on_down(machine);
+        self.simulation.crash(id(machine));
+    }
+
+    /// Ends the run. The nodes' heap is what their end frees, which excludes the simulator's own.
+    pub(crate) async fn finish(self) -> Figures {
+        let lost = self.tally().lost();
+        let counts = self.tally().counts;
+        let applications = std::mem::take(&mut *self.applications.lock().unwrap());
+        let links: usize = applications.values().map(|it| it.node.neighbors().len()).sum();
+        let neighbors = links.div_ceil(applications.len());
+        let hops = diameter(&applications.values().map(|it| (it.node.id(), &it.node)).collect());
+
+        let with_nodes = heap::in_use();
+        applications.into_keys().for_each(|machine| self.simulation.kill(id(machine)));
+        sleep(SECOND).await;
+        let heap = with_nodes.abs_diff(heap::in_use());
+        [
+            lost,
+            counts.failed,
+            counts.longest_delay.as_millis() as u64,
+            counts.longest_start.as_millis() as u64,
+            counts.node_downs,
+            counts.dials,
+            neighbors as u64,
+            hops,
+            counts.bytes / 1000,
+            heap as u64 / 1000,
+        ]
+    }
+
+    fn on_down(&self, machine: usize) {
+        self.tally().on_down(machine);
+        self.listed.0.lock().unwrap().remove(&machine);
+        self.applications.lock().unwrap().remove(&machine);
+    }
+
+    async fn run(self, machine: usize, settings: Settings) -> Outcome {
+        if self.is_contact(machine) {
+            self.listed.0.lock().unwrap().insert(machine);
+        }
+        let options = ServiceOptions::from(settings).toml(self.settings(machine));
+        let service = Service::start(options).await?;
+        if self.scene.source == Source::Discovery {
+            service.node().discover(self.listed.clone()).detach();
+        }
+
+        let probe = Probe { machine, tally: self.tally.clone() };
+        let application = Application::start(&service, probe.clone()).await?;
+        self.applications.lock().unwrap().insert(machine, application.clone());
+        tokio::join!(application.serve(), probe.watch(&application.node), service.run()).0
+    }
+
+    fn is_contact(&self, machine: usize) -> bool {
+        self.scene.overlay != Overlay::Star || machine < HOSTS
+    }
+
+    fn settings(&self, machine: usize) -> String {
+        let contacts = (0..self.scene.nodes).filter(|other| self.is_contact(*other));
+        let join = match self.scene.source {
+            Source::Contact => vec![address(0)],
+            Source::List => contacts.map(address).collect(),
+            Source::Name => vec!["all:9000".into()],
+            Source::Discovery => vec![],
+        };
+        let (role, leases) = match machine < HOSTS {
+            true => ("server", format!("leases.voters = {:?}", [0, 1, 2].map(name))),
+            false => ("client", String::new()),
+        };
+        let manager = match self.scene.overlay {
+            Overlay::Mesh => "pluggable",
+            Overlay::HyParView => "hyparview",
+            Overlay::Scamp => "pluggable.strategy.scamp-v2",
+            Overlay::Star => "client-server",
+            Overlay::Static => "static",
+        };
+        format!(
+            "advertise = ['{}']\ntags = ['{role}']\njoin = {join:?}\n{leases}\n\
+             [config.manager.{manager}]\n[config.broadcast.handlers.bulk]",
+            address(machine)
+        )
+    }
+}
+
+impl Listed {
+    fn machines(&self) -> BTreeSet<usize> {
+        self.0.lock().unwrap().clone()
+    }
+}
+
+impl Discover for Listed {
+    fn discover(&mut self) -> Discovering<'_> {
+        let contact = |machine| Contact::at(address(machine).parse().expect("an address"));
+        let contacts = self.machines().into_iter().map(contact).collect();
+        Box::pin(async { Ok(Found { contacts, again: 10 * SECOND }) })
+    }
+}
+
+pub(crate) fn id(machine: usize) -> NodeId {
+    NodeName::new(&name(machine)).expect("a legal name").id()
+}
+
+/// The longest of the shortest paths between two nodes, or [`SPLIT`].
+fn diameter(nodes: &BTreeMap<NodeId, &Node>) -> u64 {
+    let hops_from = |start: &NodeId| {
+        let mut reached = BTreeSet::from([*start]);
+        (1..SPLIT).find(|_| {
+            let next: Vec<_> =
+                reached.iter().flat_map(|id| nodes[id].neighbors().to_vec()).collect();
+            reached.extend(next.iter().map(|it| it.node).filter(|id| nodes.contains_key(id)));
+            reached.len() == nodes.len()
+        })
+    };
+    nodes.keys().map(|start| hops_from(start).unwrap_or(SPLIT)).max().unwrap_or(0)
+}
+
+fn name(machine: usize) -> String {
+    format!("n{machine}@h{machine}")
+}
+
+fn address(machine: usize) -> String {
+    format!("{}:9000", ip(machine))
+}
+
+fn ip(machine: usize) -> IpAddr {
+    [10, 0, 0, machine as u8 + 1].into()
+}

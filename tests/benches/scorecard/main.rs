@@ -1,0 +1,134 @@
+//! The scorecard: what ordinary operations cost under each overlay, in virtual time.
+//!
+//! `.ci/scorecard` builds and runs it, also against a release, so it uses only the public API.
+//! CONTRIBUTING.md explains the columns and the options.
+#![allow(unexpected_cfgs, reason = "`.ci/scorecard` names what an old release lacks as features")]
+
+mod cluster;
+mod heap;
+mod scenes;
+mod service;
+mod table;
+mod tally;
+
+use std::error::Error;
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use clap::Parser;
+use partisan_sim::services::Sweep;
+
+use crate::scenes::Scene;
+use crate::table::{Figures, Row, Table};
+
+/// How many seeds a recorded row summarizes.
+const SEEDS: u64 = 9;
+/// A comparison begins with this many seeds, and runs the others only if the scene seems worse.
+const FIRST_SEEDS: u64 = 3;
+const SECOND: Duration = Duration::from_secs(1);
+
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Compares the cost of ordinary operations with the recorded figures.
+#[derive(Parser)]
+#[command(bin_name = ".ci/scorecard [RELEASE]")]
+struct Options {
+    /// Runs only the scenes whose names contain this text.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    only: String,
+    /// Replaces the recorded figures.
+    #[arg(long, conflicts_with = "release")]
+    record: bool,
+    /// Runs other seeds, which shows whether a difference is chance.
+    #[arg(long, value_name = "SEED", default_value_t = 0)]
+    first_seed: u32,
+    /// The release that this program was built against.
+    #[arg(long, hide = true)]
+    release: Option<String>,
+    #[arg(long, hide = true, default_value = "benches/scorecard/recorded.txt")]
+    file: PathBuf,
+}
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options) -> Outcome {
+    let mut scenes = scenes::all();
+    let names: Vec<String> = scenes.iter().map(Scene::name).collect();
+    scenes.retain(|scene| scene.name().contains(&options.only));
+    if scenes.is_empty() {
+        let only = &options.only;
+        return Err(format!("`--only {only}` matches none of: {}", names.join(", ")).into());
+    }
+
+    let mut recorded = Table::read(&options.file)?;
+    let first_seed = u64::from(options.first_seed);
+    if !options.record {
+        return compare(&scenes, first_seed, &recorded, options.release.as_deref());
+    }
+
+    for scene in &scenes {
+        let runs = measure(scene, first_seed..first_seed + SEEDS)?;
+        recorded.insert(scene.name(), Row::of(&runs));
+        println!("recorded {}", scene.name());
+    }
+    Ok(fs::write(&options.file, recorded.to_text(&names))?)
+}
+
+/// Prints what differs from the recorded figures. Fails if the present code has become worse.
+fn compare(scenes: &[Scene], first_seed: u64, table: &Table, release: Option<&str>) -> Outcome {
+    match release {
+        Some(release) => println!("What differs, as medians: {release} -> recorded"),
+        None => println!("What differs, as medians: recorded -> present"),
+    }
+
+    let mut worse = 0;
+    for scene in scenes {
+        let name = scene.name();
+        let recorded = table.row(&name)?;
+        let compare_runs = |runs: &[Figures]| match release {
+            Some(_) => Row::of(runs).changes_to(recorded),
+            None => recorded.changes_to(&Row::of(runs)),
+        };
+
+        let mut runs = measure(scene, first_seed..first_seed + FIRST_SEEDS)?;
+        if compare_runs(&runs).is_worse() {
+            runs.extend(measure(scene, first_seed + FIRST_SEEDS..first_seed + SEEDS)?);
+        }
+
+        let changes = compare_runs(&runs);
+        changes.print(&name);
+        worse += usize::from(changes.is_worse());
+    }
+
+    println!("{worse} of {} scenes are worse", scenes.len());
+    if worse > 0 && release.is_none() {
+        return Err("remove the cause, or accept the cost with `.ci/scorecard --record`".into());
+    }
+    Ok(())
+}
+
+fn measure(scene: &Scene, seeds: Range<u64>) -> Outcome<Vec<Figures>> {
+    let runs = Mutex::new(Vec::new());
+    let sweep = Sweep::new(seeds).once().deadline(3600 * SECOND);
+    let failure = sweep.first_failure(async |simulation| -> Outcome {
+        let figures = scene.play(simulation).await?;
+        runs.lock().unwrap().push(figures);
+        Ok(())
+    });
+    match failure {
+        Some(failure) => Err(format!("{}: {failure}", scene.name()).into()),
+        None => Ok(runs.into_inner().unwrap()),
+    }
+}

@@ -1,0 +1,79 @@
+//! What the users of a cluster have seen during a run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::SECOND;
+
+/// The number of a message.
+pub(crate) type Ticket = u64;
+
+#[derive(Default)]
+pub(crate) struct Tally {
+    /// The machines whose service is ready, and is expected to receive.
+    serving: BTreeSet<usize>,
+    /// When each message was sent that a machine has not received yet.
+    in_flight: BTreeMap<(Ticket, usize), Instant>,
+    last_ticket: Ticket,
+    /// The timers that have not fired yet, by server key.
+    pub(crate) timers: BTreeMap<String, Instant>,
+    pub(crate) counts: Counts,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Counts {
+    pub(crate) failed: u64,
+    pub(crate) longest_delay: Duration,
+    pub(crate) longest_start: Duration,
+    pub(crate) node_downs: u64,
+    pub(crate) dials: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Tally {
+    pub(crate) fn serving(&self) -> Vec<usize> {
+        self.serving.iter().copied().collect()
+    }
+
+    pub(crate) fn lost(&self) -> u64 {
+        (self.in_flight.len() + self.timers.len()) as u64
+    }
+
+    /// Forgets what has happened so far.
+    pub(crate) fn reset(&mut self) {
+        self.in_flight.clear();
+        self.counts = Counts::default();
+    }
+
+    pub(crate) fn on_serving(&mut self, machine: usize) {
+        self.serving.insert(machine);
+    }
+
+    /// A machine that goes down is not expected to receive the messages of its last second.
+    pub(crate) fn on_down(&mut self, machine: usize) {
+        self.serving.remove(&machine);
+        self.in_flight.retain(|(_, to), sent| *to != machine || sent.elapsed() > SECOND);
+    }
+
+    pub(crate) fn on_send(&mut self, receivers: &[usize]) -> Ticket {
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        let now = Instant::now();
+        self.in_flight.extend(receivers.iter().map(|to| ((ticket, *to), now)));
+        ticket
+    }
+
+    /// A message whose sender got an error has failed, and does not also count as lost.
+    pub(crate) fn on_failure(&mut self, ticket: Ticket) {
+        self.counts.failed += 1;
+        self.in_flight.retain(|(other, _), _| *other != ticket);
+    }
+
+    pub(crate) fn on_arrival(&mut self, ticket: Ticket, machine: usize) {
+        if let Some(sent) = self.in_flight.remove(&(ticket, machine)) {
+            self.counts.longest_delay = self.counts.longest_delay.max(sent.elapsed());
+        }
+    }
+}
