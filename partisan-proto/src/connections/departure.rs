@@ -2,13 +2,15 @@
 //!
 //! Such a node may keep running, and DNS or a load balancer may keep leading to it. A member that
 //! started later cannot know of the removal. So the node says in its hello that it has left, and a
-//! member that dialed it only on behalf of discovery refuses it. The application can still join it,
-//! and it can join by itself.
+//! member that dialed it only on behalf of discovery refuses it. So does one that is still retrying a
+//! seed of its settings, which was down at first. The application can still join it, and it can join
+//! by itself.
 
 use alloc::vec::Vec;
 
 use super::{Connection, Connections, Origin};
-use crate::interface::{Contact, Context};
+use crate::interface::Context;
+use crate::membership::JoinInfo;
 use crate::types::{ConnectionId, Incarnation, Refusal};
 use crate::wire::Hello;
 
@@ -22,14 +24,14 @@ const MAX_REFUSALS: u32 = 2;
 pub(super) struct Departure {
     /// This node's incarnation when its last session in the overlay began.
     pub(super) last_connected_as: Option<Incarnation>,
-    /// The contacts that only discovery is joining.
-    discovered: Vec<Contact>,
+    /// The pending joins of seeds.
+    seeds: Vec<JoinInfo>,
 }
 
 impl Connections {
-    /// Replaces the contacts that only discovery is joining.
-    pub(crate) fn set_discovered(&mut self, contacts: Vec<Contact>) {
-        self.departure.discovered = contacts;
+    /// Replaces the pending joins of seeds.
+    pub(crate) fn set_seeds(&mut self, joins: Vec<JoinInfo>) {
+        self.departure.seeds = joins;
     }
 
     /// The flags for this node's hello as an acceptor. A leave or removal starts a new incarnation.
@@ -39,7 +41,7 @@ impl Connections {
         if has_left { HAS_LEFT } else { 0 }
     }
 
-    /// Refuses an acceptor that has left, if only discovery has dialed it. A node that has never had
+    /// Refuses an acceptor that has left, if it was dialed only as a seed. A node that has never had
     /// a peer joins it all the same, because it may be the first node of a new cluster.
     pub(super) fn check_departure(
         &self,
@@ -51,7 +53,8 @@ impl Connections {
             && let Some(Origin::ForContact(contact)) =
                 self.table.get(&id).and_then(Connection::origin)
             && let Some(dial) = self.contacts.get(&contact)
-            && self.departure.discovered.contains(&dial.target)
+            && let Some(seed) = self.departure.seeds.iter().find(|it| it.contact == dial.target)
+            && (seed.is_discovered || dial.failures > 0)
         {
             let has_cluster = self.departure.last_connected_as == Some(cx.me.instance.incarnation)
                 || self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some());

@@ -68,6 +68,8 @@ pub struct JoinInfo {
     pub last_failure: Option<JoinError>,
     /// Whether only discovery has asked for the join.
     pub is_discovered: bool,
+    /// Whether only the settings or discovery have asked for it.
+    pub(crate) is_seed: bool,
 }
 
 /// Counts what a manager has rejected or dropped since the node started.

@@ -17,6 +17,7 @@
 //! be a stale copy. It obeys a removal that names a greater incarnation than its own, and the
 //! application must join it to the cluster again.
 
+use super::joining::Joining;
 use crate::interface::{Context, Notification};
 use crate::types::{Duration, Incarnation, Instant, Refusal};
 
@@ -112,9 +113,13 @@ impl MembershipStatus {
 }
 
 /// Call this before acting on this node's own removal, which covers the incarnations up to `upto`.
-/// A removal names the latest incarnation that its sender knew, and each start has a new one.
-pub(crate) fn notify_if_removed_while_down(cx: &mut Context<'_>, upto: Incarnation) {
+/// It ends the joins that would undo the removal.
+pub(crate) fn prepare_for_removal(cx: &mut Context<'_>, joining: &mut Joining, upto: Incarnation) {
+    // A removal names the latest incarnation that its sender knew, and each start has a new one.
     if upto != Incarnation::NONE && upto < cx.me.instance.incarnation {
         cx.notify(Notification::RemovedWhileDown);
+    } else if cx.routes.peers().next().is_some() {
+        joining.cancel_unreached_seeds(cx);
     }
+    joining.end_discovered(cx);
 }

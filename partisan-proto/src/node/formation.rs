@@ -29,7 +29,7 @@ impl Node {
         self.run(out, None, |parts, cx| {
             if is_join && !cx.me.stopping && !parts.is_leaving() {
                 parts.transport.manager.join_seed(cx, ticket, command);
-                parts.update_discovered();
+                parts.update_seeds();
             } else {
                 parts.dispatch(cx, Event::Command { ticket, command });
             }
@@ -56,9 +56,9 @@ impl Node {
 }
 
 impl Parts<'_> {
-    /// Tells the connections which joins only discovery wants, after a command may have changed that.
-    pub(super) fn update_discovered(&mut self) {
-        let joins = self.transport.manager.joins().into_iter().filter(|join| join.is_discovered);
-        self.transport.connections.set_discovered(joins.map(|join| join.contact).collect());
+    /// Tells the connections which joins are only for seeds, after a command may have changed that.
+    pub(super) fn update_seeds(&mut self) {
+        let joins = self.transport.manager.joins().into_iter().filter(|join| join.is_seed);
+        self.transport.connections.set_seeds(joins.collect());
     }
 }

@@ -342,7 +342,7 @@ impl Parts<'_> {
             Command::Join(_) if self.is_leaving() => self.wait_for_leave(cx, ticket, command),
             _ => {
                 self.transport.manager.command(cx, ticket, command);
-                self.update_discovered();
+                self.update_seeds();
             }
         }
     }

@@ -29,7 +29,7 @@ use super::HyParView;
 use super::passive::KnownNode;
 use super::peers::State;
 use crate::interface::{Change, Context, Notification, Timer};
-use crate::membership::outdated::{MembershipStatus, Reaction, notify_if_removed_while_down};
+use crate::membership::outdated::{MembershipStatus, Reaction, prepare_for_removal};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Bounded, CloseReason, Duration, Incarnation, Instance, Instant, NodeId, Refusal,
@@ -316,8 +316,7 @@ impl HyParView {
 
     /// Handles this node's own removal: it continues alone, as a new incarnation.
     pub(super) fn on_removed(&mut self, cx: &mut Context<'_>, upto: Incarnation) {
-        notify_if_removed_while_down(cx, upto);
-        self.joining.end_discovered(cx);
+        prepare_for_removal(cx, &mut self.joining, upto);
         let contacts = core::mem::take(&mut self.contacts);
         self.start_alone(cx, upto, CloseReason::Removed);
         let incarnation = cx.me.instance.incarnation;

@@ -113,6 +113,7 @@ impl Joins {
             attempts: join.failed.saturating_add(1),
             last_failure: join.last.clone(),
             is_discovered: join.is_discovered(),
+            is_seed: join.is_seed,
         };
         let mut list: Vec<JoinInfo> = self.pending.values().map(info).collect();
         // The map is ordered by ID, which is not the start order, because a join gets a new ID each

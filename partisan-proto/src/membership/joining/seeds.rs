@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Joining, reply_to_waiters, without_own_addresses};
+use super::{Join, Joining, end_join, reply_to_waiters, without_own_addresses};
 use crate::interface::{Answer, Change, Contact, ContactId, Context};
 use crate::types::{CommandError, JoinError, NodeId, Refusal};
 
@@ -54,6 +54,27 @@ impl Joining {
         let reply = Err(CommandError::Join(JoinError::Refused(Refusal::NotWanted)));
         for contact in declined {
             self.end_if_discovered(cx, contact, &reply);
+        }
+    }
+
+    /// Cancels the joins of the settings that are still retrying a seed that was down, or that led
+    /// to this node itself.
+    pub(crate) fn cancel_unreached_seeds(&mut self, cx: &mut Context<'_>) {
+        let is_unreached = |join: &Join| {
+            join.is_seed
+                && !join.is_discovered()
+                && join.reached.is_none()
+                && matches!(
+                    join.last,
+                    Some(JoinError::Open(_) | JoinError::Refused(Refusal::SelfConnection))
+                )
+        };
+        let unreached = self.joins.iter().filter(|(_, join)| is_unreached(join));
+        let unreached: Vec<ContactId> = unreached.map(|(contact, _)| contact).collect();
+        for contact in unreached {
+            let Some(join) = self.joins.remove(contact) else { continue };
+            cx.change(Change::DropContact { contact });
+            end_join(cx, join, &CommandError::Join(JoinError::Cancelled));
         }
     }
 

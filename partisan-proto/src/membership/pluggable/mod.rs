@@ -30,9 +30,7 @@ use core::hash::{Hash, Hasher};
 use super::commands::MembershipCommands;
 use super::former::PreviousAddresses;
 use super::joining::{Joining, is_self_connection};
-use super::outdated::{
-    GossipedIncarnation, MembershipStatus, Reaction, notify_if_removed_while_down,
-};
+use super::outdated::{GossipedIncarnation, MembershipStatus, Reaction, prepare_for_removal};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
@@ -292,8 +290,7 @@ impl Pluggable {
     }
 
     fn on_removed(&mut self, cx: &mut Context<'_>, upto: Incarnation) {
-        notify_if_removed_while_down(cx, upto);
-        self.joining.end_discovered(cx);
+        prepare_for_removal(cx, &mut self.joining, upto);
         self.start_alone(cx, upto, CloseReason::Removed);
         let incarnation = cx.me.instance.incarnation;
         cx.notify(Notification::Removed { incarnation });

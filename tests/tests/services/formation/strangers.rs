@@ -85,6 +85,28 @@ fn a_new_node_joins_a_seed_that_has_left_only_if_no_other_answers() {
 }
 
 #[test]
+fn a_seed_that_is_still_being_retried_does_not_undo_a_removal() {
+    Sweep::new(0..6).once().run(async |simulation| -> Outcome {
+        let seed = simulation.seed() as usize;
+        let plan = Plan::new(MANAGERS[seed % 3], 2, Source::JoinList);
+        // With host names, a session does not show that a pending join has reached its contact.
+        let deployment =
+            Deployment::new(&simulation, &Plan { addressing: Addressing::HostNames, ..plan });
+        deployment.start(0);
+        pass(MINUTE).await;
+        deployment.start(1);
+        pass(SECOND / 10).await;
+
+        let remover = deployment.node(seed % 2);
+        assert_eq!(remover.neighbors().len(), 1);
+        remover.remove(id(1 - seed % 2)).await?;
+        pass(MINUTE).await;
+        assert_eq!(remover.neighbors().len(), 0);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_whose_contact_runs_another_manager_warns_and_is_never_ready() {
     let joiners = MANAGERS.into_iter().chain([Manager::ClientServer]);
     for (ours, theirs) in joiners.flat_map(|it| MANAGERS.map(|other| (it, other))) {
