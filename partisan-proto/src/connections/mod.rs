@@ -581,6 +581,7 @@ impl Connections {
             }
             Change::DropContact { contact } => self.drop_contact(cx, *contact),
             Change::Reborn { reason } => self.close_all(cx, *reason),
+            Change::RemovedWhileDown => self.departure.last_connected_as = None,
             Change::Stopping => self.close_all(cx, CloseReason::Stopped),
             Change::Identify { former, addresses } => self.identify(cx, *former, addresses),
             Change::ProbeAt { instance, spec, addresses } => {

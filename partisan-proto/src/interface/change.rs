@@ -298,6 +298,8 @@ pub enum Change {
     /// Concerns a session outside the overlay. No manager gets this change.
     #[doc(hidden)]
     OnDemand(Box<OnDemandChange>),
+    /// The removal of this node concerns an earlier run, so others may join it as a seed again.
+    RemovedWhileDown,
 }
 
 /// A message or an acknowledgement to be relayed through other nodes.

@@ -18,7 +18,7 @@
 //! application must join it to the cluster again.
 
 use super::joining::Joining;
-use crate::interface::{Context, Notification};
+use crate::interface::{Change, Context, Notification};
 use crate::types::{Duration, Incarnation, Instant, Refusal};
 
 /// How long a node assumes that a duplicate, another node with its name, is still alive.
@@ -118,6 +118,7 @@ pub(crate) fn prepare_for_removal(cx: &mut Context<'_>, joining: &mut Joining, u
     // A removal names the latest incarnation that its sender knew, and each start has a new one.
     if upto != Incarnation::NONE && upto < cx.me.instance.incarnation {
         cx.notify(Notification::RemovedWhileDown);
+        cx.change(Change::RemovedWhileDown);
     } else if cx.routes.peers().next().is_some() {
         joining.cancel_unreached_seeds(cx);
     }

@@ -399,6 +399,7 @@ impl Requests {
                 // The search is backing off, so a call that waited for it would be delayed.
                 if let Some(KeyedError::Unreachable(host)) = route.error
                     && self.can_take_detour(id)
+                    && !(peers.is_neighbor(host) && self.waits_for_window(cx.now(), id))
                 {
                     self.divert(cx, peers, shard, host);
                 }

@@ -107,6 +107,29 @@ fn a_seed_that_is_still_being_retried_does_not_undo_a_removal() {
 }
 
 #[test]
+fn a_seed_that_was_removed_while_it_was_down_is_joined_when_it_returns() {
+    Sweep::new(tier::seeds(0..30)).once().run(async |simulation| -> Outcome {
+        let manager = Manager::HyParView.table();
+        start(&simulation, 0, manager.into());
+        for number in 1..4 {
+            start(&simulation, number, format!("join = ['h0:9000', 'h1:9000']\n{manager}"));
+        }
+        pass(10 * SECOND).await;
+
+        simulation.stop(id(0)).await;
+        node(&simulation, 1).remove(id(0)).await?;
+        pass(5 * SECOND).await;
+        simulation.restart_in_order(id(2)).await;
+        pass(20 * SECOND).await;
+
+        simulation.restart(id(0));
+        pass(MINUTE).await;
+        assert_ne!(node(&simulation, 0).neighbors().len(), 0);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_node_whose_contact_runs_another_manager_warns_and_is_never_ready() {
     let joiners = MANAGERS.into_iter().chain([Manager::ClientServer]);
     for (ours, theirs) in joiners.flat_map(|it| MANAGERS.map(|other| (it, other))) {

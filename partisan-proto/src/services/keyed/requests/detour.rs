@@ -68,16 +68,12 @@ impl Requests {
         let Some(relay) = peers.relay_to(host) else { return };
         let keys = self.routes.get(&shard).into_iter().flat_map(|route| route.keys.values());
         let waiting = keys.flat_map(|waiting| waiting.entries.iter().copied());
-        let now = cx.now();
         let is_limited = peers.is_neighbor(host);
-        let must_wait = |this: &Self, id| is_limited && this.waits_for_window(now, id);
-        let ready =
-            waiting.filter(|id| self.can_take_detour(*id)).take_while(|id| !must_wait(self, *id));
 
-        for id in ready.collect::<Vec<_>>() {
-            // The next search for the shard diverts the rest, or finds that the lane works again.
-            if must_wait(self, id) {
-                return;
+        for id in waiting.filter(|id| self.can_take_detour(*id)).collect::<Vec<_>>() {
+            // The next search for the shard diverts it, or finds that the lane works again.
+            if is_limited && self.waits_for_window(cx.now(), id) {
+                continue;
             }
             self.stop_waiting(id);
             let call = self.entries.get(&id).and_then(|entry| entry.call.as_ref());
@@ -92,7 +88,7 @@ impl Requests {
     }
 
     /// Whether the window is full, and this entry is a call with enough time left to wait for it.
-    fn waits_for_window(&self, now: Instant, id: u64) -> bool {
+    pub(super) fn waits_for_window(&self, now: Instant, id: u64) -> bool {
         let call = self.entries.get(&id).and_then(|entry| entry.call.as_ref());
         self.window.is_full() && call.is_some_and(|call| call.deadline > now + QUESTION_TIMEOUT)
     }
