@@ -10,13 +10,12 @@ use partisan_tokio::{
     Contact, NetworkEvent, Node, NodeId, NodeName, Service, ServiceOptions, Settings,
     SimulatedNetwork,
 };
-use tokio::time::sleep;
 
 use crate::scenes::{Overlay, Scene, Source};
 use crate::service::{Application, HOSTS, Probe, Traffic};
 use crate::table::Figures;
 use crate::tally::Tally;
-use crate::{Outcome, SECOND, heap};
+use crate::{Outcome, SECOND, heap, pass};
 
 /// The diameter of a split overlay.
 const SPLIT: u64 = 99;
@@ -106,7 +105,7 @@ impl Cluster {
 
         let with_nodes = heap::in_use();
         applications.into_keys().for_each(|machine| self.simulation.kill(id(machine)));
-        sleep(SECOND).await;
+        pass(SECOND).await;
         let heap = with_nodes.abs_diff(heap::in_use());
         [
             lost,

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use partisan_sim::services::Sweep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::scenes::Scene;
 use crate::table::{Figures, Row, Table};
@@ -131,4 +132,9 @@ fn measure(scene: &Scene, seeds: Range<u64>) -> Outcome<Vec<Figures>> {
         Some(failure) => Err(format!("{}: {failure}", scene.name()).into()),
         None => Ok(runs.into_inner().unwrap()),
     }
+}
+
+/// Lets virtual time pass.
+async fn pass(span: Duration) {
+    sleep_until(Instant::now() + span).await;
 }

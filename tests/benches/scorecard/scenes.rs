@@ -4,12 +4,12 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use partisan_sim::services::Simulation;
 use partisan_tokio::Overflow;
-use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
+use tokio::time::{Duration, Instant, sleep_until, timeout};
 
 use crate::cluster::{Cluster, id};
 use crate::service::{HOSTS, Traffic, room_options};
 use crate::table::Figures;
-use crate::{Outcome, SECOND};
+use crate::{Outcome, SECOND, pass};
 
 /// The machines that send the steady mix: a host, and a client of the keyed servers.
 const SENDERS: [usize; 2] = [3, HOSTS];
@@ -109,17 +109,17 @@ impl Scene {
         let cluster = Cluster::new(self, simulation);
         for machine in 0..self.nodes {
             cluster.start(machine);
-            sleep(START_INTERVAL).await;
+            pass(START_INTERVAL).await;
         }
         if self.operation.name != "start" {
-            sleep(30 * SECOND + phase).await;
+            pass(30 * SECOND + phase).await;
             cluster.tally().reset();
         }
 
         (self.operation.run)(&cluster, self.nodes).await?;
 
         // What takes longer than this to arrive counts as lost.
-        sleep(10 * SECOND).await;
+        pass(10 * SECOND).await;
         Ok(cluster.finish().await)
     }
 }
@@ -132,13 +132,13 @@ async fn under_load(cluster: &Cluster, seconds: u32, operation: impl Future) -> 
             for traffic in [Message, Cast, Call, KeyedCall, Publication, Broadcast(16)] {
                 cluster.send(SENDERS[turn % 2], traffic, turn / 2);
             }
-            sleep(SECOND / 4).await;
+            pass(SECOND / 4).await;
         }
     };
     let operation = async {
-        sleep(3 * SECOND).await;
+        pass(3 * SECOND).await;
         operation.await;
-        sleep(seconds * SECOND).await;
+        pass(seconds * SECOND).await;
     };
     tokio::select! {
         biased;
@@ -149,12 +149,12 @@ async fn under_load(cluster: &Cluster, seconds: u32, operation: impl Future) -> 
 
 /// The load begins 8 s after the first start, so that keyed calls can wait for the voters.
 async fn start(cluster: &Cluster, nodes: usize) -> Outcome {
-    sleep((8 * SECOND).saturating_sub(START_INTERVAL * nodes as u32)).await;
+    pass((8 * SECOND).saturating_sub(START_INTERVAL * nodes as u32)).await;
     under_load(cluster, 30, async {}).await
 }
 
 async fn idle(_: &Cluster, _: usize) -> Outcome {
-    sleep(150 * SECOND).await;
+    pass(150 * SECOND).await;
     Ok(())
 }
 
@@ -166,7 +166,7 @@ async fn rolling_restart(cluster: &Cluster, nodes: usize) -> Outcome {
     let restarts = async {
         for machine in 0..nodes {
             cluster.restart(machine).await;
-            sleep(SECOND).await;
+            pass(SECOND).await;
         }
     };
     under_load(cluster, 10, restarts).await
@@ -186,9 +186,9 @@ async fn hang(cluster: &Cluster, _: usize) -> Outcome {
     let hang = async {
         cluster.tally().on_down(VICTIM);
         cluster.network().pause(id(VICTIM));
-        sleep(20 * SECOND).await;
+        pass(20 * SECOND).await;
         cluster.network().resume(id(VICTIM));
-        sleep(5 * SECOND).await;
+        pass(5 * SECOND).await;
         cluster.tally().on_serving(VICTIM);
     };
     under_load(cluster, 15, hang).await
@@ -203,7 +203,7 @@ async fn churn(cluster: &Cluster, nodes: usize) -> Outcome {
     let replacements = async {
         for machine in nodes..nodes + 15 {
             cluster.start(machine);
-            sleep(2 * SECOND).await;
+            pass(2 * SECOND).await;
             cluster.send(machine, Traffic::Broadcast(16), 0);
             cluster.stop(machine - 1).await;
         }
@@ -217,13 +217,13 @@ async fn slow_subscriber(cluster: &Cluster, _: usize) -> Outcome {
     let mut subscriber = cluster.application(VICTIM).node.broadcasts("bulk", Overflow::Wait)?;
     let take = async {
         while subscriber.recv().await.is_some() {
-            sleep(SECOND / 10).await;
+            pass(SECOND / 10).await;
         }
     };
     let feed = async |machine, size, interval| {
         let node = cluster.application(machine).node;
         while node.broadcast("bulk", &"x".repeat(size)).await.is_ok() {
-            sleep(interval).await;
+            pass(interval).await;
         }
         cluster.tally().counts.failed += 1;
     };
@@ -242,7 +242,7 @@ async fn drain_across_dead_link(cluster: &Cluster, _: usize) -> Outcome {
     }
 
     cluster.network().cut(id(SENDERS[0]), id(VICTIM));
-    sleep(20 * SECOND).await;
+    pass(20 * SECOND).await;
     cluster.application(VICTIM).node.drain(id(VICTIM), &room_options(), 30 * SECOND).await?;
     sleep_until(due).await;
     Ok(())
@@ -253,11 +253,11 @@ async fn idle_behind_firewall(cluster: &Cluster, nodes: usize) -> Outcome {
     for one in HOSTS..nodes {
         (HOSTS..one).for_each(|other| cluster.network().cut(id(one), id(other)));
     }
-    sleep(50 * SECOND).await;
+    pass(50 * SECOND).await;
     cluster.restart(HOSTS).await;
 
     cluster.tally().reset();
-    sleep(30 * SECOND).await;
+    pass(30 * SECOND).await;
     Ok(())
 }
 
@@ -269,7 +269,7 @@ async fn failover_after_join(cluster: &Cluster, nodes: usize) -> Outcome {
             450 => cluster.crash(0),
             _ => cluster.send(SENDERS[0], Traffic::Broadcast(64_000), turn),
         }
-        sleep(SECOND / 50).await;
+        pass(SECOND / 50).await;
     }
     Ok(())
 }

@@ -6,11 +6,11 @@ use partisan_proto::Notification;
 use partisan_tokio::behaviour::{AsyncServerProcess, ServerRef, StartOptions};
 use partisan_tokio::prelude::*;
 use partisan_tokio::{Broadcast, NodeEvent, Overflow, ProcessName, SendOptions};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::cluster::id;
 use crate::tally::{Tally, Ticket};
-use crate::{Outcome, SECOND};
+use crate::{Outcome, SECOND, pass};
 
 /// The first machines host the keyed servers, and are the servers of a star.
 pub(crate) const HOSTS: usize = 5;
@@ -74,7 +74,7 @@ impl Application {
         let mut broadcasts = node.broadcasts("default", Overflow::Wait)?;
         let mut news = self.news.subscribe().await?;
         while node.ready().await.is_err() {
-            sleep(SECOND / 10).await;
+            pass(SECOND / 10).await;
             // A voter waits for one lease length, which would hide all other delays.
             if probe.machine >= HOSTS {
                 let counts = &mut probe.tally().counts;

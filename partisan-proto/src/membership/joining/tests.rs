@@ -156,7 +156,11 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
         joiner.joining.cancel(cx, a.id(), &CommandError::Join(answer.clone()));
     });
     assert_eq!(dialed(&again)[0].1, 3);
-    assert!(again.actions.is_empty());
+    assert_eq!(again.actions.len(), 1);
+    assert!(matches!(
+        again.notifications()[0],
+        Notification::ContactDialFailed { failures: 4, .. }
+    ));
     let [join] = &machine.manager.joining.list()[..] else { panic!("not one join") };
     assert_eq!((join.attempts, join.began), (5, began));
     assert_eq!(join.last_failure, Some(answer));
