@@ -20,7 +20,7 @@
 //! a hot spot. If members advertise different addresses than the provider returns, each node has to
 //! dial each discovered address once to learn who is there.
 //!
-//! Under HyParView and SCAMP, that ring is all: a node joins only the first contact that it reaches,
+//! Under HyParView and SCAMP, a node joins only the first contact in that ring that it reaches,
 //! its *successor*. It joins again when its successor changes or fails, or has not been a member for
 //! an hour, which merges a split overlay.
 //!
@@ -47,13 +47,13 @@
 //!
 //! # Rate limits and failed lookups
 //!
-//! The whole cluster tries about ten contacts per second, and retries a silent contact with a
+//! A full mesh tries about ten contacts per second in all. A silent contact is retried with a
 //! backoff of 5 s to 5 min. At most 1,000 addresses per lookup are used.
 //!
 //! After a failed lookup, the node keeps the last good result for its first joins.
-//! The tokio driver reports an empty
-//! DNS answer or a malformed line of a file once. Unless `resolvers` is set, it rereads
-//! `/etc/hosts` and the system's resolver configuration for each lookup.
+//!
+//! The tokio driver reports an empty DNS answer or a malformed line of a file once. Unless `resolvers`
+//! is set, it rereads `/etc/hosts` and the system's resolver configuration for each lookup.
 
 mod contacts;
 #[cfg(test)]
