@@ -1,7 +1,7 @@
 //! Whether this node's peers run the same membership manager as it does.
 //!
 //! The handshake does not name the manager, so a session with another one is up until the first
-//! message shows the difference. Such a session must not make a node ready.
+//! message shows the difference. Such a session must not keep a node ready.
 
 use super::on_demand::OverlayState;
 use super::{Connections, Session};

@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 pub use crate::membership::discovery::Finding;
 
 use super::{Node, NodeOptions};
-use crate::config::ManagerConfig;
 use crate::connections::manager_check::PeerManagers;
 use crate::interface::{LeaseStatus, Notification};
 use crate::types::ordered::OrderedMap;
@@ -25,7 +24,7 @@ const DISCOVERY_ENDED: &str = "this node has no peers, and its discovery has end
 /// runs a discovery that has not settled. Such a node becomes ready once it has had a session, or
 /// once all its discoveries have returned only the node itself, so that a new cluster can
 /// bootstrap. It then stays ready until it starts to shut down. A lookup that fails or hangs never
-/// makes a node ready, and neither does a session with a node that runs another manager.
+/// makes a node ready. A session stops counting if its peer turns out to run another manager.
 ///
 /// The driver passes every notification to [`Readiness::on_notification`], and the result of every
 /// lookup to [`Readiness::on_finding`].
@@ -226,16 +225,10 @@ impl Readiness {
     }
 }
 
-/// Whether the node's sessions count, which they do not if its peers may all run another manager.
+/// Whether the node's sessions count, which they do not if all its peers have run another manager.
+/// The first session counts at once, because waiting for proof would delay every healthy start.
 fn can_trust_sessions(node: &Node) -> bool {
-    match node.connections.peer_managers(node.now) {
-        PeerManagers::Same => true,
-        PeerManagers::Different => false,
-        // The answer to a pending join will tell. The static manager gets none.
-        PeerManagers::Unknown => {
-            node.joins().is_empty() || matches!(node.config().manager, ManagerConfig::Static(_))
-        }
-    }
+    node.connections.peer_managers(node.now) != PeerManagers::Different
 }
 
 #[cfg(test)]
