@@ -71,6 +71,26 @@ pub trait Receivers: Debug + Sync {
 }
 
 impl Context<'_> {
+    /// The same context for a shorter lifetime, so that another type can contain it.
+    pub(crate) fn reborrow(&mut self) -> Context<'_> {
+        let Self {
+            now, config, me, timers, routes, neighbors, questions, actions, changes, ..
+        } = self;
+        let receivers = self.receivers.as_deref().copied().map(AssertUnwindSafe);
+        Context {
+            now: *now,
+            config,
+            me,
+            timers,
+            routes,
+            neighbors,
+            questions,
+            actions,
+            changes,
+            receivers,
+        }
+    }
+
     /// Whether the driver accepts a message for this destination.
     pub(crate) fn has_receiver(&self, destination: &Destination) -> bool {
         self.receivers.as_ref().is_none_or(|receivers| receivers.accepts(destination))

@@ -83,6 +83,11 @@ pub struct Announcement {
     pub subject: Option<Box<Subject>>,
 }
 
+impl Announcement {
+    /// The hop count that says that a requested payload is on its way. Regular IHAVEs have at least one hop.
+    pub(crate) const IN_TRANSIT: u8 = 0;
+}
+
 /// The handler and key that identify a message in an application's store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]

@@ -12,10 +12,9 @@
 //! In a full mesh the origin sends a control broadcast *directly* to each peer, without IHAVEs. The
 //! message's key then lists the peers that the origin skipped, and receivers forward only to those.
 
-use alloc::sync::Arc;
 use alloc::vec;
+use alloc::vec::Vec;
 
-use super::engine::Engine;
 use crate::interface::{Context, Dissemination, Share};
 use crate::types::{HandlerId, NodeId};
 use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
@@ -73,64 +72,46 @@ pub(super) fn replayed(message: BroadcastMessage) -> BroadcastMessage {
     BroadcastMessage { hops, ..message }
 }
 
-impl Engine {
-    /// Sends a control broadcast directly to this node's peers, if it is eligible. Returns the
-    /// message, whose key lists the skipped peers if it was sent directly.
-    pub(super) fn send_directly(
-        &mut self,
-        cx: &mut Context<'_>,
-        message: BroadcastMessage,
-    ) -> BroadcastMessage {
-        if !is_control(message.handler)
-            || !cx.config.manager.is_full_mesh()
-            || Dissemination::of(&message.key) == Dissemination::Thorough
-            || message.payload.len().saturating_mul(cx.neighbors.len()) > MAX_DIRECT_BYTES
-        {
-            return message;
-        }
-        let id_and_handler = (message.id, message.handler);
-        let max_frame_len = message.frame_len() + MAX_KEY;
-        let first_hop = 1;
-        let mut key = vec![DIRECT];
-        let mut reached = vec![];
-        for node in cx.routes.nodes() {
-            if cx.neighbors.contains(node)
-                && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)
-                && self.lane(cx.routes, node, id_and_handler, first_hop, max_frame_len).is_ok()
-            {
-                reached.push(node);
-            } else {
-                key.extend(node.as_u64().to_be_bytes());
-            }
-        }
-        // One trailing byte marks the message as ephemeral.
-        key.extend(is_ephemeral(&message).then_some(0));
-        // The skipped peers do not fit in the key, so fall back to the tree.
-        if key.len() > MAX_KEY {
-            return message;
-        }
-        let message = BroadcastMessage { key: key.into(), ..message };
-        let onward = [Arc::new(BroadcastMessage { hops: first_hop, ..message.clone() })];
-        // The result of `push` is ignored, because the loop above has checked each lane.
-        for node in reached {
-            _ = self.push(cx, node, &onward);
-            self.on_sent_unwatched(cx, node, &onward);
-        }
-        message
+/// Whether the sender of a control broadcast rebuilds a damaged tree. It does not for
+/// `Dissemination::Thorough`, because several nodes send those at once and all would become root.
+pub(super) fn may_rebuild_tree(message: &BroadcastMessage) -> bool {
+    !is_direct(message) && Dissemination::of(&message.key) != Dissemination::Thorough
+}
+
+/// Turns a message of this node into a direct broadcast, if it is eligible. Returns the peers to which
+/// the caller must send it.
+pub(super) fn make_direct(
+    cx: &Context<'_>,
+    message: &mut BroadcastMessage,
+    has_lane: impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
+    if !is_control(message.handler)
+        || !cx.config.manager.is_full_mesh()
+        || Dissemination::of(&message.key) == Dissemination::Thorough
+        || message.payload.len().saturating_mul(cx.neighbors.len()) > MAX_DIRECT_BYTES
+    {
+        return Vec::new();
     }
 
-    /// Rebuilds a damaged shared tree after this node has sent a control broadcast. Broadcasts with
-    /// `Dissemination::Thorough` do not, because several nodes send them at once and all would become
-    /// root.
-    pub(super) fn repair_tree_after_control(
-        &mut self,
-        cx: &mut Context<'_>,
-        message: &BroadcastMessage,
-    ) {
-        let may_shape =
-            !is_direct(message) && Dissemination::of(&message.key) != Dissemination::Thorough;
-        if may_shape && self.shared.is_damaged(cx.me.instance) {
-            self.ensure_root(cx);
+    let mut key = vec![DIRECT];
+    let mut reached = vec![];
+    for node in cx.routes.nodes() {
+        if cx.neighbors.contains(node)
+            && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)
+            && has_lane(node)
+        {
+            reached.push(node);
+        } else {
+            key.extend(node.as_u64().to_be_bytes());
         }
     }
+    // One trailing byte marks the message as ephemeral.
+    key.extend(is_ephemeral(message).then_some(0));
+
+    // The skipped peers do not fit in the key, so fall back to the tree.
+    if key.len() > MAX_KEY {
+        return Vec::new();
+    }
+    message.key = key.into();
+    reached
 }

@@ -10,10 +10,12 @@ use crate::wire::ADDRESS_HANDLER;
 
 /// One handler, as configured.
 #[derive(Debug)]
-pub(super) struct Handler {
+pub(crate) struct Handler {
     pub(super) id: HandlerId,
     pub(super) channel: ChannelId,
     pub(super) options: HandlerOptions,
+    /// See [`Handlers::is_library`].
+    pub(super) is_library: bool,
 }
 
 impl Handler {
@@ -25,7 +27,7 @@ impl Handler {
 
 /// The configured and built-in handlers, sorted by identifier.
 #[derive(Debug)]
-pub(super) struct Handlers {
+pub(crate) struct Handlers {
     all: Vec<Handler>,
     /// The handlers of sessions on demand, even if this node only forwards their messages.
     rare: Vec<HandlerId>,
@@ -39,17 +41,21 @@ impl Handlers {
         for name in built_in.chain(rare().filter(|_| config.on_demand.enabled)) {
             all.entry(HandlerName::new(name).expect("the constant name is valid")).or_default();
         }
+
+        let rare: Vec<_> = rare().map(HandlerId::of_library).collect();
         let mut handlers: Vec<_> = all
             .iter()
             .map(|(name, options)| {
                 // Validation makes sure that the channel exists. The default is a safe fallback.
                 let channel = config.channels.id(options.channel.as_str());
                 let channel = channel.unwrap_or(ChannelId::DEFAULT);
-                Handler { id: HandlerId::of(name), channel, options: options.clone() }
+                let id = HandlerId::of(name);
+                let is_library = is_control(id) || rare.contains(&id);
+                Handler { id, channel, options: options.clone(), is_library }
             })
             .collect();
         handlers.sort_by_key(|handler| handler.id);
-        Self { all: handlers, rare: rare().map(HandlerId::of_library).collect() }
+        Self { all: handlers, rare }
     }
 
     /// Whether the library itself uses a handler. Each node sends only a few such messages. So they
@@ -61,6 +67,16 @@ impl Handlers {
     pub(super) fn get(&self, id: HandlerId) -> Option<&Handler> {
         let index = self.all.binary_search_by_key(&id, |handler| handler.id).ok()?;
         Some(&self.all[index])
+    }
+
+    /// Whether this node has a handler, and the application stores its messages.
+    pub(super) fn has_store(&self, id: HandlerId) -> bool {
+        self.get(id).is_some_and(Handler::has_store)
+    }
+
+    /// Whether this node has a handler, and delivers its messages to subscribers.
+    pub(super) fn delivers(&self, id: HandlerId) -> bool {
+        self.get(id).is_some_and(|handler| !handler.has_store())
     }
 
     /// The channel for messages of a handler. Messages of handlers that this node lacks use the

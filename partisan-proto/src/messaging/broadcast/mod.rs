@@ -14,82 +14,72 @@
 //! (`broadcast.max_links`). The trees prefer paths with fewer hops, unless that costs more than 10
 //! ms per hop.
 //!
-//! The `Engine` holds the trees, the sequence numbers that were received, a cache of payloads for
-//! answering GRAFTs, and the messages that were announced but are still missing. It is allocated on
-//! first use, because one process may simulate a hundred thousand nodes.
+//! # The machines
 //!
-//! Invariants: every link is either eager or lazy in each tree, the link to the parent is eager,
-//! and a PRUNE never removes a node's last eager link.
+//! | Machine | Owns | Uses |
+//! |---|---|---|
+//! | `trees/` | Eager and lazy links, heartbeats, parents. `trees/plumtree.rs` has the paper's rules. | |
+//! | `log/` | The numbers that were seen, and the cache of payloads | |
+//! | `consumers/` | Full subscribers, and the queries to stores | |
+//! | `flow/` | Windows, credit, and what waits for each link | The log |
+//! | `repair/` | Offers, requests, losses, anti-entropy | The log and the trees |
+//!
+//! `engine/` connects them. It is allocated on first use, because one process may simulate a hundred
+//! thousand nodes.
 //!
 //! # Differences from the paper
 //!
-//! - Heartbeats build the trees (`heartbeat.rs`). In the paper the first payloads do, so later
+//! - Heartbeats build the trees (`trees/heartbeat.rs`). In the paper the first payloads do, so later
 //!   senders use a tree that was optimized for another node. Here a payload costs one copy per
 //!   node, with any number of senders. `broadcast.heartbeats = false` restores the paper's rule.
-//! - Flow control paces each origin by the slowest node (`flow.rs`), so a healthy cluster loses
-//!   nothing at any rate. A clearly slow node is skipped instead (`slow_links.rs`). It may lose
-//!   messages, and reports how many (`losses.rs`).
+//! - Flow control paces each origin by the slowest node (`flow/`), so a healthy cluster loses
+//!   nothing at any rate. A clearly slow node is skipped instead (`flow/slow_links.rs`). It may lose
+//!   messages, and reports how many (`repair/losses.rs`).
 //! - Each sender gives its messages sequence numbers, so a node detects duplicates even of messages
 //!   that have left its cache.
 //! - Consecutive messages of one sender form a *run*, which is processed, cached and announced as a
 //!   unit, and may travel as one frame (`run.rs`).
-//! - Delivery to an application's store has backpressure and retries (`merging.rs`).
+//! - Delivery to an application's store has backpressure and retries (`consumers/stores.rs`).
 //! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).
 //!
 //! Erlang's Partisan repeats each IHAVE until it is acknowledged, and grafts at once. Here an IHAVE
 //! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper.
 
-mod announcements;
-mod backlog;
-mod backpressure;
-mod cache;
+mod burst;
+mod consumers;
 mod control;
-mod delay;
 mod engine;
-mod exchange;
+mod env;
 mod flow;
-mod gossip;
 mod handlers;
-mod heartbeat;
 mod info;
-mod lazy;
 mod links;
-mod losses;
-mod merging;
-mod missing;
-mod parents;
-mod pushing;
-mod questions;
-mod range_requests;
-mod requests;
-mod reused_numbers;
+mod log;
+mod repair;
 mod run;
-mod seen;
-mod sending;
-mod shutdown;
-mod slow_links;
-mod status;
 #[cfg(test)]
 pub(crate) mod tests;
-mod tree;
+mod trees;
 
 pub use info::{BroadcastCounters, BroadcastFlow, BroadcastTree};
 
 #[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
-pub use sending::{Burst, Pace};
+pub use burst::{Burst, Pace};
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use self::engine::{Engine, remove_closed};
+use self::engine::Engine;
+use self::env::{Env, Resources};
+use self::flow::Lanes;
 use self::handlers::Handlers;
 use crate::config::{Config, StoreConfig};
 use crate::interface::{
     Broadcast, BroadcastTimer, Change, Context, ExchangeInfo, ExchangeSelector, QuestionId,
-    Response, Room, Routes, SubscriberState,
+    Response, Room, Routes, SubscriberState, Timer,
 };
 use crate::types::{
     ChannelId, CommandError, ConnectionId, HandlerId, Instance, Instant, MessageId, NodeId, Random,
@@ -97,7 +87,6 @@ use crate::types::{
 };
 use crate::wire::{
     BroadcastMessage, ControlMessage, Custom, FEATURE_BROADCAST_FLOW, FlowStatus, PlumtreeMessage,
-    TreeId,
 };
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
@@ -105,9 +94,9 @@ use crate::wire::{
 #[derive(Debug)]
 pub(crate) struct Broadcasts {
     random: Random,
-    engine: Option<Box<Engine>>,
-    /// The congested connections. The engine takes over this list when it is created.
-    congested: Vec<(ConnectionId, Room)>,
+    active: Option<Box<Active>>,
+    /// The engine takes these over when it is created.
+    lanes: Lanes,
     /// When the node got its first neighbor. The engine takes this over too.
     joined_at: Instant,
     pub(crate) can_senders_wait: bool,
@@ -116,13 +105,19 @@ pub(crate) struct Broadcasts {
     stopped: bool,
 }
 
+#[derive(Debug)]
+struct Active {
+    engine: Engine,
+    resources: Resources,
+}
+
 impl Broadcasts {
     pub(crate) fn new(seed: &Seed) -> Self {
         let random = Random::fork(seed, "broadcast");
         Self {
             random,
-            engine: None,
-            congested: Vec::new(),
+            active: None,
+            lanes: Lanes::default(),
             joined_at: Instant::FAR_FUTURE,
             can_senders_wait: false,
             is_shutting_down: false,
@@ -141,24 +136,32 @@ impl Broadcasts {
 
     /// Creates the engine on first use. `by` is the neighbor whose message is being handled, if any.
     fn activate(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) {
-        if self.engine.is_none() && !self.stopped {
-            let congested = core::mem::take(&mut self.congested);
-            let mut engine =
-                Box::new(Engine::new(cx, self.random.clone(), congested, self.joined_at));
-            engine.can_senders_wait = self.can_senders_wait;
-            engine.is_shutting_down = self.is_shutting_down;
-            engine.activate(cx, by);
-            self.engine = Some(engine);
+        if self.active.is_some() || self.stopped {
+            return;
         }
+        let mut resources = Resources::new(cx, self.random.clone());
+        let cx = &mut resources.env(cx.reborrow());
+        let lanes = core::mem::take(&mut self.lanes);
+        let mut engine = Engine::new(cx, lanes, self.joined_at, self.can_senders_wait);
+        if self.is_shutting_down {
+            engine.shutdown.begin(&mut engine.flow, &engine.log);
+        }
+        engine.activate(cx, by);
+        self.active = Some(Box::new(Active { engine, resources }));
+    }
+
+    fn engine(&self) -> Option<&Engine> {
+        self.active.as_ref().map(|active| &active.engine)
     }
 
     /// Lets the engine handle an event, unless it has never been needed or the node has stopped.
     fn step<T>(
         &mut self,
         cx: &mut Context<'_>,
-        handle: impl FnOnce(&mut Engine, &mut Context<'_>) -> T,
+        handle: impl FnOnce(&mut Engine, &mut Env<'_>) -> T,
     ) -> Option<T> {
-        let engine = self.engine.as_deref_mut().filter(|_| !self.stopped)?;
+        let Active { engine, resources } = self.active.as_deref_mut().filter(|_| !self.stopped)?;
+        let cx = &mut resources.env(cx.reborrow());
         let result = handle(engine, cx);
         engine.finish(cx);
         Some(result)
@@ -187,8 +190,10 @@ impl Broadcasts {
         config: &Config,
         routes: &Routes,
     ) -> Pace {
-        let engine = self.engine.as_ref().filter(|_| !self.stopped);
-        engine.map_or(Pace::Single, |engine| engine.pace(now, me, config, routes))
+        let Some(active) = self.active.as_ref().filter(|_| !self.stopped) else {
+            return Pace::Single;
+        };
+        active.engine.pace(now, me, config, routes, &active.resources.handlers)
     }
 
     /// Broadcasts the messages of a burst.
@@ -202,30 +207,31 @@ impl Broadcasts {
         cx: &mut Context<'_>,
         which: ExchangeSelector,
     ) -> usize {
-        self.engine.as_mut().map_or(0, |engine| engine.cancel_exchanges(cx, which))
+        let Some(Active { engine, resources }) = self.active.as_deref_mut() else { return 0 };
+        engine.exchanges.cancel(&mut resources.env(cx.reborrow()), which)
     }
 
     /// Handles a state change that another component of the node has published.
     pub(crate) fn on_change(&mut self, cx: &mut Context<'_>, change: &Change) {
-        // Without a running engine, track only the join, shutdown and the congested connections.
-        let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) else {
-            match change {
-                Change::Stopping => self.stopped = true,
-                Change::NeighborUp { .. } => self.joined_at = self.joined_at.min(cx.now),
-                Change::Reborn { .. } if cx.neighbors.is_empty() => {
-                    self.joined_at = Instant::FAR_FUTURE
+        match change {
+            Change::Stopping => {
+                self.stopped = true;
+                self.cancel_exchanges(cx, ExchangeSelector::All);
+                for timer in BroadcastTimer::ALL {
+                    cx.timers.cancel(Timer::Broadcast(timer));
                 }
-                Change::PeerDown { .. } => remove_closed(cx, &mut self.congested),
-                _ => {}
             }
-            return;
-        };
-        if let Change::Stopping = change {
-            self.stopped = true;
-            engine.stop(cx);
-        } else {
-            engine.on_change(cx, change);
-            engine.finish(cx);
+            _ if self.active.is_some() => {
+                _ = self.step(cx, |engine, cx| engine.on_change(cx, change))
+            }
+
+            // Without an engine, track only what it will take over.
+            Change::NeighborUp { .. } => self.joined_at = self.joined_at.min(cx.now),
+            Change::Reborn { .. } if cx.neighbors.is_empty() => {
+                self.joined_at = Instant::FAR_FUTURE
+            }
+            Change::PeerDown { .. } => self.lanes.remove_closed(cx.routes),
+            _ => {}
         }
     }
 
@@ -238,16 +244,7 @@ impl Broadcasts {
     ) {
         let from = from.node;
         self.activate(cx, Some(from));
-        self.step(cx, |engine, cx| match message {
-            PlumtreeMessage::Heartbeats(list) => engine.on_heartbeats(cx, from, list),
-            PlumtreeMessage::Prune(tree) => engine.on_prune(cx, from, tree),
-            PlumtreeMessage::IHave(list) => engine.on_ihave(cx, from, list),
-            PlumtreeMessage::Graft(graft) => engine.on_graft(cx, from, *graft),
-            PlumtreeMessage::NotFound(list) => engine.on_not_found(cx, from, list),
-            PlumtreeMessage::Holdings(holdings) => engine.on_holdings(cx, from, holdings),
-            // `Awake` only activates the engine, which has happened above.
-            PlumtreeMessage::Awake => {}
-        });
+        self.step(cx, |engine, cx| engine.on_plumtree(cx, from, message));
     }
 
     /// Whether a custom message is a status of flow control. An older node's custom manager might use
@@ -267,7 +264,7 @@ impl Broadcasts {
         self.activate(cx, Some(from));
         self.step(cx, |engine, cx| match message.into_custom() {
             Ok(status) => engine.on_status(cx, from, &status),
-            Err(_) => engine.counters.forged += 1,
+            Err(_) => cx.counters.forged += 1,
         });
     }
 
@@ -284,25 +281,13 @@ impl Broadcasts {
 
     /// Records which traffic classes of a connection's send queue are at capacity.
     pub(crate) fn set_room(&mut self, connection: ConnectionId, room: Room) {
-        let mut engine = self.engine.as_mut();
-        // A dose far above a fair share of the send queue would crowd out other traffic.
-        if let Some(engine) = engine.as_mut().filter(|_| room.share_kib > 0) {
-            engine.dose = (2 * (u64::from(room.share_kib) << 10)).min(pushing::DOSE);
-        }
-        let congested = engine.map_or(&mut self.congested, |engine| &mut engine.congested);
-        congested.retain(|(other, _)| *other != connection);
-        if room.full != 0 {
-            congested.push((connection, room));
-        }
+        let lanes = self.active.as_mut().map_or(&mut self.lanes, |it| it.engine.flow.lanes_mut());
+        lanes.set_room(connection, room);
     }
 
     /// Continues sending to a neighbor, because one of its lanes or handlers may have capacity again.
     pub(crate) fn on_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.step(cx, |engine, cx| {
-            // The driver has reported the lane, so the next dose need not wait for that.
-            engine.links.get_mut(node).into_iter().for_each(|link| link.next_dose_at = None);
-            engine.send_unsent(cx, node);
-        });
+        self.step(cx, |engine, cx| engine.flow.on_drained(cx, &mut engine.log, node));
     }
 
     /// Records whether the subscribers of a handler hold its senders back.
@@ -313,7 +298,7 @@ impl Broadcasts {
         state: SubscriberState,
     ) {
         self.step(cx, |engine, cx| {
-            if engine.handlers.get(handler).is_some_and(|handler| !handler.has_store()) {
+            if cx.handlers.delivers(handler) {
                 engine.set_consumer_state(cx, handler, state);
             }
         });
@@ -327,7 +312,7 @@ impl Broadcasts {
 
     /// Whether a graceful shutdown should wait for the neighbors.
     pub(crate) fn has_unsent(&self, me: Instance, routes: &Routes) -> bool {
-        self.engine.as_ref().is_some_and(|engine| !self.stopped && engine.has_unsent(me, routes))
+        self.engine().is_some_and(|engine| !self.stopped && engine.has_unsent(me, routes))
     }
 
     /// Passes all unsent messages to the driver, because the sessions are about to close.
@@ -342,68 +327,45 @@ impl Broadcasts {
 
     /// Handles an expired broadcast timer.
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>, timer: BroadcastTimer) {
-        self.step(cx, |engine, cx| match timer {
-            BroadcastTimer::Announce => engine.flush_ihaves(cx),
-            BroadcastTimer::Graft => engine.on_due(cx),
-            BroadcastTimer::Heartbeat => engine.on_heartbeat_timer(cx),
-            BroadcastTimer::OwnTree => engine.renew_own_tree(cx),
-            BroadcastTimer::Exchange => engine.on_exchange_timer(cx),
-            BroadcastTimer::Questions => engine.on_query_timer(cx),
-            BroadcastTimer::Tidy => engine.on_cleanup_timer(cx),
-        });
+        self.step(cx, |engine, cx| engine.on_timer(cx, timer));
     }
 
     /// The current state of flow control.
     pub(crate) fn flow(&self, me: NodeId) -> BroadcastFlow {
-        self.engine.as_ref().map(|engine| engine.flow_info(me)).unwrap_or_default()
+        self.engine().map(|engine| engine.flow_info(me)).unwrap_or_default()
     }
 
     /// The counters since the start.
     pub(crate) fn counters(&self) -> BroadcastCounters {
-        self.engine.as_ref().map(|engine| engine.counters).unwrap_or_default()
+        self.active.as_ref().map(|active| active.resources.counters).unwrap_or_default()
     }
 
     /// The tree for messages of the newest known incarnation of `root`.
     pub(crate) fn tree(&self, root: NodeId) -> BroadcastTree {
-        let Some(engine) = &self.engine else {
-            return BroadcastTree::default();
-        };
-        let own = engine.own.keys().filter(|known| known.node == root).max();
-        let tree = own.and_then(|root| engine.tree(TreeId::Own(*root)));
-        let own = tree.is_some();
-        let tree = tree.unwrap_or(&engine.shared);
-        BroadcastTree {
-            own,
-            root: tree.root.map(|root| root.node),
-            parent: tree.parent,
-            hops: tree.hops,
-            eager: tree.eager_peers().collect(),
-            lazy: tree.lazy_peers().collect(),
-        }
+        self.engine().map(|engine| engine.trees.info(root)).unwrap_or_default()
     }
 
     /// Whether this node delivers the messages of a handler. It does not if the application stores
     /// them.
     pub(crate) fn delivers(config: &Config, handler: HandlerId) -> bool {
-        Handlers::new(config).get(handler).is_some_and(|handler| !handler.has_store())
+        Handlers::new(config).delivers(handler)
     }
 
     /// The channel for the messages of a handler.
     pub(crate) fn channel(&self, handler: HandlerId) -> ChannelId {
-        let engine = self.engine.as_ref();
-        engine.map_or(ChannelId::DEFAULT, |engine| engine.handlers.channel(handler))
+        self.active.as_ref().map_or(ChannelId::DEFAULT, |it| it.resources.handlers.channel(handler))
     }
 
     /// The running exchanges.
     pub(crate) fn exchanges(&self) -> Vec<ExchangeInfo> {
-        self.engine.as_ref().map(|engine| engine.running_exchanges()).unwrap_or_default()
+        self.engine().map(|engine| engine.exchanges.running()).unwrap_or_default()
     }
 }
 
 impl Hash for Broadcasts {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        if let Some(engine) = &self.engine {
-            engine.hash(state);
+        if let Some(active) = &self.active {
+            (&active.engine, &active.resources.counters).hash(state);
         }
     }
 }

@@ -11,8 +11,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::control::is_control;
-use crate::types::MessageId;
-use crate::wire::{BatchCursor, BroadcastMessage};
+use crate::interface::Routes;
+use crate::types::ranges::Ranges;
+use crate::types::{MessageId, NodeId};
+use crate::wire::{BatchCursor, BroadcastMessage, FEATURE_BROADCAST_BATCHES, RangeList};
 
 /// Either one valid batch, or single messages of which each [`follows`] the one before it.
 pub(super) type Run = [Arc<BroadcastMessage>];
@@ -61,4 +63,44 @@ pub(super) fn run_len(messages: &[Arc<BroadcastMessage>]) -> usize {
 /// The identifier `distance` positions after `first` in a run.
 pub(super) const fn id_after(first: MessageId, distance: usize) -> MessageId {
     MessageId { origin: first.origin, sequence: first.sequence + distance as u64 }
+}
+
+/// The copies of a run for the next hop. Each form is built on first use, and shared by all peers.
+pub(super) struct Onward<'a> {
+    run: &'a Run,
+    frames: Option<Vec<Arc<BroadcastMessage>>>,
+    /// For peers that cannot take the batch in `frames`.
+    singles: Option<Vec<Arc<BroadcastMessage>>>,
+}
+
+impl<'a> Onward<'a> {
+    pub(super) const fn new(run: &'a Run) -> Self {
+        Self { run, frames: None, singles: None }
+    }
+
+    pub(super) fn for_peer(&mut self, routes: &Routes, node: NodeId) -> &Run {
+        let frames =
+            self.frames.get_or_insert_with(|| self.run.iter().map(with_next_hop).collect());
+        let accepts = |batch: &BroadcastMessage| {
+            routes.has_feature(node, FEATURE_BROADCAST_BATCHES)
+                && routes
+                    .peer(node)
+                    .is_some_and(|peer| batch.frame_len() <= peer.max_frame as usize)
+        };
+        if frames[0].is_batch() && !accepts(&frames[0]) {
+            return self.singles.get_or_insert_with(|| unbatched(&frames[0]));
+        }
+        frames
+    }
+}
+
+/// Copies a message for forwarding, with its hop count incremented.
+pub(super) fn with_next_hop(message: &Arc<BroadcastMessage>) -> Arc<BroadcastMessage> {
+    let hops = message.hops.saturating_add(1);
+    Arc::new(BroadcastMessage { hops, ..BroadcastMessage::clone(message) })
+}
+
+/// The numbers in a neighbor's list, whose ranges may be reversed or overlap.
+pub(super) fn numbers_in(list: &RangeList) -> Ranges {
+    list.iter().copied().filter(|(first, last)| first <= last).collect()
 }

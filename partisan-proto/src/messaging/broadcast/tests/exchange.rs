@@ -183,7 +183,7 @@ fn optimized_selection_prefers_lazy_neighbors() {
         net.connect(1, 2);
         net.broadcast(1);
         net.advance(Duration::from_secs(1));
-        let lazy: Vec<_> = net.peers[0].engine().shared.lazy_peers().collect();
+        let lazy: Vec<_> = net.peers[0].engine().trees.shared().lazy_peers().collect();
         assert_eq!(lazy.len(), 1);
         let mut turns = alloc::collections::BTreeMap::new();
         for _ in 0..40 {

@@ -9,10 +9,9 @@ use super::net::{Net, handler, ms, plumtree};
 use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig};
 use crate::interface::{Notification, SubscriberState};
 use crate::messaging::broadcast::flow::INITIAL_WINDOW;
-use crate::messaging::broadcast::lazy::IN_TRANSIT;
 use crate::services::groups::GROUP_HANDLER;
 use crate::types::{Bounded, CommandError, Duration, HandlerName, MessageId};
-use crate::wire::{ControlMessage, Frame, Graft, PlumtreeMessage, Wanted};
+use crate::wire::{Announcement, ControlMessage, Frame, Graft, PlumtreeMessage, Wanted};
 
 pub(super) const PAYLOAD: usize = 32 << 10;
 /// The number of such payloads that a cache holds.
@@ -103,7 +102,7 @@ fn an_origin_accepts_a_cache_then_refuses_and_says_when_there_is_room() {
 #[test]
 fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages() {
     let mut net = cluster(&[(0, 1), (0, 2)], |_| {});
-    net.peers[0].engine_mut().can_senders_wait = true;
+    net.peers[0].let_senders_wait();
     net.congest(0, 1, true);
     let mut ids = fill(&mut net, 0, 3);
     net.congest(0, 2, true);
@@ -118,7 +117,7 @@ fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages()
 #[test]
 fn senders_that_can_wait_get_a_whole_cache_during_an_injected_partition() {
     let mut net = cluster(&[(0, 1)], |_| {});
-    net.peers[0].engine_mut().can_senders_wait = true;
+    net.peers[0].let_senders_wait();
     let other = net.id(1);
     net.nodes[0].routes.partition(vec![other]);
     let ids = fill(&mut net, 0, usize::MAX);
@@ -199,7 +198,7 @@ fn all_nodes_of_a_ring_send_at_once_without_a_deadlock() {
     assert_nothing_is_lost(&mut net, &ids);
     net.advance(400 * SECOND);
     assert!(net.nodes.iter().all(|node| node.timers.next().is_none()));
-    assert!(net.peers.iter().all(|peer| peer.engine().flows.all.is_empty()));
+    assert!(net.peers.iter().all(|peer| peer.engine().flow.windows().is_empty()));
 }
 
 #[test]
@@ -300,7 +299,7 @@ fn a_message_that_yields_to_a_first_burst_is_not_announced_as_in_transit() {
     assert!(net.peers[1].has(id) && !net.peers[2].has(id));
     for (.., message) in plumtree(&net.take_log()) {
         if let PlumtreeMessage::IHave(announcements) = message {
-            assert!(announcements.iter().all(|it| it.hops != IN_TRANSIT));
+            assert!(announcements.iter().all(|it| it.hops != Announcement::IN_TRANSIT));
         }
     }
 }

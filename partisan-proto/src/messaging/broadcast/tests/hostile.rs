@@ -41,7 +41,7 @@ fn line() -> Net {
 #[test]
 fn a_peer_that_is_not_a_neighbor_cannot_change_the_tree() {
     let mut net = line();
-    let before = net.peers[1].engine().shared.clone();
+    let before = net.peers[1].engine().trees.shared().clone();
     let root = net.instance(3);
     net.take_log();
     net.forge(3, 1, PlumtreeMessage::Prune(TreeId::Shared));
@@ -51,8 +51,8 @@ fn a_peer_that_is_not_a_neighbor_cannot_change_the_tree() {
     net.forge(3, 1, PlumtreeMessage::NotFound(Bounded::from_first([nonexistent_id(2)])));
     let ranges = Bounded::from_first([Range { origin: root, first: 1, last: 9 }]);
     net.forge(3, 1, PlumtreeMessage::Holdings(Holdings { answer: true, ranges }));
-    assert_eq!(net.peers[1].engine().shared, before);
-    assert_eq!(net.peers[1].engine().missing.len(), 0);
+    assert_eq!(net.peers[1].engine().trees.shared(), &before);
+    assert_eq!(net.peers[1].engine().repair.count_gaps(), 0);
     assert!(net.log.is_empty(), "{:?}", net.log);
 }
 
@@ -60,12 +60,12 @@ fn a_peer_that_is_not_a_neighbor_cannot_change_the_tree() {
 #[test]
 fn a_payload_from_a_non_neighbor_is_delivered_without_changing_the_tree() {
     let mut net = line();
-    let before: Vec<_> = net.peers[1].engine().shared.eager_peers().collect();
+    let before: Vec<_> = net.peers[1].engine().trees.shared().eager_peers().collect();
     let forged = message(99, 1);
     net.forge_message(3, 1, forged.clone());
     net.advance(Duration::from_secs(1));
     assert_eq!(net.receivers(forged.id), [0, 1, 2]);
-    assert_eq!(net.peers[1].engine().shared.eager_peers().collect::<Vec<_>>(), before);
+    assert_eq!(net.peers[1].engine().trees.shared().eager_peers().collect::<Vec<_>>(), before);
 }
 
 #[test]
@@ -94,8 +94,8 @@ fn heartbeats_that_a_node_may_have_sent_itself_are_not_forged() {
         let heartbeat = Heartbeat { root, own: true, number: 7, hops: 1, parent: false };
         net.forge(0, 1, PlumtreeMessage::Heartbeats(Bounded::from_first([heartbeat])));
     }
-    assert_eq!(net.peers[1].engine().counters.forged, 0);
-    assert!(net.peers[1].engine().own.is_empty());
+    assert_eq!(net.peers[1].broadcasts.counters().forged, 0);
+    assert_eq!(net.peers[1].engine().trees.count_own(), 0);
 }
 
 #[test]
@@ -108,12 +108,12 @@ fn ihaves_for_nonexistent_messages_are_bounded_and_expire() {
         let ids = (0..MAX_ANNOUNCED as u64).map(|n| nonexistent_id(batch * 1_000 + n));
         net.forge(0, 1, ihave_for(ids));
     }
-    assert_eq!(net.peers[1].engine().missing.len(), 16, "the quota is `max_missing / 4`");
+    assert_eq!(net.peers[1].engine().repair.count_gaps(), 16, "the quota is `max_missing / 4`");
     let good = net.broadcast(2);
     net.advance(Duration::from_secs(2));
     assert_eq!(net.receivers(good), net.all());
     net.advance(Duration::from_secs(120));
-    assert_eq!(net.peers[1].engine().missing.len(), 0, "given up");
+    assert_eq!(net.peers[1].engine().repair.count_gaps(), 0, "given up");
 }
 
 #[test]
@@ -157,9 +157,9 @@ fn huge_ranges_in_holdings_use_bounded_memory() {
     let range = |number| Range { origin: nonexistent_id(number).origin, first: 1, last: u64::MAX };
     let ranges = Bounded::from_first((0..50).map(range));
     net.forge(0, 1, PlumtreeMessage::Holdings(Holdings { answer: true, ranges }));
-    assert!(net.peers[1].engine().missing.len() <= 32);
+    assert!(net.peers[1].engine().repair.count_gaps() <= 32);
     net.advance(Duration::from_secs(120));
-    assert_eq!(net.peers[1].engine().missing.len(), 0);
+    assert_eq!(net.peers[1].engine().repair.count_gaps(), 0);
 }
 
 /// A neighbor sends heartbeats for 500 roots that do not exist.
@@ -175,12 +175,12 @@ fn trees_of_nonexistent_roots_are_bounded_and_expire() {
             Heartbeat { root, own: true, number: u64::MAX, hops: u8::MAX, parent: true };
         net.forge(0, 1, PlumtreeMessage::Heartbeats(Bounded::from_first([heartbeat])));
     }
-    assert_eq!(net.peers[1].engine().own.len(), 8);
+    assert_eq!(net.peers[1].engine().trees.count_own(), 8);
     let id = net.broadcast(2);
     net.advance(Duration::from_secs(5));
     assert_eq!(net.receivers(id), net.all());
     net.advance(Duration::from_secs(400));
-    assert_eq!(net.peers[1].engine().own.len(), 0);
+    assert_eq!(net.peers[1].engine().trees.count_own(), 0);
 }
 
 /// A broadcast root that does not exist sends no further heartbeats, so another node replaces it.
@@ -190,13 +190,13 @@ fn a_nonexistent_broadcast_root_is_replaced() {
     let lowest = Instance { node: NodeId::from_u64(1), incarnation: Incarnation(u64::MAX) };
     net.forge(0, 1, heartbeat_from(lowest, u64::MAX));
     net.advance(ms(100));
-    assert_eq!(net.peers[1].engine().shared.root, Some(lowest));
+    assert_eq!(net.peers[1].engine().trees.shared().root(), Some(lowest));
     for _ in 0..20 {
         let id = net.broadcast(0);
         net.advance(Duration::from_secs(4));
         assert_eq!(net.receivers(id), [0, 1, 2]);
     }
-    assert_ne!(net.peers[1].engine().shared.root, Some(lowest));
+    assert_ne!(net.peers[1].engine().trees.shared().root(), Some(lowest));
 }
 
 /// Messages that have left all caches are not requested forever.

@@ -16,6 +16,7 @@ mod runs;
 mod shutdown;
 mod slow;
 mod snapshots;
+pub(super) mod solo;
 mod stores;
 mod trees;
 

@@ -15,6 +15,7 @@ use crate::interface::{
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
+use crate::messaging::broadcast::flow::Admission;
 use crate::messaging::broadcast::{BroadcastCounters, Broadcasts};
 use crate::types::{
     CommandError, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant, MessageId,
@@ -58,14 +59,18 @@ impl Peer {
         let engine = self.engine();
         let of_origin = |origin| {
             let origin = message(origin, 1).id.origin;
-            let pinned = engine.flows.all.get(&origin).map(|flow| flow.pins.weight);
-            (engine.seen.numbers(origin).clone(), engine.received(origin), pinned)
+            let pinned = engine.flow.pinned(origin);
+            (engine.log.seen().numbers(origin).clone(), engine.log.received(origin), pinned)
         };
-        ([7, 8].map(of_origin), Vec::from_iter(engine.cache.ranges()))
+        ([7, 8].map(of_origin), Vec::from_iter(engine.log.cache().ranges()))
     }
 
     pub(super) fn engine_mut(&mut self) -> &mut Engine {
-        self.broadcasts.engine.as_deref_mut().expect("the node has sent or received a broadcast")
+        &mut self.broadcasts.active.as_mut().expect("the node has seen a broadcast").engine
+    }
+
+    pub(super) fn let_senders_wait(&mut self) {
+        self.engine_mut().admission = Admission::new(true);
     }
 
     fn new(number: usize) -> Self {
@@ -81,7 +86,7 @@ impl Peer {
     }
 
     pub(super) fn engine(&self) -> &Engine {
-        self.broadcasts.engine.as_deref().expect("the node has sent or received a broadcast")
+        self.broadcasts.engine().expect("the node has sent or received a broadcast")
     }
 }
 
@@ -384,20 +389,14 @@ impl Net {
 
     /// Checks the invariants of a node.
     fn check(&self, number: usize) {
-        let Some(engine) = self.peers[number].broadcasts.engine.as_deref() else { return };
-        let busy = engine.flows.all.values().filter(|flow| flow.busy_at.is_some());
-        assert_eq!(engine.flows.busy, busy.count() as u64);
+        let Some(engine) = self.peers[number].broadcasts.engine() else { return };
         let links: Vec<_> = engine.links.nodes().collect();
-        for id in engine.tree_ids() {
-            let tree = engine.tree(id).unwrap();
-            let mut both: Vec<_> = tree.eager_peers().chain(tree.lazy_peers()).collect();
-            both.sort_unstable();
-            assert_eq!(both, links, "each link of node {number} must be eager or lazy");
-            assert!(tree.parent.is_none_or(|parent| tree.is_eager(parent)), "a lazy parent");
-        }
+        engine.trees.check(&links);
+        engine.flow.check(&links);
+        engine.repair.check(&links);
         let config = &self.nodes[number].config.broadcast;
-        assert!(engine.missing.len() <= config.max_missing, "too many missing messages");
-        assert!(engine.own.len() <= config.max_own_trees, "too many trees");
+        assert!(engine.repair.count_gaps() <= config.max_missing, "too many missing messages");
+        assert!(engine.trees.count_own() <= config.max_own_trees, "too many trees");
     }
 
     pub(super) fn counters(&self) -> BroadcastCounters {

@@ -18,11 +18,11 @@ fn ring(config: Config, direct: Duration) -> Net {
 }
 
 fn hops(net: &Net) -> [u8; 5] {
-    core::array::from_fn(|node| net.peers[node].engine().shared.hops)
+    core::array::from_fn(|node| net.peers[node].engine().trees.shared().hops())
 }
 
 fn parent(net: &Net, node: usize) -> Option<usize> {
-    net.peers[node].engine().shared.parent.map(|parent| net.number(parent))
+    net.peers[node].engine().trees.shared().parent().map(|parent| net.number(parent))
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_graft_does_not_overtake_a_heartbeat_that_is_held() {
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(2, 3, PlumtreeMessage::Graft(graft.into()));
     net.advance(ms(100));
-    assert!(net.peers[3].engine().shared.is_eager(net.id(2)));
+    assert!(net.peers[3].engine().trees.shared().is_eager(net.id(2)));
 }
 
 #[test]

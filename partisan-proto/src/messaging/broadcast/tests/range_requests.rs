@@ -6,8 +6,7 @@ use super::config;
 use super::flow::{LINE, SECOND, cluster, lacking, send_for};
 use super::net::{Net, handler, message, ms};
 use super::slow::diamond;
-use crate::messaging::broadcast::delay::DelayEstimator;
-use crate::types::ranges::Ranges;
+use crate::messaging::broadcast::run::numbers_in;
 use crate::types::{Bounded, Instance, MessageId};
 use crate::wire::{FlowStatus, Frame, StatusKind};
 
@@ -15,11 +14,12 @@ use crate::wire::{FlowStatus, Frame, StatusKind};
 /// `max_missing`. Returns the supplier and the messages.
 fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
     let mut net = diamond(config(|broadcast| broadcast.max_missing = 8));
-    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     net.congest(parent, 3, true);
     let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
     let ids = Vec::from_iter((0..400).map(send));
-    let supplier = |net: &Net| net.peers[3].engine().supplier(ids[0].origin).map(|it| it.node);
+    let supplier =
+        |net: &Net| net.peers[3].engine().flow.windows().supplier(ids[0].origin).map(|it| it.node);
     for _ in 0..2_000 {
         if supplier(&net).is_none() {
             net.advance(ms(1));
@@ -27,7 +27,7 @@ fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
     }
     assert_eq!((supplier(&net), lacking(&net, 3, &ids)), (Some(net.id(3 - parent)), ids.len()));
     // On slow links, a node learns to wait this long for an eager push.
-    net.peers[3].engine_mut().eager_delays = [DelayEstimator::new(5 * SECOND); 2];
+    net.peers[3].engine_mut().repair.set_eager_timeout(5 * SECOND);
     (net, 3 - parent, ids)
 }
 
@@ -50,9 +50,10 @@ fn request(
     let payloads = net.counters().payloads;
     net.take_log();
     net.run(to, |broadcasts, cx| {
-        let engine = broadcasts.engine.as_mut().unwrap();
-        engine.on_range_request(cx, from, origin, &list);
-        engine.send_unsent(cx, from);
+        broadcasts.step(cx, |engine, cx| {
+            engine.flow.on_range_request(cx, &engine.log, from, origin, numbers_in(&list));
+            engine.flow.send_unsent(cx, &mut engine.log, from);
+        });
     });
     let denied = take_statuses(net).filter_map(|kind| match kind {
         StatusKind::NotFound(list) => Some(list),
@@ -95,10 +96,8 @@ fn a_warning_from_the_supplier_makes_a_node_request_its_backlog() {
     net.advance(net.delay * 2);
     let node = net.id(3);
     let origin = ids[0].origin;
-    net.peers[supplier].engine_mut().cursor(node, origin).unwrap().unsent = Ranges::EMPTY;
-    let gap = net.peers[3].engine_mut().missing.get_mut(origin).unwrap();
-    gap.request = None;
-    gap.wait = None;
+    net.peers[supplier].engine_mut().flow.drop_queue(node, origin);
+    net.peers[3].engine_mut().repair.forget_request(origin);
     net.congest(supplier, 3, false);
     net.advance(3 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), net.peers[supplier].broadcasts.counters().skipped), (0, 0));
@@ -113,9 +112,10 @@ fn a_skipped_neighbor_is_told_of_the_messages_that_were_evicted_from_its_queue()
     let (first, last) = (ids[0].sequence, ids[9].sequence);
     net.take_log();
     net.run(0, |broadcasts, cx| {
-        let engine = broadcasts.engine.as_mut().unwrap();
-        engine.queue_unsent(cx, skipped, ids[0].origin, (first, last));
-        engine.send_unsent(cx, skipped);
+        broadcasts.step(cx, |engine, cx| {
+            engine.flow.queue_unsent(cx, &engine.log, skipped, ids[0].origin, (first, last));
+            engine.flow.send_unsent(cx, &mut engine.log, skipped);
+        });
     });
     let covers =
         |kind| matches!(kind, StatusKind::Hole { first: a, last: b } if a == first && b >= last);

@@ -83,10 +83,10 @@ fn a_message_before_a_burst_is_not_reported_while_it_is_in_flight() {
         net.advance(ms(100));
         net.filter = Box::new(|_, to, frame| !matches!(frame, Frame::Broadcast(_) if to == 2));
         let id = net.try_broadcast(1, handler(name), b"small").unwrap();
-        let message = net.peers[1].engine().cache.get(id).unwrap();
+        let message = net.peers[1].engine().log.cache().get(id).unwrap();
         assert_eq!(control::is_direct(&message), is_direct);
         send_for(&mut net, 1, 200, 5 * SECOND);
-        assert!(net.peers[1].engine().cache.get(id).is_none(), "{name}");
+        assert!(net.peers[1].engine().log.cache().get(id).is_none(), "{name}");
         assert_eq!(reported(&net, 2).0, 0, "{name}, {is_direct}");
     }
 }
@@ -150,7 +150,7 @@ fn a_gap_is_reported_although_the_neighbor_that_revealed_it_has_forgotten_its_or
     net.advance(ms(100));
     net.disconnect(0, 1);
     let me = net.instance(1);
-    while !net.peers[1].engine_mut().seen.evict_origins(me).is_empty() {}
+    while !net.peers[1].engine_mut().log.seen_mut().evict_origins(me).is_empty() {}
     // A node may deliver the messages of a forgotten origin again.
     net.peers[1].ids.clear();
     net.advance(10 * SECOND);

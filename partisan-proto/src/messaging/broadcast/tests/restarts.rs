@@ -128,7 +128,8 @@ fn another_broadcast_root_is_accepted_once_the_current_one_misses_a_heartbeat() 
         let heartbeat = Heartbeat { root, own: false, number, hops: 3, parent: false };
         PlumtreeMessage::Heartbeats(Bounded::from_first([heartbeat]))
     };
-    let root = |net: &Net| net.peers[0].engine().shared.root.map(|root| root.node.as_u64());
+    let root =
+        |net: &Net| net.peers[0].engine().trees.shared().root().map(|root| root.node.as_u64());
     net.forge(1, 0, heartbeat_from(1, 1));
     net.advance(Duration::from_secs(12));
     net.forge(1, 0, heartbeat_from(2, 1));
@@ -186,7 +187,7 @@ fn the_tree_of_an_older_incarnation_is_removed_at_once() {
     let heartbeats: Vec<_> =
         [heartbeat_from(1, true, 1), heartbeat_from(2, false, 1), heartbeat_from(1, true, 2)]
             .into();
-    let known = |net: &Net| net.peers[0].engine().own.len();
+    let known = |net: &Net| net.peers[0].engine().trees.count_own();
     let [first, newer, late]: [PlumtreeMessage; 3] = heartbeats.try_into().unwrap();
     net.forge(1, 0, first);
     assert_eq!(known(&net), 1);

@@ -224,7 +224,7 @@ fn a_lazy_link_that_delivers_a_duplicate_is_pruned_again() {
     (0..3).for_each(|_| _ = send(&mut net));
     assert_eq!(send(&mut net), 2);
     let node = net.id(2);
-    net.run(1, |broadcasts, _| broadcasts.engine.as_mut().unwrap().shared.promote(node));
+    net.peers[1].engine_mut().trees.make_eager(node);
     assert_eq!([send(&mut net), send(&mut net)], [3, 2]);
     net.assert_spanning(0);
 }
@@ -271,7 +271,7 @@ fn messages_of_a_lost_parent_are_requested_without_a_wait() {
         net.broadcast(0);
         net.advance(Duration::from_secs(2));
     }
-    let parent = net.peers[2].engine().shared.parent;
+    let parent = net.peers[2].engine().trees.shared().parent();
     let parent = net.number(parent.unwrap());
     net.filter = alloc::boxed::Box::new(|_, to, frame| {
         !(to == 2 && matches!(frame, Frame::Broadcast(message) if message.id.sequence == 4))
@@ -348,7 +348,7 @@ fn the_number_of_per_sender_trees_is_bounded() {
         }
         net.advance(Duration::from_secs(2));
         assert!(ids.iter().all(|id| net.receivers(*id) == net.all()), "round {round}");
-        assert!(net.peers.iter().all(|peer| peer.engine().own.len() <= 2));
+        assert!(net.peers.iter().all(|peer| peer.engine().trees.count_own() <= 2));
     }
 }
 
@@ -397,10 +397,13 @@ fn one_node_replaces_a_lost_broadcast_root() {
         net.broadcast(2);
         net.advance(Duration::from_secs(6));
     }
-    let root = net.peers[1].engine().shared.root.unwrap().node;
+    let root = net.peers[1].engine().trees.shared().root().unwrap().node;
     assert_ne!(root, net.id(0));
     for number in 2..5 {
-        assert_eq!(net.peers[number].engine().shared.root.map(|root| root.node), Some(root));
+        assert_eq!(
+            net.peers[number].engine().trees.shared().root().map(|root| root.node),
+            Some(root)
+        );
     }
 }
 
@@ -414,7 +417,7 @@ fn one_of_two_broadcast_roots_remains() {
     net.advance(Duration::from_secs(1));
     let lowest = net.id(2).min(net.id(4));
     for peer in &net.peers {
-        assert_eq!(peer.engine().shared.root.map(|root| root.node), Some(lowest));
+        assert_eq!(peer.engine().trees.shared().root().map(|root| root.node), Some(lowest));
     }
     net.advance(Duration::from_secs(30));
     net.assert_spanning(net.number(lowest));
@@ -440,7 +443,7 @@ fn a_node_without_broadcasts_is_idle() {
     net.connect_all(&ring(4));
     net.advance(Duration::from_secs(3_600));
     assert!(net.log.is_empty());
-    assert!(net.peers.iter().all(|peer| peer.broadcasts.engine.is_none()));
+    assert!(net.peers.iter().all(|peer| peer.broadcasts.engine().is_none()));
     assert!(net.nodes.iter().all(|node| node.timers.next().is_none()));
     let size = size_of::<crate::messaging::broadcast::Broadcasts>();
     assert!(size <= 96, "{size} bytes");

@@ -73,7 +73,7 @@ fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
         panic!("{frames:?}");
     };
     assert_eq!((list.len(), holdings.ranges.len()), (1, 1));
-    assert!(net.peers[1].engine().shared.is_eager(net.id(2)), "the tree is repaired too");
+    assert!(net.peers[1].engine().trees.shared().is_eager(net.id(2)), "the tree is repaired too");
 }
 
 /// The stream is so fast that the cache turns over several times within `announce_interval`.
@@ -118,7 +118,7 @@ fn a_burst_assigns_the_ids_with_which_its_messages_are_delivered() {
 #[test]
 fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
     let mut net = triangle();
-    net.peers[0].engine_mut().can_senders_wait = true;
+    net.peers[0].let_senders_wait();
     net.congest(0, 1, true);
     (0..16).for_each(|_| _ = net.broadcast(0));
     assert!(matches!(pace(&net), Pace::Burst(_)));

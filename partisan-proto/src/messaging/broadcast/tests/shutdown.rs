@@ -49,16 +49,14 @@ fn a_shutdown_bypasses_a_relay_that_stops_or_has_gone() {
     for has_gone in [false, true] {
         let mut net = cluster(&[(0, 1), (0, 2), (0, 3), (2, 3)], |_| {});
         let lazy = net.id(3);
-        let tree = &mut net.peers[0].engine_mut().shared;
-        tree.parent = None;
-        tree.demote(lazy);
+        net.peers[0].engine_mut().trees.make_lazy(lazy);
         let id = net.broadcast(0);
         net.lose_frames(0, 2);
         if has_gone {
             net.disconnect(0, 2);
         } else {
             let relay = net.id(2);
-            net.peers[0].engine_mut().links.get_mut(relay).unwrap().is_shutting_down = true;
+            net.peers[0].engine_mut().links.on_shutdown(relay);
         }
         let payloads = net.counters().payloads;
         net.run(0, |broadcasts, cx| broadcasts.send_all_unsent(cx));
@@ -112,10 +110,10 @@ fn a_forwarder_hands_over_what_its_store_has_not_validated() {
     let id = net.try_broadcast(0, handler("store"), b"last").unwrap();
     net.advance(net.delay * 3);
     net.disconnect(0, 1);
-    assert!(!net.peers[2].engine().seen.contains(id));
+    assert!(!net.peers[2].engine().log.seen().contains(id));
     net.run(1, |broadcasts, cx| broadcasts.send_all_unsent(cx));
     net.advance(net.delay);
-    assert!(net.peers[2].engine().seen.contains(id));
+    assert!(net.peers[2].engine().log.seen().contains(id));
 }
 
 #[test]
@@ -127,7 +125,7 @@ fn a_first_broadcast_during_a_shutdown_is_handed_over() {
     assert!(has_unsent(&net, 0));
     net.advance(SECOND / 10);
     assert!(!has_unsent(&net, 0));
-    assert!(net.peers[1].engine().links.iter().all(|link| link.is_shutting_down));
+    assert_eq!(net.peers[1].engine().links.count_staying(), 0);
 }
 
 #[test]
@@ -151,7 +149,7 @@ fn a_node_that_stays_replaces_its_links_as_soon_as_they_announce_a_shutdown() {
     let links = Vec::from_iter(net.peers[0].engine().links.nodes().map(|it| net.number(it)));
     links.iter().for_each(|node| begin_shutdown(&mut net, *node));
     net.advance(net.delay);
-    assert_eq!(net.peers[0].engine().links.staying().count(), 2);
+    assert_eq!(net.peers[0].engine().links.count_staying(), 2);
 }
 
 /// Node 2 has sent the later message, which does not prove that it has the earlier one.

@@ -48,7 +48,7 @@ fn the_graft_timeout_adapts_to_slow_replies() {
 #[test]
 fn an_uncongested_path_replaces_a_congested_one() {
     let mut net = diamond(Config::default());
-    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     let send = |net: &mut Net| net.try_broadcast(0, handler("default"), &[7; 5_000]).unwrap();
     let duplicates = net.peers[3].broadcasts.counters().duplicates;
     let mut ids = Vec::new();
@@ -76,13 +76,14 @@ fn an_uncongested_path_replaces_a_congested_one() {
 #[test]
 fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     let mut net = diamond(Config::default());
-    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     let other = 3 - parent;
     net.congest(parent, 3, true);
     net.congest(other, 3, true);
     let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
     let ids = Vec::from_iter((0..30).map(send));
-    let supplier = |net: &Net| net.peers[3].engine().supplier(ids[0].origin).map(|it| it.node);
+    let supplier =
+        |net: &Net| net.peers[3].engine().flow.windows().supplier(ids[0].origin).map(|it| it.node);
     for _ in 0..100 {
         if supplier(&net).is_none() {
             net.advance(ms(10));
@@ -116,10 +117,10 @@ fn a_node_sends_its_own_burst_before_it_forwards_but_only_at_its_start() {
 #[test]
 fn a_graft_that_crossed_a_prune_is_pruned_after_a_duplicate() {
     let mut net = diamond(Config::default());
-    let other = 3 - net.number(net.peers[3].engine().shared.parent.unwrap());
+    let other = 3 - net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(3, other, PlumtreeMessage::Graft(graft.into()));
-    let is_eager = |net: &Net| net.peers[other].engine().shared.is_eager(net.id(3));
+    let is_eager = |net: &Net| net.peers[other].engine().trees.shared().is_eager(net.id(3));
     assert!(is_eager(&net));
     let before = net.counters().duplicates;
     for _ in 0..3 {
@@ -138,7 +139,7 @@ fn more_messages_than_max_missing_are_requested_in_turns() {
         broadcast.exchange.enabled = false;
     });
     let mut net = diamond(tight);
-    let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
+    let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     net.slow_down(parent, 3, Duration::from_secs(20));
     let mut ids = Vec::new();
     for _ in 0..60 {

@@ -138,7 +138,7 @@ fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
         let counters = net.peers[1].broadcasts.counters();
         assert!(counters.failed_questions > 0);
         assert_eq!(counters.prunes, 0);
-        assert!(net.peers[1].engine().shared.is_eager(net.id(0)));
+        assert!(net.peers[1].engine().trees.shared().is_eager(net.id(0)));
         stores.silent.clear();
         stores.failing.clear();
         stores.serve(&mut net, 6_000);
@@ -173,7 +173,7 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
     // Node 2 gets announcements, but no payloads, and node 1 keeps none for it.
     net.congest(1, 2, true);
     let slow = net.id(2);
-    net.peers[1].engine_mut().links.get_mut(slow).unwrap().meter.is_skipped = true;
+    net.peers[1].engine_mut().flow.skip(slow);
     let ids = [b"a", b"b", b"c"].map(|payload| {
         let id = send(&mut net, 0, &mut stores, payload);
         stores.serve(&mut net, 80);
@@ -201,7 +201,7 @@ fn a_long_backlog_that_left_the_cache_is_fetched_from_the_store() {
     let mut stores = Stores::default();
     net.congest(0, 2, true);
     let slow = net.id(2);
-    net.peers[0].engine_mut().links.get_mut(slow).unwrap().meter.is_skipped = true;
+    net.peers[0].engine_mut().flow.skip(slow);
     let ids = Vec::from_iter((0..400).map(|_| send(&mut net, 0, &mut stores, &[7; 2_000])));
     stores.serve(&mut net, 1_000);
     net.congest(0, 2, false);
@@ -279,7 +279,7 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
     assert_eq!(net.peers[2].broadcasts.counters().received, 4, "at most six await validation");
     let later = send(&mut net, 0, &mut stores, b"x");
     net.advance(ms(100));
-    assert!(!net.peers[1].engine().seen.contains(later), "the store withholds its credit");
+    assert!(!net.peers[1].engine().log.seen().contains(later), "the store withholds its credit");
     stores.serve(&mut net, 200);
     assert!(ids.iter().chain([&later]).all(|id| stores.nodes_with(*id) == [0, 1, 2]));
     assert_eq!(stores.merges, 22);

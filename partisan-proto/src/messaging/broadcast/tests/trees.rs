@@ -64,14 +64,14 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
         net.forge(from, 0, PlumtreeMessage::Heartbeats(list));
     };
     let eager = |net: &Net| {
-        let nodes = net.peers[0].engine().shared.eager_peers();
+        let nodes = net.peers[0].engine().trees.shared().eager_peers();
         nodes.map(|node| net.number(node)).collect::<Vec<_>>()
     };
     send_heartbeat(&mut net, 2, 1, false);
     send_heartbeat(&mut net, 1, 1, true);
     assert_eq!(eager(&net), [1]);
     net.advance(Duration::from_secs(10));
-    assert_eq!(net.peers[0].engine().shared.number, 2, "the next heartbeat");
+    assert_eq!(net.peers[0].engine().trees.shared().number(), 2, "the next heartbeat");
     send_heartbeat(&mut net, 1, 2, false);
     assert_eq!(eager(&net), [1], "one link stays eager");
     send_heartbeat(&mut net, 2, 2, true);

@@ -1,0 +1,147 @@
+//! This node's own broadcasts: the paper's `Broadcast`.
+
+use alloc::sync::Arc;
+
+use super::Engine;
+use super::gossip::deliver;
+use crate::config::Config;
+use crate::interface::{Broadcast, Routes};
+use crate::messaging::broadcast::burst::{Burst, Pace};
+use crate::messaging::broadcast::control::{is_control, make_direct, may_rebuild_tree};
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::flow::TICK;
+use crate::messaging::broadcast::handlers::{Handler, Handlers};
+use crate::messaging::broadcast::run::{Run, message_count, unbatched, with_next_hop};
+use crate::types::{CommandError, Instance, Instant, MessageId, NodeId};
+use crate::wire::{BroadcastMessage, MAX_KEY};
+
+impl Engine {
+    /// Broadcasts a message of the application.
+    pub(crate) fn send(
+        &mut self,
+        cx: &mut Env<'_>,
+        Broadcast { handler, key, payload }: Broadcast,
+    ) -> Result<MessageId, CommandError> {
+        let found = cx.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
+        let stored = found.has_store();
+        let limit = found.options.max_payload as usize;
+        if key.len() > MAX_KEY {
+            return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
+        }
+        if payload.len() > limit {
+            return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most: limit });
+        }
+
+        let own = self.trees.has_ready_tree(cx) && !is_control(handler);
+        let id = self.log.next_id(cx.me.instance);
+        let mut message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
+        let limit = cx.config.connections.max_frame as usize;
+        if message.frame_len() > limit {
+            return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most: limit });
+        }
+        if let Some(node) = self.bottleneck(id.origin, cx.config, cx.routes, found) {
+            self.flow.start_ticking(cx);
+            return Err(self.admission.refuse(cx, handler, node));
+        }
+
+        let max_frame_len = message.frame_len() + MAX_KEY;
+        let lanes = &*self.flow.lanes_mut();
+        let first_hop = 1;
+        let has_lane =
+            |node| lanes.select(cx, node, (id, handler), first_hop, max_frame_len).is_ok();
+        let peers = make_direct(cx, &mut message, has_lane);
+        let message = Arc::new(message);
+        if !peers.is_empty() {
+            let onward = [with_next_hop(&message)];
+            peers.into_iter().for_each(|node| _ = self.flow.push_now(cx, node, &onward));
+        }
+        self.originate(cx, &[message]);
+        Ok(id)
+    }
+
+    /// Broadcasts the messages of a burst, as one run.
+    pub(crate) fn send_burst(&mut self, cx: &mut Env<'_>, burst: Burst) {
+        if burst.is_empty() {
+            return;
+        }
+        let first = self.log.next_id(cx.me.instance);
+        let batch = burst.into_batch(first, self.trees.has_ready_tree(cx));
+        if cx.routes.has_broadcast_batches && batch.message_count() > 1 {
+            self.originate(cx, &[Arc::new(batch)]);
+        } else {
+            self.originate(cx, &unbatched(&batch));
+        }
+    }
+
+    /// Broadcasts a run that has this node's next sequence numbers.
+    fn originate(&mut self, cx: &mut Env<'_>, run: &Run) {
+        let me = cx.me.instance;
+        let handler = run[0].target_handler();
+        cx.counters.sent += message_count(run) as u64;
+        self.streak.on_sent(cx.now, handler, message_count(run));
+        let overflow = self.log.record(cx, run);
+        self.on_overflow(cx, me, overflow);
+
+        // A handler with a store gets no local delivery.
+        if !run[0].stored && cx.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender)
+        {
+            deliver(cx, run);
+        }
+        self.forward(cx, run, None, &[]);
+
+        if !is_control(handler) {
+            self.trees.on_sent(cx, handler);
+        } else if may_rebuild_tree(&run[0]) && self.trees.shared().is_damaged(me) {
+            self.trees.ensure_root(cx);
+        }
+    }
+
+    /// Decides how the next broadcasts should be sent: singly, in a burst, or after a wait.
+    pub(crate) fn pace(
+        &self,
+        now: Instant,
+        me: Instance,
+        config: &Config,
+        routes: &Routes,
+        handlers: &Handlers,
+    ) -> Pace {
+        let Some(handler) = self.streak.bursting(now).and_then(|id| handlers.get(id)) else {
+            return Pace::Single;
+        };
+        if let Some(node) = self.bottleneck(me, config, routes, handler) {
+            return Pace::Wait { node, until: now + TICK };
+        }
+
+        // A burst is sent as one unit, for one handler. That rules out a handler with a store,
+        // which validates each message, and control broadcasts, which are routed individually.
+        if handler.has_store() || is_control(handler.id) {
+            return Pace::Single;
+        }
+        Pace::Burst(Burst::new(config, handler, self.log.next_id(me)))
+    }
+
+    /// The node for which a broadcast would have to wait, if any.
+    fn bottleneck(
+        &self,
+        me: Instance,
+        config: &Config,
+        routes: &Routes,
+        handler: &Handler,
+    ) -> Option<NodeId> {
+        if self.consumers.refuses_own(config, handler.id) {
+            return Some(me.node);
+        }
+        let (_, tree) = self.trees.resolve(true, me);
+        self.admission
+            .bottleneck(&self.flow, me, config, routes, handler, |node| tree.is_eager(node))
+    }
+
+    /// The bottleneck of each handler whose senders were refused.
+    pub(super) fn bottlenecks_of_waiting(
+        &self,
+        cx: &Env<'_>,
+    ) -> impl Iterator<Item = Option<NodeId>> {
+        let handlers = self.admission.waiting().iter().filter_map(|id| cx.handlers.get(*id));
+        handlers.map(|handler| self.bottleneck(cx.me.instance, cx.config, cx.routes, handler))
+    }
+}

@@ -1,0 +1,125 @@
+//! When a node refuses its own application's broadcasts, and when it accepts them again.
+//!
+//! It accepts up to one cache of messages that its neighbors have not acknowledged, and as many for a
+//! full subscriber of its own. The library's broadcasts are always accepted.
+
+use alloc::vec::Vec;
+
+use super::FlowControl;
+use super::link::Link;
+use super::windows::INITIAL_WINDOW;
+use crate::config::Config;
+use crate::interface::{Notification, Routes};
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::handlers::Handler;
+use crate::types::{CommandError, Duration, HandlerId, Instance, Instant, NodeId};
+
+/// Backpressure is reported when it has lasted this long, and at most once per [`REPORT_INTERVAL`].
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The broadcasts that this node has refused.
+#[derive(Debug, Default, Hash)]
+pub(crate) struct Admission {
+    /// Whether the driver lets senders wait, so that they can be refused before a cache is full.
+    can_senders_wait: bool,
+    /// The handlers whose senders must be told when they can retry.
+    waiting: Vec<HandlerId>,
+    /// The cause of the last refusal, if there was one since the last tick.
+    cause: Option<NodeId>,
+    /// The cause at the last tick, and for how long each tick has had one.
+    streak: Option<(NodeId, Duration)>,
+    next_report_at: Instant,
+}
+
+impl Admission {
+    pub(crate) fn new(can_senders_wait: bool) -> Self {
+        Self { can_senders_wait, ..Self::default() }
+    }
+
+    pub(crate) fn waiting(&self) -> &[HandlerId] {
+        &self.waiting
+    }
+
+    pub(crate) fn held_back_by(&self) -> Option<NodeId> {
+        self.cause.or_else(|| self.streak.map(|(node, _)| node))
+    }
+
+    /// The other node for which a broadcast would have to wait, if any.
+    pub(crate) fn bottleneck(
+        &self,
+        flow: &FlowControl,
+        me: Instance,
+        config: &Config,
+        routes: &Routes,
+        handler: &Handler,
+        is_eager: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let pins = &flow.windows.all.get(&me)?.pins;
+        if handler.is_library || pins.is_light(handler.id) {
+            return None;
+        }
+        // Messages that were delivered long ago may be unacknowledged, and must not count.
+        if pins.weight() >= config.broadcast.cache.memory() + INITIAL_WINDOW {
+            return flow.slowest_link(routes, me).map(|link| link.bottleneck(me));
+        }
+
+        let backlogged = self.can_senders_wait.then(|| backlogged_link(flow, me, is_eager))??;
+        // A lane that is closed, or cut by an injected partition, may stay so until the sender goes on.
+        let lane = routes.lane(backlogged.node, handler.channel, Some(me.node.as_u64()), 0, |_| 0);
+        lane.is_ok().then(|| backlogged.bottleneck(me))
+    }
+
+    /// Refuses a broadcast, and remembers to say when it can be retried.
+    pub(crate) fn refuse(
+        &mut self,
+        cx: &mut Env<'_>,
+        handler: HandlerId,
+        bottleneck: NodeId,
+    ) -> CommandError {
+        cx.counters.refused += 1;
+        self.cause = Some(bottleneck);
+        if !self.waiting.contains(&handler) {
+            self.waiting.push(handler);
+        }
+        CommandError::QueueFull(bottleneck)
+    }
+
+    /// Tells the refused senders to retry.
+    pub(crate) fn wake(&mut self, cx: &mut Env<'_>) {
+        self.waiting.clear();
+        cx.notify(Notification::BroadcastsWritable);
+    }
+
+    /// Reports backpressure that lasts. Returns whether there has been any since the last tick.
+    pub(crate) fn on_tick(
+        &mut self,
+        cx: &mut Env<'_>,
+        elapsed: Duration,
+        bottleneck: Option<NodeId>,
+    ) -> bool {
+        let lasted = self.streak.map_or(Duration::ZERO, |(_, lasted)| lasted) + elapsed;
+        let last = self.cause.take();
+        self.streak = bottleneck.or(last).map(|node| (node, lasted));
+
+        let Some((node, _)) = self.streak else { return false };
+        if lasted >= REPORT_DELAY && cx.now >= self.next_report_at {
+            self.next_report_at = cx.now + REPORT_INTERVAL;
+            cx.notify(Notification::BroadcastsHeldBack { node });
+        }
+        true
+    }
+}
+
+/// A link with unsent messages of this node, if no eager link has taken them all. A sender that can
+/// wait should do so now, because a shutdown may not have the time to send a whole cache.
+fn backlogged_link(
+    flow: &FlowControl,
+    me: Instance,
+    is_eager: impl Fn(NodeId) -> bool,
+) -> Option<&Link> {
+    let are_all_skipped = flow.links.values().all(|link| link.meter.is_skipped);
+    let mut links = flow.links.values().filter(|link| are_all_skipped || !link.meter.is_skipped);
+    let backlogged = links.clone().find(|link| link.has_unsent(me))?;
+    (!links.any(|link| link.is_child(me, &is_eager) && !link.has_unsent(me))).then_some(backlogged)
+}

@@ -1,0 +1,210 @@
+//! The flow control state of one link: a cursor for each origin, and what it has carried.
+
+use super::slow_links::Meter;
+use super::windows::{Flow, INITIAL_WINDOW};
+use crate::interface::Routes;
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::links::{has_flow_control, is_origin};
+use crate::types::ordered::OrderedMap;
+use crate::types::ranges::Ranges;
+use crate::types::{Duration, Instance, Instant, NodeId};
+use crate::wire::{Announcement, Progress};
+
+/// The usual size of the IHAVE for a stored message without its key, in bytes.
+const IHAVE_HEADER: u64 = 32;
+
+/// The link to one neighbor.
+#[derive(Debug, Hash)]
+pub(crate) struct Link {
+    pub(super) node: NodeId,
+    /// The round-trip time, or zero until it is known.
+    pub(super) round_trip: Duration,
+    /// The bytes of application broadcasts that have arrived from it.
+    pub(super) arrived: u64,
+    /// The bytes of its IHAVEs for stored messages. Small messages take hardly more than these.
+    pub(super) announced: u64,
+    /// Its progress with each origin for which this node has a [`Flow`].
+    pub(super) cursors: OrderedMap<Instance, Cursor>,
+    /// The origin that was served last from `cursors`, so that they take turns.
+    pub(super) last_served: Option<Instance>,
+    /// When more of the unsent messages may be sent, after a whole dose has been.
+    pub(super) next_dose_at: Option<Instant>,
+    /// Whether it receives fast enough to be waited for.
+    pub(super) meter: Meter,
+    /// Whether it was told that this node is shutting down.
+    pub(super) knows_of_shutdown: bool,
+}
+
+/// The progress of one neighbor with the messages of one origin.
+#[derive(Debug, Hash)]
+pub(super) struct Cursor {
+    /// Its cumulative acknowledgment.
+    pub(super) received: u64,
+    /// The offset of the first message after `received`.
+    pub(super) offset: u64,
+    pub(super) credit: u64,
+    pub(super) waits_for: Option<NodeId>,
+    /// Whether it wants the payloads, if it has overridden the tree.
+    pub(super) push: Option<bool>,
+    /// The messages that wait for credit or for the lane.
+    pub(super) unsent: Ranges,
+    /// The messages that count as in flight. This node polls for them, and offers them even after their
+    /// eviction.
+    pub(super) sent: Ranges,
+    /// Unacknowledged messages that were pushed at once: those of the library, and those of a quiet
+    /// origin. They cause no polls, and have most likely arrived. They move to `sent` if the neighbor is
+    /// skipped, because nothing pins them for it then.
+    pub(super) sent_unwatched: Ranges,
+    /// Whether this node has pushed messages to it while the origin was busy.
+    pub(super) is_served: bool,
+}
+
+impl Cursor {
+    /// The cursor of a neighbor that has acknowledged none of the pinned messages.
+    pub(super) const fn new(flow: &Flow) -> Self {
+        Self {
+            received: 0,
+            offset: flow.pins.end() - flow.pins.weight(),
+            credit: INITIAL_WINDOW,
+            waits_for: None,
+            push: None,
+            unsent: Ranges::EMPTY,
+            sent: Ranges::EMPTY,
+            sent_unwatched: Ranges::EMPTY,
+            is_served: false,
+        }
+    }
+
+    /// Applies the neighbor's acknowledgment and credit. `offset` is that of the next message.
+    pub(super) fn on_progress(&mut self, progress: &Progress, offset: u64) {
+        let Progress { received, credit, waits_for, push, .. } = *progress;
+        // Earlier messages stay queued, because the neighbor has requested them as history.
+        if received > self.received && self.received > 0 {
+            self.unsent.remove_range(self.received + 1, received);
+        }
+        self.sent.remove_range(0, received);
+        self.sent_unwatched.remove_range(0, received);
+        // Another neighbor has taken over.
+        if push == Some(false) && self.push != push {
+            self.unsent.remove_range(0, u64::MAX);
+            self.is_served = false;
+        }
+
+        self.received = received;
+        self.offset = offset;
+        self.credit = credit;
+        self.waits_for = waits_for;
+        self.push = push;
+    }
+
+    /// Counts all unacknowledged messages that were pushed as in flight.
+    pub(super) fn watch_all(&mut self) {
+        while let Some((first, last)) = self.sent_unwatched.pop_first() {
+            self.sent.insert_range(first, last);
+        }
+    }
+
+    /// Drops the credit that the neighbor gave while the origin was busy.
+    pub(super) fn reset_credit(&mut self) {
+        self.credit = self.credit.min(INITIAL_WINDOW);
+    }
+
+    /// How much weight may be sent from a message on. `share` is this node's own window, which falls
+    /// sooner than the credit when many origins start at once.
+    pub(super) fn allowance(&self, (sequence, offset): (u64, u64), share: u64) -> u64 {
+        if sequence <= self.received {
+            return share;
+        }
+        let allowance = (self.offset + self.credit.min(share)).saturating_sub(offset);
+        // Offsets follow the order of arrival, so the next message can lie beyond any credit.
+        allowance.max(u64::from(sequence - 1 == self.received && self.credit > 0))
+    }
+}
+
+impl Link {
+    pub(super) fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            round_trip: Duration::ZERO,
+            arrived: 0,
+            announced: 0,
+            cursors: OrderedMap::new(),
+            last_served: None,
+            next_dose_at: None,
+            meter: Meter::default(),
+            knows_of_shutdown: false,
+        }
+    }
+
+    pub(crate) const fn on_round_trip(&mut self, span: Duration) {
+        self.round_trip = span;
+    }
+
+    pub(crate) const fn on_payloads(&mut self, bytes: u64) {
+        self.arrived += bytes;
+    }
+
+    pub(crate) fn on_ihaves(&mut self, list: &[Announcement]) {
+        let subjects = list.iter().filter_map(|it| it.subject.as_ref());
+        let bytes = subjects.map(|it| IHAVE_HEADER + it.key.len() as u64).sum::<u64>();
+        self.announced += bytes;
+        self.meter.on_ihaves(bytes);
+    }
+
+    /// Drops the unsent messages of the origins whose tree the neighbor has pruned. One without flow
+    /// control keeps them, because it would not learn of them otherwise.
+    pub(crate) fn on_prune(&mut self, routes: &Routes, is_in_tree: impl Fn(Instance) -> bool) {
+        for (origin, cursor) in self.cursors.iter_mut() {
+            if cursor.push.is_none() && is_in_tree(*origin) && has_flow_control(routes, self.node) {
+                cursor.unsent.remove_range(cursor.received.saturating_add(1), u64::MAX);
+            }
+        }
+    }
+
+    /// Whether the neighbor wants an origin's payloads, if it has overridden the tree.
+    pub(crate) fn wants_push(&self, origin: Instance) -> Option<bool> {
+        self.cursors.get(&origin)?.push
+    }
+
+    /// Whether the neighbor gets an origin's payloads from this node, by its own choice or by the tree.
+    pub(super) fn is_child(&self, origin: Instance, is_eager: impl Fn(NodeId) -> bool) -> bool {
+        self.wants_push(origin).unwrap_or_else(|| is_eager(self.node))
+    }
+
+    /// Whether messages of this origin wait to be sent to the neighbor.
+    pub(super) fn has_unsent(&self, origin: Instance) -> bool {
+        self.cursors.get(&origin).is_some_and(|cursor| !cursor.unsent.is_empty())
+    }
+
+    /// The sequence number up to which the neighbor needs no message of an origin. A neighbor without
+    /// flow control counts as having what its lane has taken.
+    pub(super) fn acknowledged(&self, routes: &Routes, origin: Instance) -> u64 {
+        let cursor = self.cursors.get(&origin);
+        if is_origin(routes, self.node, origin) {
+            u64::MAX
+        } else if has_flow_control(routes, self.node) {
+            cursor.map_or(0, |cursor| cursor.received)
+        } else {
+            cursor.and_then(|it| it.unsent.first_from(0)).map_or(u64::MAX, |first| first - 1)
+        }
+    }
+
+    /// The node that slows an origin's messages on this link: the neighbor, or one that it waits for.
+    pub(super) fn bottleneck(&self, origin: Instance) -> NodeId {
+        self.cursors.get(&origin).and_then(|cursor| cursor.waits_for).unwrap_or(self.node)
+    }
+
+    /// Whether the neighbor's progress with an origin matters even if none of its messages is pinned:
+    /// messages wait for it, its credit is used up, or it is skipped and must learn what it lacks.
+    pub(super) fn needs_poll(&self, routes: &Routes, origin: Instance, received: u64) -> bool {
+        let cursor = self.cursors.get(&origin);
+        cursor.is_some_and(|cursor| !cursor.unsent.is_empty() || cursor.waits_for.is_some())
+            || (self.meter.is_skipped && self.acknowledged(routes, origin) < received)
+    }
+
+    /// Whether messages of an origin are on their way to the neighbor, for all that this node knows.
+    pub(super) fn has_in_flight(&self, cx: &Env<'_>, origin: Instance) -> bool {
+        self.meter.has_in_flight(cx.now, &cx.config.broadcast)
+            && self.cursors.get(&origin).is_some_and(|it| !it.sent.is_empty())
+    }
+}

@@ -1,0 +1,326 @@
+//! Sending payloads to a neighbor: at once if its credit and its lane allow it, and otherwise later,
+//! from the cache.
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::FlowControl;
+use super::lanes::is_temporary;
+use super::link::{Cursor, Link};
+use super::serving::send_not_found;
+use super::windows::Flow;
+use crate::messaging::broadcast::control::{is_ephemeral, replayed};
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::links::has_flow_control;
+use crate::messaging::broadcast::log::Log;
+use crate::messaging::broadcast::run::{Run, last_id, message_count};
+use crate::types::ranges::Ranges;
+use crate::types::{CommandError, Duration, Instance, MessageId, NodeId};
+use crate::wire::{
+    BroadcastMessage, FEATURE_BROADCAST_BATCHES, Frame, MAX_BATCH_BYTES, MAX_BROADCAST_HEADER,
+};
+
+/// The delay before the next dose, which lets the driver report the lane first.
+const DOSE_INTERVAL: Duration = Duration::from_micros(1);
+/// For this long after a node of a full mesh has become busy, its own messages go before those of other
+/// busy origins on the same channel.
+///
+/// A first burst uses the shared tree, whose root may have to forward everything. Its children soon get
+/// the other origins from suppliers, but its own messages would be stuck behind copies that nobody needs
+/// any more. The limit keeps a node that sends forever from starving those that it forwards for. In other
+/// overlays a child may have no other supplier.
+const HEAD_START: Duration = Duration::from_secs(2);
+
+impl FlowControl {
+    /// Pushes the payloads of a run to a neighbor, regardless of its credit. Returns their bytes.
+    pub(super) fn push(
+        &mut self,
+        cx: &mut Env<'_>,
+        node: NodeId,
+        run: &Run,
+    ) -> Result<u64, CommandError> {
+        let BroadcastMessage { id, hops, .. } = *run[0];
+        let handler = run[0].target_handler();
+        let lengths = run.iter().map(|message| message.frame_len());
+        let max_frame_len = lengths.clone().max().unwrap_or_default();
+        let lane = self.lanes.select(cx, node, (id, handler), hops, max_frame_len)?;
+
+        cx.counters.payloads += message_count(run) as u64;
+        run.iter().for_each(|message| cx.send_on(lane, Frame::Broadcast(message.clone())));
+        let bytes = lengths.sum::<usize>() as u64;
+        if !cx.handlers.is_library(handler)
+            && let Some(link) = self.links.get_mut(&node)
+        {
+            link.meter.on_pushed(bytes, has_flow_control(cx.routes, node), cx.now);
+        }
+        Ok(bytes)
+    }
+
+    /// Pushes a run of the library, which never waits. Returns `false` if the neighbor needs an IHAVE instead.
+    pub(crate) fn push_now(&mut self, cx: &mut Env<'_>, node: NodeId, run: &Run) -> bool {
+        let is_pushed = self.push(cx, node, run).is_ok();
+        match is_pushed {
+            true => self.on_sent_unwatched(cx, node, run),
+            false => cx.counters.held_back += message_count(run) as u64,
+        }
+        is_pushed
+    }
+
+    /// Pushes a run that was just cached at `offset`, or queues it. Returns `false` if the neighbor
+    /// needs an IHAVE: it cannot take the run at all, or its store may have the waiting message already.
+    pub(crate) fn push_or_queue(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        node: NodeId,
+        run: &Run,
+        offset: u64,
+    ) -> bool {
+        let MessageId { origin, sequence: first } = run[0].id;
+        let last = last_id(run).sequence;
+        let (Some(flow), Some(link)) = (self.windows.all.get(&origin), self.links.get(&node))
+        else {
+            return false;
+        };
+
+        let initial = Cursor::new(flow);
+        let cursor = link.cursors.get(&origin).unwrap_or(&initial);
+        let has_credit = !has_flow_control(cx.routes, node)
+            || cursor.allowance((first, offset), self.windows.share(cx.config)) > 0;
+        let is_needed = last > cursor.received;
+        let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
+        let has_turn = is_next && !self.must_yield(cx, link, origin);
+
+        if (has_credit && has_turn) || flow.pins.is_light(run[0].target_handler()) {
+            match self.push(cx, node, run) {
+                Ok(_) => {
+                    // Only a busy origin pushes so much that it may be requested in flight.
+                    match self.windows.is_busy(origin) {
+                        true => self.on_sent(cx, node, origin, (first, last)),
+                        false => self.on_sent_unwatched(cx, node, run),
+                    }
+                    return true;
+                }
+                Err(error) if is_temporary(&error) => {}
+                Err(_) => return false,
+            }
+        }
+
+        cx.counters.held_back += message_count(run) as u64;
+        if is_needed {
+            self.queue_unsent(cx, log, node, origin, (first, last));
+        }
+        !run[0].stored
+    }
+
+    /// Whether a busy origin must leave a link to this node's own messages, during their [`HEAD_START`].
+    pub(super) fn must_yield(&self, cx: &Env<'_>, link: &Link, origin: Instance) -> bool {
+        let me = cx.me.instance;
+        let own = self.windows.all.get(&me).filter(|it| cx.now.since(it.busy_since) < HEAD_START);
+        let Some((own, cursor)) = own.zip(link.cursors.get(&me)) else { return false };
+        // This much in flight keeps the link busy, and the neighbor's next report ends the wait.
+        let fills_link = !cursor.sent.is_empty()
+            && cursor.waits_for.is_none()
+            && own.pins.end().saturating_sub(cursor.offset)
+                >= self.windows.poll_threshold(cx.config);
+        let channel = |flow: &Flow| flow.pins.heaviest().map(|(id, _)| cx.handlers.channel(id));
+        let competes = |flow: &Flow| flow.busy_at.is_some() && channel(flow) == channel(own);
+        origin != me
+            && fills_link
+            && cx.config.manager.is_full_mesh()
+            && self.windows.all.get(&origin).is_some_and(competes)
+    }
+
+    /// The cursor of a link for an origin that has a flow. It is created if necessary.
+    pub(super) fn cursor(&mut self, node: NodeId, origin: Instance) -> Option<&mut Cursor> {
+        let flow = self.windows.all.get(&origin)?;
+        Some(self.links.get_mut(&node)?.cursors.entry(origin).or_insert_with(|| Cursor::new(flow)))
+    }
+
+    /// Queues cached messages for a neighbor.
+    pub(crate) fn queue_unsent(
+        &mut self,
+        cx: &Env<'_>,
+        log: &Log,
+        node: NodeId,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) {
+        self.windows.open(log.cache(), origin, cx.now);
+        self.start_ticking(cx);
+        if let Some(cursor) = self.cursor(node, origin) {
+            cursor.unsent.insert_range(first, last);
+        }
+    }
+
+    /// Records messages as in flight.
+    pub(super) fn on_sent(
+        &mut self,
+        cx: &Env<'_>,
+        node: NodeId,
+        origin: Instance,
+        (first, last): (u64, u64),
+    ) {
+        let is_busy = self.windows.is_busy(origin);
+        if let Some(cursor) = self.cursor(node, origin) {
+            cursor.is_served |= is_busy;
+            if has_flow_control(cx.routes, node) {
+                cursor.sent.insert_range(first, last);
+            }
+            // A skipped neighbor's acknowledgment may stand still for long.
+            if cursor.sent.len() > cx.config.broadcast.max_missing {
+                cursor.sent.pop_first();
+            }
+        }
+    }
+
+    /// Records a pushed run in [`Cursor::sent_unwatched`], or in `sent` if the neighbor is skipped. Does
+    /// nothing if the origin has no flow.
+    fn on_sent_unwatched(&mut self, cx: &Env<'_>, node: NodeId, run: &Run) {
+        let MessageId { origin, sequence: first } = run[0].id;
+        let last = last_id(run).sequence;
+        if self.links.get(&node).is_some_and(|link| link.meter.is_skipped) {
+            self.on_sent(cx, node, origin, (first, last));
+        } else if has_flow_control(cx.routes, node)
+            && let Some(cursor) = self.cursor(node, origin)
+        {
+            cursor.sent_unwatched.insert_range(first, last);
+            if cursor.sent_unwatched.len() > cx.config.broadcast.max_missing {
+                cursor.sent_unwatched.pop_first();
+            }
+        }
+    }
+
+    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns, unless they
+    /// must yield.
+    pub(crate) fn send_unsent(&mut self, cx: &mut Env<'_>, log: &mut Log, node: NodeId) {
+        let Some(link) = self.links.get(&node) else { return };
+        if link.next_dose_at.is_some_and(|at| cx.now < at) {
+            return;
+        }
+
+        let waiting = link.cursors.iter().filter(|(_, cursor)| !cursor.unsent.is_empty());
+        let mut origins: VecDeque<Instance> = waiting.map(|(origin, _)| *origin).collect();
+        origins.retain(|origin| !self.must_yield(cx, link, *origin));
+        origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
+
+        let mut served = Vec::new();
+        let mut bytes = 0;
+        while bytes < self.lanes.dose()
+            && let Some(origin) = origins.pop_front()
+        {
+            if let Some(sent) = self.send_next_unsent(cx, log, node, origin) {
+                bytes += sent;
+                origins.push_back(origin);
+                served.push(origin);
+            }
+        }
+
+        if let Some(link) = self.links.get_mut(&node) {
+            link.last_served = served.last().copied().or(link.last_served);
+            link.next_dose_at = (bytes >= self.lanes.dose()).then_some(cx.now + DOSE_INTERVAL);
+            self.next_dose_at = self.next_dose_at.or(link.next_dose_at);
+        }
+        if !has_flow_control(cx.routes, node) {
+            served.dedup();
+            served.into_iter().for_each(|origin| self.release_acknowledged(cx, log, origin));
+        }
+    }
+
+    /// Continues sending to a neighbor, because one of its lanes or handlers may have capacity again.
+    pub(crate) fn on_drained(&mut self, cx: &mut Env<'_>, log: &mut Log, node: NodeId) {
+        // The driver has reported the lane, so the next dose need not wait for that.
+        if let Some(link) = self.links.get_mut(&node) {
+            link.next_dose_at = None;
+        }
+        self.send_unsent(cx, log, node);
+    }
+
+    /// Continues on the links that have got a whole dose.
+    pub(crate) fn send_next_doses(&mut self, cx: &mut Env<'_>, log: &mut Log) {
+        if self.next_dose_at.is_none_or(|at| cx.now < at) {
+            return;
+        }
+        let waiting = self.links.values().filter(|link| link.next_dose_at.is_some());
+        let nodes: Vec<_> = waiting.map(|link| link.node).collect();
+        nodes.into_iter().for_each(|node| self.send_unsent(cx, log, node));
+        self.next_dose_at = self.links.values().filter_map(|link| link.next_dose_at).min();
+    }
+
+    /// Takes the next run of an origin from a link's queue. Returns the bytes that were sent, or `None`
+    /// if the queue is empty or must wait.
+    pub(super) fn send_next_unsent(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        node: NodeId,
+        origin: Instance,
+    ) -> Option<u64> {
+        let share = self.windows.share(cx.config);
+        let cursor = self.links.get_mut(&node)?.cursors.get_mut(&origin)?;
+        let (first, last) = cursor.unsent.iter().next()?;
+        let id = MessageId { origin, sequence: first };
+        let cached = log.cache().first_from(id);
+        let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
+            // These were evicted while the neighbor was skipped. It may be waiting for them.
+            cursor.unsent.remove_range(first, cached.map_or(u64::MAX, |(next, _)| next - 1));
+            if !self.links.get(&node)?.meter.is_silent() {
+                self.send_hole(cx, log, node, id);
+            }
+            return Some(0);
+        };
+
+        let allowance = match has_flow_control(cx.routes, node) {
+            true => Some(cursor.allowance(position, share)).filter(|allowance| *allowance > 0)?,
+            false => share,
+        };
+        // A neighbor with a small frame limit gets one message at a time, since it may refuse some.
+        let max_frame = cx.routes.peer(node)?.max_frame as usize;
+        let max_weight =
+            if max_frame > MAX_BATCH_BYTES + MAX_BROADCAST_HEADER { allowance } else { 0 };
+        let may_batch = cx.routes.has_broadcast_batches
+            && cx.routes.has_feature(node, FEATURE_BROADCAST_BATCHES);
+        let mut run = log.cache().read(id, last, max_weight, may_batch);
+        // Only a closed lane or a shutdown queues a message of the library, so it is usually late.
+        for message in run.iter_mut().filter(|message| is_ephemeral(message)) {
+            *message = Arc::new(replayed(BroadcastMessage::clone(message)));
+        }
+
+        let last = last_id(&run).sequence;
+        let bytes = match self.push(cx, node, &run) {
+            Ok(bytes) => {
+                self.on_sent(cx, node, origin, (first, last));
+                bytes
+            }
+            Err(error) if is_temporary(&error) => {
+                self.links.get_mut(&node)?.meter.is_lane_down |=
+                    error == CommandError::LaneDown(node);
+                return None;
+            }
+            Err(_) => {
+                // The neighbor cannot get these here, for example because of its frame limit.
+                let ids = (first..=last).map(|sequence| MessageId { origin, sequence });
+                send_not_found(cx, node, ids.collect());
+                0
+            }
+        };
+        self.cursor(node, origin)?.unsent.remove_range(first, last);
+        Some(bytes)
+    }
+
+    /// Queues again what was in flight on a lane that has closed. The neighbor requests the unwatched
+    /// messages if it lacks any.
+    pub(crate) fn requeue_in_flight(&mut self, cx: &Env<'_>, node: NodeId) {
+        let Some(link) = self.links.get_mut(&node) else { return };
+        link.meter.forget_in_flight();
+        for cursor in link.cursors.values_mut() {
+            cursor.sent_unwatched = Ranges::EMPTY;
+            let sent = core::mem::take(&mut cursor.sent);
+            sent.iter().for_each(|(first, last)| cursor.unsent.insert_range(first, last));
+        }
+        if !link.cursors.is_empty() {
+            self.start_ticking(cx);
+        }
+    }
+}

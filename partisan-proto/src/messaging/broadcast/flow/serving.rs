@@ -1,0 +1,169 @@
+//! Serving the requests of neighbors: GRAFTs, which name each message, and requests for ranges.
+//!
+//! A requested message may take far longer than a round trip, if it is large or behind many others. The node
+//! then sends another IHAVE whose hop count is [`Announcement::IN_TRANSIT`], and the requester keeps waiting instead
+//! of asking another neighbor. Nodes before 0.1.5 treat it as a duplicate IHAVE.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::FlowControl;
+use super::lanes::is_temporary;
+use crate::messaging::broadcast::control::replayed;
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::log::Log;
+use crate::types::ranges::Ranges;
+use crate::types::{Bounded, Instance, MessageId, NodeId};
+use crate::wire::{Announcement, BroadcastMessage, PlumtreeMessage, StatusKind, Wanted};
+
+/// The size from which a requested message is announced as in transit, in bytes.
+const LARGE_PAYLOAD: usize = 32 << 10;
+
+impl FlowControl {
+    /// Sends the messages of a GRAFT. For one that is not cached, `fetch` may ask a store, and returns
+    /// whether it did.
+    pub(crate) fn on_graft(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        from: NodeId,
+        all: &[Wanted],
+        mut fetch: impl FnMut(&mut Env<'_>, &Wanted) -> bool,
+    ) {
+        let mut not_found = Vec::new();
+        let mut in_transit = Vec::new();
+        for wanted @ &Wanted { id, .. } in all {
+            if self.is_in_flight(cx, from, id) {
+                in_transit.push(id);
+            } else if let Some((handler, hops, len)) = log.cache().describe(id)
+                && !cx.handlers.is_library(handler)
+            {
+                self.queue_unsent(cx, log, from, id.origin, (id.sequence, id.sequence));
+                if len >= LARGE_PAYLOAD
+                    && self.links.get(&from).is_some_and(|it| !self.must_yield(cx, it, id.origin))
+                    && self.lanes.select(cx, from, (id, handler), hops, len).is_ok()
+                {
+                    in_transit.push(id);
+                }
+            } else if let Some(message) = log.cache().get(id) {
+                self.send_requested(cx, log, from, replayed(message));
+            } else if !fetch(cx, wanted) {
+                not_found.push(id);
+            }
+        }
+
+        if let Some(first) = not_found.first().filter(|_| not_found.len() == all.len()) {
+            self.send_hole(cx, log, from, *first);
+        }
+        send_not_found(cx, from, not_found);
+
+        // The notices go before the queued payloads, because their connection may share a slow network link
+        // with the lane.
+        in_transit.dedup_by_key(|id| id.origin);
+        in_transit.into_iter().for_each(|id| send_in_transit(cx, from, id));
+    }
+
+    /// Queues the requested messages that are not in flight, and denies those that are not cached.
+    pub(crate) fn on_range_request(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        from: NodeId,
+        origin: Instance,
+        mut wanted: Ranges,
+    ) {
+        self.exclude_in_flight(cx, from, origin, &mut wanted);
+
+        let cached = wanted.iter().flat_map(|range| log.cache().runs_within(origin, range));
+        for (handler, (first, last)) in Vec::from_iter(cached) {
+            wanted.remove_range(first, last);
+            if !cx.handlers.is_library(handler) {
+                self.queue_unsent(cx, log, from, origin, (first, last));
+                continue;
+            }
+            for sequence in first..=last {
+                if let Some(message) = log.cache().get(MessageId { origin, sequence }) {
+                    self.send_requested(cx, log, from, replayed(message));
+                }
+            }
+        }
+
+        cx.counters.not_found = cx.counters.not_found.saturating_add(wanted.count());
+        self.send_ranges(cx, log, from, StatusKind::NotFound, origin, &wanted);
+    }
+
+    /// Removes the messages from a request that are probably on their way. If the link has been stuck
+    /// for too long, they no longer count as sent instead.
+    fn exclude_in_flight(
+        &mut self,
+        cx: &Env<'_>,
+        node: NodeId,
+        origin: Instance,
+        wanted: &mut Ranges,
+    ) {
+        let Some(cursor) = self.cursor(node, origin) else { return };
+        let first_sent = |(first, last)| cursor.sent.first_from(first).filter(|it| *it <= last);
+        let Some(sequence) = wanted.iter().find_map(first_sent) else { return };
+        let is_in_flight = self.is_in_flight(cx, node, MessageId { origin, sequence });
+        match self.cursor(node, origin) {
+            Some(cursor) if is_in_flight => wanted.remove_all(&cursor.sent),
+            Some(cursor) => cursor.sent.remove_all(wanted),
+            None => {}
+        }
+    }
+
+    /// Whether a message that a neighbor requests was sent to it, and is probably still on its way.
+    fn is_in_flight(&mut self, cx: &Env<'_>, node: NodeId, id: MessageId) -> bool {
+        let config = &cx.config.broadcast;
+        let rate = config.min_link_rate / self.links.len().max(1) as u64;
+        let Some(link) = self.links.get_mut(&node) else { return false };
+        let cursor = link.cursors.get_mut(&id.origin);
+        let Some(cursor) = cursor.filter(|cursor| cursor.sent.contains(id.sequence)) else {
+            return false;
+        };
+
+        let is_in_transit = link.meter.is_in_transit(cx.now, config, rate);
+        if !is_in_transit {
+            cursor.sent.remove_range(id.sequence, id.sequence);
+            link.meter.forget_in_flight();
+        }
+        is_in_transit
+    }
+
+    /// Sends a requested message that is not under flow control: one of the library, or one from a store.
+    /// If the lane is congested, the neighbor retries later.
+    pub(crate) fn send_requested(
+        &mut self,
+        cx: &mut Env<'_>,
+        log: &Log,
+        node: NodeId,
+        message: BroadcastMessage,
+    ) {
+        let BroadcastMessage { id, handler, hops, .. } = message;
+        match self.lanes.select(cx, node, (id, handler), hops, message.frame_len()) {
+            Ok(_) if message.payload.len() >= LARGE_PAYLOAD => send_in_transit(cx, node, id),
+            Ok(_) => {}
+            Err(error) if is_temporary(&error) => cx.counters.held_back += 1,
+            Err(_) => send_not_found(cx, node, alloc::vec![id]),
+        }
+
+        if self.push(cx, node, &[Arc::new(message)]).is_ok() && !cx.handlers.is_library(handler) {
+            self.windows.open(log.cache(), id.origin, cx.now);
+            self.start_ticking(cx);
+            self.on_sent(cx, node, id.origin, (id.sequence, id.sequence));
+        }
+    }
+}
+
+fn send_in_transit(cx: &mut Env<'_>, node: NodeId, id: MessageId) {
+    let notice = Announcement { id, hops: Announcement::IN_TRANSIT, own: false, subject: None };
+    cx.send_plumtree(node, PlumtreeMessage::IHave(Bounded::of_one(notice)));
+}
+
+pub(crate) fn send_not_found(cx: &mut Env<'_>, node: NodeId, lacking: Vec<MessageId>) {
+    if !lacking.is_empty() {
+        cx.counters.not_found = cx.counters.not_found.saturating_add(lacking.len() as u64);
+        let list = Bounded::from_first(lacking);
+        cx.send_plumtree(node, PlumtreeMessage::NotFound(list));
+    }
+}

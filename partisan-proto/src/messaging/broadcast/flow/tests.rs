@@ -1,0 +1,116 @@
+//! Flow control alone, and what the tests of several nodes need of its state.
+
+use alloc::sync::Arc;
+
+use super::*;
+use crate::config::CacheConfig;
+use crate::messaging::broadcast::tests::net::message;
+use crate::messaging::broadcast::tests::solo::Solo;
+use crate::wire::{BroadcastMessage, Progress};
+
+impl FlowControl {
+    pub(crate) fn check(&self, links: &[NodeId]) {
+        assert!(self.links.keys().eq(links));
+        let busy = self.windows.all.values().filter(|flow| flow.busy_at.is_some());
+        assert_eq!(self.windows.busy, busy.count() as u64);
+    }
+
+    pub(crate) fn pinned(&self, origin: Instance) -> Option<u64> {
+        self.windows.all.get(&origin).map(|flow| flow.pins.weight())
+    }
+
+    pub(crate) fn skip(&mut self, node: NodeId) {
+        self.link_mut(node).unwrap().meter.is_skipped = true;
+    }
+
+    pub(crate) fn drop_queue(&mut self, node: NodeId, origin: Instance) {
+        self.cursor(node, origin).unwrap().unsent.remove_range(0, u64::MAX);
+    }
+}
+
+/// The weight of each message. Four fill the initial window.
+const WEIGHT: u64 = INITIAL_WINDOW / 4;
+
+fn origin() -> Instance {
+    message(7, 1).id.origin
+}
+
+/// A node that forwards origin 7 from its parent to one child.
+struct Relay {
+    solo: Solo,
+    flow: FlowControl,
+    log: Log,
+    parent: NodeId,
+    child: NodeId,
+}
+
+impl Relay {
+    fn new() -> Self {
+        let (solo, [parent, child, _]) = Solo::new();
+        let mut flow = FlowControl::new(Lanes::default());
+        flow.add_link(parent);
+        flow.add_link(child);
+        Self { solo, flow, log: Log::default(), parent, child }
+    }
+
+    fn forward(&mut self, sequence: u64) {
+        let cx = &mut self.solo.cx();
+        let payload = alloc::vec![0; (WEIGHT - CacheConfig::MESSAGE_OVERHEAD) as usize].into();
+        let run = [Arc::new(BroadcastMessage { payload, ..message(7, sequence) })];
+        _ = self.log.record(cx, &run);
+        let cached = self.flow.windows.cache_run(cx, self.log.cache_mut(), &run, Some(self.parent));
+        let (offset, _) = cached.unwrap();
+        self.flow.push_or_queue(cx, &self.log, self.child, &run, offset);
+    }
+
+    fn acknowledge(&mut self, from: NodeId, received: u64, credit: u64) {
+        let cx = &mut self.solo.cx();
+        let progress = Progress {
+            origin: origin(),
+            received,
+            oldest: None,
+            credit,
+            waits_for: None,
+            push: None,
+            is_busy: true,
+            traffic: None,
+        };
+        self.flow.on_progress(cx, &self.log, from, &progress);
+        self.flow.release_acknowledged(cx, &mut self.log, origin());
+        self.flow.send_unsent(cx, &mut self.log, from);
+    }
+}
+
+#[test]
+fn a_link_gets_only_what_its_credit_allows() {
+    let mut relay = Relay::new();
+    (1..=8).for_each(|sequence| relay.forward(sequence));
+    assert_eq!(relay.solo.take_payloads(), [1, 2, 3, 4]);
+
+    relay.acknowledge(relay.child, 4, 0);
+    assert_eq!(relay.solo.take_payloads(), [0; 0]);
+    relay.acknowledge(relay.child, 4, 1);
+    assert_eq!(relay.solo.take_payloads(), [5], "any credit allows one message");
+}
+
+#[test]
+fn a_message_stays_pinned_until_each_link_has_acknowledged_it_or_is_skipped() {
+    let mut relay = Relay::new();
+    (1..=4).for_each(|sequence| relay.forward(sequence));
+    relay.acknowledge(relay.parent, 4, INITIAL_WINDOW);
+    relay.acknowledge(relay.child, 1, INITIAL_WINDOW);
+    assert_eq!(relay.flow.pinned(origin()), Some(3 * WEIGHT));
+
+    relay.flow.skip(relay.child);
+    relay.flow.release_all_acknowledged(&relay.solo.cx(), &mut relay.log);
+    assert_eq!(relay.flow.pinned(origin()), Some(0));
+}
+
+#[test]
+fn a_full_window_gives_no_credit_and_names_the_slowest_link() {
+    let mut relay = Relay::new();
+    let count = CacheConfig::default().memory() / WEIGHT;
+    (1..=count).for_each(|sequence| relay.forward(sequence));
+    relay.acknowledge(relay.parent, count, INITIAL_WINDOW);
+    assert_eq!(relay.flow.credit(&relay.solo.cx(), &relay.log, origin()), (0, Some(relay.child)));
+}

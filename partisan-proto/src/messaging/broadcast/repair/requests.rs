@@ -1,0 +1,444 @@
+//! Tree repair: requesting missing messages with GRAFT.
+//!
+//! Offered messages first get some time to arrive by eager push (the paper's first timeout). Then the
+//! neighbors that offer them are asked in turn, each with a timeout that adapts to its link, like TCP's
+//! retransmission timeout.
+//!
+//! For a quiet origin the GRAFT makes the link eager, as in the paper. A busy origin is late because its
+//! path is slow, and the next heartbeat would choose that path again. So the neighbor becomes its
+//! *supplier* instead: it pushes that origin's messages, and no other neighbor does, for as long as the
+//! origin is busy. Each change duplicates what is in flight, so each supplier that delivers is kept
+//! twice as long as the one before, unless another neighbor warns that this node is about to be skipped.
+//!
+//! A GRAFT names each message, which takes more bytes than a small message in a batch. It is also limited
+//! in length, so a link would idle between two of them. A node therefore names only the start of a backlog,
+//! and requests all the rest at once.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::missing::{Offer, Request, Wait};
+use super::{Decision, Path, Repair};
+use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::flow::Supplier;
+use crate::messaging::broadcast::links::has_flow_control;
+use crate::messaging::broadcast::log::Seen;
+use crate::types::planted::Bug;
+use crate::types::ranges::Ranges;
+use crate::types::{Bounded, Duration, Instance, Instant, MessageId, NodeId};
+use crate::wire::{BroadcastMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, TreeId, Wanted};
+
+/// The minimum timeout for the reply to a GRAFT.
+const MIN_WAIT: Duration = Duration::from_millis(20);
+/// After this many unanswered GRAFTs, a neighbor's offer is dropped.
+const MAX_ATTEMPTS: u8 = 6;
+/// The most messages that a request names one by one. Far more would overflow the send queue.
+pub(super) const MAX_NAMED: usize = 8_192;
+/// How long the first supplier is kept at least.
+const MIN_TENURE: Duration = Duration::from_secs(1);
+
+/// How many of the offered messages a request is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Extent {
+    /// As many as fit into one GRAFT.
+    Start,
+    All,
+}
+
+/// What was known about a run before it arrived.
+#[derive(Debug, Default)]
+pub(crate) struct Expected {
+    /// The neighbors that have it.
+    pub(crate) holders: Vec<NodeId>,
+    /// The one whose IHAVE shows the fewest hops, with their number.
+    pub(crate) shortest: Option<(u8, NodeId)>,
+    /// Whether it was requested from a neighbor's cache, without an IHAVE.
+    pub(crate) is_from_anti_entropy: bool,
+}
+
+impl Repair {
+    /// Starts the wait for an origin's offered messages, unless one is in progress.
+    pub(super) fn await_offered(&mut self, cx: &Env<'_>, seen: &Seen, path: Path<'_>) {
+        let origin = path.origin;
+        let Some(gap) = self.missing.get_mut(origin).filter(|gap| gap.wait.is_none()) else {
+            return;
+        };
+        let Some(first) = gap.first_offered(seen.numbers(origin)) else { return };
+        let last = gap.last_offered();
+
+        let offer = gap.offers.iter().find(|offer| offer.numbers.contains(first));
+        let Some((from, route)) = offer.map(|offer| (offer.node, offer.route)) else { return };
+        let own = route.map_or_else(|| path.trees.has_own(origin), |(_, own)| own);
+        let timeout = self.eager_timeout(cx, from, own);
+        self.set_wait(
+            origin,
+            path.supplier.map(|it| it.node),
+            (first, last),
+            cx.now,
+            cx.now + timeout,
+        );
+    }
+
+    /// Starts the wait for a message that a neighbor has announced. It is over at once if this node has
+    /// no parent in the tree, or if that neighbor is to push already: the IHAVE has crossed the GRAFT.
+    pub(super) fn await_announced(
+        &mut self,
+        cx: &Env<'_>,
+        seen: &Seen,
+        path: Path<'_>,
+        from: NodeId,
+        id: MessageId,
+        own: bool,
+    ) {
+        self.await_offered(cx, seen, path);
+        let (_, tree) = path.trees.resolve(own, id.origin);
+        let has_no_eager_path = match path.supplier {
+            Some(supplier) => supplier.node == from,
+            None => tree.is_orphan(cx.me.instance) || tree.is_grafted(from),
+        };
+
+        let Some(gap) = self.missing.get_mut(id.origin) else { return };
+        let Some(wait) = &mut gap.wait else { return };
+        // IHAVEs that arrive together share the wait.
+        if has_no_eager_path || wait.since == cx.now {
+            wait.last = wait.last.max(id.sequence);
+        }
+        if has_no_eager_path {
+            gap.expedite(None, cx.now);
+            self.missing.set_due_by(id.origin, cx.now);
+        }
+    }
+
+    /// How long to wait after an offer before sending GRAFT. This is the estimated delay of the eager
+    /// push, but at least one round trip to the neighbor. It never exceeds `max_graft_timeout`.
+    fn eager_timeout(&self, cx: &Env<'_>, from: NodeId, own: bool) -> Duration {
+        let estimate = self.eager_delays[usize::from(own)].timeout();
+        let round_trip = self.sources.get(&from).and_then(|it| it.round_trip).unwrap_or_default();
+        let timeout = estimate.max(round_trip).min(cx.config.broadcast.max_graft_timeout);
+        timeout.max(Duration::from_millis(1))
+    }
+
+    /// The timeout for the reply to a GRAFT (the paper's second timeout). It is two round trips, or the
+    /// neighbor's usual reply time if that is longer. It doubles with each retry to the same neighbor,
+    /// up to `max_graft_timeout`.
+    fn reply_timeout(&self, cx: &Env<'_>, node: NodeId, attempts: u8) -> Duration {
+        let config = &cx.config.broadcast;
+        let source = self.sources.get(&node);
+        let estimate = source.and_then(|source| source.round_trip).map(|span| span * 2);
+        let reply_delay = source.map(|source| source.reply_delay.timeout());
+        let estimate = estimate.unwrap_or(config.graft_timeout / 2).max(MIN_WAIT);
+        let estimate = estimate.max(reply_delay.unwrap_or_default());
+        let backoff = 1 << attempts.saturating_sub(1);
+        estimate.saturating_mul(backoff).min(config.max_graft_timeout.max(MIN_WAIT))
+    }
+
+    fn set_wait(
+        &mut self,
+        origin: Instance,
+        supplier: Option<NodeId>,
+        (first, last): (u64, u64),
+        since: Instant,
+        deadline: Instant,
+    ) {
+        let supplier = supplier.and_then(|node| self.sources.get(&node));
+        let arrived = supplier.map_or(0, |source| source.arrived);
+        if let Some(gap) = self.missing.get_mut(origin) {
+            gap.wait = Some(Wait { last, since, deadline, first, arrived });
+            self.missing.set_due_by(origin, deadline);
+        }
+    }
+
+    /// Updates the gap of an origin whose messages from `first` to `last` have just arrived.
+    pub(crate) fn on_arrived(
+        &mut self,
+        cx: &mut Env<'_>,
+        seen: &Seen,
+        path: Path<'_>,
+        from: NodeId,
+        first: &BroadcastMessage,
+        last: u64,
+    ) -> Expected {
+        let MessageId { origin, sequence } = first.id;
+        let mut expected = Expected::default();
+        self.missing.remove_subjects(origin, (sequence, last));
+        let Some(gap) = self.missing.get_mut(origin) else { return expected };
+        for offer in
+            gap.offers.iter().filter(|it| it.numbers.missing(sequence, last).next().is_none())
+        {
+            expected.holders.push(offer.node);
+            let announced = offer.route.map(|(hops, _)| (hops, offer.node));
+            expected.shortest = expected.shortest.into_iter().chain(announced).min();
+        }
+        gap.last_sender = Some(from);
+
+        let Some(wait) = gap.wait else { return expected };
+        let numbers = seen.numbers(origin);
+        let eager_delay = &mut self.eager_delays[usize::from(first.own)];
+        let request = gap.request.as_mut().filter(|request| request.numbers.contains(sequence));
+        if let Some(request) = request {
+            let asked = request.node;
+            let is_complete = request.numbers.skip_all_in(numbers).is_none();
+            if asked == from {
+                request.in_transit_until = cx.now;
+            }
+            if let Some(offer) = gap.offer(from).filter(|offer| offer.asked_at.is_some()) {
+                expected.is_from_anti_entropy = offer.route.is_none();
+                // After a retry it is ambiguous which GRAFT a reply belongs to (Karn's algorithm).
+                if let (1, Some(at)) = (core::mem::take(&mut offer.attempts), offer.asked_at)
+                    && let Some(source) = self.sources.get_mut(&from)
+                {
+                    source.reply_delay.add_sample(cx.now.since(at));
+                }
+                self.recent.remember(first.id, wait.since, from);
+            } else if is_complete {
+                // It arrived by eager push, so the GRAFTs were spurious.
+                cx.counters.spurious_grafts += 1;
+                eager_delay.add_sample(cx.now.since(wait.since));
+            }
+            if is_complete {
+                gap.expedite(Some(asked), cx.now);
+            }
+        }
+
+        if gap.first_offered(numbers).is_none_or(|first| first > wait.last) {
+            if gap.request.take().is_none() {
+                eager_delay.add_sample(cx.now.since(wait.since));
+            }
+            gap.wait = None;
+            self.await_offered(cx, seen, path);
+            self.remove_gap_if_closed(seen, origin);
+        } else if gap.wait.is_some_and(|wait| wait.deadline <= cx.now) {
+            self.missing.set_due_by(origin, cx.now);
+        }
+        expected
+    }
+
+    /// Updates the delay estimate when a late eager push duplicates a requested message.
+    pub(crate) fn on_duplicate(
+        &mut self,
+        cx: &mut Env<'_>,
+        from: NodeId,
+        id: MessageId,
+        own: bool,
+    ) {
+        if let Some(since) = self.recent.take(id, from) {
+            self.eager_delays[usize::from(own)].add_sample(cx.now.since(since));
+            cx.counters.spurious_grafts += 1;
+        }
+    }
+
+    /// Extends the wait for a reply, because the neighbor says that it is in transit. Returns `false` if
+    /// the neighbor was not asked.
+    pub(super) fn on_in_transit(&mut self, cx: &Env<'_>, from: NodeId, origin: Instance) -> bool {
+        let Some(gap) = self.missing.get_mut(origin) else { return false };
+        let Some(offer) = gap.offer(from).filter(|offer| offer.asked_at.is_some()) else {
+            return false;
+        };
+        offer.attempts = offer.attempts.min(1);
+        if let Some(request) = &mut gap.request {
+            // After a quarter of the cache's age limit, other neighbors still have the message.
+            request.in_transit_until = cx.now + cx.config.broadcast.cache.age / 4;
+            request.node = from;
+        }
+        true
+    }
+
+    /// Handles a neighbor's warning that this node is about to be skipped, by asking that neighbor.
+    pub(crate) fn on_warning(
+        &mut self,
+        cx: &mut Env<'_>,
+        seen: &mut Seen,
+        path: Path<'_>,
+        from: NodeId,
+    ) -> Option<Decision> {
+        let gap = self.missing.get_mut(path.origin)?;
+        // Even the supplier must be asked, because it does not push what it had before it took over.
+        let has_asked = gap.request.is_some();
+        let is_settled =
+            |it: Supplier| (it.node == from && has_asked) || cx.now < it.since + MIN_TENURE;
+        if path.supplier.is_some_and(is_settled) {
+            return None;
+        }
+
+        let first = gap.first_offered(seen.numbers(path.origin))?;
+        gap.offer(from).filter(|offer| offer.numbers.contains(first))?;
+        self.request(cx, seen, path, from, Extent::All)
+    }
+
+    /// The first offered message of an origin, if its wait is over. Otherwise the wait goes on or begins.
+    pub(crate) fn first_overdue(
+        &mut self,
+        cx: &Env<'_>,
+        seen: &Seen,
+        path: Path<'_>,
+    ) -> Option<u64> {
+        let gap = self.missing.get_mut(path.origin)?;
+        let first = gap.first_offered(seen.numbers(path.origin));
+        let Some(wait) = gap.wait.filter(|wait| first.is_some_and(|first| first <= wait.last))
+        else {
+            gap.wait = None;
+            gap.request = None;
+            self.await_offered(cx, seen, path);
+            return None;
+        };
+
+        let in_transit_until = gap.request.as_ref().map(|request| request.in_transit_until);
+        let deadline = wait.deadline.max(in_transit_until.unwrap_or_default());
+        if cx.now < deadline {
+            self.missing.set_due_by(path.origin, deadline);
+            return None;
+        }
+        first
+    }
+
+    /// The paper's `Timer`: asks a neighbor for the overdue messages from `first` on, unless it is sending them.
+    pub(crate) fn on_overdue(
+        &mut self,
+        cx: &mut Env<'_>,
+        seen: &mut Seen,
+        path: Path<'_>,
+        first: u64,
+    ) -> Option<Decision> {
+        let origin = path.origin;
+        let (_, tree) = self.tree_of_offers(path.trees, origin);
+        let gap = self.missing.get_mut(origin)?;
+        let wait = gap.wait?;
+        let has_first = |node: &NodeId| {
+            gap.offers.iter().any(|offer| offer.node == *node && offer.numbers.contains(first))
+        };
+        let (answered, overdue) = match &gap.request {
+            Some(request) if request.numbers.is_empty() => (Some(request.node), None),
+            request => (None, request.as_ref().map(|request| request.node)),
+        };
+        if let Some(node) = answered.filter(has_first) {
+            return self.request(cx, seen, path, node, Extent::All);
+        }
+
+        // A supplier that delivers is kept for its tenure.
+        let kept = path.supplier.filter(|supplier| {
+            let tenure = MIN_TENURE * (1 << supplier.predecessors.min(6));
+            let is_active =
+                self.sources.get(&supplier.node).is_some_and(|it| it.arrived > wait.arrived);
+            is_active && cx.now < supplier.since + tenure && has_first(&supplier.node)
+        });
+        // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
+        // later one, it is the one that is slow.
+        let is_hole = seen.numbers(origin).last().is_some_and(|last| last > first);
+        let rank = |offer: &Offer| match tree.is_eager(offer.node) {
+            true if is_hole || (offer.route.is_some() && !offer.is_busy) => 0,
+            false => 1,
+            true => 2,
+        };
+        let round_trip = |node| self.sources.get(&node)?.round_trip;
+        let node = kept.map(|it| it.node).or_else(|| gap.choose(first, round_trip, rank))?;
+
+        let supplier = path.supplier.map(|it| it.node);
+        // A former supplier has dropped its queue, even if the last message came from it.
+        let is_sending = gap.last_sender == Some(node) && supplier.is_none_or(|it| it == node);
+        // There is no need to ask a neighbor for what it is already sending.
+        if first > wait.first && (kept.is_some() || is_sending) {
+            // The timeout counts from its last reply, because it may have dropped the others.
+            let request = gap.request.as_ref().filter(|request| request.node == node);
+            let since = request.map_or(cx.now, |request| request.in_transit_until);
+            let earliest = cx.now + cx.config.broadcast.graft_timeout;
+            let deadline = earliest.max(since + self.reply_timeout(cx, node, 1));
+            self.set_wait(origin, supplier, (first, wait.last), wait.since, deadline);
+            return None;
+        }
+
+        if let Some(offer) = overdue.and_then(|node| gap.offer(node)).filter(|it| it.attempts > 0) {
+            let source = self.sources.get_mut(&offer.node)?;
+            source.reply_delay.add_sample(cx.now.since(offer.asked_at?));
+        }
+        // A repeated request only checks whether the first messages were dropped.
+        let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
+        self.request(cx, seen, path, node, if is_repeated { Extent::Start } else { Extent::All })
+    }
+
+    /// Asks a neighbor for the missing messages that it offers.
+    fn request(
+        &mut self,
+        cx: &mut Env<'_>,
+        seen: &mut Seen,
+        path: Path<'_>,
+        node: NodeId,
+        extent: Extent,
+    ) -> Option<Decision> {
+        let origin = path.origin;
+        let quota = (cx.config.broadcast.max_missing / self.missing.len()).max(1);
+        let gap = self.missing.get_mut(origin)?;
+        let wait = gap.wait?;
+        if Bug::GraftsOnce.is_planted() && gap.request.is_some() {
+            gap.wait = Some(Wait { deadline: Instant::FAR_FUTURE, ..wait });
+            return None;
+        }
+
+        let offer = gap.offer(node)?;
+        offer.attempts += 1;
+        offer.asked_at = Some(cx.now);
+        let attempts = offer.attempts;
+        if attempts > MAX_ATTEMPTS {
+            // Its next status renews the offer.
+            offer.attempts = 0;
+            offer.received = 0;
+            gap.unoffered = None;
+            let count = gap.request.as_ref().map_or(0, |request| request.numbers.count());
+            self.withdraw_offer(cx, seen, node, origin, (0, u64::MAX));
+            return Some(Decision::Unanswered(count));
+        }
+
+        // A neighbor that takes over a busy origin must send all that it has, but another may find the
+        // later messages in flight on the tree.
+        let is_busy = has_flow_control(cx.routes, node) && (offer.is_busy || path.is_busy);
+        let limit = if is_busy { u64::MAX } else { wait.last };
+        let arrived = seen.numbers(origin);
+        let wanted =
+            offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));
+        let max_named = if is_busy || extent == Extent::Start { MAX_ANNOUNCED } else { MAX_NAMED };
+        let named: Vec<u64> = wanted.take(max_named.min(quota)).collect();
+        let mut rest = Ranges::EMPTY;
+        if is_busy && extent == Extent::All {
+            rest = offer.numbers.clone();
+            rest.remove_range(0, *named.last()?);
+            rest.remove_all(arrived);
+        }
+
+        let route = offer.route;
+        let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
+        let awaited = (*named.first()?, wait.last.max(numbers.last()?));
+        cx.counters.grafts = cx.counters.grafts.saturating_add(numbers.count());
+        gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
+
+        let timeout = self.reply_timeout(cx, node, attempts);
+        if is_busy {
+            // Its reply shares a busy uplink, so the round trip says little about how long it takes.
+            let deadline = cx.now + timeout.max(cx.config.broadcast.graft_timeout);
+            self.set_wait(origin, Some(node), awaited, wait.since, deadline);
+            return Some(Decision::Supply { node, named, rest });
+        }
+        let supplier = path.supplier.map(|it| it.node);
+        self.set_wait(origin, supplier, awaited, wait.since, cx.now + timeout);
+        let tree = route.map(|(_, own)| path.trees.resolve(own, origin)).map(|(id, _)| id);
+        Some(Decision::Graft { node, tree, named })
+    }
+
+    /// Requests messages by name, in as many GRAFTs as they need.
+    pub(crate) fn send_grafts(
+        &self,
+        cx: &mut Env<'_>,
+        node: NodeId,
+        tree: Option<TreeId>,
+        origin: Instance,
+        sequences: &[u64],
+    ) {
+        for chunk in sequences.chunks(MAX_ANNOUNCED) {
+            let wanted = Bounded::from_first(chunk.iter().map(|sequence| {
+                let id = MessageId { origin, sequence: *sequence };
+                let subject = self.missing.subjects.get(&id).map(|(subject, _)| subject.clone());
+                Wanted { id, subject }
+            }));
+            let graft = Box::new(Graft { tree, wanted });
+            cx.send_plumtree(node, PlumtreeMessage::Graft(graft));
+        }
+    }
+}

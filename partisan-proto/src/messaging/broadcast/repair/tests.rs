@@ -1,0 +1,116 @@
+//! Repair alone, and what the tests of several nodes need of its state.
+
+use alloc::vec;
+
+use super::*;
+use crate::messaging::broadcast::tests::net::message;
+use crate::messaging::broadcast::tests::solo::Solo;
+use crate::messaging::broadcast::trees::announcement;
+
+impl Repair {
+    pub(crate) fn check(&self, links: &[NodeId]) {
+        assert!(self.sources.keys().eq(links));
+    }
+
+    pub(crate) fn count_gaps(&self) -> usize {
+        self.missing.len()
+    }
+
+    pub(crate) fn set_eager_timeout(&mut self, timeout: Duration) {
+        self.eager_delays = [DelayEstimator::new(timeout); 2];
+    }
+
+    pub(crate) fn forget_request(&mut self, origin: Instance) {
+        let gap = self.missing.get_mut(origin).unwrap();
+        gap.request = None;
+        gap.wait = None;
+    }
+}
+
+fn origin() -> Instance {
+    message(7, 1).id.origin
+}
+
+fn path(trees: &Trees) -> Path<'_> {
+    Path { origin: origin(), trees, supplier: None, is_busy: false }
+}
+
+/// A node that misses messages of origin 7.
+struct Receiver {
+    solo: Solo,
+    repair: Repair,
+    seen: Seen,
+    trees: Trees,
+}
+
+impl Receiver {
+    fn new() -> (Self, [NodeId; 3]) {
+        let (mut solo, neighbors) = Solo::new();
+        let mut repair = Repair::new(&BroadcastConfig::default());
+        neighbors.iter().for_each(|node| repair.add_link(&solo.cx(), *node));
+        (Self { solo, repair, seen: Seen::default(), trees: Trees::default() }, neighbors)
+    }
+
+    fn announce(&mut self, from: NodeId, sequence: u64) {
+        let ihave = announcement(&message(7, sequence));
+        self.repair.on_ihave(&self.solo.cx(), &mut self.seen, path(&self.trees), from, ihave);
+    }
+
+    fn arrive(&mut self, from: NodeId, sequence: u64) {
+        let cx = &mut self.solo.cx();
+        let message = message(7, sequence);
+        _ = self.seen.insert(cx, message.id, sequence, None);
+        self.repair.expect_up_to(cx, &mut self.seen, from, message.id);
+        self.repair.on_arrived(cx, &self.seen, path(&self.trees), from, &message, sequence);
+    }
+
+    /// Lets the timer expire until there is a decision.
+    fn decide(&mut self) -> Option<Decision> {
+        loop {
+            let wait = self.repair.next_due()?.since(self.solo.cx().now);
+            self.solo.pass(wait);
+            let cx = &mut self.solo.cx();
+            let path = path(&self.trees);
+            self.repair.pop_due(cx.now);
+
+            let first = self.repair.first_overdue(cx, &self.seen, path);
+            let decision = first
+                .and_then(|first| self.repair.on_overdue(cx, &mut self.seen, path, first))
+                .or_else(|| self.repair.check_for_loss(cx, &mut self.seen, origin()));
+            if decision.is_some() {
+                return decision;
+            }
+        }
+    }
+}
+
+#[test]
+fn an_announced_message_that_arrives_in_time_is_not_requested() {
+    let (mut receiver, [lazy, eager, _]) = Receiver::new();
+    receiver.announce(lazy, 1);
+    receiver.arrive(eager, 1);
+    assert_eq!((receiver.decide(), receiver.repair.count_gaps()), (None, 0));
+}
+
+#[test]
+fn the_neighbors_that_announced_an_overdue_message_are_asked_in_turn() {
+    let (mut receiver, [one, other, _]) = Receiver::new();
+    receiver.announce(one, 1);
+    receiver.announce(other, 1);
+    for node in [one.min(other), one.max(other), one.min(other)] {
+        let graft = Decision::Graft { node, tree: Some(TreeId::Shared), named: vec![1] };
+        assert_eq!(receiver.decide(), Some(graft));
+    }
+}
+
+#[test]
+fn a_gap_is_lost_only_after_the_neighbor_that_revealed_it_has_gone() {
+    let (mut receiver, [source, ..]) = Receiver::new();
+    receiver.arrive(source, 1);
+    receiver.arrive(source, 4);
+    (0..10).for_each(|_| assert_eq!(receiver.decide(), Some(Decision::Poll(4))));
+
+    receiver.repair.remove_link(&receiver.solo.cx(), &mut receiver.seen, source);
+    let verdict = (0..10).filter_map(|_| receiver.decide()).find(|it| *it != Decision::Poll(4));
+    assert!(matches!(verdict, Some(Decision::Lost(Loss { count: 2, .. }))), "{verdict:?}");
+}
