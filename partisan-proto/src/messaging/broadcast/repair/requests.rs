@@ -330,13 +330,16 @@ impl Repair {
             true => 2,
         };
         let round_trip = |node| self.sources.get(&node)?.round_trip;
-        let node = kept.map(|it| it.node).or_else(|| gap.choose(first, round_trip, rank))?;
+        let node =
+            kept.map(|it| it.node).or_else(|| gap.choose((first, wait.last), round_trip, rank))?;
 
         let supplier = path.supplier.map(|it| it.node);
         // A former supplier has dropped its queue, even if the last message came from it.
         let is_sending = gap.last_sender == Some(node) && supplier.is_none_or(|it| it == node);
-        // There is no need to ask a neighbor for what it is already sending.
-        if first > wait.first && (kept.is_some() || is_sending) {
+        // There is no need to ask a neighbor for what it is already sending. Its evictions advance `first`
+        // too, but only an arrival is progress.
+        let has_progress = seen.numbers(origin).first_from(wait.first).is_some_and(|it| it < first);
+        if has_progress && (kept.is_some() || is_sending) {
             // The timeout counts from its last reply, because it may have dropped the others.
             let request = gap.request.as_ref().filter(|request| request.node == node);
             let since = request.map_or(cx.now, |request| request.in_transit_until);
