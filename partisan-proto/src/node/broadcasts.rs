@@ -31,7 +31,7 @@ impl Node {
     /// accepting a whole cache of them. That suits a driver whose senders can wait, because little is left
     /// to send at a shutdown. Call it before the first event.
     pub const fn let_broadcasts_wait(&mut self) {
-        self.broadcast.can_senders_wait = true;
+        self.broadcast.let_senders_wait();
     }
 
     /// Whether neighbors still need broadcasts from this node. A graceful shutdown waits for that, as for

@@ -99,7 +99,7 @@ pub(crate) struct Broadcasts {
     lanes: Lanes,
     /// When the node got its first neighbor. The engine takes this over too.
     joined_at: Instant,
-    pub(crate) can_senders_wait: bool,
+    can_senders_wait: bool,
     /// Whether a graceful shutdown has begun. A process may send the first broadcast as it exits.
     is_shutting_down: bool,
     stopped: bool,
@@ -148,6 +148,15 @@ impl Broadcasts {
         }
         engine.activate(cx, by);
         self.active = Some(Box::new(Active { engine, resources }));
+    }
+
+    /// See [`Node::let_broadcasts_wait`](crate::Node::let_broadcasts_wait).
+    pub(crate) const fn let_senders_wait(&mut self) {
+        self.can_senders_wait = true;
+        // A node with a store has an engine from its start.
+        if let Some(active) = &mut self.active {
+            active.engine.admission.let_senders_wait();
+        }
     }
 
     fn engine(&self) -> Option<&Engine> {

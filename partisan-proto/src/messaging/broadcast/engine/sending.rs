@@ -32,14 +32,14 @@ impl Engine {
             return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most: limit });
         }
 
-        let own = self.trees.has_ready_tree(cx) && !is_control(handler);
+        let own = self.trees.has_ready_tree(cx.now, cx.me.instance) && !is_control(handler);
         let id = self.log.next_id(cx.me.instance);
         let mut message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
         let limit = cx.config.connections.max_frame as usize;
         if message.frame_len() > limit {
             return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most: limit });
         }
-        if let Some(node) = self.bottleneck(id.origin, cx.config, cx.routes, found) {
+        if let Some(node) = self.bottleneck(cx.now, id.origin, cx.config, cx.routes, found) {
             self.flow.start_ticking(cx);
             return Err(self.admission.refuse(cx, handler, node));
         }
@@ -65,7 +65,7 @@ impl Engine {
             return;
         }
         let first = self.log.next_id(cx.me.instance);
-        let batch = burst.into_batch(first, self.trees.has_ready_tree(cx));
+        let batch = burst.into_batch(first, self.trees.has_ready_tree(cx.now, cx.me.instance));
         if cx.routes.has_broadcast_batches && batch.message_count() > 1 {
             self.originate(cx, &[Arc::new(batch)]);
         } else {
@@ -108,7 +108,7 @@ impl Engine {
         let Some(handler) = self.streak.bursting(now).and_then(|id| handlers.get(id)) else {
             return Pace::Single;
         };
-        if let Some(node) = self.bottleneck(me, config, routes, handler) {
+        if let Some(node) = self.bottleneck(now, me, config, routes, handler) {
             return Pace::Wait { node, until: now + TICK };
         }
 
@@ -123,6 +123,7 @@ impl Engine {
     /// The node for which a broadcast would have to wait, if any.
     fn bottleneck(
         &self,
+        now: Instant,
         me: Instance,
         config: &Config,
         routes: &Routes,
@@ -131,7 +132,7 @@ impl Engine {
         if self.consumers.refuses_own(config, handler.id) {
             return Some(me.node);
         }
-        let (_, tree) = self.trees.resolve(true, me);
+        let (_, tree) = self.trees.resolve(self.trees.has_ready_tree(now, me), me);
         self.admission
             .bottleneck(&self.flow, me, config, routes, handler, |node| tree.is_eager(node))
     }
@@ -142,6 +143,7 @@ impl Engine {
         cx: &Env<'_>,
     ) -> impl Iterator<Item = Option<NodeId>> {
         let handlers = self.admission.waiting().iter().filter_map(|id| cx.handlers.get(*id));
-        handlers.map(|handler| self.bottleneck(cx.me.instance, cx.config, cx.routes, handler))
+        handlers
+            .map(|handler| self.bottleneck(cx.now, cx.me.instance, cx.config, cx.routes, handler))
     }
 }

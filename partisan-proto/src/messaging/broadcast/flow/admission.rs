@@ -37,6 +37,10 @@ impl Admission {
         Self { can_senders_wait, ..Self::default() }
     }
 
+    pub(crate) const fn let_senders_wait(&mut self) {
+        self.can_senders_wait = true;
+    }
+
     pub(crate) fn waiting(&self) -> &[HandlerId] {
         &self.waiting
     }
@@ -65,9 +69,13 @@ impl Admission {
         }
 
         let backlogged = self.can_senders_wait.then(|| backlogged_link(flow, me, is_eager))??;
-        // A lane that is closed, or cut by an injected partition, may stay so until the sender goes on.
+        // A lane that is closed, or cut by an injected partition, may stay so until the sender goes on. But it
+        // may also be about to open, so a large burst waits until the link is skipped.
         let lane = routes.lane(backlogged.node, handler.channel, Some(me.node.as_u64()), 0, |_| 0);
-        lane.is_ok().then(|| backlogged.bottleneck(me))
+        let may_open =
+            matches!(lane, Err(CommandError::LaneDown(_))) && !backlogged.meter.is_skipped;
+        (lane.is_ok() || (may_open && pins.weight() >= INITIAL_WINDOW))
+            .then(|| backlogged.bottleneck(me))
     }
 
     /// Refuses a broadcast, and remembers to say when it can be retried.

@@ -102,7 +102,7 @@ fn an_origin_accepts_a_cache_then_refuses_and_says_when_there_is_room() {
 #[test]
 fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages() {
     let mut net = cluster(&[(0, 1), (0, 2)], |_| {});
-    net.peers[0].let_senders_wait();
+    net.peers[0].broadcasts.let_senders_wait();
     net.congest(0, 1, true);
     let mut ids = fill(&mut net, 0, 3);
     net.congest(0, 2, true);
@@ -117,7 +117,7 @@ fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages()
 #[test]
 fn senders_that_can_wait_get_a_whole_cache_during_an_injected_partition() {
     let mut net = cluster(&[(0, 1)], |_| {});
-    net.peers[0].let_senders_wait();
+    net.peers[0].broadcasts.let_senders_wait();
     let other = net.id(1);
     net.nodes[0].routes.partition(vec![other]);
     let ids = fill(&mut net, 0, usize::MAX);

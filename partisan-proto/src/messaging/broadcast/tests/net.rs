@@ -15,7 +15,7 @@ use crate::interface::{
 };
 use crate::membership::testing::{me, spec_at};
 use crate::messaging::broadcast::engine::Engine;
-use crate::messaging::broadcast::flow::Admission;
+
 use crate::messaging::broadcast::{BroadcastCounters, Broadcasts};
 use crate::types::{
     CommandError, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant, MessageId,
@@ -67,10 +67,6 @@ impl Peer {
 
     pub(super) fn engine_mut(&mut self) -> &mut Engine {
         &mut self.broadcasts.active.as_mut().expect("the node has seen a broadcast").engine
-    }
-
-    pub(super) fn let_senders_wait(&mut self) {
-        self.engine_mut().admission = Admission::new(true);
     }
 
     fn new(number: usize) -> Self {

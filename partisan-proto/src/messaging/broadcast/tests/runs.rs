@@ -118,7 +118,7 @@ fn a_burst_assigns_the_ids_with_which_its_messages_are_delivered() {
 #[test]
 fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
     let mut net = triangle();
-    net.peers[0].let_senders_wait();
+    net.peers[0].broadcasts.let_senders_wait();
     net.congest(0, 1, true);
     (0..16).for_each(|_| _ = net.broadcast(0));
     assert!(matches!(pace(&net), Pace::Burst(_)));

@@ -101,8 +101,8 @@ impl Trees {
     }
 
     /// Whether this node's next message uses its own tree.
-    pub(crate) fn has_ready_tree(&self, cx: &Env<'_>) -> bool {
-        cx.now >= self.sender.ready_at && self.own.contains_key(&cx.me.instance)
+    pub(crate) fn has_ready_tree(&self, now: Instant, me: Instance) -> bool {
+        now >= self.sender.ready_at && self.own.contains_key(&me)
     }
 
     fn build_own_tree(&mut self, cx: &mut Env<'_>) {
