@@ -202,7 +202,13 @@ impl Endpoint {
         for (handler, queue) in self.subscriptions.iter_mut() {
             let state = queue.state(self.now, &self.node.config().broadcast);
             self.has_full_subscriber |= state != SubscriberState::Ready;
-            self.node.set_subscriber_state(self.now, *handler, state, &mut self.out);
+            self.node.set_subscriber_backlog(
+                self.now,
+                *handler,
+                state,
+                queue.backlog(),
+                &mut self.out,
+            );
         }
     }
 

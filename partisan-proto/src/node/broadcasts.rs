@@ -6,13 +6,15 @@ use alloc::sync::Arc;
 use super::Node;
 use crate::interface::{Outbox, SubscriberState};
 use crate::messaging::broadcast::{BroadcastFlow, Burst, Pace};
+use crate::processes::mailbox::Load;
 use crate::types::{ConnectionId, HandlerId, Instant};
 use crate::wire::{ADDRESS_HANDLER_ID, BroadcastMessage, Frame, ProcessAt};
 
 impl Node {
     /// Tells the node whether the local subscribers of a handler hold its senders back. Pass the greatest
     /// [`Subscription::state`] of the handler, after pushing broadcasts and after each turn until all are
-    /// [ready](SubscriberState::Ready) again.
+    /// [ready](SubscriberState::Ready) again. A sender that has used up its window pauses until then, which
+    /// [`Node::set_subscriber_backlog`] avoids.
     ///
     /// [`Subscription::state`]: crate::processes::mailbox::Subscription::state
     pub fn set_subscriber_state(
@@ -23,7 +25,30 @@ impl Node {
         out: &mut Outbox,
     ) {
         self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| parts.broadcast.set_subscriber_state(cx, handler, state));
+        self.run(out, None, |parts, cx| {
+            parts.broadcast.set_subscriber_state(cx, handler, state, None)
+        });
+        out.wake_at = self.timers.next();
+    }
+
+    /// Like [`Node::set_subscriber_state`], but the senders are paced evenly, by what the subscriber takes.
+    /// `backlog` is the [`Subscription::backlog`] with the most messages, of the subscriptions in that state.
+    /// It must include all broadcasts that the node has delivered.
+    ///
+    /// [`Subscription::backlog`]: crate::processes::mailbox::Subscription::backlog
+    pub fn set_subscriber_backlog(
+        &mut self,
+        now: Instant,
+        handler: HandlerId,
+        state: SubscriberState,
+        backlog: Load,
+        out: &mut Outbox,
+    ) {
+        self.now = self.now.max(now);
+        let unread = Some((backlog.messages, backlog.bytes));
+        self.run(out, None, |parts, cx| {
+            parts.broadcast.set_subscriber_state(cx, handler, state, unread)
+        });
         out.wake_at = self.timers.next();
     }
 

@@ -8,6 +8,7 @@
 //! begin only after [`MIN_STREAK`] broadcasts in quick succession.
 
 use super::handlers::Handler;
+use super::log::SHARED_OVERHEAD;
 use super::run::id_after;
 use crate::config::Config;
 use crate::interface::Broadcast;
@@ -57,16 +58,18 @@ pub struct Burst {
     handler: HandlerId,
     first: MessageId,
     max_payload: usize,
+    /// The weight at which the burst is full.
+    credit: u64,
     contents: BatchBuilder,
 }
 
 impl Burst {
-    pub(super) fn new(config: &Config, handler: &Handler, first: MessageId) -> Self {
+    pub(super) fn new(config: &Config, handler: &Handler, first: MessageId, credit: u64) -> Self {
         let max_frame_payload =
             (config.connections.max_frame as usize).saturating_sub(1 + MAX_BROADCAST_HEADER);
         let max_payload =
             MAX_BURST_PAYLOAD.min(max_frame_payload).min(handler.options.max_payload as usize);
-        Self { handler: handler.id, first, max_payload, contents: BatchBuilder::default() }
+        Self { handler: handler.id, first, max_payload, credit, contents: BatchBuilder::default() }
     }
 
     pub(super) fn into_batch(self, first: MessageId, own: bool) -> BroadcastMessage {
@@ -94,6 +97,7 @@ impl Burst {
         let count = self.contents.len();
         if count >= MAX_BURST_MESSAGES
             || self.contents.bytes() >= MAX_BURST_BYTES
+            || self.contents.bytes() as u64 + count as u64 * SHARED_OVERHEAD > self.credit
             || !self.fits(&broadcast)
         {
             return Err(broadcast);

@@ -51,6 +51,7 @@ mod control;
 mod engine;
 mod env;
 mod flow;
+mod gauge;
 mod handlers;
 mod info;
 mod links;
@@ -299,16 +300,20 @@ impl Broadcasts {
         self.step(cx, |engine, cx| engine.flow.on_drained(cx, &mut engine.log, node));
     }
 
-    /// Records whether the subscribers of a handler hold its senders back.
+    /// Records whether the subscribers of a handler hold its senders back, and the messages and bytes that
+    /// the slowest has not read, if the driver reports them.
     pub(crate) fn set_subscriber_state(
         &mut self,
         cx: &mut Context<'_>,
         handler: HandlerId,
         state: SubscriberState,
+        unread: Option<(usize, usize)>,
     ) {
         self.step(cx, |engine, cx| {
             if cx.handlers.delivers(handler) {
-                engine.set_consumer_state(cx, handler, state);
+                let backlog =
+                    unread.map(|(messages, bytes)| consumers::queue_size(messages, bytes));
+                engine.set_consumer_state(cx, handler, state, backlog);
             }
         });
     }

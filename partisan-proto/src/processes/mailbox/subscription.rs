@@ -78,6 +78,13 @@ impl Subscription {
         SubscriberState::of(is_full, is_stalled)
     }
 
+    /// What the subscriber has not taken yet, for
+    /// [`Node::set_subscriber_backlog`](crate::Node::set_subscriber_backlog).
+    #[must_use]
+    pub const fn backlog(&self) -> Load {
+        self.admission.load()
+    }
+
     /// Whether the subscriber has made room since [`Subscription::state`] found the queue full. The
     /// driver should then pass the new state to the node.
     #[must_use]

@@ -48,8 +48,8 @@ impl EventLoop {
     pub(crate) fn report_subscribers(&mut self) {
         let config = &self.driver.config.broadcast;
         self.full_handlers.retain(|handler| {
-            let state = self.driver.subscriptions.state(*handler, self.now, config);
-            self.core.set_subscriber_state(self.now, *handler, state, &mut self.out);
+            let (state, backlog) = self.driver.subscriptions.state(*handler, self.now, config);
+            self.core.set_subscriber_backlog(self.now, *handler, state, backlog, &mut self.out);
             state != SubscriberState::Ready
         });
     }

@@ -224,14 +224,14 @@ impl Queue {
         result
     }
 
-    fn state(&self, now: Instant, config: &BroadcastConfig) -> SubscriberState {
+    fn state(&self, now: Instant, config: &BroadcastConfig) -> (SubscriberState, Load) {
         let mut state = self.state.lock();
         state.has_woken_loop = false;
         let result = state.subscription.state(now, config);
         if result == SubscriberState::Stalled && mem::take(&mut state.has_blocked_sender) {
             self.capacity_freed.notify_waiters();
         }
-        result
+        (result, state.subscription.backlog())
     }
 
     /// Pops the next item. If the queue is empty, registers `reader` to be woken by the next push.
@@ -372,17 +372,17 @@ impl Subscriptions {
         Some(last.push(messages, now, config)).max(of_others)
     }
 
-    /// Whether the subscribers of a handler hold senders back.
+    /// Whether the subscribers of a handler hold senders back, and the backlog of the slowest.
     pub(crate) fn state(
         &self,
         handler: HandlerId,
         now: Instant,
         config: &BroadcastConfig,
-    ) -> SubscriberState {
+    ) -> (SubscriberState, Load) {
         self.queues_of(handler)
             .iter()
             .map(|queue| queue.state(now, config))
-            .max()
+            .max_by_key(|(state, backlog)| (*state, backlog.messages))
             .unwrap_or_default()
     }
 

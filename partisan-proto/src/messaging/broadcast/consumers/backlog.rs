@@ -105,6 +105,10 @@ impl Backlog {
         self.waiting.is_empty() && self.in_flight.is_empty() && self.retries.is_empty()
     }
 
+    pub(super) const fn bytes(&self) -> usize {
+        self.active_bytes + self.retry_bytes
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         !self.in_flight.is_empty()
     }
@@ -296,7 +300,7 @@ impl Backlog {
     /// still keep it busy.
     pub(super) fn update_state(&mut self, cx: &Context<'_>) -> SubscriberState {
         let capacity = cx.config.broadcast.cache.bytes;
-        let bytes = self.active_bytes + self.retry_bytes;
+        let bytes = self.bytes();
         let is_full = match self.state {
             SubscriberState::Ready => self.waiting.len() >= self.window || bytes > capacity / 4,
             _ => !self.waiting.is_empty() || bytes > capacity / 8,
@@ -324,9 +328,14 @@ impl Backlog {
     }
 }
 
+/// The size of a message in a backlog.
+pub(super) fn size(message: &BroadcastMessage) -> usize {
+    ENTRY_BYTES + message.key.len() + message.payload.len()
+}
+
 impl Pending {
     fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.message.key.len() + self.message.payload.len()
+        size(&self.message)
     }
 
     fn is_expired(&self, cx: &Context<'_>) -> bool {

@@ -3,8 +3,12 @@
 //! - **State:** which consumers are full or stalled ([`Consumers`]), what each store has yet to merge
 //!   ([`Stores`]), and the other queries to stores ([`Questions`]).
 //! - **Inputs:** new messages, the driver's reports about subscribers, and the responses of stores.
-//! - **Outputs:** queries to stores, and which origins must wait.
+//! - **Outputs:** queries to stores, and the credit of each origin that sends to a full consumer.
 //! - **Invariant:** each message for a store is either merged or reported as missed.
+//!
+//! A full consumer still accepts a window from each origin, so one that sends little never waits. Whatever
+//! the consumer takes is credited to these origins in equal shares, whichever of them sent it. So all of
+//! them go on steadily, even if the queue begins with a long burst of one.
 
 mod backlog;
 mod questions;
@@ -18,11 +22,15 @@ pub(super) use stores::Stores;
 use alloc::vec::Vec;
 
 use super::env::Env;
+use super::gauge::Gauge;
 use super::links::has_flow_control;
-use crate::config::Config;
+use super::log::SHARED_OVERHEAD;
+use super::run::Run;
+use crate::types::ordered::OrderedMap;
+
 use crate::interface::{Notification, SubscriberState};
-use crate::types::{HandlerId, NodeId};
-use crate::wire::{ControlMessage, FlowMessage, ReceiverId};
+use crate::types::{HandlerId, Instance, NodeId};
+use crate::wire::{BatchCursor, ControlMessage, FlowMessage, ReceiverId};
 
 /// The handlers whose subscribers or store are not ready.
 #[derive(Debug, Default, Hash)]
@@ -33,13 +41,57 @@ pub(crate) struct Consumers(Vec<Consumer>);
 struct Consumer {
     handler: HandlerId,
     state: SubscriberState,
-    /// The weight that this node itself has broadcast to them in this state.
-    own_weight: u64,
+    /// The size of the queue at the last report, plus what was delivered since.
+    backlog: Option<u64>,
+    /// What each origin has sent since the queue became full, less its share of what was taken.
+    origins: OrderedMap<Instance, Gauge>,
     /// The neighbors without flow control for broadcasts that were asked to pause instead.
     paused: Vec<NodeId>,
 }
 
+/// The size of messages in a subscriber's queue. It is at most their weight in any cache, so a neighbor
+/// that counts weights stays within the credit.
+pub(super) const fn queue_size(messages: usize, bytes: usize) -> u64 {
+    (messages as u64).saturating_mul(SHARED_OVERHEAD).saturating_add(bytes as u64)
+}
+
+/// The size of a run in the queue of its consumer.
+fn size_of_run(cx: &Env<'_>, run: &Run) -> u64 {
+    match run {
+        [batch] if batch.is_batch() => batch
+            .records(BatchCursor::default())
+            .map(|(_, payload)| queue_size(1, payload.len()))
+            .sum(),
+        _ if cx.handlers.has_store(run[0].handler) => {
+            run.iter().map(|it| backlog::size(it) as u64).sum()
+        }
+        _ => run.iter().map(|message| queue_size(1, message.payload.len())).sum(),
+    }
+}
+
 impl Consumer {
+    /// Shares what was taken since the last report among the origins, and returns them.
+    fn on_backlog(&mut self, backlog: Option<u64>) -> Vec<Instance> {
+        let before = core::mem::replace(&mut self.backlog, backlog);
+        let mut taken = before.zip(backlog).map_or(0, |(before, now)| before.saturating_sub(now));
+        if taken == 0 {
+            return Vec::new();
+        }
+
+        // The smallest come first, so that the others get what those leave of their shares.
+        let mut gauges = Vec::from_iter(self.origins.values_mut());
+        gauges.sort_unstable_by_key(|gauge| gauge.level());
+        for (sharers, gauge) in (1..=gauges.len() as u64).rev().zip(gauges) {
+            let share = gauge.level().min(taken / sharers);
+            gauge.remove(share);
+            taken -= share;
+        }
+
+        let origins = self.origins.keys().copied().collect();
+        self.origins.retain(|_, gauge| gauge.level() > 0);
+        origins
+    }
+
     fn is_full(&self, handler: HandlerId) -> bool {
         self.handler == handler && self.state == SubscriberState::Full
     }
@@ -54,31 +106,47 @@ impl Consumers {
         self.0.iter().any(|consumer| consumer.state == SubscriberState::Stalled)
     }
 
-    /// Whether this node's own broadcasts must wait: it has sent a cache of them to a full consumer.
-    pub(crate) fn refuses_own(&self, config: &Config, handler: HandlerId) -> bool {
-        self.0
-            .iter()
-            .any(|it| it.is_full(handler) && it.own_weight >= config.broadcast.cache.memory())
+    /// The lowest credit of an origin at the full consumers that have its messages, or at that of one handler.
+    pub(crate) fn credit(
+        &self,
+        origin: Instance,
+        only: Option<HandlerId>,
+        window: u64,
+    ) -> Option<u64> {
+        let consumers = self.0.iter().filter(|it| only.is_none_or(|only| only == it.handler));
+        consumers.filter_map(|it| it.origins.get(&origin)).map(|gauge| gauge.credit(window)).min()
     }
 
-    /// Records the state of a handler's consumer. Returns whether it has changed.
-    pub(crate) fn set_state(
+    /// Records the state of a handler's consumer, and the size of its queue if that is known. Returns the
+    /// origins whose credit may have grown.
+    pub(crate) fn on_report(
         &mut self,
         cx: &mut Env<'_>,
         handler: HandlerId,
         state: SubscriberState,
-    ) -> bool {
-        let index = self.0.iter().position(|it| it.handler == handler);
-        if index.map_or(SubscriberState::Ready, |index| self.0[index].state) == state {
-            return false;
+        backlog: Option<u64>,
+    ) -> Vec<Instance> {
+        let mut origins = Vec::new();
+        if let Some(index) = self.0.iter().position(|it| it.handler == handler) {
+            if self.0[index].state == state {
+                return self.0[index].on_backlog(backlog);
+            }
+            let before = self.0.remove(index);
+            origins.extend(before.origins.keys());
+            for node in before.paused {
+                let resume = FlowMessage::Resume(ReceiverId::of_handler(handler));
+                cx.send_in_session(node, ControlMessage::Flow(resume));
+            }
         }
 
-        for node in index.into_iter().flat_map(|index| self.0.remove(index).paused) {
-            let resume = FlowMessage::Resume(ReceiverId::of_handler(handler));
-            cx.send_in_session(node, ControlMessage::Flow(resume));
-        }
         if state != SubscriberState::Ready {
-            self.0.push(Consumer { handler, state, own_weight: 0, paused: Vec::new() });
+            self.0.push(Consumer {
+                handler,
+                state,
+                backlog,
+                origins: OrderedMap::new(),
+                paused: Vec::new(),
+            });
         }
 
         // A timeout of zero means that no subscriber is ever waited for, so that is no news.
@@ -87,24 +155,29 @@ impl Consumers {
             let node = cx.me.instance.node;
             cx.notify(Notification::BroadcastReceiverSkipped { node });
         }
+        origins
+    }
+
+    /// Counts a run that was delivered, with at least `min_weight` against its origin's `window`. Returns whether
+    /// the consumer is full.
+    pub(crate) fn on_delivered(
+        &mut self,
+        cx: &Env<'_>,
+        run: &Run,
+        min_weight: u64,
+        window: u64,
+    ) -> bool {
+        let handler = run[0].target_handler();
+        let Some(consumer) = self.0.iter_mut().find(|it| it.is_full(handler)) else { return false };
+        let size = size_of_run(cx, run);
+        consumer.backlog = consumer.backlog.map(|backlog| backlog.saturating_add(size));
+        consumer.origins.entry(run[0].id.origin).or_default().add(size.max(min_weight), window);
         true
     }
 
-    /// Counts new messages, which `via` has sent unless they are this node's own. Returns whether their
-    /// origin must get no more credit.
-    pub(crate) fn on_messages(
-        &mut self,
-        cx: &mut Env<'_>,
-        handler: HandlerId,
-        via: Option<NodeId>,
-        weight: u64,
-    ) -> bool {
-        let Some(consumer) = self.0.iter_mut().find(|it| it.is_full(handler)) else { return false };
-        let Some(via) = via else {
-            consumer.own_weight += weight;
-            return false;
-        };
-
+    /// Asks a neighbor that knows no credit to pause while a handler's consumer is full.
+    pub(crate) fn pause(&mut self, cx: &mut Env<'_>, handler: HandlerId, via: NodeId) {
+        let Some(consumer) = self.0.iter_mut().find(|it| it.is_full(handler)) else { return };
         let hold = ControlMessage::Flow(FlowMessage::Hold(ReceiverId::of_handler(handler)));
         if !has_flow_control(cx.routes, via)
             && cx.routes.controls_flow(via)
@@ -113,7 +186,6 @@ impl Consumers {
         {
             consumer.paused.push(via);
         }
-        true
     }
 
     /// A pause ends with its session.

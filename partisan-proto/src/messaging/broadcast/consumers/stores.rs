@@ -67,11 +67,11 @@ impl Stores {
         serial
     }
 
-    /// Sends a store its next merge queries. Returns whether it holds its senders back.
-    pub(crate) fn drive(&mut self, cx: &mut Env<'_>, handler: HandlerId) -> SubscriberState {
-        let Some(backlog) = self.backlog(handler) else { return SubscriberState::Ready };
+    /// Sends a store its next merge queries. Returns whether it holds its senders back, and its backlog.
+    pub(crate) fn drive(&mut self, cx: &mut Env<'_>, handler: HandlerId) -> (SubscriberState, u64) {
+        let Some(backlog) = self.backlog(handler) else { return Default::default() };
         backlog.ask(cx);
-        backlog.update_state(cx)
+        (backlog.update_state(cx), backlog.bytes() as u64)
     }
 
     /// Handles the response to a merge query. Returns the store, and the message's serial number.

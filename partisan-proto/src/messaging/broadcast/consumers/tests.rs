@@ -1,22 +1,53 @@
 //! The consumers alone.
 
 use super::*;
+use crate::config::Config;
 use crate::interface::{Action, Fetched, Response};
 use crate::messaging::broadcast::tests::net::message;
 use crate::messaging::broadcast::tests::solo::Solo;
 use crate::types::Bounded;
-use crate::wire::Subject;
+use crate::wire::{BroadcastMessage, Subject};
+
+const WINDOW: u64 = 10_000;
+
+/// Delivers messages of 1,000 bytes each in the queue.
+fn deliver(solo: &mut Solo, consumers: &mut Consumers, origin: u64, count: usize) {
+    let payload = alloc::vec![0; 1_000 - SHARED_OVERHEAD as usize].into();
+    let run = [BroadcastMessage { payload, ..message(origin, 1) }.into()];
+    (0..count).for_each(|_| _ = consumers.on_delivered(&solo.cx(), &run, 0, WINDOW));
+}
+
+fn credits(consumers: &Consumers) -> [Option<u64>; 3] {
+    [7, 8, 9].map(|origin| consumers.credit(message(origin, 1).id.origin, None, WINDOW))
+}
 
 #[test]
 fn only_a_full_consumer_holds_its_senders_back() {
-    let (mut solo, [via, ..]) = Solo::new();
-    let handler = message(7, 1).handler;
+    let (mut solo, _) = Solo::new();
     let mut consumers = Consumers::default();
     for state in [SubscriberState::Full, SubscriberState::Stalled, SubscriberState::Ready] {
-        assert!(consumers.set_state(&mut solo.cx(), handler, state));
-        let is_held = consumers.on_messages(&mut solo.cx(), handler, Some(via), 1);
-        assert_eq!(is_held, state == SubscriberState::Full);
+        consumers.on_report(&mut solo.cx(), message(7, 1).handler, state, None);
+        deliver(&mut solo, &mut consumers, 7, 10);
+        assert_eq!(
+            credits(&consumers),
+            [(state == SubscriberState::Full).then_some(0), None, None]
+        );
     }
+}
+
+#[test]
+fn what_a_full_consumer_takes_is_shared_among_those_who_fill_it() {
+    let (mut solo, _) = Solo::new();
+    let handler = message(7, 1).handler;
+    let mut consumers = Consumers::default();
+    consumers.on_report(&mut solo.cx(), handler, SubscriberState::Full, Some(0));
+    for (origin, count) in [(7, 10), (8, 10), (9, 1)] {
+        deliver(&mut solo, &mut consumers, origin, count);
+    }
+    assert_eq!(credits(&consumers), [Some(0), Some(0), Some(9_000)]);
+
+    consumers.on_report(&mut solo.cx(), handler, SubscriberState::Full, Some(21_000 - 5_000));
+    assert_eq!(credits(&consumers), [Some(2_000), Some(2_000), None]);
 }
 
 #[test]

@@ -154,6 +154,7 @@ impl Engine {
         } else {
             deliver(cx, run);
             self.forward(cx, run, Some(from), &holders);
+            self.on_delivered(cx, run, from);
         }
     }
 
@@ -175,22 +176,18 @@ impl Engine {
     }
 
     /// Caches a run, and forwards it by eager push and lazy push. Skips `via`, which sent it, and
-    /// the other `holders`.
+    /// the other `holders`. Returns its weight under flow control.
     pub(super) fn forward(
         &mut self,
         cx: &mut Env<'_>,
         run: &Run,
         via: Option<NodeId>,
         holders: &[NodeId],
-    ) {
+    ) -> u64 {
         let first = &run[0];
         let origin = first.id.origin;
         let cached = self.flow.windows_mut().cache_run(cx, self.log.cache_mut(), run, via);
-        if let Some((_, weight)) = cached
-            && self.consumers.on_messages(cx, first.target_handler(), via, weight)
-        {
-            self.flow.windows_mut().block(origin, first.target_handler());
-        }
+
         self.schedule_cleanup(cx);
         self.exchanges.schedule(cx, &self.log);
 
@@ -226,6 +223,7 @@ impl Engine {
             }
         }
         self.flow.release_acknowledged(cx, &mut self.log, origin);
+        cached.map_or(0, |(_, weight)| weight)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::interface::{Broadcast, Routes};
 use crate::messaging::broadcast::burst::{Burst, Pace};
 use crate::messaging::broadcast::control::{is_control, make_direct, may_rebuild_tree};
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::flow::TICK;
+use crate::messaging::broadcast::flow::{Admission, TICK};
 use crate::messaging::broadcast::handlers::{Handler, Handlers};
 use crate::messaging::broadcast::run::{Run, message_count, unbatched, with_next_hop};
 use crate::types::{CommandError, Instance, Instant, MessageId, NodeId};
@@ -83,11 +83,15 @@ impl Engine {
         self.on_overflow(cx, me, overflow);
 
         // A handler with a store gets no local delivery.
-        if !run[0].stored && cx.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender)
-        {
+        let is_delivered = !run[0].stored
+            && cx.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender);
+        if is_delivered {
             deliver(cx, run);
         }
-        self.forward(cx, run, None, &[]);
+        let weight = self.forward(cx, run, None, &[]);
+        if is_delivered {
+            self.consumers.on_delivered(cx, run, weight, cx.config.broadcast.cache.memory());
+        }
 
         if !is_control(handler) {
             self.trees.on_sent(cx, handler);
@@ -117,7 +121,10 @@ impl Engine {
         if handler.has_store() || is_control(handler.id) {
             return Pace::Single;
         }
-        Pace::Burst(Burst::new(config, handler, self.log.next_id(me)))
+        // Beyond its credit, a burst would be followed by a long pause.
+        let local = self.consumers.credit(me, Some(handler.id), config.broadcast.cache.memory());
+        let credit = Admission::credit(&self.flow, me, config).min(local.unwrap_or(u64::MAX));
+        Pace::Burst(Burst::new(config, handler, self.log.next_id(me), credit))
     }
 
     /// The node for which a broadcast would have to wait, if any.
@@ -129,7 +136,7 @@ impl Engine {
         routes: &Routes,
         handler: &Handler,
     ) -> Option<NodeId> {
-        if self.consumers.refuses_own(config, handler.id) {
+        if self.consumers.credit(me, Some(handler.id), config.broadcast.cache.memory()) == Some(0) {
             return Some(me.node);
         }
         let (_, tree) = self.trees.resolve(self.trees.has_ready_tree(now, me), me);

@@ -9,6 +9,7 @@ use crate::messaging::broadcast::consumers::Answer;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::send_not_found;
 use crate::messaging::broadcast::log::Unforwarded;
+use crate::messaging::broadcast::run::Run;
 use crate::types::{HandlerId, NodeId};
 use crate::wire::{Announcement, BroadcastMessage};
 
@@ -19,19 +20,33 @@ impl Engine {
         cx: &mut Env<'_>,
         handler: HandlerId,
         state: SubscriberState,
+        backlog: Option<u64>,
     ) {
-        if self.consumers.set_state(cx, handler, state) {
-            self.flow.windows_mut().unblock(handler);
-            if state != SubscriberState::Ready {
-                self.flow.start_ticking(cx);
-            }
+        let window = self.flow.windows().small_window(cx.config);
+        for origin in self.consumers.on_report(cx, handler, state, backlog) {
+            let credit = self.consumers.credit(origin, None, window);
+            self.flow.windows_mut().set_consumer_credit(cx, origin, credit);
+        }
+        if state != SubscriberState::Ready {
+            self.flow.start_ticking(cx);
+        }
+    }
+
+    /// Charges a run that `via` has sent to its origin's credit, if the consumer is full.
+    pub(super) fn on_delivered(&mut self, cx: &mut Env<'_>, run: &Run, via: NodeId) {
+        let window = self.flow.windows().small_window(cx.config);
+        if self.consumers.on_delivered(cx, run, 0, window) {
+            let origin = run[0].id.origin;
+            let credit = self.consumers.credit(origin, None, window);
+            self.flow.windows_mut().set_consumer_credit(cx, origin, credit);
+            self.consumers.pause(cx, run[0].target_handler(), via);
         }
     }
 
     /// Sends a store its next merge queries, and updates its backpressure, which it returns.
     pub(super) fn drive_store(&mut self, cx: &mut Env<'_>, handler: HandlerId) -> SubscriberState {
-        let state = self.stores.drive(cx, handler);
-        self.set_consumer_state(cx, handler, state);
+        let (state, backlog) = self.stores.drive(cx, handler);
+        self.set_consumer_state(cx, handler, state, Some(backlog));
         state
     }
 
@@ -46,6 +61,7 @@ impl Engine {
         let config = &cx.config.broadcast;
         let max_in_flight = self.flow.windows().max_in_flight(cx.config);
         let serial = self.stores.push(cx, message.clone(), max_in_flight);
+        self.on_delivered(cx, core::slice::from_ref(&message), via);
         let deadline = match self.drive_store(cx, message.handler) {
             SubscriberState::Stalled if !config.stall_timeout.is_zero() => cx.now,
             _ => cx.now + config.question_timeout,

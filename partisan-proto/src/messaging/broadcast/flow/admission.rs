@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::FlowControl;
-use super::link::Link;
+use super::link::{Cursor, Link};
 use super::windows::INITIAL_WINDOW;
 use crate::config::Config;
 use crate::interface::{Notification, Routes};
@@ -63,8 +63,7 @@ impl Admission {
         if handler.is_library || pins.is_light(handler.id) {
             return None;
         }
-        // Messages that were delivered long ago may be unacknowledged, and must not count.
-        if pins.weight() >= config.broadcast.cache.memory() + INITIAL_WINDOW {
+        if pins.weight() >= capacity(config) {
             return flow.slowest_link(routes, me).map(|link| link.bottleneck(me));
         }
 
@@ -76,6 +75,17 @@ impl Admission {
             matches!(lane, Err(CommandError::LaneDown(_))) && !backlogged.meter.is_skipped;
         (lane.is_ok() || (may_open && pins.weight() >= INITIAL_WINDOW))
             .then(|| backlogged.bottleneck(me))
+    }
+
+    /// How much weight this node can broadcast before it may have to wait for acknowledgments.
+    pub(crate) fn credit(flow: &FlowControl, me: Instance, config: &Config) -> u64 {
+        let Some(own) = flow.windows.all.get(&me) else { return u64::MAX };
+        let left = |cursor: &Cursor| {
+            cursor.offset.saturating_add(cursor.credit).saturating_sub(own.pins.end())
+        };
+        let of_links =
+            flow.links.values().map(|link| link.cursors.get(&me).map_or(u64::MAX, left)).max();
+        capacity(config).saturating_sub(own.pins.weight()).min(of_links.unwrap_or(u64::MAX))
     }
 
     /// Refuses a broadcast, and remembers to say when it can be retried.
@@ -117,6 +127,12 @@ impl Admission {
         }
         true
     }
+}
+
+/// The most that this node pins of its own messages. It exceeds the cache, because messages that were
+/// delivered long ago may be unacknowledged, and must not count.
+fn capacity(config: &Config) -> u64 {
+    config.broadcast.cache.memory() + INITIAL_WINDOW
 }
 
 /// A link with unsent messages of this node, if no eager link has taken them all. A sender that can

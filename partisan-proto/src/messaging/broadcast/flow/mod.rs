@@ -18,7 +18,7 @@
 //! The argument needs no tree, so it also holds while the tree changes.
 //!
 //! The origins that are *busy* share the size of the cache equally as their windows. A full subscriber
-//! or store withholds the credit of each origin that sends to it.
+//! or store limits the credit further.
 
 mod admission;
 mod lanes;
@@ -156,21 +156,21 @@ impl FlowControl {
         log: &Log,
         origin: Instance,
     ) -> (u64, Option<NodeId>) {
-        let share = self.windows.share(cx.config);
-        let window = if self.windows.is_busy(origin) { share } else { share.min(INITIAL_WINDOW) };
+        let window = self.windows.window(cx.config, origin);
         let me = cx.me.instance.node;
         // There may be no flow yet, while a store validates the first message.
         let flow = self.windows.all.get(&origin);
-        if flow.is_some_and(|flow| flow.blocked_on.is_some()) {
-            return (0, Some(me));
-        }
+        let consumer_credit =
+            flow.and_then(|flow| flow.consumer_credit).unwrap_or(window).min(window);
 
         // Neighbors count the messages after the acknowledgment against the credit themselves.
         let last = MessageId { origin, sequence: log.received(origin) };
         let ahead = log.cache().pinned_after(last);
         let held = flow.map_or(0, |flow| flow.pins.weight() - ahead);
 
-        let waits_for = if held > window / 2 {
+        let waits_for = if consumer_credit < window.min(INITIAL_WINDOW) / 2 {
+            Some(me)
+        } else if held > window / 2 {
             self.slowest_link(cx.routes, origin).map(|link| link.bottleneck(origin))
         } else {
             // Messages that a store has not validated use up the credit too. So do the later ones, unless
@@ -180,7 +180,8 @@ impl FlowControl {
             let weight = log.unvalidated().weight() + if is_next { ahead } else { 0 };
             (unforwarded.is_some() && weight > window.min(INITIAL_WINDOW) / 4).then_some(me)
         };
-        (window.saturating_sub(held), waits_for)
+        let limit = flow.map_or(window, |flow| flow.gauge.limit(window));
+        (limit.saturating_sub(held).min(consumer_credit), waits_for)
     }
 
     /// The link that has acknowledged the least of an origin, of those that are waited for.

@@ -86,8 +86,12 @@ impl FlowControl {
 
         let initial = Cursor::new(flow);
         let cursor = link.cursors.get(&origin).unwrap_or(&initial);
-        let has_credit = !has_flow_control(cx.routes, node)
-            || cursor.allowance((first, offset), self.windows.share(cx.config)) > 0;
+        let allowance = match has_flow_control(cx.routes, node) {
+            true => cursor.allowance((first, offset), self.windows.share(cx.config)),
+            false => u64::MAX,
+        };
+        // Any credit allows one message, but a longer run is split to fit it.
+        let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
         let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
         let has_turn = is_next && !self.must_yield(cx, link, origin);
@@ -110,6 +114,9 @@ impl FlowControl {
         cx.counters.held_back += message_count(run) as u64;
         if is_needed {
             self.queue_unsent(cx, log, node, origin, (first, last));
+            while has_turn && !has_credit && self.send_next_unsent(cx, log, node, origin).is_some()
+            {
+            }
         }
         !run[0].stored
     }

@@ -227,7 +227,13 @@ impl Meter {
     fn has_recovered(&mut self, demand: Demand) -> bool {
         let (span, bytes) = &mut self.recovery;
         let owed = bytes_in(demand.elapsed, demand.min_link_rate);
-        *span = if *bytes >= owed.max(1) { *span + demand.elapsed } else { Duration::ZERO };
+        // A neighbor that responds, and itself waits for a consumer, cannot show that its link is fast.
+        let is_excused = demand.is_behind && demand.rate.is_none() && self.silence <= TICK;
+        *span = if is_excused || *bytes >= owed.max(1) {
+            *span + demand.elapsed
+        } else {
+            Duration::ZERO
+        };
         // One large message pays for the ticks that the next one takes, but a burst pays for no more.
         *bytes = bytes.saturating_sub(owed).min(demand.max_frame);
         *span >= GRACE && bytes_in(*span, demand.min_link_rate) > 2 * demand.max_frame

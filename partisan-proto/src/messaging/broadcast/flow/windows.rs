@@ -2,11 +2,12 @@
 
 use crate::config::Config;
 use crate::messaging::broadcast::env::Env;
+use crate::messaging::broadcast::gauge::Gauge;
 use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::{Arrival, Cache, Pins};
 use crate::messaging::broadcast::run::Run;
 use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{Duration, HandlerId, Instance, Instant, MessageId, NodeId};
+use crate::types::{Duration, Instance, Instant, MessageId, NodeId};
 
 /// The largest window of an origin that is not busy, and the credit of a neighbor that has given none.
 pub(crate) const INITIAL_WINDOW: u64 = 1 << 20;
@@ -28,6 +29,8 @@ pub(crate) struct Windows {
 #[derive(Debug, Hash)]
 pub(super) struct Flow {
     pub(super) pins: Pins,
+    /// Follows the pinned weight.
+    pub(super) gauge: Gauge,
     /// The longest frame, in bytes.
     pub(super) max_frame: u64,
     /// When the current [`BUSY_PERIOD`] began, and the offset at that time.
@@ -38,8 +41,8 @@ pub(super) struct Flow {
     pub(super) busy_since: Instant,
     /// The weight that was cached or released since the neighbors were last told.
     pub(super) unreported: u64,
-    /// The full handler for which the origin gets no credit.
-    pub(super) blocked_on: Option<HandlerId>,
+    /// The credit that the local consumers give, while it has messages in a full one.
+    pub(super) consumer_credit: Option<u64>,
     /// The neighbor that pushes the origin's messages in place of the tree.
     pub(super) supplier: Option<Supplier>,
     /// The highest cached number when this node began to shut down, if the origin was busy. Otherwise 0.
@@ -61,10 +64,19 @@ impl Windows {
         (config.broadcast.cache.memory() / self.busy.max(1)).max(MIN_WINDOW)
     }
 
+    /// The window of a quiet origin, and of any origin at a full consumer.
+    pub(crate) fn small_window(&self, config: &Config) -> u64 {
+        self.share(config).min(INITIAL_WINDOW)
+    }
+
+    pub(super) fn window(&self, config: &Config, origin: Instance) -> u64 {
+        if self.is_busy(origin) { self.share(config) } else { self.small_window(config) }
+    }
+
     /// The progress after which a node tells its neighbors. A quarter of the smallest credit keeps
     /// them sending.
     pub(super) fn report_interval(&self, config: &Config) -> u64 {
-        self.share(config).min(INITIAL_WINDOW) / 4
+        self.small_window(config) / 4
     }
 
     /// The pinned weight from which a node polls for acknowledgments, because a report is overdue.
@@ -129,6 +141,7 @@ impl Windows {
             true => 2 * (config.memory() + INITIAL_WINDOW),
             false => self.share(cx.config),
         };
+        let window = self.share(cx.config);
         let flow = self.open(cache, origin, cx.now);
         let is_pinned = run[0].id.sequence > flow.pins.released()
             && (via.is_none() || flow.pins.weight() < max_pinned);
@@ -137,6 +150,9 @@ impl Windows {
         cx.counters.crowded_out += cache.insert(run, arrival, &mut flow.pins, config);
 
         let weight = flow.pins.end() - offset;
+        if is_pinned {
+            flow.gauge.add(weight, window);
+        }
         flow.max_frame = run.iter().map(|it| it.frame_len() as u64).fold(flow.max_frame, u64::max);
         if flow.measure(cx.now, offset) {
             self.busy += 1;
@@ -151,6 +167,7 @@ impl Windows {
         let before = flow.pins.weight();
         cache.release(last, &mut flow.pins);
         let weight = before - flow.pins.weight();
+        flow.gauge.remove(weight);
         self.add_unreported(cx, last.origin, weight);
     }
 
@@ -163,20 +180,17 @@ impl Windows {
         }
     }
 
-    /// Withholds the credit of an origin that sends to a full consumer.
-    pub(crate) fn block(&mut self, origin: Instance, handler: HandlerId) {
-        if let Some(flow) = self.all.get_mut(&origin).filter(|it| it.blocked_on.is_none()) {
-            flow.blocked_on = Some(handler);
-            self.changed.insert(origin);
-        }
-    }
-
-    pub(crate) fn unblock(&mut self, handler: HandlerId) {
-        for (origin, flow) in self.all.iter_mut() {
-            if flow.blocked_on.take_if(|blocked_on| *blocked_on == handler).is_some() {
-                self.changed.insert(*origin);
-            }
-        }
+    /// Limits the credit of an origin that sends to a full consumer, or lifts that limit.
+    pub(crate) fn set_consumer_credit(
+        &mut self,
+        cx: &Env<'_>,
+        origin: Instance,
+        credit: Option<u64>,
+    ) {
+        let window = self.window(cx.config, origin);
+        let Some(flow) = self.all.get_mut(&origin) else { return };
+        let before = core::mem::replace(&mut flow.consumer_credit, credit).unwrap_or(window);
+        self.add_unreported(cx, origin, before.abs_diff(credit.unwrap_or(window)));
     }
 
     /// Makes a neighbor the supplier of a busy origin. None of its messages need have arrived yet.
@@ -224,7 +238,7 @@ impl Windows {
 }
 
 impl Flow {
-    const fn new(pins: Pins, now: Instant) -> Self {
+    fn new(pins: Pins, now: Instant) -> Self {
         Self {
             period: (now, pins.end()),
             pins,
@@ -232,7 +246,8 @@ impl Flow {
             busy_at: None,
             busy_since: now,
             unreported: 0,
-            blocked_on: None,
+            consumer_credit: None,
+            gauge: Gauge::default(),
             supplier: None,
             last_before_shutdown: 0,
         }
@@ -258,6 +273,6 @@ impl Flow {
     /// Whether the origin has sent little for a while, although no local subscriber holds it back.
     pub(super) fn is_quiet(&self, now: Instant) -> bool {
         let since = self.busy_at.map_or(self.period.0, |at| at + BUSY_PERIOD);
-        now.since(since) >= BUSY_PERIOD && self.blocked_on.is_none()
+        now.since(since) >= BUSY_PERIOD && self.consumer_credit.is_none()
     }
 }

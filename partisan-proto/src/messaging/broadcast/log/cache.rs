@@ -30,7 +30,7 @@ const COPY_BELOW: usize = 16 << 10;
 /// messages and in bytes.
 const MAX_ENTRY_DIVISOR: usize = 64;
 /// The memory that each further message of an entry takes besides its key and payload, in bytes.
-const SHARED_OVERHEAD: u64 = size_of::<[u64; 2]>() as u64;
+pub(crate) const SHARED_OVERHEAD: u64 = size_of::<[u64; 2]>() as u64;
 /// The maximum weight of several messages that are read at once. They fit into a batch.
 const MAX_READ: u64 = 48 << 10;
 
@@ -226,20 +226,24 @@ impl Cache {
         }
     }
 
-    /// Releases the entries of an origin whose messages are all at or below `last`.
+    /// Releases an origin's messages up to `last`. An entry stays until all of its messages are released.
     pub(crate) fn release(&mut self, last: MessageId, pins: &mut Pins) {
+        let previous = core::mem::replace(&mut pins.released, last.sequence);
         // The entry with the previous bound may have ended above it.
-        let from = MessageId { sequence: pins.released, ..last };
+        let from = MessageId { sequence: previous, ..last };
         let from = self.find(from).map_or(from, |(entry, _)| entry.first.id);
-        pins.released = last.sequence;
+
         let mut retained = Vec::new();
         for (id, entry) in self.entries.range_mut(from..=last) {
-            if entry.state == State::Released || entry.range().last > last.sequence {
+            if entry.state == State::Released {
                 continue;
             }
-            pins.weight -= entry.weight();
-            *pins.of_handler(entry.first.handler) -= entry.weight();
-            if core::mem::replace(&mut entry.state, State::Released) == State::Retained {
+            let weight = entry.weight_up_to(last.sequence) - entry.weight_up_to(previous);
+            pins.weight -= weight;
+            *pins.of_handler(entry.first.handler) -= weight;
+            if entry.range().last <= last.sequence
+                && core::mem::replace(&mut entry.state, State::Released) == State::Retained
+            {
                 retained.push(*id);
             }
         }
@@ -478,6 +482,11 @@ impl Entry {
 
     fn weight(&self) -> u64 {
         self.weight_before(self.len())
+    }
+
+    fn weight_up_to(&self, sequence: u64) -> u64 {
+        let distance = sequence.min(self.range().last).checked_sub(self.first.id.sequence);
+        distance.map_or(0, |distance| self.weight_before(distance as usize + 1))
     }
 
     /// The weight of the first `count` messages.

@@ -12,7 +12,7 @@ mod cache;
 mod seen;
 mod unvalidated;
 
-pub(super) use cache::{Arrival, Cache, Pins, detach_from_buffer};
+pub(super) use cache::{Arrival, Cache, Pins, SHARED_OVERHEAD, detach_from_buffer};
 pub(super) use seen::{Loss, Overflow, Seen};
 pub(super) use unvalidated::{Unforwarded, Unvalidated};
 

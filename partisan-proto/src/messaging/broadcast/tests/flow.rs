@@ -62,7 +62,9 @@ pub(super) fn lacking(net: &Net, node: usize, ids: &[MessageId]) -> usize {
 }
 
 fn set_subscriber(net: &mut Net, node: usize, state: SubscriberState) {
-    net.run(node, |broadcasts, cx| broadcasts.set_subscriber_state(cx, handler("default"), state));
+    net.run(node, |broadcasts, cx| {
+        broadcasts.set_subscriber_state(cx, handler("default"), state, None)
+    });
 }
 
 fn skipped_by(net: &Net, node: usize) -> Vec<usize> {

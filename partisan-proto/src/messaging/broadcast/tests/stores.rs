@@ -269,6 +269,8 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
     let change = |broadcast: &mut BroadcastConfig| {
         stored(broadcast);
         broadcast.max_questions = 6;
+        broadcast.cache.bytes = 16 << 10;
+        broadcast.cache.messages = 16;
     };
     let mut net = Net::with(3, config(change));
     net.connect_all(&[(0, 1), (1, 2)]);
@@ -277,12 +279,17 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
     net.advance(ms(100));
     assert_eq!(net.peers[1].asked.len(), 3);
     assert_eq!(net.peers[2].broadcasts.counters().received, 4, "at most six await validation");
+    send(&mut net, 0, &mut stores, &[7; 20 << 10]);
+    net.advance(ms(100));
     let later = send(&mut net, 0, &mut stores, b"x");
     net.advance(ms(100));
-    assert!(!net.peers[1].engine().log.seen().contains(later), "the store withholds its credit");
+    assert!(
+        !net.peers[1].engine().log.seen().contains(later),
+        "the window of the store is used up"
+    );
     stores.serve(&mut net, 200);
     assert!(ids.iter().chain([&later]).all(|id| stores.nodes_with(*id) == [0, 1, 2]));
-    assert_eq!(stores.merges, 22);
+    assert_eq!(stores.merges, 24);
 }
 
 /// Each message costs 132 bytes, so ten fit. A store that is waited for loses none.
