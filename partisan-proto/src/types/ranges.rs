@@ -43,6 +43,10 @@ impl Ranges {
 
     /// Adds all numbers in `first..=last`, which must not be empty.
     pub(crate) fn insert_range(&mut self, first: u64, mut last: u64) {
+        // Most sets never have a second range.
+        if self.ranges.capacity() == 0 {
+            self.ranges.reserve_exact(1);
+        }
         let touches = |range: &(u64, u64), last: u64| range.0 <= last.saturating_add(1);
         let index = self.search(first.saturating_sub(1));
         let Some(&(begin, end)) = self.ranges.get(index).filter(|range| touches(range, last))

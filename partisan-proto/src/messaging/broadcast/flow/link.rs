@@ -25,6 +25,8 @@ pub(crate) struct Link {
     pub(super) announced: u64,
     /// Its progress with each origin for which this node has a [`Flow`].
     pub(super) cursors: OrderedMap<Instance, Cursor>,
+    /// The cursors of quiet origins for which nothing waits. They are not in `cursors`.
+    pub(super) parked: OrderedMap<Instance, Parked>,
     /// The origin that was served last from `cursors`, so that they take turns.
     pub(super) last_served: Option<Instance>,
     /// When more of the unsent messages may be sent, after a whole dose has been.
@@ -36,7 +38,7 @@ pub(crate) struct Link {
 }
 
 /// The progress of one neighbor with the messages of one origin.
-#[derive(Debug, Hash)]
+#[derive(Debug, Default, Hash)]
 pub(super) struct Cursor {
     /// Its cumulative acknowledgment.
     pub(super) received: u64,
@@ -59,20 +61,51 @@ pub(super) struct Cursor {
     pub(super) is_served: bool,
 }
 
+/// A [`Cursor`] in a fifth of the memory. A server has one for each pair of its clients.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Parked {
+    received: u64,
+    pub(super) offset: u64,
+    credit: u32,
+    /// The only range of `sent_unwatched`, which may be empty.
+    first_sent: u64,
+    pub(super) count_sent: u32,
+}
+
+impl From<Parked> for Cursor {
+    fn from(Parked { received, offset, credit, first_sent, count_sent }: Parked) -> Self {
+        let sent =
+            count_sent.checked_sub(1).map(|later| (first_sent, first_sent + u64::from(later)));
+        let sent_unwatched = sent.into_iter().collect();
+        Self { received, offset, credit: credit.into(), sent_unwatched, ..Self::default() }
+    }
+}
+
 impl Cursor {
     /// The cursor of a neighbor that has acknowledged none of the pinned messages.
-    pub(super) const fn new(flow: &Flow) -> Self {
+    fn new(flow: &Flow) -> Self {
         Self {
-            received: 0,
             offset: flow.pins.end() - flow.pins.weight(),
             credit: INITIAL_WINDOW,
-            waits_for: None,
-            push: None,
-            unsent: Ranges::EMPTY,
-            sent: Ranges::EMPTY,
-            sent_unwatched: Ranges::EMPTY,
-            is_served: false,
+            ..Self::default()
         }
+    }
+
+    /// The compact form, unless that would lose anything.
+    fn to_parked(&self) -> Option<Parked> {
+        let is_plain = self.waits_for.is_none()
+            && self.push.is_none()
+            && !self.is_served
+            && self.unsent.is_empty()
+            && self.sent.is_empty()
+            && self.sent_unwatched.len() <= 1;
+        is_plain.then_some(Parked {
+            received: self.received,
+            offset: self.offset,
+            credit: self.credit.min(INITIAL_WINDOW) as u32,
+            first_sent: self.sent_unwatched.first_from(0).unwrap_or_default(),
+            count_sent: self.sent_unwatched.count().try_into().ok()?,
+        })
     }
 
     /// Applies the neighbor's acknowledgment and credit. `offset` is that of the next message.
@@ -95,13 +128,6 @@ impl Cursor {
         self.credit = credit;
         self.waits_for = waits_for;
         self.push = push;
-    }
-
-    /// Counts all unacknowledged messages that were pushed as in flight.
-    pub(super) fn watch_all(&mut self) {
-        while let Some((first, last)) = self.sent_unwatched.pop_first() {
-            self.sent.insert_range(first, last);
-        }
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.
@@ -129,10 +155,39 @@ impl Link {
             arrived: 0,
             announced: 0,
             cursors: OrderedMap::new(),
+            parked: OrderedMap::new(),
             last_served: None,
             next_dose_at: None,
             meter: Meter::default(),
             knows_of_shutdown: false,
+        }
+    }
+
+    /// The cursor for an origin. It is created or unparked if necessary.
+    pub(super) fn cursor(&mut self, origin: Instance, flow: &Flow) -> &mut Cursor {
+        let new = || self.parked.remove(&origin).map_or_else(|| Cursor::new(flow), Cursor::from);
+        self.cursors.entry(origin).or_insert_with(new)
+    }
+
+    /// Parks the cursor of a quiet origin, if it can.
+    pub(super) fn park(&mut self, origin: Instance, flow: &Flow) {
+        if flow.busy_at.is_none()
+            && let Some(parked) = self.cursors.get(&origin).and_then(Cursor::to_parked)
+        {
+            self.cursors.remove(&origin);
+            self.parked.insert(origin, parked);
+        }
+    }
+
+    /// Counts all unacknowledged messages that were pushed as in flight.
+    pub(super) fn watch_all(&mut self) {
+        while let Some((origin, parked)) = self.parked.pop_first() {
+            self.cursors.insert(origin, parked.into());
+        }
+        for cursor in self.cursors.values_mut() {
+            while let Some((first, last)) = cursor.sent_unwatched.pop_first() {
+                cursor.sent.insert_range(first, last);
+            }
         }
     }
 
@@ -183,7 +238,8 @@ impl Link {
         if is_origin(routes, self.node, origin) {
             u64::MAX
         } else if has_flow_control(routes, self.node) {
-            cursor.map_or(0, |cursor| cursor.received)
+            let parked = || self.parked.get(&origin).map_or(0, |parked| parked.received);
+            cursor.map_or_else(parked, |cursor| cursor.received)
         } else {
             cursor.and_then(|it| it.unsent.first_from(0)).map_or(u64::MAX, |first| first - 1)
         }

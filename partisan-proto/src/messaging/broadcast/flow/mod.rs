@@ -100,7 +100,10 @@ impl FlowControl {
 
     pub(crate) fn start_incarnation(&mut self) {
         self.windows = Windows::default();
-        self.links.values_mut().for_each(|link| link.cursors.clear());
+        for link in self.links.values_mut() {
+            link.cursors.clear();
+            link.parked.clear();
+        }
     }
 
     /// When the next tick, dose or update is due. Starts the ticks if this node is under load.
@@ -223,7 +226,10 @@ impl FlowControl {
     /// Removes a flow with its cursors. The caller releases its pins.
     pub(crate) fn remove_flow(&mut self, origin: Instance) -> Option<Pins> {
         let pins = self.windows.remove(origin)?;
-        self.links.values_mut().for_each(|link| _ = link.cursors.remove(&origin));
+        for link in self.links.values_mut() {
+            link.cursors.remove(&origin);
+            link.parked.remove(&origin);
+        }
         Some(pins)
     }
 

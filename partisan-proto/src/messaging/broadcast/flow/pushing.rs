@@ -79,13 +79,12 @@ impl FlowControl {
     ) -> bool {
         let MessageId { origin, sequence: first } = run[0].id;
         let last = last_id(run).sequence;
-        let (Some(flow), Some(link)) = (self.windows.all.get(&origin), self.links.get(&node))
-        else {
-            return false;
-        };
+        let must_yield =
+            self.links.get(&node).is_some_and(|link| self.must_yield(cx, link, origin));
+        let Some(flow) = self.windows.all.get(&origin) else { return false };
+        let Some(link) = self.links.get_mut(&node) else { return false };
 
-        let initial = Cursor::new(flow);
-        let cursor = link.cursors.get(&origin).unwrap_or(&initial);
+        let cursor = link.cursor(origin, flow);
         let allowance = match has_flow_control(cx.routes, node) {
             true => cursor.allowance((first, offset), self.windows.share(cx.config)),
             false => u64::MAX,
@@ -94,7 +93,7 @@ impl FlowControl {
         let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
         let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
-        let has_turn = is_next && !self.must_yield(cx, link, origin);
+        let has_turn = is_next && !must_yield;
 
         if (has_credit && has_turn) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
@@ -142,7 +141,7 @@ impl FlowControl {
     /// The cursor of a link for an origin that has a flow. It is created if necessary.
     pub(super) fn cursor(&mut self, node: NodeId, origin: Instance) -> Option<&mut Cursor> {
         let flow = self.windows.all.get(&origin)?;
-        Some(self.links.get_mut(&node)?.cursors.entry(origin).or_insert_with(|| Cursor::new(flow)))
+        Some(self.links.get_mut(&node)?.cursor(origin, flow))
     }
 
     /// Queues cached messages for a neighbor.
@@ -187,16 +186,20 @@ impl FlowControl {
     fn on_sent_unwatched(&mut self, cx: &Env<'_>, node: NodeId, run: &Run) {
         let MessageId { origin, sequence: first } = run[0].id;
         let last = last_id(run).sequence;
-        if self.links.get(&node).is_some_and(|link| link.meter.is_skipped) {
-            self.on_sent(cx, node, origin, (first, last));
-        } else if has_flow_control(cx.routes, node)
-            && let Some(cursor) = self.cursor(node, origin)
-        {
-            cursor.sent_unwatched.insert_range(first, last);
-            if cursor.sent_unwatched.len() > cx.config.broadcast.max_missing {
-                cursor.sent_unwatched.pop_first();
+        let Some(flow) = self.windows.all.get(&origin) else { return };
+        let Some(link) = self.links.get_mut(&node) else { return };
+        if link.meter.is_skipped {
+            return self.on_sent(cx, node, origin, (first, last));
+        }
+
+        if has_flow_control(cx.routes, node) {
+            let sent = &mut link.cursor(origin, flow).sent_unwatched;
+            sent.insert_range(first, last);
+            if sent.len() > cx.config.broadcast.max_missing {
+                sent.pop_first();
             }
         }
+        link.park(origin, flow);
     }
 
     /// Sends a neighbor the next dose of its unsent messages. Their origins take turns, unless they
@@ -321,6 +324,7 @@ impl FlowControl {
     pub(crate) fn requeue_in_flight(&mut self, cx: &Env<'_>, node: NodeId) {
         let Some(link) = self.links.get_mut(&node) else { return };
         link.meter.forget_in_flight();
+        link.parked.values_mut().for_each(|parked| parked.count_sent = 0);
         for cursor in link.cursors.values_mut() {
             cursor.sent_unwatched = Ranges::EMPTY;
             let sent = core::mem::take(&mut cursor.sent);

@@ -249,7 +249,7 @@ impl Handover<'_> {
             let cursor = link.cursors.get(&origin);
             let mut acknowledged = link.acknowledged(self.routes, origin);
             // Released messages go only to a link that is known to lack them, and is fast enough.
-            if cursor.is_none() || link.meter.is_skipped {
+            if (cursor.is_none() && !link.parked.contains_key(&origin)) || link.meter.is_skipped {
                 acknowledged = acknowledged.max(flow.pins.released());
             }
 

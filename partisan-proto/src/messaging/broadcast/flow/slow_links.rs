@@ -18,7 +18,7 @@
 use alloc::vec::Vec;
 
 use super::FlowControl;
-use super::link::{Cursor, Link};
+use super::link::Link;
 use super::status::TICK;
 use crate::config::BroadcastConfig;
 use crate::interface::Notification;
@@ -273,7 +273,7 @@ impl FlowControl {
                 Demand { elapsed, rate, min_link_rate, max_frame, is_behind, has_one_lane };
             if link.judge(demand) {
                 has_skipped = true;
-                link.cursors.values_mut().for_each(Cursor::watch_all);
+                link.watch_all();
                 cx.counters.skipped += 1;
                 cx.notify(Notification::BroadcastReceiverSkipped { node: link.node });
             }
@@ -292,9 +292,10 @@ impl FlowControl {
         let is_acknowledging = has_flow_control(cx.routes, link.node);
         let mut origins = Vec::new();
         for (origin, flow) in &self.windows.all {
-            let cursor = link.cursors.get(origin);
+            let offset = link.cursors.get(origin).map(|cursor| cursor.offset);
+            let offset = offset.or_else(|| Some(link.parked.get(origin)?.offset));
             let weight =
-                cursor.map_or(flow.pins.weight(), |it| flow.pins.end().saturating_sub(it.offset));
+                offset.map_or_else(|| flow.pins.weight(), |it| flow.pins.end().saturating_sub(it));
             let lacks_much = is_acknowledging
                 && weight >= min_weight
                 && link.acknowledged(cx.routes, *origin) < log.received(*origin);

@@ -177,9 +177,10 @@ impl FlowControl {
             log.cache().first_from(MessageId { origin, sequence: received.saturating_add(1) });
         let offset = next.map_or_else(|| flow.pins.end(), |(_, offset)| offset);
         if !is_origin(cx.routes, from, origin)
-            && let Some(cursor) = self.cursor(from, origin)
+            && let Some(link) = self.links.get_mut(&from)
         {
-            cursor.on_progress(progress, offset);
+            link.cursor(origin, flow).on_progress(progress, offset);
+            link.park(origin, flow);
         }
     }
 
@@ -197,7 +198,7 @@ impl FlowControl {
             self.send_status(cx, log, from, StatusKind::Reply, &origins);
         }
         // The tick removes the cursors again.
-        if self.links.get(&from).is_some_and(|link| !link.cursors.is_empty()) {
+        if self.links.get(&from).is_some_and(|link| link.cursors.len() + link.parked.len() > 0) {
             self.start_ticking(cx);
         }
     }

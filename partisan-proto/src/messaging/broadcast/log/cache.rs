@@ -444,6 +444,8 @@ impl Pins {
 
     fn of_handler(&mut self, handler: HandlerId) -> &mut u64 {
         let index = self.handlers.iter().position(|(id, _)| *id == handler).unwrap_or_else(|| {
+            // Most origins use one handler.
+            self.handlers.reserve_exact(1);
             self.handlers.push((handler, 0));
             self.handlers.len() - 1
         });

@@ -354,7 +354,7 @@ impl Origin {
         (first, last): (u64, u64),
         at: Instant,
     ) {
-        let new = || Traffic { first, began: at, handlers: Vec::new() };
+        let new = || Traffic { first, began: at, handlers: Vec::with_capacity(1) };
         let traffic = self.traffic.get_or_insert_with(new);
         traffic.first = traffic.first.min(first);
         traffic.began = traffic.began.min(at);
