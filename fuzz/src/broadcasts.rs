@@ -66,6 +66,8 @@ enum WireKind {
     Hole(u64, u64),
     Request(Vec<(u64, u64)>),
     NotFound(Vec<(u64, u64)>),
+    Summary([u32; 16]),
+    Recall(u16, Option<u64>),
 }
 
 type WireProgress =
@@ -214,6 +216,8 @@ impl Harness {
             WireKind::Hole(first, last),
             WireKind::Request(vec![(first, last), (oldest, received)]),
             WireKind::NotFound(vec![(first, last), (oldest, received)]),
+            WireKind::Summary([first as u32; 16]),
+            WireKind::Recall(first as u16, is_busy.then_some(age)),
         ];
         let status = WireStatus(
             kinds[usize::from(kind) % kinds.len()].clone(),

@@ -31,10 +31,10 @@ use crate::config::Config;
 use crate::interface::{Context, Me};
 use crate::types::{ChannelId, Epoch, Incarnation, Instance, NodeId, NodeSpec, Refusal};
 use crate::wire::{
-    FEATURE_BROADCAST_BATCHES, FEATURE_BROADCAST_FLOW, FEATURE_CUSTOM, FEATURE_DIRECT_NEWS,
-    FEATURE_FENCES, FEATURE_FLOW, FEATURE_LEASE_OPTIONS, FEATURE_LEASES, FEATURE_LZ4,
-    FEATURE_ON_DEMAND, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES, Hello, Nonce,
-    Proof, Role, VersionRange,
+    FEATURE_BROADCAST_BATCHES, FEATURE_BROADCAST_FLOW, FEATURE_BROADCAST_SUMMARIES, FEATURE_CUSTOM,
+    FEATURE_DIRECT_NEWS, FEATURE_FENCES, FEATURE_FLOW, FEATURE_LEASE_OPTIONS, FEATURE_LEASES,
+    FEATURE_LZ4, FEATURE_ON_DEMAND, FEATURE_ORDER, FEATURE_TIMEOUTS, FEATURE_TLS, FEATURE_TRACES,
+    Hello, Nonce, Proof, Role, VersionRange,
 };
 
 /// The current state of a handshake.
@@ -80,6 +80,7 @@ pub(super) fn hello(cx: &Context<'_>, role: Role, of: &HelloOptions, nonce: Nonc
         versions: VersionRange::OURS,
         features: FEATURE_LZ4
             | FEATURE_BROADCAST_FLOW
+            | FEATURE_BROADCAST_SUMMARIES
             | FEATURE_CUSTOM
             | FEATURE_DIRECT_NEWS
             | FEATURE_FLOW

@@ -114,8 +114,8 @@ pub use plumtree::{
 pub use process::{FEATURE_ORDER, ProcessAt, ProcessMessage, TargetAt};
 pub use progress::FEATURE_BROADCAST_FLOW;
 pub(crate) use progress::{
-    FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, MAX_TRAFFIC_HANDLERS, Progress, RangeList,
-    StatusKind, Traffic,
+    FEATURE_BROADCAST_SUMMARIES, FlowStatus, MAX_STATUS_ORIGINS, MAX_STATUS_RANGES,
+    MAX_TRAFFIC_HANDLERS, Progress, RangeList, SUMMARY_BUCKETS, StatusKind, Traffic,
 };
 pub use refuse::Refuse;
 #[deprecated(note = "renamed to `RelayedFrame`")]

@@ -10,6 +10,11 @@ use crate::types::{HandlerId, Instance, NodeId};
 /// membership connection.
 pub const FEATURE_BROADCAST_FLOW: u64 = 1 << 14;
 
+/// The feature bit for nodes that understand [`StatusKind::Summary`] and [`StatusKind::Recall`].
+pub(crate) const FEATURE_BROADCAST_SUMMARIES: u64 = 1 << 15;
+
+/// The number of digests in a [`StatusKind::Summary`].
+pub(crate) const SUMMARY_BUCKETS: usize = u16::BITS as usize;
 /// The maximum number of origins in one [`FlowStatus`].
 pub(crate) const MAX_STATUS_ORIGINS: usize = 64;
 /// The maximum number of handlers in a [`Traffic`].
@@ -58,6 +63,11 @@ pub(crate) enum StatusKind {
     Request(RangeList),
     /// The sender cannot supply these messages of a `Request`.
     NotFound(RangeList),
+    /// Digests of the sender's progress with the origins of which it holds no message.
+    Summary([u32; SUMMARY_BUCKETS]),
+    /// Requests the progress behind the digests whose bits are set. It may omit the origins that stopped
+    /// more than `max_age` milliseconds ago.
+    Recall { buckets: u16, max_age: Option<u64> },
 }
 
 /// A node's progress with the broadcasts of one origin.
@@ -137,6 +147,10 @@ mod tests {
             let status = status(kind(Bounded::of_one((8, 9))), 7, 0);
             assert_eq!(write_whole(&status).unwrap()[..], [tag, 1, 8, 9, 7, 7, 7, 0]);
         }
+        let summary = write_whole(&status(StatusKind::Summary([3; 16]), 7, 0)).unwrap();
+        assert_eq!(summary, [&[9][..], &[3; 16], &[7, 7, 7, 0]].concat());
+        let recall = status(StatusKind::Recall { buckets: 5, max_age: Some(6) }, 7, 0);
+        assert_eq!(write_whole(&recall).unwrap()[..], [10, 5, 1, 6, 7, 7, 7, 0]);
         let header = [1, 7, 7, 7, 1];
         let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
         let traffic = [1, 7, 7, 1, 7, 7];

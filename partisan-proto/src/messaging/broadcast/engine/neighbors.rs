@@ -10,7 +10,7 @@ use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::Links;
 use crate::messaging::broadcast::repair::send_holdings;
 use crate::messaging::broadcast::trees::send_graft;
-use crate::types::NodeId;
+use crate::types::{CloseReason, NodeId};
 use crate::wire::PlumtreeMessage;
 
 impl Engine {
@@ -48,7 +48,10 @@ impl Engine {
             }
             Change::LaneOpened { node } => self.flow.send_unsent(cx, &mut self.log, node),
             Change::LaneClosed { node, .. } => self.on_lane_closed(cx, node),
-            Change::PeerDown { instance, .. } => {
+            Change::PeerDown { instance, ref reason, .. } => {
+                if matches!(reason, CloseReason::Stopped | CloseReason::Left) {
+                    self.log.seen_mut().on_stopped(instance, cx.now);
+                }
                 self.consumers.on_session_closed(instance.node);
                 self.flow.lanes_mut().remove_closed(cx.routes);
             }

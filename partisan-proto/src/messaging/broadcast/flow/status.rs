@@ -15,16 +15,14 @@ use crate::messaging::broadcast::run::{Run, last_id};
 use crate::types::ranges::Ranges;
 use crate::types::{Bounded, Duration, Instance, MessageId, NodeId};
 use crate::wire::{
-    Announcement, BroadcastMessage, ControlMessage, FlowStatus, MAX_STATUS_ORIGINS,
-    MAX_STATUS_RANGES, PlumtreeMessage, Progress, RangeList, StatusKind,
+    Announcement, BroadcastMessage, ControlMessage, FEATURE_BROADCAST_SUMMARIES, FlowStatus,
+    MAX_STATUS_ORIGINS, MAX_STATUS_RANGES, PlumtreeMessage, Progress, RangeList, StatusKind,
 };
 
 /// How often a node under load polls and judges its neighbors.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// An origin before 0.1.6 expects an IHAVE for each of its sequence numbers that is a multiple of this.
 const ACK_EVERY: u64 = 512;
-/// A new link gets the progress of this many origins, the most recently active ones.
-const MAX_INITIAL_ORIGINS: usize = 2_048;
 
 /// What a node holds of one origin, as far as it decides about polls.
 struct Held {
@@ -132,12 +130,14 @@ impl FlowControl {
         }
     }
 
-    /// Tells a new link how far the applications' broadcasts have come. A node that has just joined
-    /// learns where to start, and one that was cut off learns what it has missed.
+    /// Tells a new link how far the applications' broadcasts have come.
     pub(crate) fn send_initial_status(&self, cx: &mut Env<'_>, log: &Log, node: NodeId) {
-        let mut origins = log.seen().application_origins();
-        origins.truncate(MAX_INITIAL_ORIGINS);
+        let (origins, summary) =
+            log.introduce(cx.routes.has_feature(node, FEATURE_BROADCAST_SUMMARIES));
         self.send_status(cx, log, node, StatusKind::Update, &origins);
+        if let Some(summary) = summary {
+            self.send_status(cx, log, node, summary, &[cx.me.instance]);
+        }
     }
 
     /// Tells all links about the origins whose progress has changed. A link that does not reply to its
@@ -184,7 +184,7 @@ impl FlowControl {
         }
     }
 
-    /// Uses the credit of a status that has been applied, and replies if it is a poll.
+    /// Uses the credit of a status that has been applied, and replies if it asks for that.
     pub(crate) fn answer_status(
         &mut self,
         cx: &mut Env<'_>,
@@ -193,10 +193,24 @@ impl FlowControl {
         status: &FlowStatus,
     ) {
         self.send_unsent(cx, log, from);
-        if let StatusKind::Poll | StatusKind::Warning | StatusKind::Missing { .. } = status.kind {
-            let origins: Vec<_> = status.origins.iter().map(|progress| progress.origin).collect();
-            self.send_status(cx, log, from, StatusKind::Reply, &origins);
+        match status.kind {
+            StatusKind::Poll | StatusKind::Warning | StatusKind::Missing { .. } => {
+                let origins: Vec<_> =
+                    status.origins.iter().map(|progress| progress.origin).collect();
+                self.send_status(cx, log, from, StatusKind::Reply, &origins);
+            }
+            StatusKind::Summary(ref digests) => {
+                if let Some(recall) = log.on_summary(cx, digests) {
+                    self.send_status(cx, log, from, recall, &[cx.me.instance]);
+                }
+            }
+            StatusKind::Recall { buckets, max_age } => {
+                let origins = log.recall(cx.now, buckets, max_age);
+                self.send_status(cx, log, from, StatusKind::Update, &origins);
+            }
+            _ => {}
         }
+
         // The tick removes the cursors again.
         if self.links.get(&from).is_some_and(|link| link.cursors.len() + link.parked.len() > 0) {
             self.start_ticking(cx);

@@ -10,6 +10,7 @@
 
 mod cache;
 mod seen;
+mod summary;
 mod unvalidated;
 
 pub(super) use cache::{Arrival, Cache, Pins, SHARED_OVERHEAD, detach_from_buffer};

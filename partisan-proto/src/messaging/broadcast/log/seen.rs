@@ -48,8 +48,9 @@ pub(crate) struct Origin {
     before: Ranges,
     /// The hash of the message with the highest sequence number, to detect reuse of that number.
     content_hash: Option<u64>,
-    /// When a message of this origin last arrived.
+    /// When a message of this origin last arrived, or it said that it stops.
     last_active: Instant,
+    has_stopped: bool,
     /// See [`Seen::received`].
     received: u64,
     /// The highest number up to which this node expects messages, and the neighbor that revealed it,
@@ -71,6 +72,22 @@ pub(crate) struct Traffic {
 impl Seen {
     pub(super) const fn new(joined_at: Instant) -> Self {
         Self { origins: OrderedMap::new(), joined_at }
+    }
+
+    pub(super) const fn joined_at(&self) -> Instant {
+        self.joined_at
+    }
+
+    /// Records that an origin has said that it stops, so that it will never send again.
+    pub(crate) fn on_stopped(&mut self, origin: Instance, now: Instant) {
+        if let Some(origin) = self.origins.get_mut(&origin) {
+            origin.has_stopped = true;
+            origin.last_active = now;
+        }
+    }
+
+    pub(super) fn stopped_at(&self, origin: Instance) -> Option<Instant> {
+        self.get(origin).filter(|origin| origin.has_stopped).map(|origin| origin.last_active)
     }
 
     pub(crate) fn on_neighbor_up(&mut self, now: Instant) {
