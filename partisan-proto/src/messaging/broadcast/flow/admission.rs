@@ -135,7 +135,7 @@ fn capacity(config: &Config) -> u64 {
     config.broadcast.cache.memory() + INITIAL_WINDOW
 }
 
-/// A link with unsent messages of this node, if no eager link has taken them all. A sender that can
+/// A link that lacks messages of this node, if no link has taken them all. A sender that can
 /// wait should do so now, because a shutdown may not have the time to send a whole cache.
 fn backlogged_link(
     flow: &FlowControl,
@@ -144,6 +144,14 @@ fn backlogged_link(
 ) -> Option<&Link> {
     let are_all_skipped = flow.links.values().all(|link| link.meter.is_skipped);
     let mut links = flow.links.values().filter(|link| are_all_skipped || !link.meter.is_skipped);
-    let backlogged = links.clone().find(|link| link.has_unsent(me))?;
-    (!links.any(|link| link.is_child(me, &is_eager) && !link.has_unsent(me))).then_some(backlogged)
+    if links.clone().any(|link| link.is_child(me, &is_eager) && !link.has_unsent(me)) {
+        return None;
+    }
+
+    // While all neighbors have chosen other suppliers, the messages are not even queued.
+    let end = flow.windows.all.get(&me)?.pins.end();
+    let is_far_behind =
+        |link: &Link| link.cursors.get(&me).is_some_and(|it| it.offset + INITIAL_WINDOW < end);
+    let are_all_behind = links.clone().all(is_far_behind);
+    links.find(|link| are_all_behind || link.has_unsent(me))
 }

@@ -61,19 +61,20 @@ pub(super) struct Cursor {
     pub(super) is_served: bool,
 }
 
-/// A [`Cursor`] in a fifth of the memory. A server has one for each pair of its clients.
+/// A [`Cursor`] in a sixth of the memory. A server has one for each pair of its clients.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Parked {
     received: u64,
     pub(super) offset: u64,
     credit: u32,
-    /// The only range of `sent_unwatched`, which may be empty.
-    first_sent: u64,
-    pub(super) count_sent: u32,
+    /// The only range of `sent_unwatched`, which may be empty. Its start counts from `received`.
+    first_sent: u16,
+    pub(super) count_sent: u16,
 }
 
 impl From<Parked> for Cursor {
     fn from(Parked { received, offset, credit, first_sent, count_sent }: Parked) -> Self {
+        let first_sent = received + u64::from(first_sent);
         let sent =
             count_sent.checked_sub(1).map(|later| (first_sent, first_sent + u64::from(later)));
         let sent_unwatched = sent.into_iter().collect();
@@ -99,11 +100,12 @@ impl Cursor {
             && self.unsent.is_empty()
             && self.sent.is_empty()
             && self.sent_unwatched.len() <= 1;
+        let first_sent = self.sent_unwatched.first_from(0).unwrap_or(self.received);
         is_plain.then_some(Parked {
             received: self.received,
             offset: self.offset,
             credit: self.credit.min(INITIAL_WINDOW) as u32,
-            first_sent: self.sent_unwatched.first_from(0).unwrap_or_default(),
+            first_sent: first_sent.checked_sub(self.received)?.try_into().ok()?,
             count_sent: self.sent_unwatched.count().try_into().ok()?,
         })
     }

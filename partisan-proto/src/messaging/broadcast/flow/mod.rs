@@ -39,6 +39,7 @@ pub(super) use shutdown::Shutdown;
 pub(super) use status::{TICK, acknowledge_by_ihave};
 pub(super) use windows::{INITIAL_WINDOW, Supplier};
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use self::link::Link;
@@ -127,7 +128,22 @@ impl FlowControl {
             0 => log.seen().numbers(origin).last().unwrap_or(u64::MAX),
             _ => log.received(origin),
         };
-        for link in self.links.values().filter(|link| !link.meter.is_skipped) {
+        // A node that joins may start far ahead of a neighbor that a consumer holds back. Others keep the
+        // messages for that one, and its progress would not free this window for a long time.
+        let is_out_of_reach = |link: &Link| {
+            let next = MessageId { origin, sequence: released.saturating_add(1) };
+            link.cursors.get(&origin).is_some_and(|cursor| {
+                cursor.waits_for.is_some()
+                    && cursor.unsent.is_empty()
+                    && origin != cx.me.instance
+                    && flow.pins.weight() >= self.windows.window(cx.config, origin)
+                    && log
+                        .cache()
+                        .first_from(next)
+                        .is_some_and(|(first, _)| cursor.received < first - 1)
+            })
+        };
+        for link in self.links.values().filter(|it| !it.meter.is_skipped && !is_out_of_reach(it)) {
             last = last.min(link.acknowledged(cx.routes, origin));
             if last <= released {
                 return;
@@ -202,7 +218,7 @@ impl FlowControl {
         is_needed: impl Fn(Instance) -> bool,
     ) {
         let max_weight = self.windows.poll_threshold(cx.config);
-        let can_retire = |&(&origin, flow): &(&Instance, &Flow)| {
+        let can_retire = |&(&origin, flow): &(&Instance, &Box<Flow>)| {
             let is_polled = |link: &Link| {
                 link.has_in_flight(cx, origin)
                     || link.needs_poll(cx.routes, origin, log.received(origin))

@@ -135,7 +135,7 @@ impl FlowControl {
         origin != me
             && fills_link
             && cx.config.manager.is_full_mesh()
-            && self.windows.all.get(&origin).is_some_and(competes)
+            && self.windows.all.get(&origin).is_some_and(|flow| competes(flow))
     }
 
     /// The cursor of a link for an origin that has a flow. It is created if necessary.

@@ -1,5 +1,7 @@
 //! The window of each origin: how much of its messages this node has pinned, and whether it is busy.
 
+use alloc::boxed::Box;
+
 use crate::config::Config;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::gauge::Gauge;
@@ -18,7 +20,8 @@ const BUSY_PERIOD: Duration = Duration::from_secs(1);
 /// The flows of all origins.
 #[derive(Debug, Default, Hash)]
 pub(crate) struct Windows {
-    pub(super) all: OrderedMap<Instance, Flow>,
+    /// Boxed, because the map leaves a third of its slots empty.
+    pub(super) all: OrderedMap<Instance, Box<Flow>>,
     /// The number of busy origins.
     pub(super) busy: u64,
     /// The origins whose progress the neighbors must be told.
@@ -44,7 +47,7 @@ pub(super) struct Flow {
     /// The credit that the local consumers give, while it has messages in a full one.
     pub(super) consumer_credit: Option<u64>,
     /// The neighbor that pushes the origin's messages in place of the tree.
-    pub(super) supplier: Option<Supplier>,
+    pub(super) supplier: Option<Box<Supplier>>,
     /// The highest cached number when this node began to shut down, if the origin was busy. Otherwise 0.
     pub(super) last_before_shutdown: u64,
 }
@@ -98,7 +101,7 @@ impl Windows {
     }
 
     pub(crate) fn supplier(&self, origin: Instance) -> Option<Supplier> {
-        self.all.get(&origin)?.supplier
+        self.all.get(&origin)?.supplier.as_deref().copied()
     }
 
     /// Makes the next update tell the neighbors about an origin.
@@ -108,7 +111,7 @@ impl Windows {
 
     /// The flow of an origin. It is created if necessary, as for a request for earlier messages.
     pub(super) fn open(&mut self, cache: &Cache, origin: Instance, now: Instant) -> &mut Flow {
-        self.all.entry(origin).or_insert_with(|| Flow::new(cache.pins_for(origin), now))
+        self.all.entry(origin).or_insert_with(|| Flow::new(cache.pins_for(origin), now).into())
     }
 
     /// Caches a run that is about to be forwarded. Returns its offset and its weight, if it is under flow
@@ -202,9 +205,10 @@ impl Windows {
         now: Instant,
     ) {
         let flow = self.open(cache, origin, now);
-        if flow.supplier.is_none_or(|supplier| supplier.node != node) {
-            let predecessors = flow.supplier.map_or(0, |it| it.predecessors.saturating_add(1));
-            flow.supplier = Some(Supplier { node, since: now, predecessors });
+        if flow.supplier.as_ref().is_none_or(|supplier| supplier.node != node) {
+            let predecessors =
+                flow.supplier.take().map_or(0, |it| it.predecessors.saturating_add(1));
+            flow.supplier = Some(Box::new(Supplier { node, since: now, predecessors }));
         }
         if flow.mark_busy(now) {
             self.busy += 1;

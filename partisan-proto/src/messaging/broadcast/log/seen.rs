@@ -1,6 +1,7 @@
 //! Deduplication. The sequence numbers received from each origin are stored exactly, as ranges, so
 //! memory grows only with the number of gaps.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
@@ -18,7 +19,10 @@ const MAX_OPEN_GAPS: usize = 1 << 16;
 /// The messages that have arrived, by origin.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    origins: OrderedMap<Instance, Origin>,
+    /// Boxed, because the map leaves a third of its slots empty.
+    origins: OrderedMap<Instance, Box<Origin>>,
+    /// The messages that arrived in an earlier incarnation of this node and may be missing in this one.
+    before: OrderedMap<Instance, Ranges>,
     /// When this incarnation got its first neighbor. Earlier broadcasts are not reported as lost.
     joined_at: Instant,
 }
@@ -43,9 +47,6 @@ pub(crate) struct Overflow {
 #[derive(Debug, Default)]
 pub(crate) struct Origin {
     numbers: Ranges,
-    /// The messages that arrived in an earlier incarnation of this node and may be missing in this
-    /// one.
-    before: Ranges,
     /// The hash of the message with the highest sequence number, to detect reuse of that number.
     content_hash: Option<u64>,
     /// When a message of this origin last arrived, or it said that it stops.
@@ -71,7 +72,7 @@ pub(crate) struct Traffic {
 
 impl Seen {
     pub(super) const fn new(joined_at: Instant) -> Self {
-        Self { origins: OrderedMap::new(), joined_at }
+        Self { origins: OrderedMap::new(), before: OrderedMap::new(), joined_at }
     }
 
     pub(super) const fn joined_at(&self) -> Instant {
@@ -188,18 +189,18 @@ impl Seen {
     }
 
     pub(crate) fn get(&self, origin: Instance) -> Option<&Origin> {
-        self.origins.get(&origin)
+        self.origins.get(&origin).map(Box::as_ref)
     }
 
     pub(crate) fn get_mut(&mut self, origin: Instance) -> Option<&mut Origin> {
-        self.origins.get_mut(&origin)
+        self.origins.get_mut(&origin).map(Box::as_mut)
     }
 
     /// The record of an origin, which is created if necessary.
     fn get_or_insert(&mut self, origin: Instance, now: Instant) -> &mut Origin {
         self.origins
             .entry(origin)
-            .or_insert_with(|| Origin { last_active: now, ..Origin::default() })
+            .or_insert_with(|| Origin { last_active: now, ..Origin::default() }.into())
     }
 
     /// Whether there is a record of an origin, or room for one.
@@ -240,7 +241,7 @@ impl Seen {
         let has_none =
             |ranges: &Ranges| ranges.first_from(first.sequence).is_none_or(|it| it > last);
         origin.numbers.missing(first.sequence, last).next().is_none()
-            || (has_none(&origin.numbers) && has_none(&origin.before))
+            || (has_none(&origin.numbers) && self.before.get(&first.origin).is_none_or(has_none))
     }
 
     /// The hash of a message, if it is the one with the highest number.
@@ -259,19 +260,20 @@ impl Seen {
 
     /// Whether a message arrived in an earlier incarnation of this node, in the same process.
     pub(crate) fn was_seen_before_rejoin(&self, id: MessageId) -> bool {
-        self.origins.get(&id.origin).is_some_and(|origin| origin.before.contains(id.sequence))
+        self.before.get(&id.origin).is_some_and(|before| before.contains(id.sequence))
     }
 
     /// Resets deduplication for a new incarnation, and moves the received numbers to `before`.
     pub(super) fn start_incarnation(&mut self, config: &BroadcastConfig, joined_at: Instant) {
         self.joined_at = joined_at;
-        for origin in self.origins.values_mut() {
-            let Origin { numbers, mut before, last_active, .. } = core::mem::take(origin);
+        for (id, origin) in self.origins.iter_mut() {
+            let Origin { numbers, last_active, .. } = core::mem::take(origin.as_mut());
+            let before = self.before.entry(*id).or_default();
             numbers.iter().for_each(|(first, last)| before.insert_range(first, last));
             while before.len() > config.max_gaps + 1 {
                 before.fill_lowest_gap();
             }
-            *origin = Origin { before, last_active, ..Origin::default() };
+            origin.last_active = last_active;
         }
     }
 
@@ -290,7 +292,10 @@ impl Seen {
         let mut oldest: Vec<_> = others.map(|(id, origin)| (origin.last_active, *id)).collect();
         oldest.sort_unstable();
         oldest.truncate((oldest.len() / 8).max(1));
-        oldest.iter().for_each(|(_, id)| _ = self.origins.remove(id));
+        for (_, id) in &oldest {
+            self.origins.remove(id);
+            self.before.remove(id);
+        }
         oldest
     }
 }
@@ -404,9 +409,9 @@ impl Traffic {
 
 impl Hash for Seen {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.joined_at.hash(state);
+        (self.joined_at, &self.before).hash(state);
         for (id, origin) in &self.origins {
-            (id, &origin.numbers, &origin.before, origin.received).hash(state);
+            (id, &origin.numbers, origin.received).hash(state);
             (origin.expected, origin.first_heard, &origin.traffic).hash(state);
         }
     }

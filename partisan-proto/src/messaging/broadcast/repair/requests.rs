@@ -390,10 +390,11 @@ impl Repair {
             return Some(Decision::Unanswered(count));
         }
 
-        // A neighbor that takes over a busy origin must send all that it has, but another may find the
-        // later messages in flight on the tree.
-        let is_busy = has_flow_control(cx.routes, node) && (offer.is_busy || path.is_busy);
-        let limit = if is_busy { u64::MAX } else { wait.last };
+        // The neighbor will push only what comes next, so the later offers would wait for another timeout. But
+        // an older one does not say whether the origin is busy, and much may be in flight on the tree.
+        let is_current = has_flow_control(cx.routes, node);
+        let is_busy = is_current && (offer.is_busy || path.is_busy);
+        let limit = if is_current { u64::MAX } else { wait.last };
         let arrived = seen.numbers(origin);
         let wanted =
             offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));

@@ -105,6 +105,16 @@ impl Trees {
         now >= self.sender.ready_at && self.own.contains_key(&me)
     }
 
+    /// Starts to use this node's new tree as soon as all its neighbors have joined it, for a sender under
+    /// backpressure. In the shared tree, the root would have to forward the bursts of all nodes.
+    pub(crate) fn hasten_own_tree(&mut self, cx: &Env<'_>) {
+        if cx.now < self.sender.ready_at
+            && self.own.get(&cx.me.instance).is_some_and(Tree::is_answered)
+        {
+            self.sender.ready_at = cx.now;
+        }
+    }
+
     fn build_own_tree(&mut self, cx: &mut Env<'_>) {
         let me = cx.me.instance;
         if !self.own.contains_key(&me) {

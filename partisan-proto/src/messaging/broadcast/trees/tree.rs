@@ -115,6 +115,11 @@ impl Tree {
         self.root.is_some_and(|root| root != me) && self.parent.is_none()
     }
 
+    /// Whether each neighbor has sent its copy of the current heartbeat.
+    pub(super) fn is_answered(&self) -> bool {
+        self.branches.iter().all(|branch| branch.hops != UNKNOWN)
+    }
+
     /// Whether a link was added after the last heartbeat.
     pub(super) fn is_new_link(&self, node: NodeId) -> bool {
         self.index(node).is_ok_and(|index| self.branches[index].is_new_link)
