@@ -164,13 +164,10 @@ impl Engine {
         check_repeated(cx, &self.log, from, run);
         cx.counters.duplicates += message_count(run) as u64;
         self.repair.on_duplicate(cx, from, id, self.trees.has_own(id.origin));
-        if !is_link {
-            return;
-        }
 
-        self.lazy.retract(from, id);
         // With a supplier, these were in flight when it took over. Only a PRUNE stops an older node.
-        if self.flow.windows().supplier(id.origin).is_none() || !has_flow_control(cx.routes, from) {
+        let has_supplier = self.flow.windows().supplier(id.origin).is_some();
+        if is_link && !(has_supplier && has_flow_control(cx.routes, from)) {
             self.trees.on_duplicate(cx, from, &run[0], self.log.cache().via(id));
         }
     }

@@ -18,14 +18,7 @@ impl Engine {
         match message {
             // It has only activated the engine.
             PlumtreeMessage::Awake => {}
-            PlumtreeMessage::Prune(tree) => {
-                let Some(link) = self.flow.link_mut(from) else { return };
-                self.trees.on_prune(cx, from, tree);
-                link.on_prune(cx.routes, |origin| match tree {
-                    TreeId::Own(root) => root == origin,
-                    TreeId::Shared => !self.trees.has_own(origin),
-                });
-            }
+            PlumtreeMessage::Prune(tree) => self.trees.on_prune(cx, from, tree),
             PlumtreeMessage::NotFound(list) => {
                 for id @ MessageId { origin, sequence } in list {
                     if origin == cx.me.instance {

@@ -208,16 +208,6 @@ impl Link {
         self.meter.on_ihaves(bytes);
     }
 
-    /// Drops the unsent messages of the origins whose tree the neighbor has pruned. One without flow
-    /// control keeps them, because it would not learn of them otherwise.
-    pub(crate) fn on_prune(&mut self, routes: &Routes, is_in_tree: impl Fn(Instance) -> bool) {
-        for (origin, cursor) in self.cursors.iter_mut() {
-            if cursor.push.is_none() && is_in_tree(*origin) && has_flow_control(routes, self.node) {
-                cursor.unsent.remove_range(cursor.received.saturating_add(1), u64::MAX);
-            }
-        }
-    }
-
     /// Whether the neighbor wants an origin's payloads, if it has overridden the tree.
     pub(crate) fn wants_push(&self, origin: Instance) -> Option<bool> {
         self.cursors.get(&origin)?.push

@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 
 use super::FlowControl;
 use super::lanes::is_temporary;
-use super::link::{Cursor, Link};
+use super::link::Cursor;
 use super::serving::send_not_found;
-use super::windows::Flow;
+
 use crate::messaging::broadcast::control::{is_ephemeral, replayed};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::has_flow_control;
@@ -23,14 +23,6 @@ use crate::wire::{
 
 /// The delay before the next dose, which lets the driver report the lane first.
 const DOSE_INTERVAL: Duration = Duration::from_micros(1);
-/// For this long after a node of a full mesh has become busy, its own messages go before those of other
-/// busy origins on the same channel.
-///
-/// A first burst uses the shared tree, whose root may have to forward everything. Its children soon get
-/// the other origins from suppliers, but its own messages would be stuck behind copies that nobody needs
-/// any more. The limit keeps a node that sends forever from starving those that it forwards for. In other
-/// overlays a child may have no other supplier.
-const HEAD_START: Duration = Duration::from_secs(2);
 
 impl FlowControl {
     /// Pushes the payloads of a run to a neighbor, regardless of its credit. Returns their bytes.
@@ -79,8 +71,7 @@ impl FlowControl {
     ) -> bool {
         let MessageId { origin, sequence: first } = run[0].id;
         let last = last_id(run).sequence;
-        let must_yield =
-            self.links.get(&node).is_some_and(|link| self.must_yield(cx, link, origin));
+
         let Some(flow) = self.windows.all.get(&origin) else { return false };
         let Some(link) = self.links.get_mut(&node) else { return false };
 
@@ -93,9 +84,8 @@ impl FlowControl {
         let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
         let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
-        let has_turn = is_next && !must_yield;
 
-        if (has_credit && has_turn) || flow.pins.is_light(run[0].target_handler()) {
+        if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
                 Ok(_) => {
                     // Only a busy origin pushes so much that it may be requested in flight.
@@ -113,29 +103,10 @@ impl FlowControl {
         cx.counters.held_back += message_count(run) as u64;
         if is_needed {
             self.queue_unsent(cx, log, node, origin, (first, last));
-            while has_turn && !has_credit && self.send_next_unsent(cx, log, node, origin).is_some()
-            {
+            while is_next && !has_credit && self.send_next_unsent(cx, log, node, origin).is_some() {
             }
         }
         !run[0].stored
-    }
-
-    /// Whether a busy origin must leave a link to this node's own messages, during their [`HEAD_START`].
-    pub(super) fn must_yield(&self, cx: &Env<'_>, link: &Link, origin: Instance) -> bool {
-        let me = cx.me.instance;
-        let own = self.windows.all.get(&me).filter(|it| cx.now.since(it.busy_since) < HEAD_START);
-        let Some((own, cursor)) = own.zip(link.cursors.get(&me)) else { return false };
-        // This much in flight keeps the link busy, and the neighbor's next report ends the wait.
-        let fills_link = !cursor.sent.is_empty()
-            && cursor.waits_for.is_none()
-            && own.pins.end().saturating_sub(cursor.offset)
-                >= self.windows.poll_threshold(cx.config);
-        let channel = |flow: &Flow| flow.pins.heaviest().map(|(id, _)| cx.handlers.channel(id));
-        let competes = |flow: &Flow| flow.busy_at.is_some() && channel(flow) == channel(own);
-        origin != me
-            && fills_link
-            && cx.config.manager.is_full_mesh()
-            && self.windows.all.get(&origin).is_some_and(|flow| competes(flow))
     }
 
     /// The cursor of a link for an origin that has a flow. It is created if necessary.
@@ -202,8 +173,7 @@ impl FlowControl {
         link.park(origin, flow);
     }
 
-    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns, unless they
-    /// must yield.
+    /// Sends a neighbor the next dose of its unsent messages. Their origins take turns.
     pub(crate) fn send_unsent(&mut self, cx: &mut Env<'_>, log: &mut Log, node: NodeId) {
         let Some(link) = self.links.get(&node) else { return };
         if link.next_dose_at.is_some_and(|at| cx.now < at) {
@@ -212,7 +182,7 @@ impl FlowControl {
 
         let waiting = link.cursors.iter().filter(|(_, cursor)| !cursor.unsent.is_empty());
         let mut origins: VecDeque<Instance> = waiting.map(|(origin, _)| *origin).collect();
-        origins.retain(|origin| !self.must_yield(cx, link, *origin));
+
         origins.rotate_left(origins.partition_point(|it| Some(*it) <= link.last_served));
 
         let mut served = Vec::new();

@@ -40,7 +40,6 @@ impl FlowControl {
             {
                 self.queue_unsent(cx, log, from, id.origin, (id.sequence, id.sequence));
                 if len >= LARGE_PAYLOAD
-                    && self.links.get(&from).is_some_and(|it| !self.must_yield(cx, it, id.origin))
                     && self.lanes.select(cx, from, (id, handler), hops, len).is_ok()
                 {
                     in_transit.push(id);

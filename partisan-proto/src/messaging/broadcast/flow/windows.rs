@@ -40,8 +40,7 @@ pub(super) struct Flow {
     period: (Instant, u64),
     /// When the origin last sent enough to count as busy, or got a supplier. `None` while it is not busy.
     pub(super) busy_at: Option<Instant>,
-    /// When it last became busy.
-    pub(super) busy_since: Instant,
+
     /// The weight that was cached or released since the neighbors were last told.
     pub(super) unreported: u64,
     /// The credit that the local consumers give, while it has messages in a full one.
@@ -248,7 +247,7 @@ impl Flow {
             pins,
             max_frame: 0,
             busy_at: None,
-            busy_since: now,
+
             unreported: 0,
             consumer_credit: None,
             gauge: Gauge::default(),
@@ -267,11 +266,7 @@ impl Flow {
 
     /// Records that the origin is busy. Returns whether it was not before.
     const fn mark_busy(&mut self, now: Instant) -> bool {
-        let was_quiet = self.busy_at.replace(now).is_none();
-        if was_quiet {
-            self.busy_since = now;
-        }
-        was_quiet
+        self.busy_at.replace(now).is_none()
     }
 
     /// Whether the origin has sent little for a while, although no local subscriber holds it back.

@@ -433,13 +433,9 @@ impl Pins {
     /// while all other handlers together have less than a sixteenth of the pinned weight, so that
     /// bulk data does not delay urgent messages.
     pub(crate) fn is_light(&self, handler: HandlerId) -> bool {
-        self.heaviest()
+        let heaviest = self.handlers.iter().copied().max_by_key(|(_, weight)| *weight);
+        heaviest
             .is_some_and(|(id, weight)| id != handler && self.weight - weight < self.weight / 16)
-    }
-
-    /// The handler with the most pinned weight, and that weight.
-    pub(crate) fn heaviest(&self) -> Option<(HandlerId, u64)> {
-        self.handlers.iter().copied().max_by_key(|(_, weight)| *weight)
     }
 
     fn of_handler(&mut self, handler: HandlerId) -> &mut u64 {

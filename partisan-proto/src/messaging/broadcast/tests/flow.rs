@@ -5,13 +5,13 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::config;
-use super::net::{Net, handler, ms, plumtree};
+use super::net::{Net, handler, ms};
 use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig};
 use crate::interface::{Notification, SubscriberState};
 use crate::messaging::broadcast::flow::INITIAL_WINDOW;
 use crate::services::groups::GROUP_HANDLER;
-use crate::types::{Bounded, CommandError, Duration, HandlerName, MessageId};
-use crate::wire::{Announcement, ControlMessage, Frame, Graft, PlumtreeMessage, Wanted};
+use crate::types::{CommandError, Duration, HandlerName, MessageId};
+use crate::wire::{ControlMessage, Frame};
 
 pub(super) const PAYLOAD: usize = 32 << 10;
 /// The number of such payloads that a cache holds.
@@ -283,25 +283,4 @@ fn a_neighbor_that_ignores_its_credit_gets_a_bounded_window() {
         net.forge_message(0, 1, message);
     }
     assert!(held_bytes(&net, 1) < 3 * INITIAL_WINDOW);
-}
-
-#[test]
-fn a_message_that_yields_to_a_first_burst_is_not_announced_as_in_transit() {
-    let mut net = cluster(&LINE[..2], |_| {});
-    net.nodes[1].config.manager = ManagerConfig::default();
-    net.filter = Box::new(|from, _, _| from != 2);
-    fill(&mut net, 1, usize::MAX);
-    let ids = fill(&mut net, 0, 2 * CACHED);
-    net.advance(4 * net.delay);
-    net.take_log();
-    let id = *ids.iter().find(|id| !net.peers[2].has(**id)).unwrap();
-    let wanted = Bounded::of_one(Wanted { id, subject: None });
-    net.forge(2, 1, PlumtreeMessage::Graft(Graft { tree: None, wanted }.into()));
-    net.advance(net.delay);
-    assert!(net.peers[1].has(id) && !net.peers[2].has(id));
-    for (.., message) in plumtree(&net.take_log()) {
-        if let PlumtreeMessage::IHave(announcements) = message {
-            assert!(announcements.iter().all(|it| it.hops != Announcement::IN_TRANSIT));
-        }
-    }
 }

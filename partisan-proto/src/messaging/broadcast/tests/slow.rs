@@ -96,22 +96,6 @@ fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     assert!(ids.iter().all(|id| net.peers[3].has(*id)));
 }
 
-#[test]
-fn a_node_sends_its_own_burst_before_it_forwards_but_only_at_its_start() {
-    let mut net = Net::with(3, config(|broadcast| broadcast.min_link_rate = 0));
-    net.connect_all(&[(0, 1), (1, 2)]);
-    net.broadcast(1);
-    net.advance(Duration::from_secs(3));
-    // Without acknowledgments, the burst of node 1 stays in flight.
-    net.slow_down(2, 1, Duration::from_secs(4));
-    let mut send = |node| net.try_broadcast(node, handler("default"), &[7; 20_000]).unwrap();
-    let [own, forwarded] = [1, 0].map(|node| (0..30).map(|_| send(node)).collect::<Vec<_>>());
-    net.advance(Duration::from_secs(1));
-    assert!(net.peers[2].has(own[29]) && !net.peers[2].has(forwarded[29]));
-    net.advance(ms(1_500));
-    assert!(net.peers[2].has(forwarded[29]));
-}
-
 /// If a graft and a prune cross, one end is eager and the other lazy. The next duplicate must
 /// correct this, because the next heartbeat may be far away.
 #[test]

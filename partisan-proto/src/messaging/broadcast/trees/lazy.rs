@@ -21,8 +21,6 @@ use crate::wire::{
 
 /// Shorter runs are announced message by message.
 const MIN_RANGE: usize = 8;
-/// How many runs are searched, newest first, for an announcement that has become unnecessary.
-const MAX_SEARCHED: usize = 64;
 
 /// Builds the IHAVE entry for a message, with the hop count that it would have at the next node.
 pub(crate) fn announcement(message: &BroadcastMessage) -> Announcement {
@@ -55,13 +53,6 @@ impl LazyQueue {
         }
         // A status offers the messages whose IHAVEs this bound drops.
         self.0.entry(node).or_default().add(first, count, config.cache.messages);
-    }
-
-    /// Cancels the IHAVE for a message that the neighbor has sent itself.
-    pub(crate) fn retract(&mut self, node: NodeId, id: MessageId) {
-        if let Some(queue) = self.0.get_mut(&node) {
-            queue.retract(id);
-        }
     }
 
     pub(crate) fn remove_link(&mut self, node: NodeId) {
@@ -105,17 +96,6 @@ impl Announcements {
             self.runs.drain(..self.runs.len().div_ceil(2));
         }
         self.runs.push((next, count));
-    }
-
-    /// Cancels the IHAVE for a message that the neighbor already has. This works only for the first
-    /// message of a recently queued run.
-    fn retract(&mut self, id: MessageId) {
-        let mut recent = self.runs.iter_mut().enumerate().rev().take(MAX_SEARCHED);
-        match recent.find(|(_, (first, _))| first.id == id) {
-            Some((index, (_, 1))) => _ = self.runs.remove(index),
-            Some((_, (first, count))) => (first.id, *count) = (id_after(id, 1), *count - 1),
-            None => {}
-        }
     }
 
     /// Removes all announcements, and passes them to `send` in as few frames as possible. Returns how
@@ -183,15 +163,6 @@ mod tests {
         all.add(Announcement { hops: 2, ..of(110) }, 1, 9);
         assert_eq!(take(&mut all), (vec![1, 2, 3, 109, 110], vec![(10, 109)]));
         assert!(all.runs.is_empty());
-    }
-
-    #[test]
-    fn a_retracted_announcement_is_not_sent() {
-        let mut all = Announcements::default();
-        all.add(of(1), 2, 9);
-        all.add(of(5), 1, 9);
-        [5, 1].into_iter().for_each(|number| all.retract(of(number).id));
-        assert_eq!(take(&mut all).0, [2]);
     }
 
     #[test]

@@ -158,6 +158,9 @@ impl Trees {
 
     /// Handles PRUNE: the neighbor wants IHAVEs instead of payloads.
     pub(crate) fn on_prune(&mut self, cx: &mut Env<'_>, from: NodeId, id: TreeId) {
+        if !self.shared.has_link(from) {
+            return;
+        }
         self.release(cx, id);
         let Some(tree) = self.tree_mut(id) else { return };
         if tree.is_eager(from) && !tree.demote(from) {
