@@ -59,6 +59,8 @@ pub(super) struct Cursor {
     pub(super) sent_unwatched: Ranges,
     /// Whether this node has pushed messages to it while the origin was busy.
     pub(super) is_served: bool,
+    /// Whether the last run from `unsent` was history.
+    pub(super) has_sent_history: bool,
 }
 
 /// A [`Cursor`] in a sixth of the memory. A server has one for each pair of its clients.
@@ -130,6 +132,19 @@ impl Cursor {
         self.credit = credit;
         self.waits_for = waits_for;
         self.push = push;
+    }
+
+    /// The range of `unsent` to continue with. A new neighbor requests *history*, which lies below its
+    /// acknowledgment. That takes turns with the live messages, because those must not wait for a whole
+    /// cache, and it would be evicted if it waited for them.
+    pub(super) fn next_unsent(&self, has_credit_for: impl Fn(u64) -> bool) -> Option<(u64, u64)> {
+        if self.has_sent_history
+            && let Some((first, last)) = self.unsent.iter().find(|(_, last)| *last > self.received)
+            && has_credit_for(first.max(self.received + 1))
+        {
+            return Some((first.max(self.received + 1), last));
+        }
+        self.unsent.iter().next()
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.

@@ -103,6 +103,7 @@ impl FlowControl {
         cx.counters.held_back += message_count(run) as u64;
         if is_needed {
             self.queue_unsent(cx, log, node, origin, (first, last));
+            // Sends the part that fits.
             while is_next && !has_credit && self.send_next_unsent(cx, log, node, origin).is_some() {
             }
         }
@@ -239,7 +240,10 @@ impl FlowControl {
     ) -> Option<u64> {
         let share = self.windows.share(cx.config);
         let cursor = self.links.get_mut(&node)?.cursors.get_mut(&origin)?;
-        let (first, last) = cursor.unsent.iter().next()?;
+        let (first, last) = cursor.next_unsent(|sequence| {
+            let position = log.cache().first_from(MessageId { origin, sequence });
+            position.is_some_and(|position| cursor.allowance(position, share) > 0)
+        })?;
         let id = MessageId { origin, sequence: first };
         let cached = log.cache().first_from(id);
         let Some(position) = cached.filter(|(sequence, _)| *sequence == first) else {
@@ -285,7 +289,9 @@ impl FlowControl {
                 0
             }
         };
-        self.cursor(node, origin)?.unsent.remove_range(first, last);
+        let cursor = self.cursor(node, origin)?;
+        cursor.unsent.remove_range(first, last);
+        cursor.has_sent_history = last <= cursor.received;
         Some(bytes)
     }
 

@@ -54,8 +54,12 @@ impl Relay {
     }
 
     fn forward(&mut self, sequence: u64) {
+        self.forward_weight(sequence, WEIGHT);
+    }
+
+    fn forward_weight(&mut self, sequence: u64, weight: u64) {
         let cx = &mut self.solo.cx();
-        let payload = alloc::vec![0; (WEIGHT - CacheConfig::MESSAGE_OVERHEAD) as usize].into();
+        let payload = alloc::vec![0; (weight - CacheConfig::MESSAGE_OVERHEAD) as usize].into();
         let run = [Arc::new(BroadcastMessage { payload, ..message(7, sequence) })];
         _ = self.log.record(cx, &run);
         let cached = self.flow.windows.cache_run(cx, self.log.cache_mut(), &run, Some(self.parent));
@@ -113,4 +117,64 @@ fn a_full_window_gives_no_credit_and_names_the_slowest_link() {
     (1..=count).for_each(|sequence| relay.forward(sequence));
     relay.acknowledge(relay.parent, count, INITIAL_WINDOW);
     assert_eq!(relay.flow.credit(&relay.solo.cx(), &relay.log, origin()), (0, Some(relay.child)));
+}
+
+#[test]
+fn the_cursors_of_a_rare_sender_are_parked_and_lose_nothing() {
+    let mut relay = Relay::new();
+    (1..=3).for_each(|sequence| relay.forward_weight(sequence, 300));
+    relay.acknowledge(relay.parent, 3, INITIAL_WINDOW);
+    relay.acknowledge(relay.child, 1, 5_000);
+    assert!(relay.flow.links.values().all(|link| link.cursors.is_empty()));
+
+    let cursor = relay.flow.cursor(relay.child, origin()).unwrap();
+    assert_eq!((cursor.received, cursor.offset, cursor.credit), (1, 300, 5_000));
+    assert!(cursor.sent_unwatched.iter().eq([(2, 3)]));
+}
+
+#[test]
+fn each_acknowledged_message_of_a_shared_entry_frees_its_weight() {
+    let mut relay = Relay::new();
+    (1..=5).for_each(|sequence| relay.forward_weight(sequence, 300));
+    relay.acknowledge(relay.parent, 5, INITIAL_WINDOW);
+    for received in 1..=5 {
+        relay.acknowledge(relay.child, received, INITIAL_WINDOW);
+        assert_eq!(relay.flow.pinned(origin()), Some((5 - received) * 60));
+    }
+}
+
+#[test]
+fn a_sender_waits_while_all_its_neighbors_have_other_suppliers() {
+    let mut relay = Relay::new();
+    (1..=8).for_each(|sequence| relay.forward(sequence));
+    relay.flow.drop_queue(relay.child, origin());
+    for (received, must_wait) in [(1, true), (6, false)] {
+        relay.acknowledge(relay.parent, received, INITIAL_WINDOW);
+        let cx = relay.solo.cx();
+        let handler = cx.handlers.get(message(7, 1).handler).unwrap();
+        let bottleneck = Admission::new(true).bottleneck(
+            &relay.flow,
+            origin(),
+            cx.config,
+            cx.routes,
+            handler,
+            |_| false,
+        );
+        assert_eq!(bottleneck.is_some(), must_wait);
+    }
+}
+
+#[test]
+fn history_takes_turns_with_live_messages() {
+    let mut relay = Relay::new();
+    for sequence in 1..=6 {
+        relay.solo.pass(TICK);
+        relay.forward_weight(sequence, 300);
+    }
+    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
+    relay.solo.take_actions();
+
+    relay.flow.queue_unsent(&relay.solo.cx(), &relay.log, relay.child, origin(), (1, 6));
+    relay.flow.send_unsent(&mut relay.solo.cx(), &mut relay.log, relay.child);
+    assert_eq!(relay.solo.take_payloads(), [1, 5, 2, 6, 3, 4]);
 }

@@ -94,3 +94,16 @@ fn hash(origin: Instance, received: u64) -> u32 {
     hasher.write_u64(received);
     (hasher.finish() >> 32) as u32
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::messaging::broadcast::tests::net::message;
+
+    /// Nodes of different releases compare these.
+    #[test]
+    fn a_digest_has_its_golden_value() {
+        let origin = message(7, 1).id.origin;
+        assert_eq!((bucket(origin), hash(origin, 5)), (6, 89617928));
+    }
+}

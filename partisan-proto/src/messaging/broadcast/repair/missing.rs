@@ -109,20 +109,20 @@ impl Gap {
         self.offers.iter().filter_map(|offer| offer.numbers.last()).max().unwrap_or_default()
     }
 
-    /// Chooses the neighbor to ask for the messages from `first` to `last`. The criteria, in order of
+    /// Chooses the neighbor to ask for the messages from `first` on. The criteria, in order of
     /// priority: asked longest ago, lowest `rank`, fewest hops to the origin, and shortest round trip.
     ///
     /// It must offer the first, unless all that do have left a request unanswered. They may have crashed,
     /// and the other neighbors would evict the later messages meanwhile.
     pub(super) fn choose(
         &self,
-        (first, last): (u64, u64),
+        first: u64,
         round_trip: impl Fn(NodeId) -> Option<Duration>,
         rank: impl Fn(&Offer) -> u8,
     ) -> Option<NodeId> {
         let is_first_available =
             self.offers.iter().any(|it| it.numbers.contains(first) && it.attempts == 0);
-        let last = if is_first_available { first } else { last };
+        let last = if is_first_available { first } else { u64::MAX };
         let offers = self
             .offers
             .iter()
@@ -279,12 +279,9 @@ mod tests {
     fn neighbors_are_asked_by_hops_then_round_trip_then_in_turn() {
         let mut gap = gap(&[(1, (1, 1), 5), (2, (1, 1), 3), (3, (1, 1), 3), (4, (2, 2), 1)]);
         let round_trip = |other| (other == node(3)).then_some(Duration::from_millis(5));
-        assert_eq!(
-            gap.choose((1, 1), round_trip, |it| u8::from(it.node != node(1))),
-            Some(node(1))
-        );
+        assert_eq!(gap.choose(1, round_trip, |it| u8::from(it.node != node(1))), Some(node(1)));
         let asked = [1, 2, 3, 4].map(|second| {
-            let chosen = gap.choose((1, 1), round_trip, |_| 0).unwrap();
+            let chosen = gap.choose(1, round_trip, |_| 0).unwrap();
             gap.offer(chosen).unwrap().asked_at = Some(Instant::from_secs(second));
             chosen
         });

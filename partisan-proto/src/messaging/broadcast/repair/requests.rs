@@ -330,8 +330,7 @@ impl Repair {
             true => 2,
         };
         let round_trip = |node| self.sources.get(&node)?.round_trip;
-        let node =
-            kept.map(|it| it.node).or_else(|| gap.choose((first, wait.last), round_trip, rank))?;
+        let node = kept.map(|it| it.node).or_else(|| gap.choose(first, round_trip, rank))?;
 
         let supplier = path.supplier.map(|it| it.node);
         // A former supplier has dropped its queue, even if the last message came from it.
@@ -394,7 +393,7 @@ impl Repair {
         // an older one does not say whether the origin is busy, and much may be in flight on the tree.
         let is_current = has_flow_control(cx.routes, node);
         let is_busy = is_current && (offer.is_busy || path.is_busy);
-        let limit = if is_current { u64::MAX } else { wait.last };
+        let limit = if is_current { u64::MAX } else { wait.last.max(offer.numbers.first_from(0)?) };
         let arrived = seen.numbers(origin);
         let wanted =
             offer.numbers.iter().flat_map(|(first, last)| arrived.missing(first, last.min(limit)));

@@ -114,3 +114,26 @@ fn a_gap_is_lost_only_after_the_neighbor_that_revealed_it_has_gone() {
     let verdict = (0..10).filter_map(|_| receiver.decide()).find(|it| *it != Decision::Poll(4));
     assert!(matches!(verdict, Some(Decision::Lost(Loss { count: 2, .. }))), "{verdict:?}");
 }
+
+#[test]
+fn an_eviction_at_the_neighbor_is_no_progress() {
+    let (mut receiver, [node, ..]) = Receiver::new();
+    (1..=3).for_each(|sequence| receiver.announce(node, sequence));
+    receiver.arrive(node, 4);
+    let deadline = receiver.solo.cx().now + BroadcastConfig::default().graft_timeout;
+    receiver.repair.withdraw_offer(&receiver.solo.cx(), &mut receiver.seen, node, origin(), (1, 1));
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { named, .. }) if named == [2, 3]));
+    assert_eq!(receiver.solo.cx().now, deadline);
+}
+
+#[test]
+fn a_silent_holder_of_the_oldest_message_does_not_block_the_later_ones() {
+    let (mut receiver, [silent, other, _]) = Receiver::new();
+    receiver.announce(silent, 1);
+    receiver.solo.pass(Duration::from_millis(100));
+    receiver.announce(other, 2);
+    for (node, sequence) in [(silent, 1), (other, 2)] {
+        let graft = Decision::Graft { node, tree: Some(TreeId::Shared), named: vec![sequence] };
+        assert_eq!(receiver.decide(), Some(graft));
+    }
+}

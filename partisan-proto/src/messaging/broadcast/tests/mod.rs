@@ -4,6 +4,7 @@ mod batches;
 mod crossing;
 mod exchange;
 mod flow;
+mod former_origins;
 mod hostile;
 mod losses;
 pub(crate) mod net;

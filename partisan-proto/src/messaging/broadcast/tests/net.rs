@@ -22,12 +22,13 @@ use crate::types::{
     NodeId,
 };
 use crate::wire::{
-    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_FLOW, FlowMessage, Frame,
-    PlumtreeMessage,
+    BroadcastMessage, ControlMessage, FEATURE_BROADCAST_FLOW, FEATURE_BROADCAST_SUMMARIES,
+    FEATURE_FLOW, FlowMessage, Frame, PlumtreeMessage,
 };
 
 /// A test fails if advancing the clock takes this many steps, which indicates a livelock.
 const MAX_STEPS: usize = 2_000_000;
+const FEATURES: u64 = FEATURE_FLOW | FEATURE_BROADCAST_FLOW | FEATURE_BROADCAST_SUMMARIES;
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -208,7 +209,7 @@ impl Net {
                 true => self.close_lane(from, to),
                 false => self.open_lane(from, to),
             }
-            self.set_features(from, to, FEATURE_FLOW | FEATURE_BROADCAST_FLOW);
+            self.set_features(from, to, FEATURES);
         }
     }
 
@@ -216,7 +217,7 @@ impl Net {
     pub(super) fn open_lanes(&mut self) {
         for (from, to) in core::mem::take(&mut self.laneless) {
             self.open_lane(from, to);
-            self.set_features(from, to, FEATURE_FLOW | FEATURE_BROADCAST_FLOW);
+            self.set_features(from, to, FEATURES);
             let opened = Change::LaneOpened { node: self.id(to) };
             self.run(from, |broadcasts, cx| broadcasts.on_change(cx, &opened));
         }
@@ -247,8 +248,14 @@ impl Net {
 
     /// Makes two nodes neighbors.
     pub(super) fn connect(&mut self, a: usize, b: usize) {
+        self.connect_with(a, b, FEATURES);
+    }
+
+    pub(super) fn connect_with(&mut self, a: usize, b: usize, features: u64) {
         assert!(!self.is_linked(a, b), "{a} and {b} are neighbors already");
         self.route(a, b);
+        self.set_features(a, b, features);
+        self.set_features(b, a, features);
         for (one, other) in [(a, b), (b, a)] {
             let instance = self.instance(other);
             self.run(one, |_, cx| cx.neighbor_up(instance));

@@ -92,3 +92,22 @@ fn a_lost_parent_is_replaced_by_a_neighbor_nearer_to_the_root() {
     assert_eq!(trees.remove_link(&mut solo.cx(), parent), [id]);
     assert_eq!(trees.tree(id).unwrap().parent, Some(nearer));
 }
+
+#[test]
+fn a_waiting_sender_uses_its_tree_once_all_neighbors_have_joined_it() {
+    let (mut solo, mut trees, neighbors, _) = settled();
+    let cx = &mut solo.cx();
+    let me = cx.me.instance;
+    let shared =
+        Heartbeat { root: message(8, 1).id.origin, own: false, number: 1, hops: 0, parent: false };
+    trees.on_heartbeats(cx, neighbors[0], [shared], false);
+    (0..2).for_each(|_| trees.on_sent(cx, gossip(0).handler));
+
+    let is_ready = neighbors.map(|node| {
+        let answer = Heartbeat { root: me, own: true, number: 1, hops: 1, parent: true };
+        trees.on_heartbeats(cx, node, [answer], false);
+        trees.hasten_own_tree(cx);
+        trees.has_ready_tree(cx.now, me)
+    });
+    assert_eq!(is_ready, [false, false, true]);
+}
