@@ -4,7 +4,8 @@
 //! determines the size of the payloads, a volume of up to several caches, one to all senders, a
 //! rate up to a plain loop, the overlay, the latency, the bandwidth of the links and of each
 //! machine's uplink, a node with slow links, slow receivers, and whether the senders shut down
-//! gracefully after their last send. No node or link fails.
+//! gracefully after their last send. No node or link fails, except in `operations`, which adds
+//! restarts, hangs, joins and a crash to loads of broadcasts.
 //!
 //! Each module states the guarantee of its rows, with the exceptions that the manual names. A test
 //! prints how often each guarantee was checked, and the plan of each seed that violates one.
@@ -27,6 +28,7 @@ mod broadcasts;
 mod calls;
 mod fan_out;
 mod messages;
+mod operations;
 mod plan;
 mod run;
 mod streams;

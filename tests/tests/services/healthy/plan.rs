@@ -63,6 +63,8 @@ pub(super) struct Plan {
     max_links: usize,
     pub(super) nodes: usize,
     pub(super) has_sessions_on_demand: bool,
+    /// Whether a handler with a store is configured, even if nothing is sent to it.
+    pub(super) has_store_handler: bool,
     /// The caches, mailboxes and send queues have their default size, divided by this.
     pub(super) shrink: usize,
     pub(super) senders: Vec<usize>,
@@ -154,6 +156,7 @@ impl Plan {
             max_links: Config::default().broadcast.max_links,
             nodes,
             has_sessions_on_demand: draw_sessions(random, way) && overlay != Overlay::Mesh,
+            has_store_handler: true,
             shrink,
             senders: senders.clone(),
             has_one_target: random.one_in(2),
@@ -246,6 +249,19 @@ impl Plan {
             uplink: None,
             narrow_node: Some(1),
             ..Self::draw_narrow_links(seed)
+        }
+    }
+
+    /// A cluster for broadcasts with equal links and fast receivers. The caller brings the load.
+    pub(super) fn uniform(overlay: Overlay, nodes: usize) -> Self {
+        Self {
+            overlay,
+            nodes,
+            has_sessions_on_demand: false,
+            uplink: None,
+            slow_node: None,
+            slow_receivers: Vec::new(),
+            ..Self::draw(Way::Broadcast, 0)
         }
     }
 
@@ -347,7 +363,7 @@ fn draw_nodes(random: &mut Stream) -> usize {
     sizes.start as usize + random.below((sizes.end - sizes.start) as usize)
 }
 
-fn draw_overlay(random: &mut Stream, way: Way) -> Overlay {
+pub(super) fn draw_overlay(random: &mut Stream, way: Way) -> Overlay {
     use Overlay::{HyParView, Line, Mesh, Scamp, Star};
     let star = Star { servers: pick(random, &[1, 1, 2]) };
     // A mesh relays nothing.
@@ -364,6 +380,6 @@ fn draw_sessions(random: &mut Stream, way: Way) -> bool {
     }
 }
 
-fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {
     choices[random.below(choices.len())]
 }

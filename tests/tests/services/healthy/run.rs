@@ -25,6 +25,8 @@ pub(super) const LATEST: &str = "latest";
 pub(super) const CAUSAL: &str = "causal";
 /// A handler whose broadcasts the application stores.
 pub(super) const STORE: &str = "store";
+/// A second handler with subscribers.
+pub(super) const URGENT: &str = "urgent";
 /// A run ends if nothing was sent, received or reported for this long. That is enough for the
 /// largest payload to cross a slow node, and for an acknowledged message to expire.
 const MAX_SILENCE: Duration = Duration::from_secs(90);
@@ -66,10 +68,7 @@ impl Run {
         let network = simulation.network().clone().latency(plan.latency * 9 / 10, plan.latency);
         let mut nodes: Vec<Node> = Vec::new();
         for number in 0..plan.nodes {
-            let mut settings = Settings::new(name(number)).driver(simulation.driver());
-            settings.config = config()?;
-            plan.apply(number, &mut settings);
-            let node = Node::start(settings).await?;
+            let node = start_node(simulation, &plan, number).await?;
             let contact = match plan.overlay {
                 Overlay::Line => nodes.last(),
                 Overlay::Mesh | Overlay::Star { .. } => nodes.first(),
@@ -333,13 +332,27 @@ impl Sink {
     }
 }
 
-fn config() -> Outcome<Config> {
+pub(super) async fn start_node(
+    simulation: &Simulation,
+    plan: &Plan,
+    number: usize,
+) -> Outcome<Node> {
+    let mut settings = Settings::new(name(number)).driver(simulation.driver());
+    settings.config = config(plan)?;
+    plan.apply(number, &mut settings);
+    Ok(Node::start(settings).await?)
+}
+
+fn config(plan: &Plan) -> Outcome<Config> {
     let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
     let channels = Channels::new([(LATEST.parse()?, monotonic)])?;
     let mut config = Config { channels, ..Config::default() };
     config.delivery.labels = vec![CAUSAL.parse()?];
-    let store = HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
-    config.broadcast.handlers.insert(STORE.parse()?, store);
+    if plan.has_store_handler {
+        let store = HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
+        config.broadcast.handlers.insert(STORE.parse()?, store);
+    }
+    config.broadcast.handlers.insert(URGENT.parse()?, HandlerOptions::default());
     Ok(config)
 }
 
@@ -350,7 +363,7 @@ fn neighbors_of(nodes: &[Node]) -> Vec<Vec<usize>> {
     nodes.iter().map(of_node).collect()
 }
 
-fn limit_bandwidth(plan: &Plan, network: &SimulatedNetwork) {
+pub(super) fn limit_bandwidth(plan: &Plan, network: &SimulatedNetwork) {
     for from in 0..plan.nodes {
         network.limit_uplink(name(from).id(), plan.uplink);
         for to in (0..plan.nodes).filter(|to| *to != from) {

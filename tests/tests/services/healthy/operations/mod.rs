@@ -1,0 +1,112 @@
+//! Loads of broadcasts during operations: graceful restarts, hangs, joins and a crash.
+//!
+//! Some seeds add a slow subscriber, and a node that sends mostly to a second handler. `scenario`
+//! draws a run, `cluster` plays and records it, and `checks` states the guarantees.
+
+mod checks;
+mod cluster;
+mod scenario;
+
+use std::ops::Range;
+
+use partisan_sim::services::Sweep;
+use partisan_sim::tier;
+
+use self::scenario::Operation::{Crash, Join, Restart};
+use self::scenario::Scenario;
+use super::plan::{Overlay, Way};
+use crate::ledger;
+use crate::support::{MINUTE, SECOND, range};
+
+#[test]
+fn broadcasts_arrive_during_operations() {
+    if Way::Broadcast.is_selected() {
+        let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..4, 0..80, 0..1_000));
+        sweep(seeds, Scenario::draw);
+    }
+}
+
+/// The caches hold 5 s, so the neighbors keep evicting while the node catches up. The outcome
+/// depends on the timing, so this test and the next take several seeds.
+#[test]
+fn a_restarted_node_gets_what_its_neighbors_cache() {
+    sweep(0..3, |_| Scenario {
+        nodes: 4,
+        shrink: 1,
+        size: 64_000,
+        duration: 14 * SECOND,
+        operations: vec![(6 * SECOND, Restart(3, 2 * SECOND))],
+        ..Scenario::default()
+    });
+}
+
+#[test]
+fn a_new_client_loses_nothing_if_one_of_its_servers_crashes() {
+    sweep(0..2, |_| Scenario {
+        overlay: Overlay::Star { servers: 2 },
+        senders: vec![2],
+        duration: 25 * SECOND,
+        operations: vec![(6 * SECOND, Join(3)), (3 * SECOND, Crash(0))],
+        ..Scenario::default()
+    });
+}
+
+#[test]
+fn a_rare_message_to_a_slow_subscriber_does_not_delay_other_handlers() {
+    sweep(0..1, |_| Scenario {
+        rate: Some(100),
+        duration: 35 * SECOND,
+        slow_subscriber: Some(2),
+        urgent_sender: Some(1),
+        ..Scenario::default()
+    });
+}
+
+#[test]
+fn a_slow_subscriber_paces_its_sender_evenly() {
+    sweep(0..1, |_| Scenario {
+        size: 2_000,
+        rate: None,
+        duration: MINUTE,
+        slow_subscriber: Some(2),
+        ..Scenario::default()
+    });
+}
+
+/// A first burst takes the shared tree, although its sender already has a tree of its own.
+#[test]
+fn a_graceful_shutdown_hands_over_a_first_burst() {
+    sweep(0..1, |_| first_burst());
+}
+
+/// Such a node sets up broadcasts at its start, before the driver says that its senders can wait.
+#[test]
+fn a_node_with_a_store_accepts_no_more_than_its_shutdown_can_hand_over() {
+    sweep(0..1, |_| Scenario { has_store_handler: true, senders: vec![0], ..first_burst() });
+}
+
+/// The links need longer for a whole cache than a shutdown lasts.
+fn first_burst() -> Scenario {
+    Scenario {
+        nodes: 4,
+        shrink: 1,
+        bandwidth: 1_250_000,
+        senders: vec![0, 1],
+        rate: None,
+        duration: 5 * SECOND,
+        operations: vec![(4 * SECOND, Restart(0, 2 * SECOND))],
+        ..Scenario::default()
+    }
+}
+
+fn sweep(seeds: Range<u64>, draw: impl Fn(u64) -> Scenario + Sync) {
+    ledger::sweep(Sweep::new(seeds).deadline(60 * MINUTE), async |simulation, ledger| {
+        let scenario = draw(simulation.seed());
+        ledger.note(format!("{scenario:?}"));
+
+        let record = cluster::play(&simulation, &scenario, &ledger).await;
+        let outcome = record.map(|record| checks::check(&scenario, &record, &ledger));
+        ledger.check_ok("nodes start and join", outcome.map_err(|error| error.to_string()));
+        Ok(())
+    });
+}
