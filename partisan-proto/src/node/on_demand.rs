@@ -10,6 +10,7 @@ use core::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
+use super::Node;
 use super::optional::{Optional, OptionalComponents};
 use super::parts::Parts;
 use crate::connections::{Need, Users};
@@ -53,6 +54,19 @@ enum Entry {
     Signal(Lane, ProcessMessage),
     /// A placeholder for the next request or reply that the call table has queued for this node.
     Call,
+    /// The same for the call table of a driver: see [`Node::hold_place`].
+    Place(Ticket),
+}
+
+impl Node {
+    /// Holds a place among the messages and signals that wait for a session with `peer`, for a
+    /// driver that has parked a call in its own table. When they are sent or dropped, a reply with
+    /// `ticket` marks that place in the actions. Returns `false` if nothing needs to wait.
+    #[doc(hidden)]
+    pub fn hold_place(&mut self, peer: NodeId, ticket: Ticket) -> bool {
+        let parts = self.optional.get_mut().filter(|_| self.routes.is_paused(peer));
+        parts.map(|parts| parts.waiting.push(peer, Entry::Place(ticket))).is_some()
+    }
 }
 
 impl Waiting {
@@ -66,8 +80,12 @@ impl Waiting {
     }
 
     fn push(&mut self, node: NodeId, entry: Entry) {
-        let size =
-            ENTRY_BYTES + if let Entry::Message(send) = &entry { send.payload.len() } else { 0 };
+        let size = match &entry {
+            Entry::Message(send) => ENTRY_BYTES + send.payload.len(),
+            Entry::Signal(..) | Entry::Call => ENTRY_BYTES,
+            // The driver's call table bounds these.
+            Entry::Place(_) => 0,
+        };
         let (queue, bytes) = self.queues.entry(node).or_default();
         queue.push_back(entry);
         *bytes += size;
@@ -87,7 +105,7 @@ impl Waiting {
                 Entry::Signal(_, signal) => {
                     matches!(signal, ProcessMessage::Exit { linked: false, .. })
                 }
-                Entry::Message(_) | Entry::Call => true,
+                Entry::Message(_) | Entry::Call | Entry::Place(_) => true,
             });
         }
     }
@@ -360,6 +378,7 @@ impl Parts<'_> {
                     _ = self.optional.processes(cx).signal(cx, node, lane, signal)
                 }
                 Entry::Call => self.calls(cx, |calls| _ = calls.resume_next(node)),
+                Entry::Place(ticket) => cx.reply(ticket, Ok(Answer::Done)),
             }
         }
         if dropped > 0 {

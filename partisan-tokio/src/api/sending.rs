@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::connections::RecordFrame;
-use partisan_proto::interface::Share;
+use partisan_proto::interface::{Lane, Share};
 use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::types::append;
 use partisan_proto::wire::{AppHeader, Destination};
@@ -412,8 +412,8 @@ impl Node {
         }
     }
 
-    /// Waits until the connections to `node` have capacity for process signals.
-    pub(crate) async fn wait_for_signal_capacity(&self, node: NodeId) {
+    /// Waits until the connections to `node` have capacity for process signals on a lane.
+    pub(crate) async fn wait_for_signal_capacity(&self, node: NodeId, lane: Lane) {
         if node == self.id {
             return;
         }
@@ -421,12 +421,12 @@ impl Node {
             Box::pin(self.driver.after_parked_calls(node)).await;
         }
         let published = self.driver.published.load_full();
-        let ordering_key = None;
+        let ordering_key = lane.key.or(Some(0));
         let routes = &published.routes;
-        // Signals use the default lane if the session orders them with messages. The wait for the
+        // Signals use their lane if the session orders them with messages. The wait for the
         // membership connection applies in either case.
         if routes.orders_signals(node)
-            && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, ordering_key, 0)
+            && let Ok(lane) = published.lane(node, lane.channel, ordering_key, 0)
         {
             lane.queue.wait_for_capacity(Share::Signals, SIGNAL_BYTES).await;
         }

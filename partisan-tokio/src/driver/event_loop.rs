@@ -38,7 +38,7 @@ use crate::driver::connections::Connection;
 use crate::driver::lag::LagMonitor;
 use crate::driver::loop_events::HandledFrames;
 use crate::driver::message_tickets::{MessageTickets, ReplySink};
-use crate::driver::on_demand::DriverView;
+use crate::driver::on_demand::{CallPlaces, DriverView};
 use crate::driver::processes::{Processes, QueuedOperation, Reservation};
 use crate::driver::reliable::QueuedSend;
 use crate::driver::status::Status;
@@ -175,6 +175,7 @@ pub(crate) struct EventLoop {
     /// All other pending commands from handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
+    pub(crate) call_places: CallPlaces,
     /// The tasks of connections. Stopping waits for them.
     pub(crate) tasks: JoinSet<()>,
     /// The tasks of listeners and dials. Stopping aborts them.
@@ -227,6 +228,7 @@ impl EventLoop {
             tickets: HashMap::default(),
             now: Instant::ZERO,
             next_ticket: 0,
+            call_places: CallPlaces::default(),
             tasks: JoinSet::new(),
             helpers,
             processes: Processes::default(),
@@ -449,6 +451,12 @@ impl EventLoop {
             let Some(for_core) = self.on_call_event(event) else { return };
             event = for_core;
         }
+        // Calls that were parked before this event must get their places first.
+        self.want_sessions();
+        self.feed_core(event);
+    }
+
+    pub(super) fn feed_core(&mut self, event: Event) {
         let observed = DriverView { driver: &self.driver, connections: &self.connections };
         self.core.handle_with(self.now, event, &observed, &mut self.out);
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use partisan_proto::interface::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{ConnectionId, Event, NodeId};
+use partisan_proto::{ConnectionId, Event, NodeId, Ticket};
 
 use super::Driver;
 use super::connections::Connection;
@@ -20,6 +20,39 @@ pub(crate) struct RequestedSessions {
     /// Each node, and whether its session is required or only preferred.
     nodes: Mutex<OrderedSet<(NodeId, bool)>>,
     has_nodes: AtomicBool,
+}
+
+/// The places that parked calls hold in the core's queues, so that they keep their order with the
+/// messages and signals that wait for the same session.
+#[derive(Debug, Default)]
+pub(crate) struct CallPlaces {
+    peers: OrderedMap<Ticket, NodeId>,
+    counts: OrderedMap<NodeId, usize>,
+}
+
+impl CallPlaces {
+    pub(super) fn contains(&self, ticket: Ticket) -> bool {
+        self.peers.contains_key(&ticket)
+    }
+
+    /// Removes a place that the core has reached, and returns its peer.
+    pub(super) fn take(&mut self, ticket: Ticket) -> Option<NodeId> {
+        let peer = self.peers.remove(&ticket)?;
+        match self.count(peer) {
+            1 => self.counts.remove(&peer),
+            count => self.counts.insert(peer, count - 1),
+        };
+        Some(peer)
+    }
+
+    fn add(&mut self, ticket: Ticket, peer: NodeId) {
+        self.peers.insert(ticket, peer);
+        *self.counts.entry(peer).or_default() += 1;
+    }
+
+    fn count(&self, peer: NodeId) -> usize {
+        self.counts.get(&peer).copied().unwrap_or(0)
+    }
 }
 
 /// The driver state that the core can query while it handles an event.
@@ -57,8 +90,9 @@ impl Driver {
 
     fn request_session(&self, node: NodeId, is_required: bool) {
         let is_new = self.wanted.nodes.lock().insert((node, is_required));
+        // Set the flag in any case, because the thread that added the node may not have set it yet.
+        self.wanted.has_nodes.store(true, Ordering::Release);
         if is_new {
-            self.wanted.has_nodes.store(true, Ordering::Release);
             self.operations.wake();
         }
     }
@@ -66,7 +100,7 @@ impl Driver {
     /// Waits until no call is parked for this node's session, so that a signal cannot overtake one.
     pub(crate) async fn after_parked_calls(&self, node: NodeId) {
         let mut version = self.version.subscribe();
-        while self.calls.has_parked(node) && version.changed().await.is_ok() {}
+        while self.calls.parked_len(node) > 0 && version.changed().await.is_ok() {}
     }
 }
 
@@ -76,11 +110,24 @@ impl EventLoop {
             self.driver.wanted.has_nodes.store(false, Ordering::SeqCst);
             let nodes = std::mem::take(&mut *self.driver.wanted.nodes.lock());
             for (node, is_required) in nodes {
-                self.feed(match is_required {
+                self.feed_core(match is_required {
                     true => Event::SessionWanted { node },
                     false => Event::SessionPreferred { node },
                 });
+                if is_required {
+                    self.hold_call_places(node);
+                }
             }
+        }
+    }
+
+    fn hold_call_places(&mut self, peer: NodeId) {
+        for _ in self.call_places.count(peer)..self.driver.calls.parked_len(peer) {
+            let ticket = self.ticket();
+            if !self.core.hold_place(peer, ticket) {
+                return;
+            }
+            self.call_places.add(ticket, peer);
         }
     }
 

@@ -46,7 +46,6 @@ impl EventLoop {
                 self.update_partition_flags();
             }
             self.assign(&changed);
-            self.send_on_new_lanes(&before.routes, &changed);
         }
         let neighbors = || self.core.neighbors().iter().collect();
         let (members, neighbors) = match (members_changed, changed_members.is_empty()) {
@@ -56,6 +55,9 @@ impl EventLoop {
         };
         let connections = self.lanes(&before, &changed);
         let published = Published::new(&self.core, members, neighbors, connections);
+        if routes_changed {
+            self.send_on_new_lanes(&before.routes, &changed, &published);
+        }
         match routes_changed && self.driver.config.on_demand.enabled {
             true => self.driver.publish_behind_calls(published),
             false => self.driver.publish(published),
@@ -125,7 +127,7 @@ impl EventLoop {
     /// The core retransmits signals there that were lost with an earlier lane. Processes use a lane
     /// as soon as it is published, and their messages must not overtake those signals. The same
     /// applies to everything that was queued for a session on demand.
-    fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId]) {
+    fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId], published: &Published) {
         let routes = self.core.routes();
         let mut resumed = Vec::new();
         // Reopen the connections of peers whose session on demand has just become usable.
@@ -144,10 +146,20 @@ impl EventLoop {
         };
         let is_first = |action: &mut Action| match action {
             Action::Send { connection, .. } => is_new(connection) || resumed.contains(connection),
+            Action::Reply { ticket, .. } => self.call_places.contains(*ticket),
             _ => false,
         };
         let first: Vec<Action> = self.out.actions.extract_if(.., is_first).collect();
-        first.into_iter().for_each(|action| self.perform_one(action));
+        for action in first {
+            match action {
+                Action::Reply { ticket, .. } => {
+                    if let Some(peer) = self.call_places.take(ticket) {
+                        self.driver.resume_call(published, peer);
+                    }
+                }
+                send => self.perform_one(send),
+            }
+        }
     }
 
     /// Opens the gate of every connection that has become a lane, so that its messages are

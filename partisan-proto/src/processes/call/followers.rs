@@ -96,7 +96,11 @@ impl<D: CallDriver> Calls<D> {
             Frame::Reliable { .. } => (Share::Acknowledged, load.followers > 0),
             Frame::App { .. } => (Share::Messages, load.followers + load.for_processes > 0),
             Frame::Signal(signal) if !matches!(**signal, ProcessMessage::Abandon { .. }) => {
-                (Share::Signals, load.followers + load.for_processes > 0)
+                // `for_processes` omits the replies to node handles, but those can monitor too.
+                let is_for_handle = matches!(**signal,
+                    ProcessMessage::Down { monitor, .. } if monitor.owner == Serial::NODE);
+                let replies = if is_for_handle { load.replies } else { 0 };
+                (Share::Signals, load.followers + load.for_processes + replies > 0)
             }
             _ => return Some(frame),
         };

@@ -17,7 +17,15 @@ const NO_CONNECTION: ConnectionId = ConnectionId::from_u64(u64::MAX);
 
 /// The parked frames for each peer, and their size in bytes, which `calls.max_waiting_bytes`
 /// bounds.
-pub(super) type Parked = OrderedMap<NodeId, (VecDeque<(Lane, Outgoing)>, usize)>;
+pub(super) type Parked = OrderedMap<NodeId, (VecDeque<(Path, Outgoing)>, usize)>;
+
+/// How a parked frame will travel.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Path {
+    Lane(Lane),
+    /// A reply returns on the connection of its request.
+    Back(CallRoute),
+}
 
 impl CallRoute {
     const fn parked(peer: NodeId) -> Self {
@@ -34,7 +42,15 @@ impl<D: CallDriver> Calls<D> {
     /// was one. The driver calls this once [`CallDriver::awaits_session`] turns `false`, before it
     /// resumes other senders.
     pub fn resume_next(&mut self, peer: NodeId) -> bool {
-        let Some((lane, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
+        let Some((path, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
+        let lane = match path {
+            Path::Lane(lane) => lane,
+            Path::Back(route) => {
+                self.send(route, outgoing);
+                return true;
+            }
+        };
+
         self.fit_trace(peer, lane, &mut outgoing);
         let address = outgoing.address;
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
@@ -83,8 +99,17 @@ impl<D: CallDriver> Calls<D> {
         route.is_parked() || self.0.awaits_session(route.peer)
     }
 
+    /// Whether a reply must wait although its connection is open. A peer can call before this node
+    /// has opened the session to its own senders, whose queued messages the reply must not overtake.
+    #[inline]
+    pub(super) fn must_park_reply(&self, peer: NodeId, reply: &Outgoing) -> bool {
+        let is_paused =
+            || matches!(self.0.lane(peer, Lane::default(), 0), Err(CommandError::LaneDown(_)));
+        self.0.awaits_session(peer) && !reply.wait.is_of_library && is_paused()
+    }
+
     #[cold]
-    pub(super) fn park(&mut self, peer: NodeId, lane: Lane, outgoing: Outgoing) {
+    pub(super) fn park(&mut self, peer: NodeId, path: Path, outgoing: Outgoing) {
         let address = outgoing.address;
         let mut table = self.0.table();
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
@@ -95,7 +120,7 @@ impl<D: CallDriver> Calls<D> {
         let (queue, bytes) = table.parked.entry(peer).or_default();
         if *bytes < max {
             *bytes += FRAME_OVERHEAD + outgoing.message.bytes();
-            queue.push_back((lane, outgoing));
+            queue.push_back((path, outgoing));
             drop(table);
             return self.0.on_parked(peer);
         }
@@ -115,6 +140,13 @@ impl<C> CallTable<C> {
         self.parked.keys().copied()
     }
 
+    /// How many requests and replies are waiting for a session with this peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parked_len(&self, peer: NodeId) -> usize {
+        self.parked.get(&peer).map_or(0, |(queue, _)| queue.len())
+    }
+
     /// Whether requests or replies are waiting for a congested connection or for a session.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
@@ -129,13 +161,13 @@ impl<C> CallTable<C> {
             || self.open.any(|call| call.route.is_some_and(|route| route.peer == peer))
     }
 
-    fn take_parked(&mut self, peer: NodeId) -> Option<(Lane, Outgoing)> {
+    fn take_parked(&mut self, peer: NodeId) -> Option<(Path, Outgoing)> {
         let (queue, bytes) = self.parked.get_mut(&peer)?;
-        let (lane, outgoing) = queue.pop_front()?;
+        let (path, outgoing) = queue.pop_front()?;
         *bytes -= FRAME_OVERHEAD + outgoing.message.bytes();
         if queue.is_empty() {
             self.parked.remove(&peer);
         }
-        Some((lane, outgoing))
+        Some((path, outgoing))
     }
 }

@@ -8,6 +8,7 @@ use super::backlog::{CallMessage, Next, Outgoing};
 use super::followers::Purpose;
 use super::open::OpenCall;
 use super::pacer::{PROBE_OWNER, PROBE_TARGET};
+use super::parked::Path;
 use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
 use super::{CallDriver, CallRoute, Deadline, callers, ended};
@@ -88,7 +89,11 @@ impl<D: CallDriver> Calls<D> {
             }
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
                 let message = CallMessage::Reply(Err(failure));
-                self.send(route, Outgoing { address: reply_to, message, wait });
+                let reply = Outgoing { address: reply_to, message, wait };
+                match self.must_park_reply(route.peer, &reply) {
+                    true => self.park(route.peer, Path::Back(route), reply),
+                    false => self.send(route, reply),
+                }
             }
             // A duplicate is ignored. The other cases do not occur for a remote caller.
             _ => {}
@@ -132,11 +137,16 @@ impl<D: CallDriver> Calls<D> {
         drop(table);
         let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
+            Some((route, _)) if self.must_park_reply(route.peer, &reply) => {
+                self.park(route.peer, Path::Back(route), reply);
+            }
             Some((route, true)) => self.defer(route, reply),
             Some((route, false)) => self.send_unblocked(route, reply),
             // The request was received by another node, so the reply has no connection yet.
             None => match self.route_or_wait(reply_to.node, Lane::default(), 0) {
-                Ok(route) if self.must_wait(route) => self.park(route.peer, Lane::default(), reply),
+                Ok(route) if self.must_wait(route) => {
+                    self.park(route.peer, Path::Lane(Lane::default()), reply)
+                }
                 Ok(route) => self.send(route, reply),
                 Err(_) => self.0.table().counters.unsent += 1,
             },
@@ -297,7 +307,7 @@ impl<D: CallDriver> Calls<D> {
             OpenCall { caller: Some(caller), route: Some(route), server: None, deadline, wait };
         let Some(is_blocked) = self.begin(address, call, None, is_for_library) else { return };
         if self.must_wait(route) {
-            return self.park(node, lane, outgoing);
+            return self.park(node, Path::Lane(lane), outgoing);
         }
         if is_blocked {
             return self.defer(route, outgoing);

@@ -449,7 +449,7 @@ impl Processes {
                 let channel = channel.and_then(|name| cx.config.channels.id(name.as_str()));
                 let lane = Lane { channel: channel.unwrap_or(ChannelId::DEFAULT), key };
                 if let Some(reason) = self.watch(cx, (peer, monitor), &target, lane) {
-                    send(cx, peer, ProcessMessage::Down { monitor, reason });
+                    self.refuse_monitor(cx, transport, (peer, monitor), &target, lane, reason);
                 }
             }
             ProcessMessage::Demonitor { monitor } | ProcessMessage::DownSeen { monitor } => {

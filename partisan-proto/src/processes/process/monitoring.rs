@@ -128,6 +128,28 @@ impl Processes {
         }
     }
 
+    /// Fires a peer's monitor that could not be set. The target may have exited just before, so the
+    /// `Down` must follow its last messages on the lane.
+    pub(super) fn refuse_monitor(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        (node, monitor): Watcher,
+        target: &TargetAt,
+        lane: Lane,
+        reason: ExitReason,
+    ) {
+        // Services monitor each other's names to learn where they run. That needs no order, and must
+        // not wait for the application's traffic.
+        let is_for_service = matches!(target, TargetAt::Name(name) if is_service(name.as_str()));
+        // A notice on a lane is kept until it is acknowledged, which the limit must bound.
+        if !is_for_service && self.watchers.count(node) < cx.config.processes.max_monitors {
+            self.send_down(cx, transport, (node, monitor), lane, reason);
+        } else {
+            send(cx, node, ProcessMessage::Down { monitor, reason });
+        }
+    }
+
     /// Notifies a watcher that its target has exited.
     pub(super) fn send_down(
         &mut self,

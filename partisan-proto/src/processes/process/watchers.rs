@@ -66,6 +66,11 @@ impl Watchers {
         self.counts.contains_key(&node)
     }
 
+    /// The monitors and unacknowledged notices of a node that count toward its limit.
+    pub(super) fn count(&self, node: NodeId) -> usize {
+        self.counts.get(&node).copied().unwrap_or(0)
+    }
+
     fn uncount(&mut self, node: NodeId) {
         if let Some(count) = self.counts.get_mut(&node) {
             *count -= 1;

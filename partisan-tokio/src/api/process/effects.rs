@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use partisan_proto::interface::{self, Broadcast};
+use partisan_proto::interface::{self, Broadcast, Lane};
 use partisan_proto::processes::behaviour::{Report, Severity};
 use partisan_proto::processes::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::processes::{Actor, Effect};
@@ -107,7 +107,12 @@ impl EffectDriver for Performer<'_> {
             _ if node == self.node().id => true,
             // Use a fresh clone of the handle, which has no earlier calls to wait for, because the
             // event loop has already performed the actor's calls.
-            Some(_) => self.node().clone().wait_for_signal_capacity(node).now_or_never().is_some(),
+            Some(_) => self
+                .node()
+                .clone()
+                .wait_for_signal_capacity(node, Lane::default())
+                .now_or_never()
+                .is_some(),
             None => false,
         }
     }
@@ -225,7 +230,10 @@ fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
         }
         Effect::Act(act) => {
             let peer = act.needs_room_at().unwrap_or(node.id);
-            Box::pin(async move { node.wait_for_signal_capacity(peer).map(Ok).map(done).await })
+            let lane = Lane::default();
+            Box::pin(
+                async move { node.wait_for_signal_capacity(peer, lane).map(Ok).map(done).await },
+            )
         }
         _ => unreachable!("no other effect waits"),
     }

@@ -259,7 +259,7 @@ impl Process {
 
     /// Submits an action that targets `node`, once the connection to it has capacity for signals.
     async fn act_towards(&self, node: NodeId, act: ProcessAct) {
-        self.node.wait_for_signal_capacity(node).await;
+        self.node.wait_for_signal_capacity(node, Lane::default()).await;
         self.act(act).await;
     }
 
@@ -322,7 +322,7 @@ impl Process {
     pub async fn monitor_with(&self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
         let target = target.into();
         let MonitorOptions { lane, tag, alias } = options;
-        self.node.wait_for_signal_capacity(target.node()).await;
+        self.node.wait_for_signal_capacity(target.node(), lane).await;
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
         let number = self.act_with_signal(watch).await;
         if alias.is_some() {

@@ -277,7 +277,7 @@ impl Node {
         reason: ExitReason,
     ) -> Result<(), NodeError> {
         let target = target.into();
-        self.wait_for_signal_capacity(target.node()).await;
+        self.wait_for_signal_capacity(target.node(), Lane::default()).await;
         let act = ProcessAct::Exit { target, reason };
         Ok(self.driver.operations.act(self.order.sender(), Serial::NODE, act).await?)
     }

@@ -108,7 +108,7 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn monitor(&self, target: impl Into<Target>) -> Result<Monitor, NodeError> {
         let target = target.into();
-        self.wait_for_signal_capacity(target.node()).await;
+        self.wait_for_signal_capacity(target.node(), Lane::default()).await;
         let room = self.driver.operations.room(0).await;
         let number = self.driver.own.number();
         let receiver = self.driver.own.expect_here(number)?;

@@ -107,6 +107,14 @@ impl Driver {
         self.publish(published);
     }
 
+    /// Sends or fails the oldest call that is parked for a node, unless it still lacks a session.
+    pub(super) fn resume_call(self: &Arc<Self>, published: &Published, node: NodeId) {
+        let _resuming = self.calls.resuming.lock();
+        if !published.routes.awaits_session(node) {
+            Calls(CallAdapter::new(self).with(published)).resume_next(node);
+        }
+    }
+
     /// Sends or fails the calls parked for a node, or requests a session if one is still needed.
     /// The caller must hold the `resuming` lock.
     fn resume_calls(self: &Arc<Self>, published: &Published, node: NodeId) {

@@ -84,9 +84,9 @@ impl CallTables {
         self.main.table().has_calls_with(peer)
     }
 
-    /// Whether any call frames are parked until a session with this peer opens.
-    pub(crate) fn has_parked(&self, peer: NodeId) -> bool {
-        self.main.table().awaited_nodes().any(|node| node == peer)
+    /// How many call frames are parked until a session with this peer opens.
+    pub(crate) fn parked_len(&self, peer: NodeId) -> usize {
+        self.main.table().parked_len(peer)
     }
 
     /// Drops all calls, because the node has stopped.

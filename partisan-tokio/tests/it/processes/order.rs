@@ -94,3 +94,24 @@ async fn a_reply_does_not_overtake_an_earlier_exit_signal() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_down_for_a_node_handle_follows_the_replies_that_wait_for_the_lane() {
+    const CALLS: usize = 8;
+    let (a, b) = simulated_pair().await;
+    let mut worker = me(&b).await;
+    let mut monitor = a.monitor(worker.id()).await.unwrap();
+    let mut calls = Vec::new();
+    for _ in 0..CALLS {
+        calls.push(a.send_request::<_, String>(worker.id(), &(), DEADLINE).await.unwrap());
+    }
+
+    for _ in 0..CALLS {
+        let Some(Input::Request(request)) = worker.receive().await else { panic!("no request") };
+        request.reply(&"x".repeat(1 << 20)).await.unwrap();
+    }
+    drop(worker);
+
+    monitor.down().await;
+    assert!(calls.iter_mut().all(|call| matches!(call.check(), Some(Ok(_)))));
+}

@@ -18,6 +18,7 @@ pub(super) use super::keys::keyed;
 pub(super) use super::random_steps::random_steps as steps;
 use super::scripted::{Log, Scripted, Steps, describe, name};
 pub(super) use super::services::{groups, topics, watches};
+pub(super) use super::signal_order::signals;
 use super::{Case, WAITER};
 
 /// These limits hold in all cases, so they leave room for the calls of the library's services.

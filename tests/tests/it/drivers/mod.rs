@@ -9,6 +9,7 @@ mod overlays;
 mod random_steps;
 mod scripted;
 mod services;
+mod signal_order;
 mod tasks;
 
 use std::error::Error;
@@ -89,7 +90,7 @@ macro_rules! under_every_driver {
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
 under_every_driver!(steps, crash, oldest_first, panics, last_step, abandoned_requests);
-under_every_driver!(watches, groups, topics);
+under_every_driver!(watches, groups, topics, signals);
 
 /// A request must arrive before its short timeout, which real time does not guarantee.
 mod late_requests {
