@@ -94,7 +94,11 @@ impl Parts<'_> {
             !self.servers(with_leases).is_empty()
         };
         // A handover is needed only if there are servers to hand over and peers to take them.
-        if self.is_leaving() || has_peers && has_servers() {
+        // Its last phase also sends the casts that wait for a session.
+        if self.is_leaving()
+            || has_peers && has_servers()
+            || self.optional.has_waiting_casts(cx.routes)
+        {
             self.wait_for_leave(cx, ticket, command);
         } else {
             self.run_closing_command(cx, ticket, command);
@@ -159,7 +163,13 @@ impl Parts<'_> {
                 if is_done || is_late { Phase::Flushing { since: cx.now } } else { phase }
             }
             Phase::Flushing { since } => {
-                let time = if self.has_unsent(cx) { UNSENT_TIMEOUT } else { VOTE_RETURN_DELAY };
+                let time = if self.optional.has_waiting_casts(cx.routes) {
+                    self.optional.grace.max(UNSENT_TIMEOUT)
+                } else if self.has_unsent(cx) {
+                    UNSENT_TIMEOUT
+                } else {
+                    VOTE_RETURN_DELAY
+                };
                 // Check for holders again, because a lease request may have been granted after the
                 // notice was sent.
                 if !self.stop_holders(cx, cx.now >= since + UNSENT_TIMEOUT) || cx.now < since + time

@@ -14,11 +14,12 @@ use super::Node;
 use super::optional::{Optional, OptionalComponents};
 use super::parts::Parts;
 use crate::connections::{Need, Users};
-use crate::interface::declaration::is_publication;
+use crate::interface::declaration::{is_between_servers, is_publication};
 use crate::interface::{
-    Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Send, SendReliable,
-    Signal, Step, Timer,
+    Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Routes, Send,
+    SendReliable, Signal, Step, Timer,
 };
+use crate::processes::envelope::as_cast;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Ticket, TimerId,
@@ -59,6 +60,14 @@ enum Entry {
 }
 
 impl Node {
+    /// Whether the application's casts wait for a session that is likely to open. A graceful
+    /// shutdown counts them as work in flight, because their senders have not waited for the dial.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_waiting_casts(&self) -> bool {
+        self.optional.has_waiting_casts(&self.routes)
+    }
+
     /// Holds a place among the messages and signals that wait for a session with `peer`, for a
     /// driver that has parked a call in its own table. When they are sent or dropped, a reply with
     /// `ticket` marks that place in the actions. Returns `false` if nothing needs to wait.
@@ -112,6 +121,18 @@ impl Waiting {
 }
 
 impl Optional {
+    pub(super) fn has_waiting_casts(&self, routes: &Routes) -> bool {
+        let is_cast = |entry: &Entry| match entry {
+            Entry::Message(Send { destination, payload, .. }) => {
+                as_cast(payload).is_some() && !is_between_servers(destination, payload)
+            }
+            _ => false,
+        };
+        let Some(parts) = self.get() else { return false };
+        let mut queues = parts.waiting.queues.iter();
+        queues.any(|(node, (queue, _))| routes.expects_session(*node) && queue.iter().any(is_cast))
+    }
+
     /// Whether anything is waiting for a session, or a call frame or a monotonic value is queued
     /// under backpressure.
     pub(super) fn has_unsent(&self) -> bool {

@@ -42,7 +42,7 @@ pub(super) fn cast(
 }
 
 /// Returns the content of a cast, if the payload is one.
-pub(super) fn as_cast(payload: &[u8]) -> Option<&[u8]> {
+pub(crate) fn as_cast(payload: &[u8]) -> Option<&[u8]> {
     payload.strip_prefix(&CAST)
 }
 

@@ -71,7 +71,7 @@
 
 pub mod behaviour;
 pub mod description;
-mod envelope;
+pub(crate) mod envelope;
 pub(crate) mod names;
 pub(crate) mod offer;
 pub mod overview;

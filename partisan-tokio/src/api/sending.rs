@@ -16,9 +16,11 @@ use partisan_proto::types::append;
 use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target};
 use serde::Serialize;
+use tokio::sync::oneshot;
 
 use crate::api::Node;
 use crate::driver::connections::{Admit, Outgoing, Payload};
+use crate::driver::processes::Operation;
 use crate::driver::sending::{Awaited, Envelope, SendBlocked};
 use crate::types::error::{NodeError, SendError};
 
@@ -118,6 +120,12 @@ impl SendOptions {
             relay,
             deadline: None,
         }
+    }
+
+    fn to_send(&self, to: NodeId, payload: Bytes) -> partisan_proto::Send {
+        let Envelope { channel, key, header } = self.envelope.clone();
+        let destination = header.destination;
+        partisan_proto::Send { to, channel, key, destination, relay: self.relay, payload }
     }
 
     pub(crate) fn with_destination(mut self, destination: Destination) -> Self {
@@ -254,6 +262,37 @@ impl Node {
             Err(blocked) if blocked.is_final(options) => Err(to_send_error(to, blocked)),
             Err(_) => self.send_when_possible(to, payload, options).await,
         }
+    }
+
+    /// Like [`Node::send_bytes`], but waits for a session on demand only if its queue is full.
+    pub(crate) async fn cast_bytes(
+        &self,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        self.before_sending(options).await;
+        match self.driver.try_send(to, &options.envelope, Payload::Shared(&payload)) {
+            Ok(()) => return Ok(()),
+            Err(blocked) if blocked.is_final(options) => return Err(to_send_error(to, blocked)),
+            Err(SendBlocked::NoSession) => {
+                let send = options.to_send(to, payload.clone());
+                if Box::pin(self.queue_for_session(send)).await {
+                    return Ok(());
+                }
+            }
+            Err(_) => {}
+        }
+        self.send_when_possible(to, payload, options).await
+    }
+
+    /// Returns whether the core has accepted the message. Waiting for its reply keeps the message
+    /// ahead of what this task sends next, with any handle.
+    async fn queue_for_session(&self, send: partisan_proto::Send) -> bool {
+        let permit = self.driver.operations.room(send.payload.len()).await;
+        let (reply, result) = oneshot::channel();
+        let operation = Operation::Command(Command::Send(send), reply);
+        permit.in_order(self.order.sender(), operation).is_ok() && matches!(result.await, Ok(Ok(_)))
     }
 
     /// Tries to send a payload without waiting. Returns `false` if the sender must wait.
@@ -401,11 +440,7 @@ impl Node {
         payload: Bytes,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        let Envelope { channel, key, header } = options.envelope.clone();
-        let relay = options.relay;
-        let destination = header.destination;
-        let send = partisan_proto::Send { to, channel, key, destination, relay, payload };
-        match self.command(Command::Send(send)).await {
+        match self.command(Command::Send(options.to_send(to, payload))).await {
             Ok(_) => Ok(()),
             Err(NodeError::Command(error)) => Err(error.into()),
             Err(_) => Err(SendError::Stopped),

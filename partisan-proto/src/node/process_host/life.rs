@@ -238,9 +238,8 @@ impl ProcessHost {
             self.stop_processes(now, grace);
         }
         let Some(stop) = &mut self.stop else { return false };
-        // A host's functions are synchronous, so none is ever still running here.
-        let has_running_functions = false;
-        stop.observe(now, has_running_functions, |process| {
+        // A host's functions are synchronous, so only casts can be in flight here.
+        stop.observe(now, node.has_waiting_casts(), |process| {
             self.processes.get(&process)?.runner.running_handler()
         });
         match stop.poll(now, node.has_unsent_calls() || node.has_unsent_broadcasts()) {

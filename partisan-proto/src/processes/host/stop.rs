@@ -138,8 +138,8 @@ impl Stop {
         self.pending_exit_requests.extend(children.map(|(_, child)| *child));
     }
 
-    /// Records the work in flight: whether any function is running, and the running handler of each
-    /// process.
+    /// Records the work in flight: whether any function is running or any cast waits for its
+    /// session, and the running handler of each process.
     pub fn observe(
         &mut self,
         now: Instant,

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use futures_util::future::join_all;
 use partisan_proto::processes::behaviour::{Protocol, ServerRef};
 use partisan_proto::{NodeId, ProcessName};
 
 use super::ServerHandle;
 use crate::api::Node;
 use crate::api::calls::{CallOptions, MultiReply, RequestError};
+use crate::types::error::SendError;
 
 /// The servers that are registered under one name on several nodes, with the protocol `P`.
 pub struct ServerGroup<P> {
@@ -64,11 +66,20 @@ impl<P: Protocol> ServerGroup<P> {
         outcome
     }
 
-    /// Sends a message to all servers (`gen_server:abcast/3`).
+    /// Sends a message to all servers (`gen_server:abcast/3`), as [`ServerHandle::cast`] does.
+    /// Backpressure from one server delays the return, but not this message to the others.
     pub async fn cast(&self, cast: &P::Cast) {
-        for server in self.each() {
-            server.cast(cast).await;
-        }
+        let payload = &ServerRef::<P>::write_cast(cast);
+        let sends = self.each().map(|server| async move {
+            let sent = match payload.clone() {
+                Ok(payload) => server.send(payload).await,
+                Err(error) => Err(SendError::Encode(error)),
+            };
+            if let Err(error) = sent {
+                self.node.driver.on_cast_lost(server.reference().target().node(), &error);
+            }
+        });
+        join_all(sends).await;
     }
 }
 

@@ -220,6 +220,9 @@ impl<P: Protocol> ServerHandle<P> {
 
     /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
     /// backpressure from the send queue or the mailbox. Errors are logged.
+    ///
+    /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
+    /// with later calls, messages and signals. A graceful shutdown sends them.
     pub async fn cast(&self, cast: &P::Cast) {
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
             Ok(payload) => self.send(payload).await,
@@ -230,7 +233,7 @@ impl<P: Protocol> ServerHandle<P> {
         }
     }
 
-    async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
+    pub(super) async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
         let Lane { channel, key } = self.server.lane();
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT
@@ -247,9 +250,11 @@ impl<P: Protocol> ServerHandle<P> {
             }
         }
         let relay = false;
-        let options = SendOptions::from_parts(channel, key, relay);
+        let target = self.server.target();
+        let options =
+            SendOptions::from_parts(channel, key, relay).with_destination(Destination::of(target));
         // Boxed to keep the future of a local cast small.
-        Box::pin(self.node.send_bytes_to(self.server.target().clone(), payload, &options)).await
+        Box::pin(self.node.cast_bytes(target.node(), payload, &options)).await
     }
 
     /// Stops the server with this exit reason, and waits for it to exit (`gen_server:stop/3`).

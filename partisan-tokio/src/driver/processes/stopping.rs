@@ -99,7 +99,7 @@ impl EventLoop {
         // Move `stop` out temporarily, because `observe` needs to borrow `self.processes`.
         let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
         let now = self.driver.clock();
-        stop.observe(now, has_functions, |process| {
+        stop.observe(now, has_functions || self.core.has_waiting_casts(), |process| {
             self.processes.state(process)?.running_handler()
         });
         let has_unsent_calls = self.driver.calls.has_unsent() || self.core.has_unsent_calls();

@@ -1,0 +1,140 @@
+//! Casts to servers on nodes that are reached by sessions on demand.
+
+use std::time::Duration;
+
+use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
+use partisan_tokio::behaviour::{Messages, ServerRef};
+use partisan_tokio::{
+    Config, ExitReason, Input, Node, NodeId, Process, Settings, Signal, SimulatedNetwork,
+};
+use tokio::time::Instant;
+
+use crate::support::{
+    DEADLINE, contact, fully_connected, in_network, me, named, pass, settings, signal, soon,
+    trapping,
+};
+
+type Numbers = Messages<(), (), u32>;
+
+/// Two nodes, and a hub that is the only neighbor of both.
+async fn star(adjust: impl Fn(Settings) -> Settings) -> [Node; 3] {
+    let start = async |name| {
+        let mut settings = settings(name);
+        settings.config.manager = ManagerConfig::Static(StaticConfig::default());
+        settings.config.on_demand =
+            OnDemandConfig { timeout: DEADLINE, ..OnDemandConfig::enabled() };
+        Node::start(adjust(settings)).await.unwrap()
+    };
+    let hub = start("hub@127.0.0.1").await;
+    let here = start("a@127.0.0.1").await;
+    let there = start("b@127.0.0.1").await;
+
+    for node in [&here, &there] {
+        node.join(contact(&hub)).await.unwrap();
+        hub.join(contact(node)).await.unwrap();
+        fully_connected(node, &hub).await;
+        fully_connected(&hub, node).await;
+    }
+    [here, there, hub]
+}
+
+/// A star in which a session takes more than a second to open.
+async fn distant_star() -> [Node; 3] {
+    let latency = Duration::from_millis(100);
+    let network = SimulatedNetwork::new(1).latency(latency, latency);
+    star(|mut settings| {
+        settings.config.on_demand.timeout = Config::default().on_demand.timeout;
+        in_network(&network, settings)
+    })
+    .await
+}
+
+async fn expect_cast(server: &mut Process, number: u32) {
+    let input = soon(server.receive()).await;
+    let Some(Input::Message(message)) = input else { panic!("{input:?} instead of {number}") };
+    assert_eq!(message.payload, ServerRef::<Numbers>::write_cast(&number).unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_delay_no_cast_and_each_loss_is_counted() {
+    let [here, there, _hub] = distant_star().await;
+    let mut server = me(&there).await;
+    server.register(named("server")).await.unwrap();
+    let nodes = [NodeId::from_u64(1), NodeId::from_u64(2), there.id()];
+    let group = here.servers::<Numbers>(nodes, named("server"));
+    let _parked = group.each().next().unwrap().send_request(&(), DEADLINE).await.unwrap();
+
+    for number in 0..40 {
+        let began = Instant::now();
+        group.cast(&number).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        expect_cast(&mut server, number).await;
+        pass(Duration::from_millis(300)).await;
+    }
+
+    pass(Duration::from_secs(10)).await;
+    let counters = here.counters();
+    assert_eq!(counters.casts_lost + counters.protocol.on_demand.dropped, 80);
+}
+
+async fn check_order([here, there, _hub]: [Node; 3]) {
+    let mut server = trapping(&there).await;
+    let handle = here.server::<Numbers>(server.id());
+    let client = me(&here).await;
+    let mut calls = Vec::new();
+    client.link(server.id()).await;
+    for number in 0..3 {
+        handle.cast(&number).await;
+        calls.push(handle.send_request(&(), DEADLINE).await.unwrap());
+    }
+    handle.cast(&3).await;
+    drop(client);
+
+    for number in 0..3 {
+        expect_cast(&mut server, number).await;
+        assert!(matches!(soon(server.receive()).await, Some(Input::Request(_))));
+    }
+    expect_cast(&mut server, 3).await;
+    let exit = signal(&mut server).await;
+    assert!(matches!(exit, Signal::Exit { reason: ExitReason::Normal, .. }), "{exit:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn queued_casts_keep_their_order_with_calls_and_signals() {
+    check_order(distant_star().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queued_casts_keep_their_order_over_tcp() {
+    check_order(star(|settings| settings).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_beyond_the_queue_waits_and_loses_nothing() {
+    let [here, there, _hub] = distant_star().await;
+    let mut server = me(&there).await;
+    let handle = here.server::<Numbers>(server.id());
+    let began = Instant::now();
+    for number in 0..5_000 {
+        handle.cast(&number).await;
+    }
+
+    assert!(began.elapsed() > Duration::from_secs(1));
+    for number in 0..5_000 {
+        expect_cast(&mut server, number).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_or_a_leave_sends_queued_casts() {
+    for is_leave in [false, true] {
+        let [here, there, _hub] = distant_star().await;
+        let mut server = me(&there).await;
+        here.server::<Numbers>(server.id()).cast(&7).await;
+        match is_leave {
+            true => here.leave().await.unwrap(),
+            false => here.shutdown().await,
+        }
+        expect_cast(&mut server, 7).await;
+    }
+}
