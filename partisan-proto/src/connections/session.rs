@@ -174,9 +174,7 @@ impl Connections {
         spec: Arc<NodeSpec>,
         epoch: Epoch,
     ) {
-        let Some(origin) = self.table.get(&id).and_then(Connection::origin) else {
-            return;
-        };
+        let Some(origin) = self.table.get(&id).and_then(Connection::origin) else { return };
         let instance = theirs.instance();
         let node = instance.node;
         self.close_session(cx, node, CloseReason::Replaced);
@@ -225,6 +223,7 @@ impl Connections {
             channels: Lanes::none_open(counts.iter().map(|(_, count)| *count)),
         };
         cx.routes.up(routes, theirs.features);
+        cx.routes.set_common_channels(node, cx.config.channels.common_with(spec.channels()));
         self.mark_established(cx, id, Slot::membership(node), instance);
         if is_outside_overlay {
             cx.routes.set_overlay(node, false);

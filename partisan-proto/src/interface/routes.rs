@@ -57,6 +57,8 @@ enum Route {
         features: u16,
         is_overlay: bool,
         was_full: bool,
+        /// See [`Channels::common_with`].
+        common_channels: u8,
         anchor: ConnectionId,
         routes: Arc<PeerRoutes>,
     },
@@ -354,6 +356,10 @@ impl Routes {
         routes: &'a PeerRoutes,
         channel: ChannelId,
     ) -> Result<&'a [Option<ConnectionId>], CommandError> {
+        let channel = match channel.foreign_number() {
+            Some(_) => channel.resolve(self.common_channels(routes.instance.node).unwrap_or(0)),
+            None => channel,
+        };
         let wanted = routes.channels.get(usize::from(channel.0));
         match wanted.ok_or(CommandError::UnknownChannel(channel.0))? {
             lanes if !lanes.is_empty() => Ok(lanes),
@@ -363,6 +369,37 @@ impl Routes {
                 .and_then(|fallback| routes.channels.get(usize::from(fallback.0)))
                 .filter(|lanes| !lanes.is_empty())
                 .ok_or(CommandError::NoSuchChannel(routes.instance.node)),
+        }
+    }
+
+    /// The local channel for a message from `me` to `to`. It differs from `channel` only if that
+    /// comes from a decoded reference, and the message need not wait for a session. For drivers.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn resolve_channel(
+        &self,
+        me: NodeId,
+        to: NodeId,
+        channel: ChannelId,
+        channels: &Channels,
+    ) -> ChannelId {
+        if channel.foreign_number().is_none() || (to != me && self.awaits_session(to)) {
+            return channel;
+        }
+        channel.resolve(self.common_channels(to).unwrap_or_else(|| channels.count()))
+    }
+
+    fn common_channels(&self, node: NodeId) -> Option<u8> {
+        match self.peers.get(node)? {
+            Route::Up { common_channels, .. } => Some(*common_channels),
+            Route::Awaited | Route::Lost => None,
+        }
+    }
+
+    pub(crate) fn set_common_channels(&mut self, node: NodeId, count: u8) {
+        if let Some(Route::Up { common_channels, .. }) = self.peers.get_mut(node) {
+            *common_channels = count;
         }
     }
 
@@ -416,7 +453,10 @@ impl Routes {
         let features = features as u16;
         let was_full = routes.is_full();
         let routes = Arc::new(routes);
-        self.set(node, Route::Up { features, is_overlay: true, was_full, anchor, routes });
+        self.set(
+            node,
+            Route::Up { features, is_overlay: true, was_full, common_channels: 0, anchor, routes },
+        );
     }
 
     pub(crate) fn down(&mut self, node: NodeId) {

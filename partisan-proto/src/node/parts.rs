@@ -378,6 +378,8 @@ impl Parts<'_> {
         mut send: Send,
     ) -> Result<Answer, CommandError> {
         let to = send.to;
+        send.channel =
+            cx.routes.resolve_channel(cx.me.instance.node, to, send.channel, &cx.config.channels);
         let channel = send.channel;
         match SendPath::of(cx.me.instance.node, to, channel, &cx.config.channels)? {
             SendPath::Local => {

@@ -119,6 +119,25 @@ impl Channels {
         self.0.iter().zip(0..).map(|((name, options), id)| (ChannelId(id), name, *options))
     }
 
+    /// How many channels, counted from the first, have the same number on a node that announces
+    /// `theirs`, sorted by name.
+    pub(crate) fn common_with(&self, theirs: &[ChannelSpec]) -> u8 {
+        let built_in = [Self::MEMBERSHIP, Self::DEFAULT];
+        let mut common = built_in.len();
+        for channel in theirs {
+            match self.0.get(common) {
+                _ if built_in.contains(&channel.name.as_str()) => {}
+                Some((name, _)) if *name == channel.name => common += 1,
+                _ => break,
+            }
+        }
+        common as u8
+    }
+
+    pub(crate) const fn count(&self) -> u8 {
+        self.0.len() as u8
+    }
+
     /// The channels in the form in which a [`NodeSpec`](crate::NodeSpec) announces them.
     #[must_use]
     pub fn specs(&self) -> Vec<ChannelSpec> {
@@ -127,6 +146,37 @@ impl Channels {
             parallelism: options.parallelism,
         };
         self.0.iter().map(spec).collect()
+    }
+}
+
+/// A decoded reference has the channel number of whichever node made it. That number stays marked
+/// as *foreign* until its message is routed, because only a session reveals the peer's channels.
+impl ChannelId {
+    const FIRST_FOREIGN: u8 = 128;
+
+    pub(crate) const fn to_foreign(self) -> Self {
+        match self.0 > Self::DEFAULT.0 && (self.0 as usize) < MAX_CHANNELS {
+            true => Self(Self::FIRST_FOREIGN + self.0),
+            false => Self::DEFAULT,
+        }
+    }
+
+    /// The number of a foreign channel. `None` for any other.
+    #[inline]
+    pub(crate) const fn foreign_number(self) -> Option<u8> {
+        let number = self.0.wrapping_sub(Self::FIRST_FOREIGN);
+        if (number as usize) < MAX_CHANNELS { Some(number) } else { None }
+    }
+
+    /// A foreign channel keeps its number if it is among the first `common` channels, and is
+    /// `default` otherwise.
+    #[inline]
+    pub(crate) const fn resolve(self, common: u8) -> Self {
+        match self.foreign_number() {
+            Some(number) if number < common => Self(number),
+            Some(_) => Self::DEFAULT,
+            None => self,
+        }
     }
 }
 

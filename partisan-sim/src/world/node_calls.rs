@@ -54,7 +54,7 @@ impl World {
             let options = SpawnOptions::default();
             self.command(node, Command::Spawn { process: Serial::NODE, options });
         }
-        let lane = server.lane();
+        let lane = server.routed_lane();
         let server = Server::Process(server.target().clone());
         let act = ProcessAct::Call { number, server, payload, timeout, lane };
         self.deliver(node, Event::Process { process: Serial::NODE, act: act.into() });

@@ -81,10 +81,17 @@ impl Driver {
         if self.has_stopped() {
             return Err(SendBlocked::Failed(SendError::Stopped));
         }
-        match SendPath::of(self.me, to, envelope.channel, &self.config.channels)? {
+        let channels = &self.config.channels;
+        // Most messages name a local channel, and need not load the routes for it.
+        let channel = match envelope.channel {
+            ChannelId::DEFAULT => ChannelId::DEFAULT,
+            local if channels.name(local).is_some() => local,
+            other => self.published.load().routes.resolve_channel(self.me, to, other, channels),
+        };
+        match SendPath::of(self.me, to, channel, channels)? {
             SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
             SendPath::Local => {
-                let lane = PeerLane::local(to, envelope.channel);
+                let lane = PeerLane::local(to, channel);
                 let destination = &envelope.header.destination;
                 let deliver = |payload| self.mailboxes.deliver_local(lane, destination, payload);
                 let delivered = self.machine.observe_delivery(

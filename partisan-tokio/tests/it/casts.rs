@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
 use partisan_tokio::behaviour::{Messages, ServerRef};
+use partisan_tokio::process::Lane;
 use partisan_tokio::{
-    Config, ExitReason, Input, Node, NodeId, Process, Settings, Signal, SimulatedNetwork,
+    ChannelOptions, Channels, Config, ExitReason, Input, Node, NodeId, Process, Settings, Signal,
+    SimulatedNetwork,
 };
 use tokio::time::Instant;
 
@@ -137,4 +139,61 @@ async fn a_shutdown_or_a_leave_sends_queued_casts() {
         }
         expect_cast(&mut server, 7).await;
     }
+}
+
+/// The server's node has the channel `bulk`. The first casts are sent before the caller knows that.
+async fn check_decoded_reference(
+    adjust: impl Fn(Settings) -> Settings,
+    names: &[&str],
+    expected: &str,
+) {
+    let channel = |name: &&str| {
+        let options = ChannelOptions { monotonic: *name == "beat", ..ChannelOptions::default() };
+        (name.parse().unwrap(), options)
+    };
+    let [here, there, _hub] = star(|mut settings| {
+        let names = if settings.name.as_str().starts_with("a@") { names } else { &["bulk"] };
+        settings.config.channels = Channels::new(names.iter().map(channel)).unwrap();
+        adjust(settings)
+    })
+    .await;
+
+    let mut server = me(&there).await;
+    let lane = Lane { channel: there.channel("bulk").unwrap(), key: None };
+    let bytes = postcard::to_allocvec(&ServerRef::<Numbers>::new(server.id()).on(lane)).unwrap();
+    let decoded: ServerRef<Numbers> = postcard::from_bytes(&bytes).unwrap();
+    assert_eq!(postcard::to_allocvec(&decoded).unwrap(), bytes);
+    let handle = here.server::<Numbers>(decoded).by_messages();
+
+    for _ in 0..2 {
+        for number in 0..100 {
+            handle.cast(&number).await;
+        }
+        let _call = handle.send_request(&(), handle.options().no_timeout()).await.unwrap();
+        for _ in 0..100 {
+            let Some(Input::Message(cast)) = soon(server.receive()).await else {
+                panic!("{names:?}")
+            };
+            assert_eq!(Some(cast.channel), there.channel(expected), "{names:?}");
+        }
+        assert!(matches!(soon(server.receive()).await, Some(Input::Request(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decoded_reference_keeps_its_channel_only_where_the_number_agrees() {
+    for (names, expected) in [
+        (&["bulk"][..], "bulk"),
+        (&["bulk", "video"], "bulk"),
+        (&["beat", "bulk"], "default"),
+        (&[], "default"),
+    ] {
+        let network = SimulatedNetwork::new(1);
+        check_decoded_reference(|settings| in_network(&network, settings), names, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn a_decoded_reference_falls_back_over_tcp() {
+    check_decoded_reference(|settings| settings, &["beat", "bulk"], "default").await;
 }

@@ -28,11 +28,13 @@ impl SendPath {
         channels: &Channels,
     ) -> Result<Self, CommandError> {
         match channels.options(channel) {
-            None => Err(CommandError::UnknownChannel(channel.0)),
+            None if channel.foreign_number().is_none() => {
+                Err(CommandError::UnknownChannel(channel.0))
+            }
             Some(_) if channel == ChannelId::MEMBERSHIP => Err(CommandError::ReservedChannel),
-            Some(_) if to == me => Ok(Self::Local),
+            _ if to == me => Ok(Self::Local),
             Some(options) if options.monotonic => Ok(Self::Monotonic),
-            Some(_) => Ok(Self::Lane),
+            _ => Ok(Self::Lane),
         }
     }
 }

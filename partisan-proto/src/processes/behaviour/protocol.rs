@@ -62,9 +62,15 @@ impl<'a> arbitrary::Arbitrary<'a> for Never {
 /// A typed reference to a server with protocol `P` anywhere in the cluster. It also selects the
 /// lane for all messages to the server. It is a plain value that you can store, compare and send to
 /// other processes.
+///
+/// The channel is encoded as a number. A decoded reference uses it only if this node and the
+/// server's node have the same channels up to that number, and uses `default` otherwise. To choose
+/// a channel of this node instead, call [`ServerRef::on`].
 pub struct ServerRef<P> {
     target: Target,
     lane: Lane,
+    /// Whether the lane was decoded, so that another node may have numbered its channel.
+    is_decoded: bool,
     protocol: PhantomData<fn() -> P>,
 }
 
@@ -99,7 +105,12 @@ impl<P: Protocol> ServerRef<P> {
     /// Refers to a server by its process ID, or by its name on a node. Nothing checks that the
     /// server implements `P`.
     pub fn new(target: impl Into<Target>) -> Self {
-        Self { target: target.into(), lane: Lane::default(), protocol: PhantomData }
+        Self {
+            target: target.into(),
+            lane: Lane::default(),
+            is_decoded: false,
+            protocol: PhantomData,
+        }
     }
 
     /// Refers to a server by its name on a node. The name is resolved anew for each message.
@@ -112,13 +123,15 @@ impl<P: Protocol> ServerRef<P> {
     #[must_use]
     pub fn on(mut self, lane: Lane) -> Self {
         self.lane = lane;
+        self.is_decoded = false;
         self
     }
 
     /// Returns the same reference, with a type that names only the messages of the server.
     #[must_use]
     pub fn by_messages(self) -> ServerRef<Messages<P::Call, P::Reply, P::Cast>> {
-        ServerRef::new(self.target).on(self.lane)
+        let Self { target, lane, is_decoded, .. } = self;
+        ServerRef { target, lane, is_decoded, protocol: PhantomData }
     }
 
     /// Returns the process or name that this refers to.
@@ -127,10 +140,20 @@ impl<P: Protocol> ServerRef<P> {
         &self.target
     }
 
-    /// Returns the lane for everything that is sent to the server.
+    /// Returns the lane for everything that is sent to the server, as it was chosen or decoded.
     #[must_use]
     pub const fn lane(&self) -> Lane {
         self.lane
+    }
+
+    /// The lane to send on, which the node resolves for a decoded reference. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn routed_lane(&self) -> Lane {
+        match self.is_decoded {
+            true => Lane { channel: self.lane.channel.to_foreign(), ..self.lane },
+            false => self.lane,
+        }
     }
 
     /// Returns the process ID, unless this refers to the server by name.
@@ -160,7 +183,7 @@ impl<P: Protocol> ServerRef<P> {
     /// # Errors
     /// If the cast does not serialize.
     pub fn cast(&self, cx: &mut ActorContext<'_>, cast: &P::Cast) -> Result<(), postcard::Error> {
-        cx.send_on(&self.target, self.lane, Self::write_cast(cast)?);
+        cx.send_on(&self.target, self.routed_lane(), Self::write_cast(cast)?);
         Ok(())
     }
 
@@ -197,7 +220,7 @@ impl<P: Protocol> ServerRef<P> {
         timeout: Option<Duration>,
     ) -> Pending<R> {
         let server = Server::Process(self.target.clone());
-        Pending::new(cx.call_on(server, payload, timeout, self.lane))
+        Pending::new(cx.call_on(server, payload, timeout, self.routed_lane()))
     }
 
     /// Encodes a call: the payload of a request.
@@ -319,7 +342,7 @@ impl<R: Term> Caller<R> {
 
 impl<P> Clone for ServerRef<P> {
     fn clone(&self) -> Self {
-        Self { target: self.target.clone(), lane: self.lane, protocol: PhantomData }
+        Self { target: self.target.clone(), ..*self }
     }
 }
 
@@ -354,7 +377,7 @@ impl<'de, P> Deserialize<'de> for ServerRef<P> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (reference, channel, key) = <(Reference, _, _)>::deserialize(deserializer)?;
         let target = reference.target().map_err(serde::de::Error::custom)?;
-        Ok(Self { target, lane: Lane { channel, key }, protocol: PhantomData })
+        Ok(Self { target, lane: Lane { channel, key }, is_decoded: true, protocol: PhantomData })
     }
 }
 

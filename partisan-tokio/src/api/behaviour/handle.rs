@@ -104,7 +104,7 @@ impl<P: Protocol> ServerHandle<P> {
     #[must_use]
     pub fn options(&self) -> CallOptions {
         let options = self.timeout.map_or_else(CallOptions::default, CallOptions::from);
-        CallOptions { lane: self.server.lane(), ..options }
+        CallOptions { lane: self.server.routed_lane(), ..options }
     }
 
     /// Calls the server and waits for the reply, up to the [handle's timeout](Self::with_timeout)
@@ -234,7 +234,7 @@ impl<P: Protocol> ServerHandle<P> {
     }
 
     pub(super) async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
-        let Lane { channel, key } = self.server.lane();
+        let Lane { channel, key } = self.server.routed_lane();
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT
             && !self.node.is_behind()

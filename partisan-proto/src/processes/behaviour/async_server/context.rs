@@ -337,7 +337,7 @@ impl AsyncContext {
         let not_understood = CallError::Failed(Failure::NotUnderstood);
         let payload = ServerRef::<P>::write_call(call).map_err(|_| not_understood.clone())?;
         let target = server.target().clone();
-        let lane = server.lane();
+        let lane = server.routed_lane();
         let signal = self.signal(
             move |cx| cx.call_on(target.into(), payload, timeout, lane),
             |cx, number| cx.abandon(number),
@@ -358,7 +358,7 @@ impl AsyncContext {
     ) -> Result<(), postcard::Error> {
         let payload = ServerRef::<P>::write_cast(cast)?;
         let target = server.target().clone();
-        let lane = server.lane();
+        let lane = server.routed_lane();
         self.act(move |cx| cx.send_on(&target, lane, payload));
         Ok(())
     }
