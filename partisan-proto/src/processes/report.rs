@@ -120,6 +120,13 @@ pub enum Report {
         /// Why the first one cannot be sent.
         error: crate::types::CommandError,
     },
+    /// A behavior that is suspended or has not started drops messages, because its buffer is full.
+    /// This is reported once until it handles an input again.
+    #[non_exhaustive]
+    InputsDropped {
+        /// How many messages and requests it has buffered.
+        held: u64,
+    },
     /// A keyed server crashed, failed to start or was killed.
     KeyCrashed {
         /// The kind of the server.
@@ -245,6 +252,7 @@ impl Report {
             | Self::NestedCallTimedOut { .. }
             | Self::OutputLost { .. }
             | Self::OutputFailed { .. }
+            | Self::InputsDropped { .. }
             | Self::KeyHangs { .. }
             | Self::KeysOverloaded { .. }
             | Self::KeysAtLimit { .. }
@@ -274,6 +282,7 @@ impl Report {
             Self::OutputLimit { .. } => "output_limit",
             Self::OutputLost { .. } => "output_lost",
             Self::OutputFailed { .. } => "output_failed",
+            Self::InputsDropped { .. } => "inputs_dropped",
             Self::KeyCrashed { .. } => "key_crashed",
             Self::KeyHangs { .. } => "key_hangs",
             Self::KeysKilled { .. } => "keys_killed",
@@ -417,6 +426,11 @@ impl fmt::Display for Report {
             Self::OutputFailed { error } => {
                 write!(f, "messages of the process are dropped: {error}")
             }
+            Self::InputsDropped { held } => write!(
+                f,
+                "the server drops messages, because {held} wait for it to start or resume; do \
+                 that sooner, or raise its mailbox limit or `max_held`"
+            ),
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
             Self::IncompatibleCall { server, reason } => write!(
                 f,

@@ -7,8 +7,10 @@ use alloc::vec::Vec;
 use super::{Head, HostEvent, HostOptions, ProcessHost};
 use crate::interface::{Delivery, Receivers, Signal};
 use crate::node::Node;
-use crate::processes::host::{Directory, NameRefused, Queued};
-use crate::processes::mailbox::{Admission, Arrival, FlowControl, INBOX_GRACE, Load, Sender};
+use crate::processes::host::{Directory, Intake, NameRefused, Queued, Runner};
+use crate::processes::mailbox::{
+    Admission, Arrival, FlowControl, INBOX_GRACE, Load, Revoked, Sender,
+};
 use crate::processes::{Input, Offer};
 use crate::types::ordered::OrderedMap;
 use crate::types::{HandlerId, Instant, ProcessId, ProcessName, Serial};
@@ -39,7 +41,9 @@ pub(super) enum Key {
 pub(super) struct Mailbox {
     pub(super) destination: Destination,
     pub(super) admission: Admission,
+    /// The first entry is never a revoked signal.
     pub(super) entries: VecDeque<Entry>,
+    revoked: Revoked,
     /// The local sends that are blocked on this mailbox, oldest first.
     senders: VecDeque<Head>,
     /// The processes to wake with [`Offer::ROOM`] when this mailbox has capacity again.
@@ -321,6 +325,7 @@ impl Mailboxes {
     pub(super) fn take(&mut self, key: Key, position: usize) -> Option<Entry> {
         let mailbox = self.all.get_mut(&key)?;
         let entry = mailbox.entries.remove(position)?;
+        mailbox.revoked.trim(&mut mailbox.entries, Entry::as_signal);
         if let Some(bytes) = entry.bytes() {
             mailbox.admission.remove(bytes, &mut self.flow);
         }
@@ -370,11 +375,10 @@ impl Mailboxes {
 
     /// Removes the queued signals of a monitor, call or timer that the process has canceled.
     pub(super) fn revoke(&mut self, process: Serial, number: u64) {
-        let is_kept = |entry: &Entry| !matches!(entry, Entry::Other(it) if it.is_about(number));
         if let Some(mailbox) =
             self.all.get_mut(&Key::Process(process)).filter(|one| one.has_signals())
         {
-            mailbox.entries.retain(is_kept);
+            mailbox.revoked.revoke(number, &mut mailbox.entries, Entry::as_signal);
         }
     }
 
@@ -405,17 +409,43 @@ impl Mailbox {
             destination,
             admission,
             entries: VecDeque::new(),
+            revoked: Revoked::NONE,
             senders: VecDeque::new(),
             offerers: Vec::new(),
         }
     }
 
-    pub(super) fn has_signals(&self) -> bool {
+    /// The position of the entry that an actor handles next.
+    pub(super) fn next_position(&self, runner: &Runner) -> Option<usize> {
+        match runner.intake() {
+            Intake::All => (!self.entries.is_empty()).then_some(0),
+            // Avoid scanning the mailbox if it holds no signal.
+            Intake::Urgent if self.has_signals() => {
+                let is_revoked = |entry: &Entry| {
+                    entry.as_signal().is_some_and(|signal| self.revoked.contains(signal))
+                };
+                let mut live =
+                    self.entries.iter().enumerate().filter(|(_, entry)| !is_revoked(entry));
+                let index = runner.next_position(live.clone().map(|(_, entry)| entry.into()))?;
+                live.nth(index).map(|(position, _)| position)
+            }
+            Intake::Urgent | Intake::Nothing => None,
+        }
+    }
+
+    fn has_signals(&self) -> bool {
         self.entries.len() > self.admission.load().messages
     }
 }
 
 impl Entry {
+    const fn as_signal(&self) -> Option<&Signal> {
+        match self {
+            Self::Message(_) => None,
+            Self::Other(input) => input.as_signal(),
+        }
+    }
+
     /// The payload length, or `None` for a signal, because signals do not count toward the limit.
     fn bytes(&self) -> Option<usize> {
         match self {

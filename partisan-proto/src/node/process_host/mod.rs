@@ -58,7 +58,7 @@ use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Event, HeldSenders, Notification, Outbox};
 use crate::processes::behaviour::{Report, TimeOfDay};
-use crate::processes::host::{Catch, Intake, Place, ReportLimit, Runner, Step, Stop, catch_panic};
+use crate::processes::host::{Catch, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -513,11 +513,7 @@ impl ProcessHost {
         let entry =
             self.processes.get(&process).filter(|one| matches!(one.state, State::Running))?;
         let mailbox = self.mailboxes.get(Key::Process(process))?;
-        // Avoid scanning the mailbox if it holds no signal and the actor accepts nothing else.
-        if !mailbox.has_signals() && entry.runner.intake() != Intake::All {
-            return None;
-        }
-        entry.runner.next_position(mailbox.entries.iter().map(Into::into))
+        mailbox.next_position(&entry.runner)
     }
 
     /// Queues a [`HostEvent::Ready`] for an actor that has work to do, unless one is already

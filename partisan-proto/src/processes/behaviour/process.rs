@@ -32,12 +32,13 @@ use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, Trac
 use crate::interface::Signal;
 use crate::processes::call::{ServerKind, Take};
 use crate::processes::description::Description;
+use crate::processes::mailbox::Revoked;
 use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
-/// How many messages and requests are buffered while a behavior is suspended or has not started,
-/// unless [`Behaviour::max_held`] sets another limit.
+/// How many messages and requests a behavior buffers while a handler is pending, and at least while
+/// it is suspended or has not started, unless [`Behaviour::max_held`] sets another limit.
 pub const DEFAULT_HELD: usize = 1_024;
 /// The limit on buffered payload bytes. The input that crosses the limit is still accepted.
 const MAX_HELD_BYTES: usize = 16 << 20;
@@ -58,11 +59,16 @@ pub struct Behaviour<E> {
     owner: Option<Box<ProcessId>>,
     /// The `Start` request, until it has been replied to.
     starter: Option<Box<ReplyTo>>,
+    /// The first input is never a revoked signal.
     held: VecDeque<Input>,
     /// How many of those inputs are requests.
     held_requests: u32,
     held_bytes: usize,
+    revoked: Revoked,
     max_held: usize,
+    is_max_held_explicit: bool,
+    /// Whether a dropped message has been reported since a held input was last handled.
+    has_reported_drop: bool,
     is_paced: bool,
     /// Returns the failure for a request that does not decode.
     refusal: fn() -> Failure,
@@ -99,7 +105,10 @@ impl<E: Engine> Behaviour<E> {
             held: VecDeque::new(),
             held_requests: 0,
             held_bytes: 0,
+            revoked: Revoked::NONE,
             max_held: DEFAULT_HELD,
+            is_max_held_explicit: false,
+            has_reported_drop: false,
             is_paced: false,
             refusal: || Failure::NotUnderstood,
             handling: None,
@@ -120,14 +129,18 @@ impl<E: Engine> Behaviour<E> {
 
     /// Sets how many messages and requests are buffered while the process is suspended or has not
     /// started. Their payloads are also limited to 16 MiB in total. Beyond these limits, messages
-    /// are dropped and counted ([`Statistics::dropped`]), and requests fail with
-    /// [`Failure::Overloaded`]. Signals are always buffered.
+    /// are dropped, logged and counted ([`Statistics::dropped`]), and requests fail with
+    /// [`Failure::Overloaded`]. Signals are always buffered, and system requests always pass.
+    ///
+    /// By default, the limits are those of the process's mailbox, but at least [`DEFAULT_HELD`]
+    /// inputs and 16 MiB.
     ///
     /// While a handler of an [`AsyncServer`](super::AsyncServer) is pending, excess inputs stay in
     /// the mailbox instead, and none is dropped.
     #[must_use]
     pub const fn max_held(mut self, inputs: usize) -> Self {
         self.max_held = inputs;
+        self.is_max_held_explicit = true;
         self
     }
 
@@ -169,6 +182,7 @@ impl<E: Engine> Behaviour<E> {
             }
             _ => true,
         });
+        self.revoked.trim(&mut self.held, Input::as_signal);
         self.held_requests -= requests.len() as u32;
         self.statistics.held -= requests.len() as u64;
         requests
@@ -308,26 +322,6 @@ impl<E: Engine> Behaviour<E> {
             // No input is delivered after termination.
             (Phase::Ending, _) => {}
         }
-    }
-
-    fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let is_full = self.is_buffer_full();
-        match &input {
-            Input::Request { reply_to, .. } if is_full => {
-                return cx.refuse_request(*reply_to, Failure::Overloaded);
-            }
-            Input::Message { .. } if is_full => return self.statistics.dropped += 1,
-            Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
-            Input::Signal(_) => {}
-        }
-        self.held_requests += u32::from(matches!(input, Input::Request { .. }));
-        self.held_bytes += bytes_of(&input);
-        self.held.push_back(input);
-    }
-
-    #[inline]
-    const fn is_buffer_full(&self) -> bool {
-        self.statistics.held >= self.max_held as u64 || self.held_bytes >= MAX_HELD_BYTES
     }
 
     /// Passes an input to the engine, and stores it meanwhile for a possible crash report.

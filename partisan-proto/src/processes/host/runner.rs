@@ -16,6 +16,7 @@ use core::{fmt, mem};
 
 use super::{Catch, Output, Queued, caught, urgent_signal};
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
+use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
@@ -36,6 +37,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     output: Output,
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
+    mailbox_limit: Load,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
@@ -100,6 +102,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             output,
             clock: TimeOfDay::default(),
             rtt: None,
+            mailbox_limit: Load::default(),
             takes_runs,
             runs: None,
             is_keyed_server,
@@ -141,6 +144,12 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// LAN.
     pub fn set_rtt_estimator(&mut self, rtt: RttEstimator) {
         self.rtt = Some(rtt);
+    }
+
+    /// Lets a suspended behavior buffer as much as its mailbox would.
+    #[doc(hidden)]
+    pub const fn set_mailbox_limit(&mut self, limit: Load) {
+        self.mailbox_limit = limit;
     }
 
     /// See [`Actor::label`].
@@ -331,6 +340,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             .serving(&mut self.callers);
         cx.clock = Some(&self.clock);
         cx.runs = self.runs.as_deref();
+        cx.mailbox_limit = self.mailbox_limit;
         cx.rtt = self.rtt.as_ref();
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);

@@ -91,6 +91,13 @@ impl Admission {
         self.load
     }
 
+    /// The load at which the mailbox is full.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn limit(&self) -> Load {
+        self.max
+    }
+
     /// How many messages were dropped because the inbox was never opened.
     #[must_use]
     pub const fn dropped(&self) -> u64 {

@@ -40,6 +40,7 @@
 mod admission;
 mod arrival;
 mod flow;
+mod revoked;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -47,4 +48,5 @@ mod tests;
 pub use admission::{Admission, INBOX_GRACE, Load, PATIENCE, Patience};
 pub use arrival::{Arrival, Sender};
 pub use flow::{ENTRY_BYTES, FlowControl, OVERFLOW_BYTES, SharedFlow};
+pub use revoked::Revoked;
 pub use subscription::{Next, Subscription};

@@ -17,6 +17,7 @@ use crate::interface::{
 use crate::processes::Offer;
 use crate::processes::call::{CallClass, Callers};
 use crate::processes::description::Description;
+use crate::processes::mailbox::Load;
 use crate::processes::offer::{DirectDelivery, RunMailboxes};
 use crate::processes::overview::Overview;
 use crate::processes::report::Report;
@@ -176,6 +177,13 @@ impl Input {
     pub fn is_about(&self, number: u64) -> bool {
         matches!(self, Self::Signal(signal) if signal.number() == Some(number))
     }
+
+    pub(crate) const fn as_signal(&self) -> Option<&Signal> {
+        match self {
+            Self::Signal(signal) => Some(signal),
+            Self::Message { .. } | Self::Request { .. } => None,
+        }
+    }
 }
 
 /// What an [`Actor`] asks its driver to do.
@@ -220,6 +228,8 @@ pub struct ActorContext<'a> {
     pub(crate) callers: Option<&'a mut Callers>,
     pub(crate) clock: Option<&'a TimeOfDay>,
     pub(crate) rtt: Option<&'a RttEstimator>,
+    /// The limit of the process's mailbox, or zero if the driver has not stated it.
+    pub(crate) mailbox_limit: Load,
     /// When the caller of the current request times out.
     pub(crate) deadline: Option<Instant>,
     /// The class of the call for which this step has begun an async handler.
@@ -263,6 +273,7 @@ impl<'a> ActorContext<'a> {
             callers,
             clock: None,
             rtt: None,
+            mailbox_limit: Load::default(),
             deadline,
             call_class: None,
             skipped,

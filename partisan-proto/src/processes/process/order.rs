@@ -349,7 +349,8 @@ impl Processes {
             }
             ProcessMessage::Settled { number } => {
                 let Some(detour) = self.order.detours.get_mut(&node) else { return };
-                detour.signals.retain(|signal| signal.settle > number);
+                let settled = detour.signals.partition_point(|signal| signal.settle <= number);
+                detour.signals.drain(..settled);
                 if detour.signals.is_empty() {
                     self.order.detours.remove(&node);
                 }

@@ -173,6 +173,7 @@ pub(crate) fn actor_task(
     let effects = Vec::new();
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
+    runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
@@ -457,8 +458,8 @@ fn with_step(
     run(Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
 }
 
-/// The next of the process's prefetched inputs. `None` if there is none, or if the process has
-/// exited.
+/// The next of the process's prefetched inputs. `None` if there is none, if it was revoked, or if
+/// the process has exited.
 fn next_input(process: &mut Process) -> Option<processes::Input> {
     Some(match process.next_prefetched()? {
         Entry::Message(message) => processes::Input::Message {
@@ -468,6 +469,7 @@ fn next_input(process: &mut Process) -> Option<processes::Input> {
         },
         Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
+        Entry::Signal(signal) if process.is_revoked(&signal) => return None,
         Entry::Signal(signal) => processes::Input::Signal(*signal),
         Entry::Run(..) => unreachable!("`next_prefetched` splits runs into single messages"),
     })

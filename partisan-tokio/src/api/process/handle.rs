@@ -10,9 +10,10 @@ use bytes::Bytes;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::call::{ServerKind, Serving};
+use partisan_proto::processes::mailbox::Revoked;
 use partisan_proto::types::{TimerId, write_whole};
 use partisan_proto::{
-    Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Target,
+    Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Signal, Target,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -52,6 +53,7 @@ pub struct Process {
     prefetched: VecDeque<Entry>,
     /// Inputs that [`Process::receive_match`] skipped. They are older than those in `prefetched`.
     skipped_inputs: VecDeque<Input>,
+    revoked: Revoked,
     /// Set for an attached process, which has no task of its own and exits when this is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
     serving: Serving,
@@ -67,6 +69,7 @@ impl Process {
             state,
             prefetched,
             skipped_inputs: VecDeque::new(),
+            revoked: Revoked::NONE,
             exit_notifier: None,
             serving,
         }
@@ -134,8 +137,13 @@ impl Process {
 
     #[inline]
     fn should_deliver(&self, input: &Input) -> bool {
-        let Input::Request(request) = input else { return true };
+        let Input::Request(request) = input else { return !self.is_revoked_input(input) };
         self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving).0
+    }
+
+    #[inline]
+    fn is_revoked_input(&self, input: &Input) -> bool {
+        matches!(input, Input::Signal(signal) if self.is_revoked(signal))
     }
 
     /// The next input from the prefetched batch.
@@ -183,7 +191,7 @@ impl Process {
     }
 
     /// Returns `None` for a request if this process has exited, because the call has already
-    /// failed.
+    /// failed, and for a revoked signal.
     fn input_of(&self, entry: Entry) -> Option<Input> {
         Some(match entry {
             Entry::Message(message) => Input::Message(message),
@@ -191,6 +199,7 @@ impl Process {
             Entry::Request(reply_to, payload) => {
                 Input::Request(Request::new(reply_to, payload, &self.node))
             }
+            Entry::Signal(signal) if self.is_revoked(&signal) => return None,
             Entry::Signal(signal) => Input::Signal(*signal),
             Entry::Run(..) => unreachable!("`next_prefetched` splits runs into single messages"),
         })
@@ -211,7 +220,11 @@ impl Process {
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
         // Search the inputs that were skipped earlier first, because they are older.
         let mut place = 0;
-        while let Some(skipped) = self.skipped_inputs.range(place..).position(&mut wanted) {
+        while let Some(skipped) = self
+            .skipped_inputs
+            .range(place..)
+            .position(|input| !self.is_revoked_input(input) && wanted(input))
+        {
             place += skipped;
             if let Some(input) =
                 self.skipped_inputs.remove(place).filter(|input| self.should_deliver(input))
@@ -245,16 +258,27 @@ impl Process {
 
     /// Discards the signal with this ID, even if it has arrived. Returns whether it was still due.
     pub(crate) fn flush(&mut self, flushed: u64) -> bool {
-        if self.state.forget(flushed) {
+        if self.state.stop_expecting(flushed) {
             return true;
         }
-        let about = |input: &Input| match input {
-            Input::Signal(signal) => signal.number() == Some(flushed),
-            _ => false,
-        };
-        self.skipped_inputs.retain(|input| !about(input));
-        self.prefetched.retain(|entry| !entry.is_signal(flushed));
+
+        let mailbox = &self.state.mailbox;
+        let len = self.skipped_inputs.len() + self.prefetched.len() + mailbox.entry_count();
+        if let Some(is_revoked) = self.revoked.add(flushed, len) {
+            let is_kept =
+                |entry: &Entry| !matches!(entry, Entry::Signal(signal) if is_revoked(signal));
+            mailbox.retain(is_kept);
+            self.prefetched.retain(is_kept);
+            self.skipped_inputs
+                .retain(|input| !matches!(input, Input::Signal(signal) if is_revoked(signal)));
+        }
         false
+    }
+
+    /// Whether this signal has been discarded, although it was still queued.
+    #[inline]
+    pub(crate) fn is_revoked(&self, signal: &Signal) -> bool {
+        self.revoked.contains(signal)
     }
 
     /// Submits an action that targets `node`, once the connection to it has capacity for signals.
@@ -306,7 +330,7 @@ impl Process {
     }
 
     /// Monitors a process (`monitor/2`). When it exits, this process receives
-    /// [`Signal::Down`](crate::Signal::Down) exactly once, with the number returned here.
+    /// [`Signal::Down`] exactly once, with the number returned here.
     pub async fn monitor(&self, target: impl Into<Target>) -> u64 {
         self.monitor_on(target, Lane::default()).await
     }
@@ -385,15 +409,15 @@ impl Process {
     }
 
     /// Monitors a node (`monitor_node/2`). This process receives
-    /// [`Signal::NodeLost`](crate::Signal::NodeLost) exactly once, when the session with the node
+    /// [`Signal::NodeLost`] exactly once, when the session with the node
     /// ends, or at once if there is none.
     pub async fn monitor_node(&self, node: NodeId) -> u64 {
         self.act_with_signal(|number| ProcessAct::MonitorNode { number, node }).await
     }
 
     /// Subscribes to all nodes that connect and disconnect (`monitor_nodes/2`).
-    /// [`Signal::NodeUp`](crate::Signal::NodeUp) arrives before any message of that session,
-    /// [`Signal::NodeDown`](crate::Signal::NodeDown) after the last one.
+    /// [`Signal::NodeUp`] arrives before any message of that session,
+    /// [`Signal::NodeDown`] after the last one.
     pub async fn monitor_nodes(&self, filter: NodeFilter) {
         self.act(ProcessAct::MonitorNodes(filter)).await;
     }
@@ -406,7 +430,7 @@ impl Process {
     /// Subscribes to a handler's future broadcasts, which arrive as messages from their senders.
     /// If the mailbox is full, the broadcast is dropped and counted
     /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)). The process learns of each
-    /// loss by [`Signal::BroadcastsMissed`](crate::Signal::BroadcastsMissed).
+    /// loss by [`Signal::BroadcastsMissed`].
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stored`] if the application stores these
@@ -425,7 +449,7 @@ impl Process {
         }
     }
 
-    /// Requests the cluster's member list. [`Signal::Members`](crate::Signal::Members) arrives
+    /// Requests the cluster's member list. [`Signal::Members`] arrives
     /// once, with the number returned here. If `known` is `None` it arrives immediately, and
     /// otherwise as soon as the members differ from those of version `known`.
     pub async fn await_members(&self, known: Option<u64>) -> u64 {
@@ -451,7 +475,7 @@ impl Process {
         self.act_towards(target.node(), ProcessAct::Exit { target, reason }).await;
     }
 
-    /// Sets whether this process receives exit signals as [`Signal::Exit`](crate::Signal::Exit)
+    /// Sets whether this process receives exit signals as [`Signal::Exit`]
     /// instead of exiting (`process_flag(trap_exit, _)`).
     pub async fn trap_exit(&self, on: bool) {
         self.act(ProcessAct::TrapExit(on)).await;
@@ -469,7 +493,7 @@ impl Process {
     }
 
     /// Sends a message after a delay (`send_after/3`). A message to this process itself arrives as
-    /// [`Signal::Timer`](crate::Signal::Timer), with the number returned here.
+    /// [`Signal::Timer`], with the number returned here.
     ///
     /// # Errors
     /// [`SendError::Encode`]; [`SendError::TooFar`] for a time beyond the range of the node's

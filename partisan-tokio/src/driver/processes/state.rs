@@ -137,14 +137,17 @@ impl ProcessState {
     /// Stops expecting the signal with this number, and removes it from the mailbox. Returns
     /// whether it was still expected.
     pub(crate) fn forget(&self, number: u64) -> bool {
-        let mut expected = self.expected.lock();
-        let was = expected.as_mut().is_ok_and(|expected| expected.remove(&number).is_some());
-        drop(expected);
+        let was = self.stop_expecting(number);
         // Skip the scan of a possibly long mailbox if the signal has not arrived yet.
         if !was {
             self.mailbox.retain(|entry| !entry.is_signal(number));
         }
         was
+    }
+
+    /// Like [`ProcessState::forget`], but leaves a signal that has arrived in the mailbox.
+    pub(crate) fn stop_expecting(&self, number: u64) -> bool {
+        self.expected.lock().as_mut().is_ok_and(|expected| expected.remove(&number).is_some())
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -249,3 +249,32 @@ async fn spawn_monitor_reports_the_reason_of_a_process_that_exits_immediately() 
     assert!(parent.try_receive().is_none());
     drop(holder);
 }
+
+#[tokio::test]
+async fn a_removed_monitor_is_never_seen_while_many_downs_wait() {
+    let (a, b) = pair().await;
+    let mut watcher = me(&a).await;
+    let mut numbers = Vec::new();
+    for _ in 0..1_000 {
+        numbers.push(watcher.monitor((b.id(), named("nobody"))).await);
+    }
+    let number_of = |input: &Input| match input {
+        Input::Signal(signal) => signal.number(),
+        _ => None,
+    };
+    let last = numbers.pop();
+    soon(watcher.receive_match(|input| number_of(input) == last)).await.unwrap();
+
+    for four in numbers.chunks_exact(4) {
+        assert!(!watcher.demonitor(four[0]) && !watcher.demonitor(four[2]));
+        assert_eq!(signal(&mut watcher).await.number(), Some(four[1]));
+        let mut offered = Vec::new();
+        watcher
+            .receive_match(|input| {
+                offered.extend(number_of(input));
+                true
+            })
+            .await;
+        assert_eq!(offered, [four[3]]);
+    }
+}

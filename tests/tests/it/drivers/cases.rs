@@ -17,7 +17,7 @@ pub(super) use super::ends::{crash, last_step, oldest_first, panics};
 pub(super) use super::keys::keyed;
 pub(super) use super::random_steps::random_steps as steps;
 use super::scripted::{Log, Scripted, Steps, describe, name};
-pub(super) use super::servers::foreign_references;
+pub(super) use super::servers::{foreign_references, suspended};
 pub(super) use super::services::{groups, topics, watches};
 pub(super) use super::signal_order::signals;
 use super::{Case, WAITER};
@@ -297,6 +297,32 @@ pub(super) fn spawn([_, b, c]: [NodeId; 3], log: &Log) -> Case {
     let expected =
         vec!["down shutdown", "exit shutdown", "answer a value", "down normal", "NoFunction"];
     Case { processes: vec![(0, "client", client.client(log))], expected, stops: None }
+}
+
+/// While many `Down` signals wait, each handler cancels the next monitor. The second client takes
+/// only urgent signals, behind a message that it never reads.
+pub(super) fn demonitors([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    const COUNT: u64 = 1_000;
+    let client = |log: Log| {
+        let mut downs = 0;
+        Scripted::new(move |cx, input| match input {
+            None => {
+                cx.send(&cx.me().into(), Bytes::new());
+                (0..=COUNT).for_each(|_| _ = cx.monitor(at(b, "nobody")));
+            }
+            Some(Input::Signal(Signal::Down { number, .. })) if number <= COUNT => {
+                downs += 1;
+                cx.demonitor(number + 1);
+            }
+            Some(Input::Signal(_)) => log.push(format!("{downs} downs")),
+            Some(_) => {}
+        })
+    };
+    let processes = vec![
+        (0, "client", client(log.clone())),
+        (0, "full", client(log.clone()).full_while(|| true)),
+    ];
+    Case { processes, expected: vec!["500 downs"; 2], stops: None }
 }
 
 /// A sender's messages, its call and its `Down` signal arrive in the order in which they were sent.

@@ -2,7 +2,7 @@
 
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::behaviour::{
-    CallResult, Caller, GenServer, Next, Protocol, ServerProcess, ServerRef,
+    CallResult, Caller, GenServer, Next, Protocol, ServerProcess, ServerRef, SystemRequest,
 };
 use partisan_proto::processes::{ActorContext, Input};
 use partisan_proto::types::{read_whole, write_whole};
@@ -62,6 +62,22 @@ pub(super) fn foreign_references([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         (0, "client", steps.client(log)),
     ];
     Case { processes, expected: ["answer nothing", "answer 1"].repeat(2), stops: None }
+}
+
+/// A suspended server keeps as many casts as its mailbox would.
+pub(super) fn suspended([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    let steps = Steps::default()
+        .then(move |cx, _| cx.call((b, name("starter")).into(), "".into(), None))
+        .then(move |cx, _| tally_on(b).system::<()>(cx, &SystemRequest::Suspend, None))
+        .then(move |cx, _| {
+            (0..2_000).for_each(|_| tally_on(b).cast(cx, &()).unwrap());
+            tally_on(b).system::<()>(cx, &SystemRequest::Resume, None)
+        })
+        .then(move |cx, _| tally_on(b).call(cx, &(), None));
+
+    let processes = vec![(1, "starter", starter()), (0, "client", steps.client(log))];
+    let expected = vec!["answer nothing", "answer nothing", "answer nothing", "answer 2"];
+    Case { processes, expected, stops: None }
 }
 
 fn tally_on(node: NodeId) -> ServerRef<Tally> {

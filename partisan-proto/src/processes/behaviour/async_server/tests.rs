@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::*;
 use crate::interface::{ProcessAct, Signal};
 use crate::processes::behaviour::testing::step_caught;
-use crate::processes::behaviour::{Never, ServerRef};
+use crate::processes::behaviour::{Never, ServerRef, SystemRequest};
 use crate::processes::testing::reports;
 use crate::processes::{Actor, Effect, Solo};
 use crate::types::{CallError, Duration, ExitReason, ProcessId, ReplyTo};
@@ -173,7 +173,7 @@ impl AsyncServer for Saver {
 
 #[test]
 fn terminate_gets_the_exit_reason_and_can_await_a_call() {
-    let stop = super::super::SystemRequest::Stop(ExitReason::Shutdown).write().unwrap();
+    let stop = SystemRequest::Stop(ExitReason::Shutdown).write().unwrap();
     let call = ServerRef::<Saver>::write_call(&()).unwrap();
     for (request, reason) in [(stop, ExitReason::Shutdown), (call, ExitReason::Normal)] {
         let mut server = Solo::start(AsyncServerProcess::of_async(Saver));
@@ -268,4 +268,16 @@ fn a_pending_handler_is_resumed_only_after_a_wake_that_is_forwarded_to_the_drive
         server.resume(&mut task);
         assert!(matches!(server.take_effects()[..], [Effect::Send(_)]));
     }
+}
+
+#[test]
+fn a_resume_passes_when_it_was_held_together_with_its_suspend() {
+    let mut server = start();
+    ask(&mut server, Task::Sleep);
+    server.request(SystemRequest::Suspend.write().unwrap());
+    let call = ask(&mut server, Task::GiveUp(1));
+    server.request(SystemRequest::Resume.write().unwrap());
+    server.run();
+    server.advance(SECOND);
+    assert!(matches!(server.take_reply(call), Some(Ok(_))));
 }

@@ -615,6 +615,9 @@ fn max_held_limits_the_inputs_of_a_suspended_server() {
     let request = call(&mut solo, "d", Do::Nothing);
     solo.run();
     assert_eq!(solo.take_reply(request), Some(Err(Failure::Overloaded)));
+    cast(&mut solo, "e", Do::Nothing);
+    solo.run();
+    assert_eq!(reports(&mut solo), [Report::InputsDropped { held: 2 }]);
     ask::<()>(&mut solo, SystemRequest::Resume);
     assert_eq!(log(&solo), ["cast a", "cast b"]);
 }

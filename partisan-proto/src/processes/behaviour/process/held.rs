@@ -1,13 +1,14 @@
-//! Drains the inputs that a behavior has buffered ("held").
+//! Buffers ("holds") the inputs that a behavior cannot handle yet, and drains them.
 //!
 //! A held input is *due* when the behavior is running and no handler is pending.
 
-use super::{Behaviour, Engine, Phase, bytes_of};
+use super::{Behaviour, Engine, MAX_HELD_BYTES, Phase, bytes_of};
 use crate::interface::Signal;
-use crate::processes::behaviour::Protocol;
+use crate::processes::behaviour::{Protocol, Report};
 use crate::processes::call::CallClass;
 use crate::processes::envelope::{self, RequestKind};
 use crate::processes::{Actor, ActorContext, Input};
+use crate::types::Failure;
 
 impl<E: Engine> Behaviour<E> {
     /// Makes the caller responsible for draining held inputs with [`Behaviour::take_due_input`].
@@ -49,27 +50,86 @@ impl<E: Engine> Behaviour<E> {
     /// Drops the timers that have fired but are not handled yet.
     pub(crate) fn drop_held_timers(&mut self) {
         self.held.retain(|input| !matches!(input, Input::Signal(Signal::Timer { .. })));
+        self.revoked.trim(&mut self.held, Input::as_signal);
     }
 
     /// Handles the first held input, which must be due.
     pub(crate) fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(input) = self.held.pop_front() else { return };
+        self.has_reported_drop = false;
+        self.take_held(cx, 0);
+    }
+
+    fn take_held(&mut self, cx: &mut ActorContext<'_>, position: usize) {
+        let Some(input) = self.held.remove(position) else { return };
+        self.revoked.trim(&mut self.held, Input::as_signal);
         if !matches!(input, Input::Signal(_)) {
             self.statistics.held -= 1;
         }
         self.held_bytes -= bytes_of(&input);
         self.held_requests -= u32::from(matches!(input, Input::Request { .. }));
+
         let mark = cx.mark();
         self.dispatch(cx, input);
         // Drop the held signals of the timers, monitors and calls that the handler has canceled.
         for number in cx.revoked(mark) {
-            self.held.retain(|input| !input.is_about(number));
+            self.revoked.revoke(number, &mut self.held, Input::as_signal);
         }
     }
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
             self.take_due_input(cx);
+        }
+
+        // Race: a `Resume` arrived while its `Suspend` was still held behind a pending handler.
+        while self.phase == Phase::Suspended
+            && let Some(position) = self.first_system_input(cx)
+        {
+            self.take_held(cx, position);
+        }
+    }
+
+    /// The position of the first held input that even a suspended behavior handles.
+    fn first_system_input(&self, cx: &ActorContext<'_>) -> Option<usize> {
+        self.held.iter().position(|input| {
+            Self::system_request(input).is_some() || self.parent_exit_reason(cx, input).is_some()
+        })
+    }
+
+    pub(super) fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx);
+        match &input {
+            Input::Request { reply_to, .. } if is_full => {
+                return cx.refuse_request(*reply_to, Failure::Overloaded);
+            }
+            Input::Message { .. } if is_full => return self.on_dropped(cx),
+            Input::Message { .. } | Input::Request { .. } => self.statistics.held += 1,
+            Input::Signal(_) => {}
+        }
+
+        self.held_requests += u32::from(matches!(input, Input::Request { .. }));
+        self.held_bytes += bytes_of(&input);
+        self.held.push_back(input);
+    }
+
+    #[inline]
+    pub(super) const fn is_buffer_full(&self) -> bool {
+        self.statistics.held >= self.max_held as u64 || self.held_bytes >= MAX_HELD_BYTES
+    }
+
+    /// A behavior that does not run must empty its mailbox to find system requests, so the buffer
+    /// takes the mailbox's place.
+    fn can_hold_like_mailbox(&self, cx: &ActorContext<'_>) -> bool {
+        self.phase != Phase::Running
+            && !self.is_max_held_explicit
+            && self.statistics.held < cx.mailbox_limit.messages as u64
+            && self.held_bytes < cx.mailbox_limit.bytes
+    }
+
+    fn on_dropped(&mut self, cx: &mut ActorContext<'_>) {
+        self.statistics.dropped += 1;
+        if !core::mem::replace(&mut self.has_reported_drop, true) {
+            cx.report(Report::InputsDropped { held: self.statistics.held });
         }
     }
 }
