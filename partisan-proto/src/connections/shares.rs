@@ -13,7 +13,8 @@
 //!
 //! - Plain messages and publications share a class. Blocked senders resume in FIFO order.
 //! - Requests, replies, call cancellations and stream chunks share a class. They are FIFO, but the
-//!   library's own servers and the lookups of keyed servers go first.
+//!   library's own servers and the lookups of keyed servers go first, and chunks
+//!   yield up to half of the class.
 //! - Acknowledged messages are FIFO, and so is the class of monitors, links and exit signals.
 //! - This node's broadcasts, its relayed messages and the traffic that it forwards are three
 //!   classes. Blocked senders resume in FIFO order.

@@ -24,6 +24,8 @@ const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
 const TIMER: &[u8] = &[0xFF, b'g', b'c', 2];
 const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
+/// The first bytes of a request that opens a stream. No call to a server begins with them.
+pub(super) const STREAM_OPENING: &[u8] = &[0xFF, b's', b't', 1];
 
 /// The kind of a request, with its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

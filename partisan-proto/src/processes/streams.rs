@@ -26,6 +26,10 @@
 //! number of pieces in flight, and adds one for each accepted piece. Otherwise each refusal would
 //! waste a whole window.
 //!
+//! **Sharing a lane.** On a congested lane, openings, acknowledgments and other traffic overtake the
+//! queued pieces, with up to half of the bandwidth. What a process sends to the receiver of its
+//! stream still follows its pieces.
+//!
 //! **Completion.** [`Progress::Confirmed`] tells the sender that the receiver got every byte and
 //! confirmed the stream. If one side exits early, or the connection is lost, the sides that remain
 //! are notified. A stream does not resume in another session: the application opens a new one, and
@@ -43,6 +47,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::envelope::STREAM_OPENING as OPENING;
 use super::retry::Retry;
 use super::{ActorContext, Input};
 use crate::interface::{Lane, Server, Signal};
@@ -57,17 +62,14 @@ pub const MAX_PIECE: usize = 64 << 10;
 /// The number of pieces in the default [`StreamWindow`].
 pub const WINDOW: usize = 16;
 
-/// The first bytes of a request that opens a stream. No call to a server begins with them.
-const OPENING: &[u8] = &[0xFF, b's', b't', 1];
-
 /// The length of the offset in front of each piece.
 const OFFSET_LEN: usize = size_of::<u64>();
 
 /// The receive window: how much of a stream may be in flight or unread. The default is 1 MiB.
 ///
 /// To saturate a link, choose at least its bandwidth-delay product: 6.25 MB for 1 Gbit/s and 50 ms.
-/// Pieces that the link cannot carry yet are queued on their lane, and block later calls and
-/// messages on that lane. So give a stream with a large window its own channel.
+/// Pieces that the link cannot carry yet are queued on their lane, and delay other streams
+/// and messages on that lane. So give a stream with a large window its own channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamWindow {
     pieces: usize,
@@ -154,6 +156,12 @@ impl Piece {
             None => self.0.put_u64_le(offset),
         }
         self.0.freeze()
+    }
+}
+
+impl AsRef<[u8]> for Piece {
+    fn as_ref(&self) -> &[u8] {
+        self.0.get(OFFSET_LEN..).unwrap_or_default()
     }
 }
 

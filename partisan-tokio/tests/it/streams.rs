@@ -6,12 +6,15 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use partisan_proto::types::read_whole;
 use partisan_tokio::{
-    CallError, CallOptions, Failure, Node, ProcessId, ProcessName, RequestError, StreamError,
-    StreamListener, StreamReader, StreamWindow, StreamWriter,
+    CallError, CallOptions, Failure, Node, ProcessId, ProcessName, RequestError, SimulatedNetwork,
+    StreamError, StreamListener, StreamReader, StreamWindow, StreamWriter,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
-use crate::support::{DEADLINE, pair, pair_of, settings, simulated_pair, soon, tcp_config};
+use crate::support::{
+    DEADLINE, in_network, pair, pair_of, pass, settings, simulated_pair, soon, tcp_config,
+};
 
 fn depot() -> ProcessName {
     ProcessName::new("depot").unwrap()
@@ -252,4 +255,78 @@ async fn a_sender_that_ignores_the_window_is_refused() {
         }
     }
     panic!("the receiver took ten pieces beyond its window");
+}
+
+/// Two nodes with a round trip of 50 ms, which discard all streams to their depots.
+async fn distant_depots() -> (SimulatedNetwork, Node, Node) {
+    let latency = Duration::from_millis(25);
+    let network = SimulatedNetwork::new(1).latency(latency, latency);
+    let [a, b] = ["a@127.0.0.1", "b@127.0.0.1"].map(|name| in_network(&network, settings(name)));
+    let (a, b) = pair_of(a, b).await;
+    for node in [&a, &b] {
+        let mut listener = listen(node).await;
+        tokio::spawn(async move {
+            while let Some(mut reader) = listener.accept().await {
+                tokio::spawn(async move {
+                    while reader.recv().await?.is_some() {}
+                    reader.confirm()
+                });
+            }
+        });
+    }
+    (network, a, b)
+}
+
+/// Returns how long it takes to send 4 MiB, with a flush after every `step` bytes.
+async fn upload(from: Node, to: Node, step: usize) -> Duration {
+    let target = (to.id(), depot());
+    from.send_to(target.clone(), "a stream follows", &Default::default()).await.unwrap();
+    let mut writer = from.open_stream(target, &(), CallOptions::default()).await.unwrap();
+    let began = Instant::now();
+    for part in vec![0; 4 << 20].chunks(step) {
+        writer.write_all(part).await.unwrap();
+        writer.flush().await.unwrap();
+    }
+    writer.finish().await.unwrap();
+    began.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn openings_and_acknowledgments_do_not_wait_for_the_windows_of_other_streams() {
+    let (network, a, b) = distant_depots().await;
+    network.slow(a.id(), b.id(), Some(2 << 20));
+    network.slow(b.id(), a.id(), Some(2 << 20));
+    let alone = upload(b.clone(), a.clone(), usize::MAX).await;
+
+    // These windows take the link 8 s, and an opening times out after 5 s.
+    for _ in 0..16 {
+        tokio::spawn(upload(a.clone(), b.clone(), usize::MAX));
+    }
+    pass(Duration::from_secs(1)).await;
+    let (_, download) =
+        tokio::join!(upload(a.clone(), b.clone(), usize::MAX), upload(b, a, usize::MAX));
+    assert!(download < 2 * alone, "{download:?} instead of {alone:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_flushes_keep_two_thirds_of_the_throughput() {
+    let (_network, a, b) = distant_depots().await;
+    let whole = upload(a.clone(), b.clone(), usize::MAX).await;
+    let flushed = upload(a, b, 3_000).await;
+    assert!(2 * flushed < 3 * whole, "{flushed:?} instead of {whole:?}");
+}
+
+#[tokio::test]
+async fn bytes_that_are_flushed_into_a_full_window_arrive_without_a_further_write() {
+    let (a, b) = pair().await;
+    let (mut writer, mut reader) = open(&a, &b).await;
+    let sent = data(500_000);
+    for part in sent.chunks(1_000) {
+        writer.write_all(part).await.unwrap();
+        soon(writer.flush()).await.unwrap();
+    }
+
+    let mut received = vec![0; sent.len()];
+    soon(reader.read_exact(&mut received)).await.unwrap();
+    assert!(received == sent);
 }

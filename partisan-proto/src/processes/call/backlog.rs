@@ -15,6 +15,7 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::CallRoute;
+use super::chunks::QueuedChunks;
 use super::followers::{Follower, follower_bytes};
 use super::missed::Withdrawals;
 use super::pacer::Pacer;
@@ -30,6 +31,9 @@ const PROBE_REPLY_POSITION: u64 = 0;
 /// The first queue position of application frames. Library frames have lower positions, so they
 /// leave first. They also ignore the pacing window.
 const FIRST_APP_POSITION: u64 = 1 << 63;
+/// The first queue position of the chunks of streams, which [take turns](super::chunks) with the
+/// other application frames.
+const FIRST_CHUNK_POSITION: u64 = 3 << 62;
 /// The approximate size of a frame without its payload, in bytes.
 pub(super) const FRAME_OVERHEAD: usize = 32;
 
@@ -71,11 +75,30 @@ struct Queue {
     messages: OrderedMap<u64, (Instant, Outgoing)>,
     load: Load,
     withdrawals: Withdrawals,
+    chunks: QueuedChunks,
     /// The bytes of the queued [`Follower`] frames, for each traffic class ([`Share`]).
     follower_bytes: [usize; Share::COUNT],
 }
 
 impl Queue {
+    /// The position of the message that leaves next.
+    fn head(&self) -> Option<u64> {
+        let (&first, (_, outgoing)) = self.messages.first_key_value()?;
+        let chunk = self.chunk_older_than(first);
+        Some(chunk.filter(|_| !self.chunks.can_be_overtaken_by(outgoing)).unwrap_or(first))
+    }
+
+    /// The position of the oldest chunk, if that was queued before this other application frame.
+    fn chunk_older_than(&self, position: u64) -> Option<u64> {
+        if self.load.chunk_bytes == 0
+            || !(FIRST_APP_POSITION..FIRST_CHUNK_POSITION).contains(&position)
+        {
+            return None;
+        }
+        let (&chunk, _) = self.messages.range(FIRST_CHUNK_POSITION..).next()?;
+        (chunk - FIRST_CHUNK_POSITION < position - FIRST_APP_POSITION).then_some(chunk)
+    }
+
     /// Updates the totals for a message that enters or leaves the queue; `change` adds or
     /// subtracts. The reply at [`PROBE_REPLY_POSITION`] is not counted.
     fn count(&mut self, outgoing: &Outgoing, change: fn(usize, usize) -> usize) {
@@ -84,7 +107,14 @@ impl Queue {
         let apply = |sum: &mut usize, amount| *sum = change(*sum, amount);
         let count = match &outgoing.message {
             CallMessage::Request(to, _) => {
-                apply(&mut load.request_bytes, bytes);
+                if let (Some(sender), ServerAt::Process(receiver)) =
+                    (outgoing.wait.chunk_sender, to)
+                {
+                    self.chunks.count(sender, receiver.serial, change);
+                    apply(&mut load.chunk_bytes, bytes);
+                } else {
+                    apply(&mut load.request_bytes, bytes);
+                }
                 // `for_processes` omits requests to the application's functions.
                 (!matches!(to, ServerAt::Function(name) if !name.is_reserved()))
                     .then_some(&mut load.for_processes)
@@ -110,7 +140,9 @@ impl Queue {
 pub(super) struct Load {
     pub(super) replies: usize,
     pub(super) reply_bytes: usize,
+    /// The bytes of the requests that are not chunks of streams.
     pub(super) request_bytes: usize,
+    pub(super) chunk_bytes: usize,
     /// How many requests and replies are addressed to a process of the peer, rather than to a
     /// function or a node handle.
     pub(super) for_processes: usize,
@@ -221,7 +253,7 @@ impl Backlog {
             return true;
         };
         let Some(queue) = self.queues.get(&route) else { return true };
-        let first = queue.messages.range(FIRST_APP_POSITION..).next();
+        let first = queue.messages.range(FIRST_APP_POSITION..FIRST_CHUNK_POSITION).next();
         // Estimate the queueing delay: the age of the oldest application message, or the time to
         // send all queued bytes, whichever is longer.
         let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
@@ -237,8 +269,11 @@ impl Backlog {
     pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
         // Library messages take lower positions, so they are sent before the application's.
-        let base =
-            if outgoing.wait.is_of_library { PROBE_REPLY_POSITION } else { FIRST_APP_POSITION };
+        let base = match outgoing.wait {
+            Wait { is_of_library: true, .. } => PROBE_REPLY_POSITION,
+            Wait { chunk_sender: Some(_), .. } => FIRST_CHUNK_POSITION,
+            _ => FIRST_APP_POSITION,
+        };
         let queue = self.queues.entry(route).or_default();
         let position = base + self.last_position;
         queue.count(&outgoing, usize::saturating_add);
@@ -264,7 +299,8 @@ impl Backlog {
         if self.pacers.get(&route).is_some_and(|pacer| pacer.has_expired(now)) {
             self.pacers.remove(&route);
         }
-        let first = self.queues.get(&route).and_then(|queue| queue.messages.first_key_value());
+        let first =
+            self.queues.get(&route).and_then(|queue| queue.messages.get_key_value(&queue.head()?));
         let mut pacer = self.pacers.get_mut(&route);
         if let Some(pacer) = pacer.as_mut().filter(|pacer| pacer.needs_probe()) {
             self.last_position += 1;
@@ -308,11 +344,12 @@ impl Backlog {
         if let Some(pacer) = self.pacers.get_mut(&route) {
             pacer.on_sent(FRAME_OVERHEAD + sent.message.bytes());
         }
+
+        let Some(queue) = self.queues.get_mut(&route) else { return };
+        let has_overtaken = queue.chunk_older_than(position).is_some();
+        queue.chunks.on_sent(&sent, has_overtaken);
         // Library frames skip the queue, so their age says nothing about the queueing delay.
-        if position >= FIRST_APP_POSITION
-            && sent.wait.limit != Limit::Exempt
-            && let Some(queue) = self.queues.get_mut(&route)
-        {
+        if position >= FIRST_APP_POSITION && sent.wait.limit != Limit::Exempt {
             queue.withdrawals.on_served(now, sent.wait.age(now));
         }
     }

@@ -81,6 +81,7 @@
 
 mod backlog;
 mod callers;
+mod chunks;
 mod class;
 mod counters;
 mod ended;

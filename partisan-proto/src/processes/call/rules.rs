@@ -271,6 +271,7 @@ impl<D: CallDriver> Calls<D> {
     }
 
     fn make(&mut self, call: Call, limit: Limit, caller: D::Caller) {
+        let chunk_sender = self.chunk_sender(&call);
         let Call { request, server, payload, timeout, lane } = call;
         let now = self.0.now();
         let deadline = timeout.map(|timeout| Deadline::At(now + timeout));
@@ -291,7 +292,7 @@ impl<D: CallDriver> Calls<D> {
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };
         }
-        let mut wait = Wait::new(Some(now), limit);
+        let mut wait = Wait { chunk_sender, ..Wait::new(Some(now), limit) };
         let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other

@@ -55,6 +55,8 @@ pub struct CallTable<C> {
     needs_flush: bool,
     /// The library processes that are known to make calls.
     pub(super) library: OrderedSet<Serial>,
+    /// The processes that send nothing but one stream.
+    pub(super) stream_senders: OrderedSet<Serial>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
@@ -111,6 +113,7 @@ impl<C> CallTable<C> {
             abandoned: [OrderedSet::new(), OrderedSet::new()],
             needs_flush: false,
             library: OrderedSet::new(),
+            stream_senders: OrderedSet::new(),
             traces: OrderedMap::new(),
         }
     }
@@ -348,7 +351,12 @@ impl<C> CallTable<C> {
     fn route_admits(&mut self, call: &OpenCall<C>) -> bool {
         let Some(route) = call.route.filter(|route| self.backlog.has(*route)) else { return true };
         let load = self.backlog.load(route);
-        let bytes = if call.caller.is_some() { load.request_bytes } else { load.reply_bytes };
+        let bytes = match (&call.caller, call.wait.chunk_sender) {
+            (None, _) => load.reply_bytes,
+            // Streams retry a refused chunk, so they would keep all other calls out.
+            (Some(_), None) => load.request_bytes,
+            (Some(_), Some(_)) => load.request_bytes + load.chunk_bytes,
+        };
         bytes < self.limits.max_waiting_bytes && self.backlog.admits(route, &call.wait)
     }
 
@@ -402,6 +410,7 @@ impl<C> CallTable<C> {
 
     pub(super) fn forget_server(&mut self, server: Serial) {
         self.library.remove(&server);
+        self.stream_senders.remove(&server);
         if let Queues::Here(queues) = &mut self.queues {
             queues.remove(&server);
         }

@@ -1,5 +1,6 @@
 //! The timeout state of a call: how long its caller waits, as far as this node knows.
 
+use super::chunks::ChunkSender;
 use crate::types::{Duration, Instant};
 
 /// If a caller with an unknown timeout withdraws sooner than this, it has canceled its call rather
@@ -21,6 +22,8 @@ pub(crate) struct Wait {
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
+    /// Set if the request is the chunk of a stream.
+    pub(super) chunk_sender: Option<ChunkSender>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +57,15 @@ impl Wait {
         let may_be_system = false;
         let is_of_library = false;
         let is_traced = false;
-        Self { since, limit, stage: Stage::Queued, may_be_system, is_of_library, is_traced }
+        Self {
+            since,
+            limit,
+            stage: Stage::Queued,
+            may_be_system,
+            is_of_library,
+            is_traced,
+            chunk_sender: None,
+        }
     }
 
     #[inline]

@@ -25,7 +25,10 @@ pub enum StreamError {
     #[error("a part of the stream was not sent: {0}")]
     NotSent(CallError),
     /// [`StreamReader::confirm`](super::StreamReader::confirm) was called before the end.
-    #[error("the stream has not ended; read it to its end before you confirm it")]
+    #[error(
+        "the stream was confirmed too early; read to the end first, until `recv` returns `None` or \
+         a read returns 0 bytes, even after `read_exact` of all data"
+    )]
     NotRead,
     /// Something was written after the end.
     #[error("the stream has ended; open another one")]

@@ -4,6 +4,7 @@
 
 mod error;
 mod reader;
+mod unsent;
 mod writer;
 
 pub use error::StreamError;

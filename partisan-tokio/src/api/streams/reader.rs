@@ -213,14 +213,37 @@ impl StreamReader {
     ///
     /// # Errors
     /// [`StreamError::Dropped`], [`StreamError::ConnectionLost`].
-    pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
+    pub async fn recv(&mut self) -> Result<Option<Bytes>, StreamError> {
         poll_fn(|cx| self.poll_chunk(cx)).await?;
         let chunk = std::mem::take(&mut self.chunk);
         Ok((!chunk.is_empty()).then_some(chunk))
     }
 
+    /// As [`StreamReader::recv`].
+    ///
+    /// # Errors
+    /// As [`StreamReader::recv`].
+    pub async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
+        self.recv().await
+    }
+
     /// Acknowledges to the sender that the whole stream was received successfully. The sender may
     /// miss this if the connection fails at that moment.
+    ///
+    /// Read to the end first. `read_exact` does not see the end, even if it takes the last byte:
+    ///
+    /// ```
+    /// # use tokio::io::AsyncReadExt;
+    /// # async fn store(mut stream: partisan_tokio::messaging::StreamReader) -> std::io::Result<()> {
+    /// let mut digest = [0; 32];
+    /// stream.read_exact(&mut digest).await?;
+    /// if stream.recv().await?.is_some() {
+    ///     return Err(std::io::Error::other("the stream is too long"));
+    /// }
+    /// stream.confirm()?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// [`StreamError::NotRead`] if the stream was not read to its end; [`StreamError::Dropped`] or

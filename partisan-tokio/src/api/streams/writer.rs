@@ -23,6 +23,7 @@ use tokio::task::coop;
 use tokio_util::sync::PollSender;
 
 use super::StreamError;
+use super::unsent::Unsent;
 use crate::api::Node;
 use crate::api::calls::CallOptions;
 use crate::driver::processes::KillOnDrop;
@@ -117,11 +118,16 @@ impl Node {
             opened: None,
             stream: None,
             source,
+            unsent: Unsent::default(),
             has_ended: false,
             outcome_sender: Some(outcome_sender),
         };
-        let process = KillOnDrop::new(&self.driver, self.spawn_actor(sender).await?);
+
+        let id = self.spawn_actor(sender).await?;
+        let process = KillOnDrop::new(&self.driver, id);
         let window = is_open.await.map_err(|_| failure(&mut outcome_receiver))?;
+        self.driver.calls.add_stream_sender(id.serial);
+
         Ok(StreamWriter {
             chunks: PollSender::new(chunks),
             chunk: Piece::default(),
@@ -205,7 +211,8 @@ impl AsyncWrite for StreamWriter {
         Poll::Ready(Ok(self.chunk.add(data)))
     }
 
-    /// Sends the buffered bytes, without waiting for them to arrive.
+    /// Sends the buffered bytes, without waiting for them to arrive. While the window is full, they
+    /// are coalesced with later writes.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.chunk.is_empty() {
             true => ready!(coop::poll_proceed(cx)).made_progress(),
@@ -238,11 +245,21 @@ struct Sender {
     opened: Option<oneshot::Sender<usize>>,
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
+    unsent: Unsent,
     has_ended: bool,
     outcome_sender: Option<oneshot::Sender<Outcome>>,
 }
 
 impl Sender {
+    fn fill_window(&mut self, cx: &mut ActorContext<'_>) {
+        while let Some(stream) = self.stream.as_mut().filter(|stream| stream.room() > 0)
+            && let Some(chunk) = self.unsent.pop()
+        {
+            // This cannot fail, because the window has capacity.
+            let _ = stream.send(cx, chunk);
+        }
+    }
+
     fn end(&mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
         if let Some(outcome_sender) = self.outcome_sender.take() {
             // This fails when the writer was dropped.
@@ -273,8 +290,10 @@ impl Actor for Sender {
             Some(Progress::Continues) => {
                 // The first progress means that the receiver has accepted the stream.
                 if let Some(opened) = self.opened.take() {
+                    self.unsent = Unsent::new(stream.room());
                     let _ = opened.send(stream.room());
                 }
+                self.fill_window(cx);
             }
             Some(Progress::Confirmed) => self.end(cx, Ok(())),
             Some(Progress::Failed(error)) => {
@@ -294,19 +313,19 @@ impl Actor for Sender {
     }
 
     fn is_waiting(&self) -> bool {
-        !self.has_ended && self.stream.as_ref().is_some_and(|stream| stream.room() > 0)
+        let has_capacity = self.stream.as_ref().is_some_and(|stream| stream.room() > 0);
+        !self.has_ended && (has_capacity || self.unsent.wants_more())
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         while self.is_waiting()
-            && let Some(stream) = &mut self.stream
             && let Poll::Ready(chunk) = self.source.poll_recv(task)
         {
             // The writer was dropped without finishing the stream.
             let Some(chunk) = chunk else { return cx.end(ExitReason::Killed) };
             self.has_ended = chunk.is_empty();
-            // This cannot fail, because `is_waiting` has checked that the window has capacity.
-            let _ = stream.send(cx, chunk);
+            self.unsent.push(chunk);
+            self.fill_window(cx);
         }
     }
 }

@@ -89,6 +89,11 @@ impl CallTables {
         self.main.table().parked_len(peer)
     }
 
+    /// Declares that a process sends nothing but one stream.
+    pub(crate) fn add_stream_sender(&self, process: Serial) {
+        self.main.table().add_stream_sender(process);
+    }
+
     /// Drops all calls, because the node has stopped.
     pub(crate) fn clear(&self) {
         self.all().for_each(|shard| shard.table().clear());

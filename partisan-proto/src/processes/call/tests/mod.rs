@@ -1,5 +1,6 @@
 //! Calls between several nodes: each has exactly one outcome.
 
+mod chunks;
 mod expiry;
 mod random;
 mod table;

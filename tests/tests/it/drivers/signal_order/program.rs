@@ -147,7 +147,7 @@ impl Party {
         }
     }
 
-    /// A call with one of the two middle lengths looks like the chunk of a stream.
+    /// With an ordering key, all but the shortest calls look like the chunks of a stream.
     fn payload(&mut self, index: u8) -> Bytes {
         let mut payload = vec![0; self.rng.pick(&[1, 100, 60_000, 300_000])];
         payload[0] = index;
