@@ -128,7 +128,7 @@ impl Watched {
             let mut events = node.events();
             let told = moved.clone();
             tokio::spawn(async move {
-                while events.next().await.is_some() {
+                while events.recv().await.is_some() {
                     told.send_modify(|moved| *moved += 1);
                 }
             });

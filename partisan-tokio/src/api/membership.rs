@@ -36,7 +36,7 @@ impl Node {
     /// # use partisan_tokio::{Node, NodeEvent};
     /// # async fn follow(node: Node) {
     /// let mut events = node.events();
-    /// while let Some(event) = events.next().await {
+    /// while let Some(event) = events.recv().await {
     ///     if let NodeEvent::Notification(notification) = event {
     ///         // For example: bob@10.0.0.2 is down: closed by the peer
     ///         println!("{}", notification.describe(|id| node.name_of(id)));

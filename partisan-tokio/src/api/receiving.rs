@@ -28,7 +28,7 @@ macro_rules! streams {
 streams! {
     Mailbox::recv -> Message;
     Process::receive -> Input;
-    NodeMonitor::next -> NodeChange;
+    NodeMonitor::recv -> NodeChange;
     StreamListener::accept -> StreamReader;
 }
 
@@ -37,6 +37,6 @@ impl<L: Unpin, R> Stream for RequestCollection<L, R> {
     type Item = (L, Result<R, RequestError>);
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        pin!(Self::next(self.get_mut())).poll(cx)
+        pin!(Self::recv(self.get_mut())).poll(cx)
     }
 }

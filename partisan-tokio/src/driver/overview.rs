@@ -4,6 +4,7 @@
 //! after each [`CHUNK`], so processes can start and exit during the scan. A large node's overview
 //! is cached briefly, so many readers cost no more than one.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -190,6 +191,11 @@ impl Actor for Inspected {
 
     fn takes_runs(&self) -> bool {
         self.server.lock().takes_runs()
+    }
+
+    /// A library server is never a task.
+    fn take_task(&mut self) -> Option<Box<dyn Any>> {
+        None
     }
 
     fn is_full(&self) -> bool {

@@ -373,8 +373,13 @@ pub struct EventStream(Events<NodeEvent>);
 
 impl EventStream {
     /// The next event, or `None` once the node has stopped. Cancel safe: no event is lost.
-    pub async fn next(&mut self) -> Option<NodeEvent> {
+    pub async fn recv(&mut self) -> Option<NodeEvent> {
         StreamExt::next(self).await
+    }
+
+    /// As [`EventStream::recv`].
+    pub async fn next(&mut self) -> Option<NodeEvent> {
+        self.recv().await
     }
 }
 

@@ -4,6 +4,7 @@ use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::any::Any;
 use core::fmt;
 use core::task::Context;
 
@@ -76,6 +77,12 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// once, before the start.
     #[doc(hidden)]
     fn direct_delivery(&self) -> Option<Arc<dyn DirectDelivery>> {
+        None
+    }
+
+    /// For the placeholder of a supervised task: the code that its driver runs instead of the actor.
+    #[doc(hidden)]
+    fn take_task(&mut self) -> Option<Box<dyn Any>> {
         None
     }
 

@@ -79,8 +79,9 @@ impl core::fmt::Display for Failure {
             Self::Overloaded => f.write_str("the server has too much to do; try again later"),
             Self::AnswerTooLarge => f.write_str("the reply is larger than this node accepts"),
             Self::NotUnderstood => f.write_str(
-                "the request does not match the type that the server expects; check that both \
-                 nodes run the same version of it",
+                "the request does not match the type that the server expects; call a server with \
+                 `node.server(..).call(..)` or a `ServerRef` instead of a plain `call`, and check \
+                 that both sides use the same type and version",
             ),
         }
     }

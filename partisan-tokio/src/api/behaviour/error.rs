@@ -1,5 +1,6 @@
 //! Errors from starting or stopping a server.
 
+use partisan_proto::processes::behaviour::supervisor::ChildError;
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{ExitReason, ProcessId};
 use thiserror::Error;
@@ -31,6 +32,9 @@ pub enum ServerStartError {
     /// The start request could not be sent, or its reply was lost.
     #[error(transparent)]
     Request(RequestError),
+    /// A supervisor did not start its child.
+    #[error(transparent)]
+    Child(ChildError),
 }
 
 /// Why a server did not stop, or exited with a reason other than the requested one.

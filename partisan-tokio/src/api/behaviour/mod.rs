@@ -59,6 +59,7 @@
 // Declared first, because rustdoc lists the methods of `Node` in module order.
 mod start;
 
+mod children;
 mod error;
 mod group;
 mod handle;
@@ -67,6 +68,7 @@ mod typed;
 pub use partisan_proto::processes::ActorContext;
 pub use partisan_proto::processes::behaviour::*;
 
+pub use children::task_child;
 pub use error::{ServerStartError, StopError};
 pub use group::ServerGroup;
 pub use handle::ServerHandle;

@@ -13,7 +13,7 @@ use super::{RequestError, RequestHandle};
 use crate::types::sync::Mutex;
 
 /// A set of in-flight requests, each with a label that identifies its reply
-/// (`gen_server:reqids_new/0` and related functions). [`next`](Self::next) returns whichever
+/// (`gen_server:reqids_new/0` and related functions). [`recv`](Self::recv) returns whichever
 /// request completes first.
 ///
 /// Dropping the collection cancels its requests. So `next` within `tokio::time::timeout` is
@@ -32,7 +32,7 @@ use crate::types::sync::Mutex;
 ///     let stock = node.send_request((shop, name.clone()), "apples?", CallOptions::default());
 ///     pending.add(shop, stock.await?);
 /// }
-/// while let Some((shop, stock)) = pending.next().await {
+/// while let Some((shop, stock)) = pending.recv().await {
 ///     let stock: u64 = stock?;
 ///     println!("{shop} has {stock}");
 /// }
@@ -114,9 +114,14 @@ impl<L, R> RequestCollection<L, R> {
 
     /// Waits for the next outcome. Returns it with the label of its request, which is removed from
     /// the collection. `None` if the collection is empty. Cancel safe: no outcome is lost.
-    pub async fn next(&mut self) -> Option<(L, Result<R, RequestError>)> {
+    pub async fn recv(&mut self) -> Option<(L, Result<R, RequestError>)> {
         coop::consume_budget().await;
         poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// As [`RequestCollection::recv`].
+    pub async fn next(&mut self) -> Option<(L, Result<R, RequestError>)> {
+        self.recv().await
     }
 
     /// The next outcome, if one has arrived (`check_response/3`).

@@ -94,8 +94,11 @@ pub struct MultiReply<R> {
 
 /// # Calls to processes
 impl Node {
-    /// Calls a local or remote process and waits for the reply (`gen_server:call/3`). This takes
+    /// Calls a local or remote process that is not a server, and waits for the reply. This takes
     /// one round trip and has exactly one outcome. Request and reply are serialized with postcard.
+    ///
+    /// A `GenServer` or any other behavior does not understand this request. For
+    /// `gen_server:call/3`, use [`Node::server`] and [`ServerHandle::call`](crate::ServerHandle::call).
     ///
     /// If the lane applies backpressure, the call waits for capacity, up to the timeout. Dropping
     /// the future cancels the call. A server skips a request that has timed out or was canceled
@@ -159,7 +162,8 @@ impl Node {
         self.driver.spans.of_client(names, None)
     }
 
-    /// Sends a request and returns a handle to await the reply later (`gen_server:send_request/2`).
+    /// Sends a request and returns a handle to await the reply later, for a process that is not a
+    /// server.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -192,7 +196,7 @@ impl Node {
     }
 
     /// Calls the processes with this name on several nodes at the same time, with one timeout for
-    /// all (`gen_server:multi_call/4`).
+    /// all. For servers, use [`Node::servers`].
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     #[doc(alias = "scatter gather")]
@@ -248,7 +252,7 @@ impl Node {
         outcomes
     }
 
-    /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
+    /// Sends a plain message, which a server does not take for a cast. It waits only under
     /// backpressure from the send queue or the mailbox. Errors are logged.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
@@ -260,8 +264,7 @@ impl Node {
         }
     }
 
-    /// Like [`Node::cast`], to the processes with this name on several nodes
-    /// (`gen_server:abcast/3`).
+    /// Like [`Node::cast`], to the processes with this name on several nodes.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[cfg_attr(not(api_check), doc(hidden))]

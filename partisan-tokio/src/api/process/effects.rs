@@ -19,6 +19,7 @@ use partisan_proto::{
 };
 
 use super::actor::{ActorTask, actor_task};
+use super::spawn::ChildTask;
 use crate::api::Node;
 use crate::api::process::Process;
 use crate::api::sending::SendOptions;
@@ -144,7 +145,12 @@ impl EffectDriver for Performer<'_> {
         _ = room.act(process.node().order.sender(), process.id().serial, act);
     }
 
-    fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: interface::SpawnOptions) {
+    fn spawn(
+        &mut self,
+        serial: Serial,
+        mut actor: Box<dyn Actor>,
+        options: interface::SpawnOptions,
+    ) {
         let Some(event_loop) = &mut self.event_loop else { unreachable!("see `Scope::Node`") };
         let parent = &self.actor.process;
         let supervisor = self.actor.runner.supervisor();
@@ -160,7 +166,11 @@ impl EffectDriver for Performer<'_> {
             return options.refused(state.id, error).for_each(|it| parent.state().signal(it));
         }
         let child = Process::new(parent.node().clone(), Arc::clone(&state));
-        self.children.push((serial, actor_task(child, actor, options.name.as_ref())));
+        let task = match actor.take_task().and_then(|task| task.downcast::<ChildTask>().ok()) {
+            Some(task_of) => task_of(child, parent.id()),
+            None => actor_task(child, actor, options.name.as_ref()),
+        };
+        self.children.push((serial, task));
         event_loop.perform_all();
     }
 

@@ -117,6 +117,11 @@ impl Process {
         }
     }
 
+    /// As [`Process::receive`], under the name that all receivers share.
+    pub async fn recv(&mut self) -> Option<Input> {
+        self.receive().await
+    }
+
     /// Disables load shedding: from now on this process receives every request, as in Erlang, even
     /// if the caller no longer waits. No request is then rejected for its queueing delay, so a
     /// backlog persists after an overload.
@@ -550,8 +555,9 @@ impl Process {
         }
     }
 
-    /// Makes a call and waits for the reply (`gen_server:call/3`), as [`Node::call`] does. A
-    /// process that calls itself gets an error. Dropping the future cancels the call.
+    /// Calls a process that is not a server, as [`Node::call`] does; for a server, use
+    /// [`Node::server`]. A process that calls itself gets an error. Dropping the future cancels the
+    /// call.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -577,7 +583,7 @@ impl Process {
         self.send_request_bytes(server, request, options).await?.answer().await
     }
 
-    /// Sends a request and returns a handle to await the reply later (`gen_server:send_request/2`).
+    /// Sends a request and returns a handle to await the reply later.
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.

@@ -7,7 +7,7 @@
 //!
 //! async fn counter(mut process: Process) {
 //!     let mut count = 0_u64;
-//!     while let Some(input) = process.receive().await {
+//!     while let Some(input) = process.recv().await {
 //!         match input {
 //!             Input::Message(_) => count += 1,
 //!             Input::Request(request) => drop(request.reply(&count).await),

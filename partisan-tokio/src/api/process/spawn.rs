@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use partisan_proto::{ExitReason, ProcessName, interface};
+use partisan_proto::{ExitReason, ProcessId, ProcessName, interface};
 
 use super::Process;
 use crate::driver::processes::spawn::{Task, task};
@@ -86,6 +86,9 @@ impl<T: IntoExitReason, E: fmt::Display> IntoExitReason for Result<T, E> {
         }
     }
 }
+
+/// Creates the task of a supervised child, given its process and its supervisor.
+pub(crate) type ChildTask = Box<dyn FnOnce(Process, ProcessId) -> Task + Send>;
 
 /// The task that runs the code of a process.
 pub(crate) fn run_to_exit<F, Fut>(process: Process, run: F) -> Task

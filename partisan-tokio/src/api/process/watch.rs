@@ -85,7 +85,7 @@ pub struct NodeMonitor(Process);
 
 impl NodeMonitor {
     /// The next change; `None` once the node has stopped. Cancel safe: no change is lost.
-    pub async fn next(&mut self) -> Option<NodeChange> {
+    pub async fn recv(&mut self) -> Option<NodeChange> {
         loop {
             match self.0.receive().await? {
                 Input::Signal(Signal::NodeUp { instance, spec }) => {
@@ -97,6 +97,11 @@ impl NodeMonitor {
                 _ => {}
             }
         }
+    }
+
+    /// As [`NodeMonitor::recv`].
+    pub async fn next(&mut self) -> Option<NodeChange> {
+        self.recv().await
     }
 }
 

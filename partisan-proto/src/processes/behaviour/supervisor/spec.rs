@@ -152,6 +152,16 @@ impl ChildSpec {
         Self::made_by(id.into(), Make::Local(Arc::new(here)))
     }
 
+    /// Like [`ChildSpec::with_args`], for a process that replies to the start request itself. For
+    /// drivers.
+    #[doc(hidden)]
+    pub fn of_actor(
+        id: String,
+        make: impl Fn(&[u8]) -> Box<dyn Actor> + Send + Sync + 'static,
+    ) -> Self {
+        Self::made_by(id, Make::Local(Arc::new(move |args, _| make(args))))
+    }
+
     /// A permanent worker on another node. Each start uses the first of these places that replies.
     /// The place determines the process's name and whether it traps exits.
     pub fn remote(

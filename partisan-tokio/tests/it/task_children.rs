@@ -1,0 +1,67 @@
+//! Async tasks as the children of supervisors.
+
+use partisan_tokio::behaviour::supervisor::{ChildError, Strategy};
+use partisan_tokio::behaviour::{ServerStartError, Supervisor, task_child};
+use partisan_tokio::{ExitReason, Node, Process, Signal};
+use tokio::sync::mpsc;
+
+use crate::support::{DEADLINE, named, pair, signal, simulated_pair, soon, start_simulated};
+
+async fn check_restart((a, b): (Node, Node)) {
+    let (started, mut starts) = mpsc::unbounded_channel();
+    let worker = task_child("worker", move |mut process: Process, job: String| {
+        started.send((process.id(), job)).unwrap();
+        async move { process.recv().await.map_or(Ok(()), |_| Err("the job has failed")) }
+    });
+    let local = a.start_supervisor(Supervisor::new(Strategy::SimpleOneForOne).child(worker)).await;
+    let supervisor =
+        b.server::<Supervisor>(local.unwrap().reference().clone()).with_timeout(DEADLINE);
+
+    let first = supervisor.start_child("", "build").await.unwrap();
+    assert_eq!(soon(starts.recv()).await, Some((first, "build".to_owned())));
+    b.cast(first, &()).await;
+    let (second, job) = soon(starts.recv()).await.unwrap();
+    assert!(second != first && job == "build");
+
+    let error = supervisor.start_child("", &()).await.unwrap_err();
+    assert!(matches!(error, ServerStartError::Child(ChildError::Failed(_))), "{error:?}");
+    assert!(error.to_string().contains("String"), "{error}");
+
+    let mut monitor = b.monitor(second).await.unwrap();
+    supervisor.stop(ExitReason::Normal, DEADLINE).await.unwrap();
+    assert_eq!(soon(monitor.down()).await.reason, ExitReason::Shutdown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_restarts_with_its_arguments_and_stops_with_its_supervisor() {
+    check_restart(simulated_pair().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_is_started_over_tcp() {
+    check_restart(pair().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_that_trap_exits_stop_in_reverse_order() {
+    let node = start_simulated("a@127.0.0.1").await;
+    let (stopped, mut stops) = mpsc::unbounded_channel();
+    let mut supervisor = Supervisor::new(Strategy::OneForOne);
+    for id in ["first", "second"] {
+        let stopped = stopped.clone();
+        let child = task_child(id, move |mut process: Process, (): ()| {
+            let stopped = stopped.clone();
+            async move {
+                let Signal::Exit { reason, .. } = signal(&mut process).await else { panic!() };
+                stopped.send(id).unwrap();
+                reason
+            }
+        });
+        supervisor = supervisor.child(child.name(named(id)).trap_exit());
+    }
+
+    node.start_supervisor(supervisor).await.unwrap();
+    assert!(node.whereis("second").is_some());
+    node.shutdown().await;
+    assert_eq!([stops.try_recv(), stops.try_recv()], [Ok("second"), Ok("first")]);
+}
