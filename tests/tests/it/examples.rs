@@ -1,4 +1,4 @@
-//! Runs the applications among the examples of `partisan-sim` as tests, and the example `gossip`.
+//! Runs the applications among the examples of `partisan-sim` as tests, and two examples of the core.
 #![expect(
     clippy::duplicate_mod,
     reason = "each example is a program of its own, with its own copy of `common`"
@@ -21,6 +21,8 @@ mod kv;
 #[path = "../../../partisan-sim/examples/router.rs"]
 #[expect(dead_code, reason = "the example is a program with a `main`")]
 mod router;
+#[path = "../../../partisan-proto/examples/turnstile.rs"]
+mod turnstile;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_keeps_its_data_when_a_node_is_killed_and_comes_back() {
@@ -50,4 +52,9 @@ async fn the_chat_room_keeps_its_lines_in_order_when_a_node_is_killed() {
 #[test]
 fn a_broadcast_reaches_all_overlays_that_survive() {
     gossip::main().expect("no call fails");
+}
+
+#[test]
+fn a_supervised_state_machine_restarts_without_tokio() {
+    turnstile::main().expect("no call fails");
 }
