@@ -136,15 +136,21 @@ impl Cursor {
 
     /// The range of `unsent` to continue with. A new neighbor requests *history*, which lies below its
     /// acknowledgment. That takes turns with the live messages, because those must not wait for a whole
-    /// cache, and it would be evicted if it waited for them.
-    pub(super) fn next_unsent(&self, has_credit_for: impl Fn(u64) -> bool) -> Option<(u64, u64)> {
-        if self.has_sent_history
-            && let Some((first, last)) = self.unsent.iter().find(|(_, last)| *last > self.received)
-            && has_credit_for(first.max(self.received + 1))
-        {
-            return Some((first.max(self.received + 1), last));
-        }
-        self.unsent.iter().next()
+    /// cache, and it would be evicted if it waited for them. It also leaves the link's queue short.
+    pub(super) fn next_unsent(
+        &self,
+        has_short_queue: bool,
+        has_credit_for: impl Fn(u64) -> bool,
+    ) -> Option<(u64, u64)> {
+        let oldest = self.unsent.iter().next();
+        // A shutdown flushes everything, by this acknowledgment.
+        let Some(first_live) = self.received.checked_add(1) else { return oldest };
+        let live = self.unsent.iter().find(|(_, last)| *last >= first_live);
+        let live = live.map(|(first, last)| (first.max(first_live), last));
+
+        let is_live_next =
+            self.has_sent_history && live.is_some_and(|(first, _)| has_credit_for(first));
+        if is_live_next || !has_short_queue { live } else { oldest }
     }
 
     /// Drops the credit that the neighbor gave while the origin was busy.

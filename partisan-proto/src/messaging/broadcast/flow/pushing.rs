@@ -83,7 +83,8 @@ impl FlowControl {
         // Any credit allows one message, but a longer run is split to fit it.
         let has_credit = allowance >= if first == last { 1 } else { flow.pins.end() - offset };
         let is_needed = last > cursor.received;
-        let is_next = cursor.unsent.first_from(0).is_none_or(|unsent| first < unsent);
+        let first_live = cursor.received.saturating_add(1);
+        let is_next = cursor.unsent.first_from(first_live).is_none_or(|unsent| first < unsent);
 
         if (has_credit && is_next) || flow.pins.is_light(run[0].target_handler()) {
             match self.push(cx, node, run) {
@@ -239,8 +240,9 @@ impl FlowControl {
         origin: Instance,
     ) -> Option<u64> {
         let share = self.windows.share(cx.config);
-        let cursor = self.links.get_mut(&node)?.cursors.get_mut(&origin)?;
-        let (first, last) = cursor.next_unsent(|sequence| {
+        let link = self.links.get_mut(&node)?;
+        let cursor = link.cursors.get_mut(&origin)?;
+        let (first, last) = cursor.next_unsent(link.meter.has_short_queue(cx.now), |sequence| {
             let position = log.cache().first_from(MessageId { origin, sequence });
             position.is_some_and(|position| cursor.allowance(position, share) > 0)
         })?;

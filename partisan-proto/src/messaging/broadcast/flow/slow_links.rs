@@ -36,6 +36,9 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 /// The same on a transport with one stream per peer, while the poll may be queued behind payloads.
 const MAX_QUEUED_SILENCE: Duration = Duration::from_secs(60);
 
+/// The bytes in flight below which any link has room for history: two reports of its neighbor.
+const MIN_PIPELINE: u64 = 512 << 10;
+
 /// Measures how fast a neighbor receives.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Meter {
@@ -49,6 +52,8 @@ pub(super) struct Meter {
     /// The bytes that were pushed and have not arrived, and when some last did.
     in_flight: u64,
     arrived_at: Instant,
+    /// The bytes that have arrived in about the last half second.
+    recent: u64,
     deficit: u64,
     /// How much higher the deficit would be if duplicates did not count.
     duplicates: u64,
@@ -115,6 +120,7 @@ impl Meter {
 
         self.recovery.1 = self.recovery.1.saturating_add(carried);
         self.in_flight = self.in_flight.saturating_sub(arrived);
+        self.recent = self.recent.saturating_add(arrived);
         if arrived > 0 {
             self.arrived_at = now;
             self.silence = Duration::ZERO;
@@ -142,6 +148,12 @@ impl Meter {
     /// Whether bytes are in flight, and have not been stuck for so long that they must be lost.
     pub(super) fn has_in_flight(&self, now: Instant, config: &BroadcastConfig) -> bool {
         self.in_flight > 0 && now.since(self.arrived_at) < config.cache.age
+    }
+
+    /// Whether more bytes would soon arrive, instead of building a queue in front of later messages. Those
+    /// that have been stuck for long do not count, because they may be lost.
+    pub(super) fn has_short_queue(&self, now: Instant) -> bool {
+        self.in_flight < self.recent.max(MIN_PIPELINE) || now.since(self.arrived_at) >= GRACE
     }
 
     /// Writes off the bytes in flight, because they are lost.
@@ -172,6 +184,7 @@ impl Link {
     /// Updates the meter for one tick. Returns whether the neighbor is skipped from now on.
     fn judge(&mut self, demand: Demand) -> bool {
         let meter = &mut self.meter;
+        meter.recent -= meter.recent / 3;
         let is_stalled = meter.is_lane_down || meter.polled_at.is_some();
         meter.silence = if is_stalled { meter.silence + demand.elapsed } else { Duration::ZERO };
         let arrived = self.arrived - core::mem::replace(&mut meter.last_arrived, self.arrived);

@@ -178,3 +178,15 @@ fn history_takes_turns_with_live_messages() {
     relay.flow.send_unsent(&mut relay.solo.cx(), &mut relay.log, relay.child);
     assert_eq!(relay.solo.take_payloads(), [1, 5, 2, 6, 3, 4]);
 }
+
+#[test]
+fn history_waits_while_much_is_in_flight_and_live_messages_do_not() {
+    let mut relay = Relay::new();
+    (1..=4).for_each(|sequence| relay.forward(sequence));
+    relay.solo.take_actions();
+
+    relay.flow.queue_unsent(&relay.solo.cx(), &relay.log, relay.child, origin(), (1, 4));
+    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
+    relay.forward(5);
+    assert_eq!(relay.solo.take_payloads(), [5]);
+}
