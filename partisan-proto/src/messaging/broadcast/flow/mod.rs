@@ -39,7 +39,6 @@ pub(super) use shutdown::Shutdown;
 pub(super) use status::{TICK, acknowledge_by_ihave};
 pub(super) use windows::{INITIAL_WINDOW, Supplier};
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use self::link::Link;
@@ -218,7 +217,7 @@ impl FlowControl {
         is_needed: impl Fn(Instance) -> bool,
     ) {
         let max_weight = self.windows.poll_threshold(cx.config);
-        let can_retire = |&(&origin, flow): &(&Instance, &Box<Flow>)| {
+        let can_retire = |origin: Instance, flow: &Flow| {
             let is_polled = |link: &Link| {
                 link.has_in_flight(cx, origin)
                     || link.needs_poll(cx.routes, origin, log.received(origin))
@@ -228,9 +227,9 @@ impl FlowControl {
                 && !is_needed(origin)
                 && !self.links.values().any(is_polled)
         };
-        let retiring = self.windows.all.iter().filter(can_retire).map(|(origin, _)| *origin);
+        let retiring = self.windows.all.iter().filter(|(origin, flow)| can_retire(**origin, flow));
 
-        for origin in Vec::from_iter(retiring) {
+        for origin in Vec::from_iter(retiring.map(|(origin, _)| *origin)) {
             if self.windows.mark_quiet(origin) {
                 self.remove_flow(origin);
             }

@@ -28,7 +28,7 @@ impl Solo {
     }
 
     pub(crate) fn pass(&mut self, span: Duration) {
-        self.net.now = self.net.now + span;
+        self.net.now += span;
     }
 
     pub(crate) fn take_actions(&mut self) -> Vec<Action> {
