@@ -257,7 +257,10 @@ impl Tcp {
             let seen = Arc::clone(seen);
             let shared = Arc::clone(&self.shared);
             tokio::spawn(async move {
-                while let Some(message) = broadcasts.next().await {
+                while let Some(next) = broadcasts.recv().await {
+                    let partisan_tokio::messaging::Broadcast::Message(message) = next else {
+                        continue;
+                    };
                     let delivered = Told { id: message.id(), payload: message.payload().clone() };
                     seen.lock().expect("not poisoned").broadcasts.push(delivered);
                     shared.changed();

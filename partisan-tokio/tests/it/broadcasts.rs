@@ -174,7 +174,9 @@ async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
     for mut subscriber in subscribers {
         let mut arrived = Vec::new();
         while arrived.len() < sent.len() {
-            let message = subscriber.next().await.unwrap();
+            let Some(Broadcast::Message(message)) = subscriber.recv().await else {
+                panic!("a gap")
+            };
             arrived.push((message.decode::<u32>().unwrap(), message.id()));
         }
         arrived.sort_unstable();

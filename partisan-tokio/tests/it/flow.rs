@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, driver, eventually, pair_of, settings, simulated_pair_of, soon};
+use crate::support::{
+    DEADLINE, driver, eventually, next_broadcast, pair_of, settings, simulated_pair_of, soon,
+};
 use partisan_proto::wire::Destination;
 use partisan_tokio::{DriverConfig, Mailbox, Node, SendOptions, SendReliable, Settings};
 
@@ -74,7 +76,7 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
         assert_eq!(doubled, 42);
     }
     a.broadcast("default", "to all").await.unwrap();
-    assert_eq!(soon(heard.next()).await.unwrap().decode::<String>().unwrap(), "to all");
+    assert_eq!(next_broadcast(&mut heard).await.decode::<String>().unwrap(), "to all");
     for mailbox in &mut paused {
         expect(mailbox, 0..MAILBOX_CAPACITY).await;
     }
@@ -124,10 +126,10 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     };
     assert!(sent >= MAILBOX_CAPACITY, "waits after {sent}");
     for number in 0..sent {
-        assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), number);
+        assert_eq!(next_broadcast(&mut heard).await.decode::<u64>().unwrap(), number);
     }
     soon(waiting).await.unwrap().unwrap();
-    assert_eq!(soon(heard.next()).await.unwrap().decode::<u64>().unwrap(), sent);
+    assert_eq!(next_broadcast(&mut heard).await.decode::<u64>().unwrap(), sent);
 }
 
 #[tokio::test(start_paused = true)]

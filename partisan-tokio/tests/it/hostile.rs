@@ -1,8 +1,8 @@
 //! Peers that violate the protocol. Each one damages only its own connection.
 
 use crate::support::{
-    DEADLINE, LONG_TIMEOUT, RawPeer, cluster_name, config, eventually, name, notified, pair,
-    settings, skip, soon,
+    DEADLINE, LONG_TIMEOUT, RawPeer, cluster_name, config, eventually, name, next_broadcast,
+    notified, pair, settings, skip, soon,
 };
 use partisan_proto::wire::{
     BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, PartitionMessage,
@@ -25,7 +25,7 @@ async fn assert_delivery_works(a: &Node, b: &Node) {
     let message = soon(inbox.recv()).await.unwrap();
     assert_eq!(message.decode::<String>().unwrap(), "still here");
     b.broadcast("default", "still here").await.unwrap();
-    assert_eq!(soon(broadcasts.next()).await.unwrap().decode::<String>().unwrap(), "still here");
+    assert_eq!(next_broadcast(&mut broadcasts).await.decode::<String>().unwrap(), "still here");
     assert_eq!(b.peer(a.id()).await.unwrap().unwrap().epoch, Some(Epoch(1)));
 }
 
@@ -239,7 +239,7 @@ async fn forged_broadcasts_are_counted_and_not_delivered() {
     eventually(|| a.counters().protocol.broadcast.forged == 2).await;
     // A valid broadcast after them arrives, so they have been handled on every node.
     lane.send(&broadcast(|_| {})).await;
-    let message = soon(received.next()).await.unwrap();
+    let message = next_broadcast(&mut received).await;
     assert_eq!(message.from(), NodeId::from_u64(7));
     assert_eq!(received.try_recv(), None);
     assert_delivery_works(&a, &b).await;

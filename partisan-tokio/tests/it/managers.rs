@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{DEADLINE, contact, notified, pair, settings, soon, tcp_config};
+use crate::support::{
+    DEADLINE, contact, next_broadcast, notified, pair, settings, soon, tcp_config,
+};
 use partisan_proto::config::{ManagerConfig, PluggableConfig};
 use partisan_proto::membership::pluggable::Pluggable;
 use partisan_proto::wire::ControlMessage;
@@ -50,7 +52,7 @@ async fn check_manager(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig)
     b.send(a.id(), "to you", &SendOptions::default().relay()).await.unwrap();
     assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "to you");
     b.broadcast("default", "to all").await.unwrap();
-    assert_eq!(soon(told.next()).await.unwrap().decode::<String>().unwrap(), "to all");
+    assert_eq!(next_broadcast(&mut told).await.decode::<String>().unwrap(), "to all");
     let views = b.views().await.unwrap();
     // These two managers have no views.
     let plain = manager.starts_with("pluggable]") || manager == "static]";

@@ -11,8 +11,8 @@ use partisan_tokio::{
 };
 
 use crate::support::{
-    DEADLINE, RawPeer, behind_proxy, config, contact, eventually, fully_connected, name, notified,
-    pair_of, settings, soon,
+    DEADLINE, RawPeer, behind_proxy, config, contact, eventually, fully_connected, name,
+    next_broadcast, notified, pair_of, settings, soon,
 };
 
 fn secret() -> Config {
@@ -88,7 +88,7 @@ async fn an_eavesdropper_cannot_read_traffic_between_nodes_with_a_secret() {
         assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), text);
     }
     nodes[0].0.broadcast("default", text).await.unwrap();
-    assert_eq!(soon(broadcasts.next()).await.unwrap().decode::<String>().unwrap(), text);
+    assert_eq!(next_broadcast(&mut broadcasts).await.decode::<String>().unwrap(), text);
     let passed = nodes.iter().filter(|(_, proxy)| proxy.saw(b"PARTISAN")).count();
     assert!(passed >= 2, "the nodes talk through the proxies");
     assert!(!nodes.iter().any(|(_, proxy)| proxy.saw(b"nobody else")));

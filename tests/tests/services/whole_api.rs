@@ -237,7 +237,7 @@ async fn messages(task: &Task) -> Outcome {
         node.broadcast("default", &task.number).await;
         node.broadcast_with_key("typed", &task.number, &()).await;
         node.broadcast_bytes("stored", Bytes::from_static(b"key"), bytes).await;
-        timeout(SECOND, heard.next()).await.map(|message| message.map(|it| it.id()));
+        timeout(SECOND, heard.recv()).await;
         (node.broadcast_handler("default"), node.broadcast_tree(peer).await);
         node.exchanges().await;
         node.cancel_exchanges(ExchangeSelector::All).await;

@@ -121,6 +121,7 @@ impl Broadcasts {
     }
 
     /// The next message. Gaps before it are skipped.
+    #[deprecated(note = "hides losses, and `StreamExt::next`: use `recv`")]
     pub async fn next(&mut self) -> Option<ReceivedBroadcast> {
         loop {
             if let Broadcast::Message(message) = self.recv().await? {
@@ -509,6 +510,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[allow(deprecated, reason = "`next` keeps its behavior")]
     async fn every_subscriber_receives_queued_messages_after_close() {
         let all = subscriptions(10);
         let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use partisan_proto::Epoch;
 use partisan_proto::wire::{self, Confirm, ControlMessage, Decoded, Frame, Hello};
+use partisan_tokio::messaging::{Broadcast, Broadcasts, ReceivedBroadcast};
 use partisan_tokio::{
     Address, CallError, Channels, Config, Contact, DriverConfig, ExitReason, Failure, Input,
     LocalCluster, Node, NodeName, NodeSpec, Notification, Process, ProcessName, RequestError,
@@ -278,5 +279,13 @@ impl RawPeer {
             frames.push(frame);
         }
         frames
+    }
+}
+
+/// The next broadcast. Panics at a gap, and if none arrives soon.
+pub async fn next_broadcast(subscription: &mut Broadcasts) -> ReceivedBroadcast {
+    match soon(subscription.recv()).await {
+        Some(Broadcast::Message(message)) => message,
+        other => panic!("{other:?}"),
     }
 }

@@ -9,6 +9,7 @@ use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::wire::Destination;
 use partisan_sim::services::Simulation;
+use partisan_tokio::messaging::Broadcast;
 use partisan_tokio::{
     Config, DriverConfig, Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, Overflow,
     ProcessId, ProcessName, SendOptions, SendReliable, SpawnOptions,
@@ -124,7 +125,11 @@ fn application_probes<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     let broadcast = async {
         let mut heard = b.broadcasts("default", Overflow::DropOldest)?;
         a.broadcast("default", &()).await?;
-        while heard.next().await.is_some_and(|it| it.decode::<()>().is_err()) {}
+        while let Some(next) = heard.recv().await {
+            if matches!(next, Broadcast::Message(it) if it.decode::<()>().is_ok()) {
+                break;
+            }
+        }
         Ok(())
     };
     let acknowledged = async { Ok(a.send_reliable(SendReliable::new(b.id(), vec![0])).await?) };

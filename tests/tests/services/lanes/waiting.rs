@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::HandlerName;
+use partisan_tokio::messaging::Broadcast;
 use partisan_tokio::{Config, Node, Overflow, ProcessId, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -130,7 +131,7 @@ fn broadcasts_are_paced_when_two_handlers_alternate() {
         let took = simulation.elapsed() - began;
         assert!(took >= Duration::from_millis(15), "{COUNT} broadcasts in {took:?}");
         for _ in 0..COUNT / 2 {
-            timeout(MINUTE, heard.next()).await?;
+            assert!(matches!(timeout(MINUTE, heard.recv()).await?, Some(Broadcast::Message(_))));
         }
         Ok(())
     });
