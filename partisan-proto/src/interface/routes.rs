@@ -54,7 +54,7 @@ enum Route {
     /// message needs it. `features` holds the low feature bits of the peer's hello. `was_full` is
     /// set once all lanes have been open at the same time.
     Up {
-        features: u16,
+        features: u32,
         is_overlay: bool,
         was_full: bool,
         /// See [`Channels::common_with`].
@@ -450,7 +450,7 @@ impl Routes {
         let node = routes.instance.node;
         let anchor = routes.anchor;
         self.held.forget(node);
-        let features = features as u16;
+        let features = features as u32;
         let was_full = routes.is_full();
         let routes = Arc::new(routes);
         self.set(
@@ -472,7 +472,7 @@ impl Routes {
 
     /// Whether there is a session with the peer, and its hello has this bit.
     pub(crate) fn has_feature(&self, node: NodeId, feature: u64) -> bool {
-        debug_assert!(feature <= u64::from(u16::MAX), "routes keep only 16 bits");
+        debug_assert!(feature <= u64::from(u32::MAX), "routes keep only 32 bits");
         match self.peers.get(node) {
             Some(Route::Up { features, .. }) => u64::from(*features) & feature != 0,
             _ => false,
