@@ -132,8 +132,8 @@ impl Engine {
         let path = path(&self.trees, &self.flow, last.origin);
         let Expected { holders, shortest, is_from_anti_entropy } =
             self.repair.on_arrived(cx, self.log.seen(), path, from, message, last.sequence);
-        // The messages of a supplier say nothing about the tree.
-        if is_link && path.supplier.is_none() {
+        // History and the messages of a supplier say nothing about the tree.
+        if is_link && path.supplier.is_none() && !self.log.seen().is_history(last) {
             self.trees.on_new_message(cx, from, message, shortest);
         }
         if !is_control(handler) {

@@ -209,7 +209,13 @@ impl Engine {
 /// What repair needs to know of the trees and of flow control.
 fn path<'a>(trees: &'a Trees, flow: &FlowControl, origin: Instance) -> Path<'a> {
     let windows = flow.windows();
-    Path { origin, trees, supplier: windows.supplier(origin), is_busy: windows.is_busy(origin) }
+    Path {
+        origin,
+        trees,
+        supplier: windows.supplier(origin),
+        is_busy: windows.is_busy(origin),
+        is_held_back: windows.is_held_back(origin),
+    }
 }
 
 fn set_deadline(cx: &mut Env<'_>, timer: BroadcastTimer, due: Option<Instant>) {

@@ -144,14 +144,17 @@ fn backlogged_link(
 ) -> Option<&Link> {
     let are_all_skipped = flow.links.values().all(|link| link.meter.is_skipped);
     let mut links = flow.links.values().filter(|link| are_all_skipped || !link.meter.is_skipped);
-    if links.clone().any(|link| link.is_child(me, &is_eager) && !link.has_unsent(me)) {
+    let end = flow.windows.all.get(&me)?.pins.end();
+    let unacknowledged =
+        |link: &Link| link.cursors.get(&me).map(|it| end.saturating_sub(it.offset));
+    let has_taken_all = |link: &Link| {
+        !link.has_unsent(me) && (link.is_child(me, &is_eager) || unacknowledged(link) == Some(0))
+    };
+    if links.clone().any(has_taken_all) {
         return None;
     }
 
     // While all neighbors have chosen other suppliers, the messages are not even queued.
-    let end = flow.windows.all.get(&me)?.pins.end();
-    let is_far_behind =
-        |link: &Link| link.cursors.get(&me).is_some_and(|it| it.offset + INITIAL_WINDOW < end);
-    let are_all_behind = links.clone().all(is_far_behind);
+    let are_all_behind = links.clone().all(|link| unacknowledged(link) > Some(INITIAL_WINDOW));
     links.find(|link| are_all_behind || link.has_unsent(me))
 }

@@ -95,6 +95,11 @@ impl Windows {
         self.all.get(&origin).is_some_and(|flow| flow.busy_at.is_some())
     }
 
+    /// Whether a full consumer on this node paces an origin.
+    pub(crate) fn is_held_back(&self, origin: Instance) -> bool {
+        self.all.get(&origin).is_some_and(|flow| flow.consumer_credit.is_some())
+    }
+
     pub(crate) const fn is_empty(&self) -> bool {
         self.all.is_empty()
     }

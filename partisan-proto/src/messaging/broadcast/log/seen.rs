@@ -183,6 +183,11 @@ impl Seen {
         self.get(origin).map_or(0, |origin| origin.received)
     }
 
+    /// Whether a message precedes this node's join, so that it can only come from a cache.
+    pub(crate) fn is_history(&self, id: MessageId) -> bool {
+        self.get(id.origin).is_some_and(|origin| id.sequence <= origin.history(self.joined_at))
+    }
+
     /// What an origin's application has broadcast, if anything.
     pub(crate) fn traffic(&self, origin: Instance) -> Option<&Traffic> {
         self.get(origin)?.traffic.as_ref()

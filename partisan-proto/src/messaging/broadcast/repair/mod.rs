@@ -68,6 +68,8 @@ pub(crate) struct Path<'a> {
     pub(crate) trees: &'a Trees,
     pub(crate) supplier: Option<Supplier>,
     pub(crate) is_busy: bool,
+    /// Whether a full consumer on this node paces the origin.
+    pub(crate) is_held_back: bool,
 }
 
 /// What to do about an origin's missing messages.

@@ -173,7 +173,15 @@ impl Repair {
 
         let Some(wait) = gap.wait else { return expected };
         let numbers = seen.numbers(origin);
-        let eager_delay = &mut self.eager_delays[usize::from(first.own)];
+        // The estimates serve all origins, so they take only delays that a tree has caused.
+        let is_sample = !path.is_held_back && !seen.is_history(first.id);
+        let delay = cx.now.since(wait.since);
+        let mut add_sample = || {
+            if is_sample {
+                self.eager_delays[usize::from(first.own)].add_sample(delay);
+            }
+        };
+
         let request = gap.request.as_mut().filter(|request| request.numbers.contains(sequence));
         if let Some(request) = request {
             let asked = request.node;
@@ -189,11 +197,13 @@ impl Repair {
                 {
                     source.reply_delay.add_sample(cx.now.since(at));
                 }
-                self.recent.remember(first.id, wait.since, from);
+                if is_sample {
+                    self.recent.remember(first.id, wait.since, from);
+                }
             } else if is_complete {
                 // It arrived by eager push, so the GRAFTs were spurious.
                 cx.counters.spurious_grafts += 1;
-                eager_delay.add_sample(cx.now.since(wait.since));
+                add_sample();
             }
             if is_complete {
                 gap.expedite(Some(asked), cx.now);
@@ -202,7 +212,7 @@ impl Repair {
 
         if gap.first_offered(numbers).is_none_or(|first| first > wait.last) {
             if gap.request.take().is_none() {
-                eager_delay.add_sample(cx.now.since(wait.since));
+                add_sample();
             }
             gap.wait = None;
             self.await_offered(cx, seen, path);
