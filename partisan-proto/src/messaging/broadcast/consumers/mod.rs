@@ -102,6 +102,11 @@ impl Consumers {
         self.0.is_empty()
     }
 
+    /// The most origins that have messages in one full consumer.
+    pub(crate) fn count_origins(&self) -> usize {
+        self.0.iter().map(|consumer| consumer.origins.len()).max().unwrap_or_default()
+    }
+
     pub(crate) fn has_stalled(&self) -> bool {
         self.0.iter().any(|consumer| consumer.state == SubscriberState::Stalled)
     }

@@ -22,7 +22,7 @@ impl Engine {
         state: SubscriberState,
         backlog: Option<u64>,
     ) {
-        let window = self.flow.windows().small_window(cx.config);
+        let window = self.flow.windows().consumer_window(cx.config, self.consumers.count_origins());
         for origin in self.consumers.on_report(cx, handler, state, backlog) {
             let credit = self.consumers.credit(origin, None, window);
             self.flow.windows_mut().set_consumer_credit(cx, origin, credit);
@@ -34,7 +34,7 @@ impl Engine {
 
     /// Charges a run that `via` has sent to its origin's credit, if the consumer is full.
     pub(super) fn on_delivered(&mut self, cx: &mut Env<'_>, run: &Run, via: NodeId) {
-        let window = self.flow.windows().small_window(cx.config);
+        let window = self.flow.windows().consumer_window(cx.config, self.consumers.count_origins());
         if self.consumers.on_delivered(cx, run, 0, window) {
             let origin = run[0].id.origin;
             let credit = self.consumers.credit(origin, None, window);

@@ -59,11 +59,12 @@ impl Admission {
         handler: &Handler,
         is_eager: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let pins = &flow.windows.all.get(&me)?.pins;
+        let own = flow.windows.all.get(&me)?;
+        let pins = &own.pins;
         if handler.is_library || pins.is_light(handler.id) {
             return None;
         }
-        if pins.weight() >= capacity(config) {
+        if pins.weight() >= own.gauge.limit(capacity(config)) {
             return flow.slowest_link(routes, me).map(|link| link.bottleneck(me));
         }
 
@@ -85,7 +86,7 @@ impl Admission {
         };
         let of_links =
             flow.links.values().map(|link| link.cursors.get(&me).map_or(u64::MAX, left)).max();
-        capacity(config).saturating_sub(own.pins.weight()).min(of_links.unwrap_or(u64::MAX))
+        own.gauge.credit(capacity(config)).min(of_links.unwrap_or(u64::MAX))
     }
 
     /// Refuses a broadcast, and remembers to say when it can be retried.

@@ -127,22 +127,7 @@ impl FlowControl {
             0 => log.seen().numbers(origin).last().unwrap_or(u64::MAX),
             _ => log.received(origin),
         };
-        // A node that joins may start far ahead of a neighbor that a consumer holds back. Others keep the
-        // messages for that one, and its progress would not free this window for a long time.
-        let is_out_of_reach = |link: &Link| {
-            let next = MessageId { origin, sequence: released.saturating_add(1) };
-            link.cursors.get(&origin).is_some_and(|cursor| {
-                cursor.waits_for.is_some()
-                    && cursor.unsent.is_empty()
-                    && origin != cx.me.instance
-                    && flow.pins.weight() >= self.windows.window(cx.config, origin)
-                    && log
-                        .cache()
-                        .first_from(next)
-                        .is_some_and(|(first, _)| cursor.received < first - 1)
-            })
-        };
-        for link in self.links.values().filter(|it| !it.meter.is_skipped && !is_out_of_reach(it)) {
+        for link in self.links.values().filter(|link| !link.meter.is_skipped) {
             last = last.min(link.acknowledged(cx.routes, origin));
             if last <= released {
                 return;
@@ -198,7 +183,22 @@ impl FlowControl {
             let weight = log.unvalidated().weight() + if is_next { ahead } else { 0 };
             (unforwarded.is_some() && weight > window.min(INITIAL_WINDOW) / 4).then_some(me)
         };
-        let limit = flow.map_or(window, |flow| flow.gauge.limit(window));
+
+        // A node that joins may start far ahead of a neighbor that a consumer holds back. Nothing is released
+        // until that one reaches the pinned messages, so the window must cover the distance.
+        let is_far_behind = |flow: &Flow| {
+            let next = MessageId { origin, sequence: flow.pins.released().saturating_add(1) };
+            let (first_pinned, _) = log.cache().first_from(next)?;
+            let slowest = self.slowest_link(cx.routes, origin)?.cursors.get(&origin)?;
+            Some(slowest.waits_for.is_some() && slowest.received < first_pinned - 1)
+        };
+        let limit = match flow {
+            Some(flow) if held > window / 2 && is_far_behind(flow) == Some(true) => {
+                flow.gauge.limit(2 * (window + INITIAL_WINDOW))
+            }
+            Some(flow) => flow.gauge.limit(window),
+            None => window,
+        };
         (limit.saturating_sub(held).min(consumer_credit), waits_for)
     }
 

@@ -66,8 +66,14 @@ impl Windows {
         (config.broadcast.cache.memory() / self.busy.max(1)).max(MIN_WINDOW)
     }
 
-    /// The window of a quiet origin, and of any origin at a full consumer.
-    pub(crate) fn small_window(&self, config: &Config) -> u64 {
+    /// The window of each of several origins at a full consumer.
+    pub(crate) fn consumer_window(&self, config: &Config, origins: usize) -> u64 {
+        let share = config.broadcast.cache.memory() / origins.max(1) as u64;
+        self.small_window(config).min(share.max(MIN_WINDOW))
+    }
+
+    /// The window of a quiet origin.
+    fn small_window(&self, config: &Config) -> u64 {
         self.share(config).min(INITIAL_WINDOW)
     }
 
@@ -88,7 +94,7 @@ impl Windows {
 
     /// The most that neighbors can have in flight to this node, by all the credit that it has given.
     pub(crate) fn max_in_flight(&self, config: &Config) -> u64 {
-        2 * config.broadcast.cache.memory() + self.busy * INITIAL_WINDOW
+        2 * config.broadcast.cache.memory() + self.all.len() as u64 * INITIAL_WINDOW
     }
 
     pub(crate) fn is_busy(&self, origin: Instance) -> bool {
