@@ -239,6 +239,13 @@ impl Link {
         self.wants_push(origin).unwrap_or_else(|| is_eager(self.node))
     }
 
+    /// Whether the neighbor has requested history, and is fast enough to get it.
+    pub(super) fn awaits_history(&self) -> bool {
+        let has_history =
+            |it: &Cursor| it.unsent.first_from(0).is_some_and(|first| first <= it.received);
+        !self.meter.is_skipped && self.cursors.values().any(has_history)
+    }
+
     /// Whether messages of this origin wait to be sent to the neighbor.
     pub(super) fn has_unsent(&self, origin: Instance) -> bool {
         self.cursors.get(&origin).is_some_and(|cursor| !cursor.unsent.is_empty())

@@ -8,6 +8,7 @@
 use alloc::vec::Vec;
 
 use super::FlowControl;
+use super::link::Link;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::{has_flow_control, is_origin};
 use crate::messaging::broadcast::log::Log;
@@ -232,6 +233,7 @@ impl FlowControl {
             self.send_unsent(cx, log, node);
         }
         self.judge_links(cx, log, self.tick_interval);
+        self.windows.is_serving_history = self.links.values().any(Link::awaits_history);
 
         // With one stream per peer, polls wait behind payloads, so a receiver reports without being asked.
         if cx.routes.has_one_lane() {

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use crate::config::Config;
+use crate::config::{CacheConfig, Config};
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::gauge::Gauge;
 use crate::messaging::broadcast::links::has_flow_control;
@@ -26,6 +26,8 @@ pub(crate) struct Windows {
     pub(super) busy: u64,
     /// The origins whose progress the neighbors must be told.
     pub(super) changed: OrderedSet<Instance>,
+    /// Whether history waits for a link. Nothing pins it, so the cache holds twice as much meanwhile.
+    pub(super) is_serving_history: bool,
 }
 
 /// The state for an origin whose application has broadcast recently.
@@ -136,6 +138,12 @@ impl Windows {
         let origin = run[0].id.origin;
         let handler = run[0].target_handler();
         let config = &cx.config.broadcast.cache;
+        let factor = if self.is_serving_history { 2 } else { 1 };
+        let limits = CacheConfig {
+            messages: config.messages.saturating_mul(factor),
+            bytes: config.bytes.saturating_mul(factor),
+            ..*config
+        };
         let is_library = cx.handlers.is_library(handler);
 
         // The library's messages are pinned only among the application's, where the loss of one would
@@ -143,7 +151,7 @@ impl Windows {
         if is_library && self.all.get(&origin).is_none_or(|flow| flow.pins.weight() == 0) {
             let arrival = Arrival { via, at: cx.now, is_pinned: false };
             let pins = &mut cache.pins_for(origin);
-            cx.counters.crowded_out += cache.insert(run, arrival, pins, config);
+            cx.counters.crowded_out += cache.insert(run, arrival, pins, &limits);
             return None;
         }
 
@@ -160,7 +168,7 @@ impl Windows {
             && (via.is_none() || flow.pins.weight() < max_pinned);
         let arrival = Arrival { via, at: cx.now, is_pinned };
         let offset = flow.pins.end();
-        cx.counters.crowded_out += cache.insert(run, arrival, &mut flow.pins, config);
+        cx.counters.crowded_out += cache.insert(run, arrival, &mut flow.pins, &limits);
 
         let weight = flow.pins.end() - offset;
         if is_pinned {
