@@ -64,7 +64,7 @@ impl Engine {
     /// Ends the handling of an event: wakes senders that can retry, and sets the timer that missing
     /// messages, held heartbeats and flow control share.
     pub(super) fn finish(&mut self, cx: &mut Env<'_>) {
-        if !self.admission.waiting().is_empty() {
+        if self.admission.is_bursting(&self.flow, cx.me.instance) {
             self.trees.hasten_own_tree(cx);
         }
         if self.bottlenecks_of_waiting(cx).any(|bottleneck| bottleneck.is_none()) {

@@ -139,6 +139,13 @@ impl Engine {
         if self.consumers.credit(me, Some(handler.id), config.broadcast.cache.memory()) == Some(0) {
             return Some(me.node);
         }
+        if !handler.is_library
+            && let Some(node) = self.trees.awaited_neighbor(now, me)
+            && self.admission.is_bursting(&self.flow, me)
+        {
+            return Some(node);
+        }
+
         let (_, tree) = self.trees.resolve(self.trees.has_ready_tree(now, me), me);
         self.admission
             .bottleneck(&self.flow, me, config, routes, handler, |node| tree.is_eager(node))

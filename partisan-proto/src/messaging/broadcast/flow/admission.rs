@@ -17,6 +17,8 @@ use crate::types::{CommandError, Duration, HandlerId, Instance, Instant, NodeId}
 /// Backpressure is reported when it has lasted this long, and at most once per [`REPORT_INTERVAL`].
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The unacknowledged weight from which a busy sender is in a burst.
+const MIN_BURST: u64 = 128 << 10;
 
 /// The broadcasts that this node has refused.
 #[derive(Debug, Default, Hash)]
@@ -47,6 +49,13 @@ impl Admission {
 
     pub(crate) fn held_back_by(&self) -> Option<NodeId> {
         self.cause.or_else(|| self.streak.map(|(node, _)| node))
+    }
+
+    /// Whether this node has begun a burst, and its senders can wait.
+    pub(crate) fn is_bursting(&self, flow: &FlowControl, me: Instance) -> bool {
+        let own = flow.windows.all.get(&me);
+        self.can_senders_wait
+            && own.is_some_and(|it| it.busy_at.is_some() && it.pins.weight() >= MIN_BURST)
     }
 
     /// The other node for which a broadcast would have to wait, if any.

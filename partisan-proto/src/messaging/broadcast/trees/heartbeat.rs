@@ -27,6 +27,8 @@ use crate::wire::{Heartbeat, MAX_HEARTBEATS, PlumtreeMessage, TreeId};
 
 /// How long a sender's new tree may take to form before messages use it.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// How long a burst waits for a new tree, before it goes on in the shared one.
+const MAX_BURST_DELAY: Duration = Duration::from_millis(250);
 
 /// This node's state in the election of the broadcast root.
 #[derive(Debug, Default, Hash)]
@@ -105,11 +107,17 @@ impl Trees {
         now >= self.sender.ready_at && self.own.contains_key(&me)
     }
 
-    /// Starts to use this node's new tree as soon as all its neighbors have joined it, for a sender under
-    /// backpressure. In the shared tree, the root would have to forward the bursts of all nodes.
+    /// A neighbor that is about to join this node's new tree, so that a burst should wait for it.
+    pub(crate) fn awaited_neighbor(&self, now: Instant, me: Instance) -> Option<NodeId> {
+        let is_new = now + (SETTLE_TIME - MAX_BURST_DELAY) < self.sender.ready_at;
+        self.own.get(&me).filter(|_| is_new)?.unanswered()
+    }
+
+    /// Starts to use this node's new tree as soon as all its neighbors have joined it, for a sender in a
+    /// burst. In the shared tree, the root would have to forward the bursts of all nodes.
     pub(crate) fn hasten_own_tree(&mut self, cx: &Env<'_>) {
         if cx.now < self.sender.ready_at
-            && self.own.get(&cx.me.instance).is_some_and(Tree::is_answered)
+            && self.own.get(&cx.me.instance).is_some_and(|tree| tree.unanswered().is_none())
         {
             self.sender.ready_at = cx.now;
         }

@@ -115,9 +115,9 @@ impl Tree {
         self.root.is_some_and(|root| root != me) && self.parent.is_none()
     }
 
-    /// Whether each neighbor has sent its copy of the current heartbeat.
-    pub(super) fn is_answered(&self) -> bool {
-        self.branches.iter().all(|branch| branch.hops != UNKNOWN)
+    /// A neighbor that has not sent its copy of the current heartbeat.
+    pub(super) fn unanswered(&self) -> Option<NodeId> {
+        self.branches.iter().find(|branch| branch.hops == UNKNOWN).map(|branch| branch.node)
     }
 
     /// Whether a link was added after the last heartbeat.
