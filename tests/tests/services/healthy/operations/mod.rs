@@ -73,6 +73,22 @@ fn a_slow_subscriber_paces_its_sender_evenly() {
     });
 }
 
+/// The restarted server starts far ahead of the slow client, and later is its only source.
+#[test]
+#[ignore = "long tier"]
+fn a_slow_client_loses_nothing_if_its_servers_go_one_after_the_other() {
+    sweep(0..4, |_| Scenario {
+        overlay: Overlay::Star { servers: 2 },
+        nodes: 4,
+        senders: vec![2],
+        size: 16_000,
+        duration: 150 * SECOND,
+        slow_subscriber: Some(3),
+        operations: vec![(30 * SECOND, Restart(0, 2 * SECOND)), (90 * SECOND, Crash(1))],
+        ..Scenario::default()
+    });
+}
+
 /// A first burst takes the shared tree, although its sender already has a tree of its own.
 #[test]
 fn a_graceful_shutdown_hands_over_a_first_burst() {
