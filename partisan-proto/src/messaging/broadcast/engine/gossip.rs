@@ -167,7 +167,8 @@ impl Engine {
 
         // With a supplier, these were in flight when it took over. Only a PRUNE stops an older node.
         let has_supplier = self.flow.windows().supplier(id.origin).is_some();
-        if is_link && !(has_supplier && has_flow_control(cx.routes, from)) {
+        let is_expected = has_supplier && has_flow_control(cx.routes, from);
+        if is_link && !is_expected && !self.log.seen().is_history(id) {
             self.trees.on_duplicate(cx, from, &run[0], self.log.cache().via(id));
         }
     }

@@ -165,6 +165,9 @@ fn backlogged_link(
     }
 
     // While all neighbors have chosen other suppliers, the messages are not even queued.
-    let are_all_behind = links.clone().all(|link| unacknowledged(link) > Some(INITIAL_WINDOW));
+    let are_all_behind = links.clone().all(|link| {
+        let is_paced = link.cursors.get(&me).is_some_and(|it| it.waits_for.is_some());
+        is_paced || unacknowledged(link) > Some(INITIAL_WINDOW)
+    });
     links.find(|link| are_all_behind || link.has_unsent(me))
 }

@@ -310,7 +310,7 @@ impl Repair {
         first: u64,
     ) -> Option<Decision> {
         let origin = path.origin;
-        let (_, tree) = self.tree_of_offers(path.trees, origin);
+        let offered_in = self.tree_of_offers(path.trees, origin);
         let gap = self.missing.get_mut(origin)?;
         let wait = gap.wait?;
         let has_first = |node: &NodeId| {
@@ -334,6 +334,9 @@ impl Repair {
         // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
         // later one, it is the one that is slow.
         let is_hole = seen.numbers(origin).last().is_some_and(|last| last > first);
+        // A sender may have moved to its own tree since. The root of the shared one is a poor supplier.
+        let (_, tree) =
+            if is_hole && path.is_busy { path.trees.resolve(true, origin) } else { offered_in };
         let rank = |offer: &Offer| match tree.is_eager(offer.node) {
             true if is_hole || (offer.route.is_some() && !offer.is_busy) => 0,
             false => 1,
