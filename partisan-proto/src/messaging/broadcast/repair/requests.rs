@@ -174,7 +174,8 @@ impl Repair {
         let Some(wait) = gap.wait else { return expected };
         let numbers = seen.numbers(origin);
         // The estimates serve all origins, so they take only delays that a tree has caused.
-        let is_sample = !path.is_held_back && !seen.is_history(first.id);
+        let is_sample =
+            !path.is_held_back && !seen.is_history(MessageId { origin, sequence: wait.first });
         let delay = cx.now.since(wait.since);
         let mut add_sample = || {
             if is_sample {
@@ -197,7 +198,8 @@ impl Repair {
                 {
                     source.reply_delay.add_sample(cx.now.since(at));
                 }
-                if is_sample {
+                // Later messages of a quiet origin were announced after the wait began.
+                if is_sample && (path.is_busy || sequence == wait.first) {
                     self.recent.remember(first.id, wait.since, from);
                 }
             } else if is_complete {
