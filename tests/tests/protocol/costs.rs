@@ -78,6 +78,7 @@ fn topics_are_cheap_with_sessions_on_demand() {
     let mut config = hyparview();
     config.on_demand.enabled = true;
     let mut topics_frames: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
+    let mut disturbed = 0;
     let runs = (1..=3).flat_map(|seed| {
         let mut costs = Costs::new(tier::pick(30, 60), config.clone());
         costs.seed = seed;
@@ -95,6 +96,11 @@ fn topics_are_cheap_with_sessions_on_demand() {
                 true
             }
             event if event.starts_with("a subscription") => frames <= 5.0,
+            // A publication sets no monitor. A new link of the overlay does, and its servers synchronize.
+            event if event.starts_with("a publication") && of("monitors") > 0.0 => {
+                disturbed += 1;
+                disturbed == 1 && frames <= 3.5
+            }
             event if event.starts_with("a publication") => frames <= 3.0,
             _ => row.is_met(),
         };
