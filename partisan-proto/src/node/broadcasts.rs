@@ -33,7 +33,7 @@ impl Node {
 
     /// Like [`Node::set_subscriber_state`], but the senders are paced evenly, by what the subscriber takes.
     /// `backlog` is the [`Subscription::backlog`] with the most messages, of the subscriptions in that state.
-    /// It must include all broadcasts that the node has delivered.
+    /// Push all delivered broadcasts into the subscriptions before you call this.
     ///
     /// [`Subscription::backlog`]: crate::processes::mailbox::Subscription::backlog
     pub fn set_subscriber_backlog(

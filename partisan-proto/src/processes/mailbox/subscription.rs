@@ -12,8 +12,8 @@ use crate::wire::{BatchCursor, BroadcastMessage};
 
 /// The queue of one subscriber to the broadcasts of a handler.
 ///
-/// For a lossless one, a driver passes [`Subscription::state`] to the node, and stops reading from a
-/// connection only while [`Subscription::has_capacity`] is `false`.
+/// For a lossless one, a driver passes [`Subscription::state`] and [`Subscription::backlog`] to the node.
+/// It stops reading from a connection only while [`Subscription::has_capacity`] is `false`.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     admission: Admission,
@@ -68,7 +68,7 @@ impl Subscription {
     }
 
     /// Whether this subscription holds the senders back, for
-    /// [`Node::set_subscriber_state`](crate::Node::set_subscriber_state).
+    /// [`Node::set_subscriber_backlog`](crate::Node::set_subscriber_backlog).
     pub fn state(&mut self, now: Instant, config: &BroadcastConfig) -> SubscriberState {
         let is_full = !self.is_lossy && !self.admission.admits_local();
         let has_taken = mem::take(&mut self.has_taken);

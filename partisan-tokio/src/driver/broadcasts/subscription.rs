@@ -121,7 +121,7 @@ impl Broadcasts {
     }
 
     /// The next message. Gaps before it are skipped.
-    #[deprecated(note = "hides losses, and `StreamExt::next`: use `recv`")]
+    #[deprecated(note = "skips `Missed` and shadows `StreamExt::next`: use `recv`")]
     pub async fn next(&mut self) -> Option<ReceivedBroadcast> {
         loop {
             if let Broadcast::Message(message) = self.recv().await? {

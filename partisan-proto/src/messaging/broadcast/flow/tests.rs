@@ -190,3 +190,33 @@ fn history_waits_while_much_is_in_flight_and_live_messages_do_not() {
     relay.forward(5);
     assert_eq!(relay.solo.take_payloads(), [5]);
 }
+
+#[test]
+fn requested_history_outlasts_another_cache_of_live_messages() {
+    let mut relay = Relay::new();
+    let cached = CacheConfig::default().bytes as u64 / WEIGHT;
+    for sequence in 1..=2 * cached + 1 {
+        relay.forward(sequence);
+        relay.acknowledge(relay.parent, sequence, INITIAL_WINDOW);
+        relay.acknowledge(relay.child, sequence, INITIAL_WINDOW);
+        if sequence == cached {
+            relay.flow.queue_unsent(&relay.solo.cx(), &relay.log, relay.child, origin(), (1, 1));
+            relay.solo.pass(TICK);
+            relay.flow.tick(&mut relay.solo.cx(), &mut relay.log);
+        }
+        assert_eq!(relay.log.cache().contains(message(7, 1).id), sequence <= 2 * cached);
+    }
+}
+
+#[test]
+fn a_store_has_room_for_the_windows_of_all_quiet_senders() {
+    let config = crate::Config::default();
+    let mut windows = Windows::default();
+    let mut granted = 0;
+    for count in 1..=1_000 {
+        windows.open(Log::default().cache(), message(count, 1).id.origin, Instant::ZERO);
+        granted += windows.consumer_window(&config, count as usize);
+        assert!(granted <= windows.max_in_flight(&config));
+    }
+    assert!(granted < 100 << 20, "the windows shrink with the number of senders");
+}

@@ -107,7 +107,10 @@ fn a_waiting_sender_uses_its_tree_once_all_neighbors_have_joined_it() {
         let answer = Heartbeat { root: me, own: true, number: 1, hops: 1, parent: true };
         trees.on_heartbeats(cx, node, [answer], false);
         trees.hasten_own_tree(cx);
-        trees.has_ready_tree(cx.now, me)
+        let is_ready = trees.has_ready_tree(cx.now, me);
+        assert_eq!(trees.awaited_neighbor(cx.now, me).is_none(), is_ready);
+        assert_eq!(trees.awaited_neighbor(cx.now + crate::Duration::from_millis(250), me), None);
+        is_ready
     });
     assert_eq!(is_ready, [false, false, true]);
 }
