@@ -51,6 +51,11 @@ impl Default for OnDemandConfig {
 }
 
 impl OnDemandConfig {
+    /// How many required sessions may be dialed at once.
+    pub(crate) fn max_dials(&self) -> usize {
+        self.max_sessions.max(2) - 1
+    }
+
     /// The default settings, turned on.
     #[must_use]
     pub fn enabled() -> Self {

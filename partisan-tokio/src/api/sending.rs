@@ -264,7 +264,8 @@ impl Node {
         }
     }
 
-    /// Like [`Node::send_bytes`], but waits for a session on demand only if its queue is full.
+    /// Like [`Node::send_bytes`], but waits for a session on demand only if its queue is full, or
+    /// if too many sessions are opening.
     pub(crate) async fn cast_bytes(
         &self,
         to: NodeId,
@@ -289,6 +290,7 @@ impl Node {
     /// Returns whether the core has accepted the message. Waiting for its reply keeps the message
     /// ahead of what this task sends next, with any handle.
     async fn queue_for_session(&self, send: partisan_proto::Send) -> bool {
+        let _turn = self.driver.wait_for_dial_capacity(send.to).await;
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
         let operation = Operation::Command(Command::Send(send), reply);

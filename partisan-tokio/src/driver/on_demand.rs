@@ -8,10 +8,12 @@ use partisan_proto::interface::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{ConnectionId, Event, NodeId, Ticket};
+use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
 use super::connections::Connection;
 use super::event_loop::EventLoop;
+use super::sending::Awaited;
 use crate::types::sync::Mutex;
 
 /// The sessions that senders have requested since the last turn of the event loop.
@@ -95,6 +97,25 @@ impl Driver {
         if is_new {
             self.operations.wake();
         }
+    }
+
+    /// Waits until a cast may request a session with this node. Keep the result until the core has
+    /// the cast, so that the next sender counts its request.
+    pub(crate) async fn wait_for_dial_capacity(&self, node: NodeId) -> Option<OwnedMutexGuard<()>> {
+        if self.published.load().routes.is_paused(node) {
+            return None;
+        }
+        let turn = self.line(Awaited::Dial).lock_owned().await;
+
+        let config = &self.config.on_demand;
+        let mut version = self.version.subscribe();
+        let must_wait =
+            || !self.has_stopped() && self.published.load().routes.must_delay_cast(node, config);
+        let capacity = async { while must_wait() && version.changed().await.is_ok() {} };
+        if must_wait() {
+            _ = tokio::time::timeout(config.timeout, capacity).await;
+        }
+        Some(turn)
     }
 
     /// Waits until no call is parked for this node's session, so that a signal cannot overtake one.

@@ -226,6 +226,8 @@ pub(crate) enum Awaited {
     Broadcast(HandlerId),
     /// Capacity for a relayed message in this share of the queue to this neighbor.
     Relay(NodeId, ChannelId, Share),
+    /// Capacity to dial one more session on demand for a cast.
+    Dial,
 }
 
 impl Published {

@@ -20,7 +20,12 @@ type Numbers = Messages<(), (), u32>;
 
 /// Two nodes, and a hub that is the only neighbor of both.
 async fn star(adjust: impl Fn(Settings) -> Settings) -> [Node; 3] {
-    let start = async |name| {
+    star_of(2, adjust).await.try_into().unwrap()
+}
+
+/// Nodes named `a`, `b` and so on, followed by their hub.
+async fn star_of(count: usize, adjust: impl Fn(Settings) -> Settings) -> Vec<Node> {
+    let start = async |name: &str| {
         let mut settings = settings(name);
         settings.config.manager = ManagerConfig::Static(StaticConfig::default());
         settings.config.on_demand =
@@ -28,27 +33,35 @@ async fn star(adjust: impl Fn(Settings) -> Settings) -> [Node; 3] {
         Node::start(adjust(settings)).await.unwrap()
     };
     let hub = start("hub@127.0.0.1").await;
-    let here = start("a@127.0.0.1").await;
-    let there = start("b@127.0.0.1").await;
+    let mut nodes = Vec::new();
+    for letter in ('a'..='z').take(count) {
+        nodes.push(start(&format!("{letter}@127.0.0.1")).await);
+    }
 
-    for node in [&here, &there] {
+    for node in &nodes {
         node.join(contact(&hub)).await.unwrap();
         hub.join(contact(node)).await.unwrap();
         fully_connected(node, &hub).await;
         fully_connected(&hub, node).await;
     }
-    [here, there, hub]
+    nodes.push(hub);
+    nodes
 }
 
 /// A star in which a session takes more than a second to open.
 async fn distant_star() -> [Node; 3] {
+    let network = distant_network();
+    star(|settings| with_default_timeout(&network, settings)).await
+}
+
+fn distant_network() -> SimulatedNetwork {
     let latency = Duration::from_millis(100);
-    let network = SimulatedNetwork::new(1).latency(latency, latency);
-    star(|mut settings| {
-        settings.config.on_demand.timeout = Config::default().on_demand.timeout;
-        in_network(&network, settings)
-    })
-    .await
+    SimulatedNetwork::new(1).latency(latency, latency)
+}
+
+fn with_default_timeout(network: &SimulatedNetwork, mut settings: Settings) -> Settings {
+    settings.config.on_demand.timeout = Config::default().on_demand.timeout;
+    in_network(network, settings)
 }
 
 async fn expect_cast(server: &mut Process, number: u32) {
@@ -196,4 +209,27 @@ async fn a_decoded_reference_keeps_its_channel_only_where_the_number_agrees() {
 #[tokio::test]
 async fn a_decoded_reference_falls_back_over_tcp() {
     check_decoded_reference(|settings| settings, &["beat", "bulk"], "default").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cast_to_more_nodes_than_max_sessions_reaches_all() {
+    let network = distant_network();
+    let nodes = star_of(20, |mut settings| {
+        settings.config.on_demand.max_sessions = 3;
+        with_default_timeout(&network, settings)
+    })
+    .await;
+    let (here, others) = nodes.split_first().unwrap();
+    let mut servers = Vec::new();
+    for node in others {
+        let server = me(node).await;
+        server.register(named("server")).await.unwrap();
+        servers.push(server);
+    }
+
+    here.servers::<Numbers>(others.iter().map(Node::id), named("server")).cast(&7).await;
+    here.shutdown().await;
+    for server in &mut servers {
+        expect_cast(server, 7).await;
+    }
 }

@@ -135,7 +135,7 @@ impl Connections {
     /// Whether one more required session may be dialed. Dials cannot be evicted, so nodes that
     /// filled all their slots with dials would deadlock in each other's backlogs.
     pub(super) fn can_dial_more(&self, cx: &Context<'_>) -> bool {
-        let max_dials = cx.config.on_demand.max_sessions.max(2) - 1;
+        let max_dials = cx.config.on_demand.max_dials();
         self.peers.len() < max_dials || self.required_dials() < max_dials
     }
 

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::{PeerRoutes, Route, Routes};
+use crate::config::OnDemandConfig;
 use crate::types::shared_map::SharedMap;
 use crate::types::{CommandError, ConnectionId, NodeId, ReachError};
 use crate::wire::FEATURE_ON_DEMAND;
@@ -101,8 +102,11 @@ impl Routes {
         self.gates.as_ref()?.nodes.get(node).copied()
     }
 
+    /// Whether a session with `node` is opening or closing. For drivers.
+    #[doc(hidden)]
     #[inline]
-    pub(crate) fn is_paused(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn is_paused(&self, node: NodeId) -> bool {
         matches!(self.gate(node), Some(Gate::Closed | Gate::Retrying))
     }
 
@@ -110,6 +114,17 @@ impl Routes {
     /// nothing suggests that it will fail to open.
     pub(crate) fn expects_session(&self, node: NodeId) -> bool {
         self.awaits_session(node) && matches!(self.gate(node), None | Some(Gate::Closed))
+    }
+
+    /// Whether a cast to `node` should wait before it requests a session, because no more can be
+    /// dialed at once. The request would spend its timeout behind the others. The cast waits at
+    /// most `config.timeout` for its turn, so that other senders cannot starve it. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn must_delay_cast(&self, node: NodeId, config: &OnDemandConfig) -> bool {
+        let Some(gates) = &self.gates else { return false };
+        let opening = gates.nodes.keys().filter(|it| self.is_paused(**it) && !self.was_full(**it));
+        self.awaits_session(node) && !self.is_paused(node) && opening.count() >= config.max_dials()
     }
 
     pub(crate) fn is_at_session_limit(&self, node: NodeId) -> bool {

@@ -222,7 +222,8 @@ impl<P: Protocol> ServerHandle<P> {
     /// backpressure from the send queue or the mailbox. Errors are logged.
     ///
     /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
-    /// with later calls, messages and signals. A graceful shutdown sends them.
+    /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
+    /// another session waits while `on_demand.max_sessions` allows no further dial.
     pub async fn cast(&self, cast: &P::Cast) {
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
             Ok(payload) => self.send(payload).await,
