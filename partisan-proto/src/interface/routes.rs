@@ -390,7 +390,7 @@ impl Routes {
         channel.resolve(self.common_channels(to).unwrap_or_else(|| channels.count()))
     }
 
-    fn common_channels(&self, node: NodeId) -> Option<u8> {
+    pub(crate) fn common_channels(&self, node: NodeId) -> Option<u8> {
         match self.peers.get(node)? {
             Route::Up { common_channels, .. } => Some(*common_channels),
             Route::Awaited | Route::Lost => None,

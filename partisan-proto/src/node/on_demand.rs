@@ -4,6 +4,8 @@
 //! Messages, signals and calls for one node share one FIFO queue. The node flushes that queue in
 //! the same step in which it opens the session to other senders, so nothing can overtake it.
 
+mod unresolved;
+
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -22,8 +24,8 @@ use crate::interface::{
 use crate::processes::envelope::as_cast;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Ticket, TimerId,
-    read_whole, write_whole,
+    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Ticket,
+    TimerId, read_whole, write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, Frame, ProcessMessage};
 
@@ -57,6 +59,8 @@ enum Entry {
     Call,
     /// The same for the call table of a driver: see [`Node::hold_place`].
     Place(Ticket),
+    /// How many messages newer ones have replaced. They are lost unless the channel is monotonic.
+    Superseded(ChannelId, u64),
 }
 
 impl Node {
@@ -83,6 +87,10 @@ impl Waiting {
         self.queues.get(&node).is_none_or(|(_, bytes)| *bytes < MAX_BYTES_PER_NODE)
     }
 
+    fn is_full(&self, node: NodeId) -> bool {
+        !self.has_room(node) || self.bytes >= MAX_TOTAL_BYTES
+    }
+
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
         self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
@@ -94,6 +102,8 @@ impl Waiting {
             Entry::Signal(..) | Entry::Call => ENTRY_BYTES,
             // The driver's call table bounds these.
             Entry::Place(_) => 0,
+            // There is at most one for each channel.
+            Entry::Superseded(..) => 0,
         };
         let (queue, bytes) = self.queues.entry(node).or_default();
         queue.push_back(entry);
@@ -114,7 +124,7 @@ impl Waiting {
                 Entry::Signal(_, signal) => {
                     matches!(signal, ProcessMessage::Exit { linked: false, .. })
                 }
-                Entry::Message(_) | Entry::Call | Entry::Place(_) => true,
+                Entry::Message(_) | Entry::Call | Entry::Place(_) | Entry::Superseded(..) => true,
             });
         }
     }
@@ -303,7 +313,7 @@ impl Parts<'_> {
         need: Need,
     ) -> Result<Answer, CommandError> {
         let waiting = &self.optional.get_or_create(cx).waiting;
-        if !waiting.has_room(send.to) || waiting.bytes >= MAX_TOTAL_BYTES {
+        if waiting.is_full(send.to) {
             self.demand(cx, send.to, need);
             return Err(CommandError::QueueFull(send.to));
         }
@@ -358,6 +368,8 @@ impl Parts<'_> {
         if is_gone || is_already_complete || self.transport.connections.is_closing(node) {
             return;
         }
+
+        self.release_monotonic(cx, node);
         let is_first_failure = self.transport.connections.complete_demand(cx, node, failure);
         // A failure is void if a session has opened in the meantime.
         if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
@@ -400,6 +412,7 @@ impl Parts<'_> {
                 }
                 Entry::Call => self.calls(cx, |calls| _ = calls.resume_next(node)),
                 Entry::Place(ticket) => cx.reply(ticket, Ok(Answer::Done)),
+                Entry::Superseded(_, count) => dropped += count,
             }
         }
         if dropped > 0 {

@@ -388,6 +388,9 @@ impl Parts<'_> {
                 cx.act(Action::Deliver(delivery));
                 return Ok(Answer::Done);
             }
+            SendPath::Monotonic if channel.foreign_number().is_some() => {
+                return self.send_unresolved(cx, send);
+            }
             SendPath::Monotonic => {
                 return self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }

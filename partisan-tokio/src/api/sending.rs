@@ -373,7 +373,14 @@ impl Node {
                     return Err(to_send_error(to, blocked));
                 }
                 Err(SendBlocked::Failed(error)) => return Err(error),
-                Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
+                Err(SendBlocked::Monotonic) => match self.relay(to, payload.clone(), options).await
+                {
+                    // A decoded reference has fallen back to `default`, which applies backpressure.
+                    Err(SendError::Command(
+                        CommandError::QueueFull(_) | CommandError::LaneDown(_),
+                    )) => version.changed().await.map_err(|_| SendError::Stopped)?,
+                    result => return result,
+                },
                 // Another node may be connected to the receiver.
                 Err(blocked) if blocked.may_relay(&payload, options) => {
                     match self.relay(to, payload.clone(), options).await {

@@ -233,3 +233,54 @@ async fn a_cast_to_more_nodes_than_max_sessions_reaches_all() {
         expect_cast(server, 7).await;
     }
 }
+
+/// Casts more than the queue holds. The caller's only channel is the monotonic `beat`.
+async fn cast_decoded_burst(network: &SimulatedNetwork, theirs: &str) -> ([Node; 3], Process) {
+    let [here, there, hub] = star(|mut settings| {
+        let name = if settings.name.as_str().starts_with("a@") { "beat" } else { theirs };
+        let options = ChannelOptions { monotonic: name == "beat", ..ChannelOptions::default() };
+        settings.config.channels = Channels::new([(name.parse().unwrap(), options)]).unwrap();
+        with_default_timeout(network, settings)
+    })
+    .await;
+    let server = me(&there).await;
+    let lane = Lane { channel: there.channel(theirs).unwrap(), key: None };
+    let bytes = postcard::to_allocvec(&ServerRef::<Numbers>::new(server.id()).on(lane)).unwrap();
+    let handle =
+        here.server::<Numbers>(postcard::from_bytes::<ServerRef<Numbers>>(&bytes).unwrap());
+
+    let began = Instant::now();
+    for number in 0..5_000 {
+        handle.cast(&number).await;
+    }
+    assert_eq!(began.elapsed(), Duration::ZERO);
+    ([here, there, hub], server)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decoded_reference_is_monotonic_while_its_session_opens() {
+    for is_cut in [false, true] {
+        let network = distant_network();
+        let ([here, there, _hub], mut server) = cast_decoded_burst(&network, "beat").await;
+        if is_cut {
+            network.cut(here.id(), there.id());
+            pass(Duration::from_secs(7)).await;
+            network.heal();
+        }
+
+        expect_cast(&mut server, 4_999).await;
+        assert_eq!(here.counters().protocol.on_demand.dropped, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_casts_count_as_dropped_if_the_channels_differ() {
+    let ([here, _there, _hub], mut server) = cast_decoded_burst(&distant_network(), "bulk").await;
+    pass(Duration::from_secs(5)).await;
+
+    let dropped = u32::try_from(here.counters().protocol.on_demand.dropped).unwrap();
+    assert!(dropped < 5_000);
+    for number in dropped..5_000 {
+        expect_cast(&mut server, number).await;
+    }
+}

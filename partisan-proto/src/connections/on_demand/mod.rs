@@ -124,6 +124,17 @@ impl Connections {
         self.on_demand.iter_mut().for_each(|state| state.counters.dropped += messages);
     }
 
+    /// How many channels have the same number on `node`, by its session or else its cached
+    /// address. A node that is unknown is presumed to have this node's channels.
+    pub(crate) fn presumed_common_channels(&self, cx: &Context<'_>, node: NodeId) -> u8 {
+        let channels = &cx.config.channels;
+        let cached = || {
+            let (_, spec) = self.on_demand.as_ref()?.addresses.get(node)?.known.as_ref()?;
+            Some(channels.common_with(spec.channels()))
+        };
+        cx.routes.common_channels(node).or_else(cached).unwrap_or_else(|| channels.count())
+    }
+
     /// Advances all on-demand state for a node, and sets the timer for the next poll.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) {
         let backlog = self.poll_backlog(cx, users, node);

@@ -34,6 +34,7 @@ impl SendPath {
             Some(_) if channel == ChannelId::MEMBERSHIP => Err(CommandError::ReservedChannel),
             _ if to == me => Ok(Self::Local),
             Some(options) if options.monotonic => Ok(Self::Monotonic),
+            None if channels.is_monotonic(channel.resolve(channels.count())) => Ok(Self::Monotonic),
             _ => Ok(Self::Lane),
         }
     }
