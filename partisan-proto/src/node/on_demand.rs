@@ -64,7 +64,7 @@ enum Entry {
 }
 
 impl Node {
-    /// Whether the application's casts wait for a session that is likely to open. A graceful
+    /// Whether the application's casts wait for a session that is being opened. A graceful
     /// shutdown counts them as work in flight, because their senders have not waited for the dial.
     #[doc(hidden)]
     #[must_use]
@@ -140,7 +140,7 @@ impl Optional {
         };
         let Some(parts) = self.get() else { return false };
         let mut queues = parts.waiting.queues.iter();
-        queues.any(|(node, (queue, _))| routes.expects_session(*node) && queue.iter().any(is_cast))
+        queues.any(|(node, (queue, _))| routes.awaits_session(*node) && queue.iter().any(is_cast))
     }
 
     /// Whether anything is waiting for a session, or a call frame or a monotonic value is queued

@@ -284,3 +284,25 @@ async fn replaced_casts_count_as_dropped_if_the_channels_differ() {
         expect_cast(&mut server, number).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_or_a_leave_sends_queued_casts_after_a_failed_dial() {
+    for is_leave in [false, true] {
+        let latency = Duration::from_millis(200);
+        let network = SimulatedNetwork::new(1).latency(latency, latency);
+        let [here, there, _hub] = star(|settings| with_default_timeout(&network, settings)).await;
+        let mut server = me(&there).await;
+        let handle = here.server::<Numbers>(server.id());
+        network.cut(here.id(), there.id());
+        handle.cast(&0).await;
+        pass(Duration::from_secs(30)).await;
+        network.heal();
+
+        handle.cast(&7).await;
+        match is_leave {
+            true => here.leave().await.unwrap(),
+            false => here.shutdown().await,
+        }
+        expect_cast(&mut server, 7).await;
+    }
+}
