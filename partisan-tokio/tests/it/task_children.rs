@@ -1,5 +1,8 @@
 //! Async tasks as the children of supervisors.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use partisan_tokio::behaviour::supervisor::{ChildError, Strategy};
 use partisan_tokio::behaviour::{ServerStartError, Supervisor, task_child};
 use partisan_tokio::{ExitReason, Node, Process, Signal};
@@ -64,4 +67,33 @@ async fn tasks_that_trap_exits_stop_in_reverse_order() {
     assert!(node.whereis("second").is_some());
     node.shutdown().await;
     assert_eq!([stops.try_recv(), stops.try_recv()], [Ok("second"), Ok("first")]);
+}
+
+/// The race needs a second thread, so this test cannot run in virtual time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_supervisor_waits_until_a_canceled_task_is_dropped() {
+    let (node, _peer) = pair().await;
+    let (started, mut starts) = mpsc::unbounded_channel();
+    let child = task_child("busy", move |process: Process, (): ()| {
+        let started = started.clone();
+        async move {
+            let resource = Arc::new(());
+            let (unblock, blocked) = std::sync::mpsc::channel::<()>();
+            started.send((process.id(), Arc::downgrade(&resource), unblock)).unwrap();
+            _ = tokio::task::block_in_place(move || {
+                blocked.recv_timeout(Duration::from_millis(200))
+            });
+            std::future::pending::<()>().await;
+        }
+    });
+    let supervisor = Supervisor::new(Strategy::OneForOne).child(child);
+    let supervisor = node.start_supervisor(supervisor).await.unwrap();
+
+    let (process, first, _unblock) = soon(starts.recv()).await.unwrap();
+    node.exit(process, ExitReason::Kill).await.unwrap();
+    let (_, second, _unblock) = soon(starts.recv()).await.unwrap();
+    assert_eq!(first.strong_count(), 0);
+
+    supervisor.stop(ExitReason::Normal, DEADLINE).await.unwrap();
+    assert_eq!(second.strong_count(), 0);
 }

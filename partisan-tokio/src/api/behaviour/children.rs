@@ -72,8 +72,9 @@ impl fmt::Debug for Placeholder {
 /// `()` if the child starts with its supervisor. Arguments of another type fail the start. The
 /// supervisor does not wait for the task before it starts the next child.
 ///
-/// To stop the child, the supervisor cancels the task. With [`ChildSpec::trap_exit`], the task
-/// receives [`Signal::Exit`] instead, and must then return that signal's reason.
+/// To stop the child, the supervisor cancels the task and waits until it is dropped, so a task that
+/// blocks its thread delays the supervisor. With [`ChildSpec::trap_exit`], the task receives
+/// [`Signal::Exit`] instead, and must then return that signal's reason.
 pub fn task_child<A, F, Fut>(id: impl Into<String>, run: F) -> ChildSpec
 where
     A: DeserializeOwned + Send + 'static,

@@ -167,7 +167,10 @@ impl EffectDriver for Performer<'_> {
         }
         let child = Process::new(parent.node().clone(), Arc::clone(&state));
         let task = match actor.take_task().and_then(|task| task.downcast::<ChildTask>().ok()) {
-            Some(task_of) => task_of(child, parent.id()),
+            Some(task_of) => {
+                event_loop.processes.supervise_task(state.id, parent.id().serial);
+                task_of(child, parent.id())
+            }
             None => actor_task(child, actor, options.name.as_ref()),
         };
         self.children.push((serial, task));

@@ -10,8 +10,8 @@ use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::host::caught;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{
-    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessName, Serial,
-    Signal, Ticket,
+    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessId, ProcessName,
+    Serial, Signal, Target, Ticket,
 };
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
@@ -36,6 +36,15 @@ pub(crate) struct ProcessEntry {
     held: Option<Box<(Task, RemoteSpawn)>>,
 }
 
+/// The task of a supervised child. An abort takes effect only when its thread next yields, so the
+/// supervisor must not learn of the exit before then, or it would start a second task.
+struct SupervisedTask {
+    child: ProcessId,
+    supervisor: Serial,
+    /// The supervisor's signals about the exit.
+    deferred: Vec<Signal>,
+}
+
 /// The processes of a node.
 #[derive(Default)]
 pub(crate) struct Processes {
@@ -45,6 +54,8 @@ pub(crate) struct Processes {
     /// Remote spawn requests, deferred until the current actions have been performed.
     pub(crate) requested: Vec<Spawn>,
     tasks: JoinSet<()>,
+    /// The supervised tasks that have not been dropped yet.
+    supervised: OrderedMap<Serial, SupervisedTask>,
     barriers: Vec<oneshot::Sender<()>>,
     pub(crate) stopping: Option<Stopping>,
 }
@@ -58,6 +69,23 @@ impl Processes {
     /// The state of a live process.
     pub(crate) fn state(&self, process: Serial) -> Option<Arc<ProcessState>> {
         self.entries.get(&process).map(|entry| Arc::clone(&entry.state))
+    }
+
+    /// Defers the supervisor's signals about the exit of `child` until its task is dropped.
+    pub(crate) fn supervise_task(&mut self, child: ProcessId, supervisor: Serial) {
+        self.supervised
+            .insert(child.serial, SupervisedTask { child, supervisor, deferred: Vec::new() });
+    }
+
+    /// The aborted task whose exit this signal would report to its supervisor.
+    fn aborted_task(&mut self, receiver: Serial, signal: &Signal) -> Option<&mut SupervisedTask> {
+        let (Signal::Exit { from: child, .. }
+        | Signal::Down { target: Target::Process(child), .. }) = signal
+        else {
+            return None;
+        };
+        let task = self.supervised.get_mut(&child.serial).filter(|task| task.child == *child)?;
+        (task.supervisor == receiver && !self.entries.contains_key(&child.serial)).then_some(task)
     }
 
     /// Waits for a process's task to finish, and removes it.
@@ -146,6 +174,7 @@ impl EventLoop {
     pub(crate) fn act(&mut self, process: Serial, act: Box<ProcessAct>) {
         if let ProcessAct::Ended(reason) = &*act {
             self.on_process_ended(process, reason);
+            self.on_task_dropped(process);
         }
         let event = Event::Process { process, act };
         let alias = self.driver.mailboxes.directory.read().changed_by(&event);
@@ -269,7 +298,16 @@ impl EventLoop {
         }
     }
 
+    fn on_task_dropped(&mut self, process: Serial) {
+        let Some(task) = self.processes.supervised.remove(&process) else { return };
+        task.deferred.into_iter().for_each(|signal| self.signal(task.supervisor, signal));
+    }
+
     pub(crate) fn signal(&mut self, process: Serial, signal: Signal) {
+        if let Some(task) = self.processes.aborted_task(process, &signal) {
+            return task.deferred.push(signal);
+        }
+
         // A `Down` signal may deactivate the alias that is tied to its monitor.
         let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
         alias.inspect(|alias| self.update_name(alias));
