@@ -97,3 +97,20 @@ async fn a_supervisor_waits_until_a_canceled_task_is_dropped() {
     supervisor.stop(ExitReason::Normal, DEADLINE).await.unwrap();
     assert_eq!(second.strong_count(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn arguments_keep_their_value_or_fail_the_start() {
+    let node = start_simulated("a@127.0.0.1").await;
+    let (started, mut starts) = mpsc::unbounded_channel();
+    let child = task_child("job", move |_: Process, number: u32| {
+        started.send(number).unwrap();
+        std::future::pending::<()>()
+    });
+    let supervisor = Supervisor::new(Strategy::SimpleOneForOne).child(child);
+    let supervisor = node.start_supervisor(supervisor).await.unwrap();
+
+    supervisor.start_child("", &-1).await.unwrap_err();
+    supervisor.start_child("", &true).await.unwrap_err();
+    supervisor.start_child("", &21_i32).await.unwrap();
+    assert_eq!(soon(starts.recv()).await, Some(21));
+}

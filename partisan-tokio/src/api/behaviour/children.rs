@@ -7,7 +7,7 @@ use std::sync::Arc;
 use partisan_proto::processes::behaviour::supervisor::{Answer, Ask};
 use partisan_proto::processes::behaviour::{ChildSpec, Started, Supervisor};
 use partisan_proto::processes::{self, Actor, ActorContext};
-use partisan_proto::types::{CallError, Failure, read_whole, write_whole};
+use partisan_proto::types::{CallError, Failure, SelfDescribing, read_whole, write_whole};
 use partisan_proto::{ExitReason, ProcessId, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,7 +22,7 @@ impl ServerHandle<Supervisor> {
     ///
     /// [`Supervisor::dynamic`] finds the specification for `id`; with `SimpleOneForOne`, `id` is
     /// ignored. The child gets `args` at each start: a [`task_child`] as a value, and
-    /// [`ChildSpec::with_args`] in the postcard format.
+    /// [`ChildSpec::with_args`] or [`ChildSpec::remote`] as bytes for [`SelfDescribing::read`].
     ///
     /// # Errors
     /// [`ServerStartError::Child`], [`ServerStartError::Ignored`]. After
@@ -33,7 +33,7 @@ impl ServerHandle<Supervisor> {
         id: &str,
         args: &A,
     ) -> Result<ProcessId, ServerStartError> {
-        let args = write_whole(args).map_err(RequestError::Encode)?.into();
+        let args = write_whole(&SelfDescribing(args)).map_err(RequestError::Encode)?.into();
         let request = Ask::StartChild { id: id.to_owned(), args };
         let Answer::Started(started) =
             self.call(&request).await.map_err(ServerStartError::Request)?
@@ -69,8 +69,9 @@ impl fmt::Debug for Placeholder {
 /// [The manual](crate::manual::processes#supervisors) has an example.
 ///
 /// At each start, `run` gets a new process and the arguments of [`ServerHandle::start_child`], or
-/// `()` if the child starts with its supervisor. Arguments of another type fail the start. The
-/// supervisor does not wait for the task before it starts the next child.
+/// `()` if the child starts with its supervisor. The arguments travel as [`SelfDescribing`], and
+/// the start fails unless their value fits `A`: a `u32` accepts `21_i32`, but not `-1` or `true`.
+/// The supervisor does not wait for the task before it starts the next child.
 ///
 /// To stop the child, the supervisor cancels the task and waits until it is dropped, so a task that
 /// blocks its thread delays the supervisor. With [`ChildSpec::trap_exit`], the task receives
@@ -113,7 +114,12 @@ async fn start<A: DeserializeOwned>(
         return Err(ExitReason::Shutdown);
     };
 
-    let args = read_whole(args).map_err(|_| {
+    let args = match args {
+        // The child starts with its supervisor.
+        [] => read_whole(args).ok(),
+        _ => SelfDescribing::read(args).ok().map(|SelfDescribing(args)| args),
+    };
+    let args = args.ok_or_else(|| {
         let expected = type_name::<A>();
         ExitReason::from_text(&format!("the task takes `{expected}`; pass that to `start_child`"))
     })?;
