@@ -3,6 +3,7 @@
 //! ```text
 //! message = FF 'g' 'c' 01 6B D2 F0 9E  cast
 //!           FF 'g' 'c' 02              a timer that the behaviour set for itself
+//!           FF 'g' 'c' 03              the same, to drain its held inputs
 //!           anything else is an info
 //! request = 00  call  |  01  system request
 //! ```
@@ -22,6 +23,8 @@ const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
 /// The payload of a timer that a behavior sets for itself. Without this tag, a timer that is stale
 /// when it fires would look like an application timer.
 const TIMER: &[u8] = &[0xFF, b'g', b'c', 2];
+/// The payload of the timer after which a behavior drains more of its held inputs.
+pub(super) const DRAIN_TIMER: &[u8] = &[0xFF, b'g', b'c', 3];
 const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
 /// The first bytes of a request that opens a stream. No call to a server begins with them.

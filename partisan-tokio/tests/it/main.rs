@@ -37,6 +37,7 @@ mod slow_receivers;
 mod state;
 mod streams;
 mod support;
+mod suspension;
 mod task_children;
 mod telemetry;
 mod tls;

@@ -70,6 +70,8 @@ pub struct Behaviour<E> {
     /// Whether a dropped message has been reported since a held input was last handled.
     has_reported_drop: bool,
     is_paced: bool,
+    /// Whether a timer is set to drain the next batch of held inputs.
+    has_drain_timer: bool,
     /// Returns the failure for a request that does not decode.
     refusal: fn() -> Failure,
     /// The input that is being handled. It is kept for the crash report.
@@ -110,6 +112,7 @@ impl<E: Engine> Behaviour<E> {
             is_max_held_explicit: false,
             has_reported_drop: false,
             is_paced: false,
+            has_drain_timer: false,
             refusal: || Failure::NotUnderstood,
             handling: None,
             reported: false,
@@ -521,6 +524,11 @@ impl<E: Engine> Actor for Behaviour<E> {
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
+        if self.has_drain_timer && held::is_drain_timer(&input) {
+            self.has_drain_timer = false;
+            return self.drain_held(cx);
+        }
+
         // A new input must not overtake the held ones.
         if self.has_due_input() {
             return self.hold(cx, input);

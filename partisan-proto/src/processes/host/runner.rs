@@ -341,6 +341,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.clock = Some(&self.clock);
         cx.runs = self.runs.as_deref();
         cx.mailbox_limit = self.mailbox_limit;
+        cx.is_congested = self.output.is_congested();
         cx.rtt = self.rtt.as_ref();
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);

@@ -237,6 +237,8 @@ pub struct ActorContext<'a> {
     pub(crate) rtt: Option<&'a RttEstimator>,
     /// The limit of the process's mailbox, or zero if the driver has not stated it.
     pub(crate) mailbox_limit: Load,
+    /// Whether the actor's output was congested when this step began.
+    pub(crate) is_congested: bool,
     /// When the caller of the current request times out.
     pub(crate) deadline: Option<Instant>,
     /// The class of the call for which this step has begun an async handler.
@@ -281,6 +283,7 @@ impl<'a> ActorContext<'a> {
             clock: None,
             rtt: None,
             mailbox_limit: Load::default(),
+            is_congested: false,
             deadline,
             call_class: None,
             skipped,

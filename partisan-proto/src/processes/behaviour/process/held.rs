@@ -2,17 +2,28 @@
 //!
 //! A held input is *due* when the behavior is running and no handler is pending.
 
+use bytes::Bytes;
+
 use super::{Behaviour, Engine, MAX_HELD_BYTES, Phase, bytes_of};
 use crate::interface::Signal;
 use crate::processes::behaviour::{Protocol, Report};
 use crate::processes::call::CallClass;
 use crate::processes::envelope::{self, RequestKind};
 use crate::processes::{Actor, ActorContext, Input};
-use crate::types::Failure;
+use crate::types::{Duration, Failure};
+
+/// How many of the inputs beyond `max_held` one step handles.
+const MAX_BATCH: usize = 256;
+/// How often a behavior with such inputs checks whether its output is still congested.
+const CONGESTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(super) fn is_drain_timer(input: &Input) -> bool {
+    matches!(input, Input::Signal(Signal::Timer { payload, .. }) if payload == envelope::DRAIN_TIMER)
+}
 
 impl<E: Engine> Behaviour<E> {
     /// Makes the caller responsible for draining held inputs with [`Behaviour::take_due_input`].
-    /// By default they are all handled in one step, without a new clock reading between them.
+    /// By default many are handled in one step, without a new clock reading between them.
     pub(crate) const fn pace(&mut self) {
         self.is_paced = true;
     }
@@ -77,7 +88,15 @@ impl<E: Engine> Behaviour<E> {
     }
 
     pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
+        let mut budget = if cx.is_congested { 0 } else { MAX_BATCH };
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
+            // Inputs beyond `max_held` stand in for the mailbox, so backpressure applies to them.
+            if self.statistics.held > self.max_held as u64 {
+                if budget == 0 || self.has_drain_timer {
+                    return self.set_drain_timer(cx);
+                }
+                budget -= 1;
+            }
             self.take_due_input(cx);
         }
 
@@ -86,6 +105,14 @@ impl<E: Engine> Behaviour<E> {
             && let Some(position) = self.first_system_input(cx)
         {
             self.take_held(cx, position);
+        }
+    }
+
+    /// A timer is an urgent signal, so it arrives although the buffer is full.
+    fn set_drain_timer(&mut self, cx: &mut ActorContext<'_>) {
+        if !core::mem::replace(&mut self.has_drain_timer, true) {
+            let delay = if cx.is_congested { CONGESTION_POLL_INTERVAL } else { Duration::ZERO };
+            cx.send_after(delay, cx.me(), Bytes::from_static(envelope::DRAIN_TIMER));
         }
     }
 
