@@ -27,6 +27,8 @@ const TIMER: &[u8] = &[0xFF, b'g', b'c', 2];
 pub(super) const DRAIN_TIMER: &[u8] = &[0xFF, b'g', b'c', 3];
 const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
+/// The number of variants of `SystemRequest`.
+const SYSTEM_VARIANTS: u8 = 9;
 /// The first bytes of a request that opens a stream. No call to a server begins with them.
 pub(super) const STREAM_OPENING: &[u8] = &[0xFF, b's', b't', 1];
 
@@ -65,6 +67,12 @@ pub(super) fn call(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
 
 pub(super) fn system(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
     write_behind(&[SYSTEM], request)
+}
+
+/// Whether a request begins like a system request. The tag alone would also match many requests to
+/// plain processes, such as every string of one byte.
+pub(super) const fn is_system(payload: &[u8]) -> bool {
+    matches!(payload, [SYSTEM, 0..SYSTEM_VARIANTS, ..])
 }
 
 pub(super) const fn request_kind(payload: &[u8]) -> RequestKind<'_> {

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{
-    ActorContext, CallResult, Caller, GenServer, Next, Protocol, ServerRef,
+    ActorContext, CallResult, Caller, GenServer, Next, Protocol, ServerRef, StartOptions,
 };
 use partisan_tokio::process::SpawnOptions;
 use partisan_tokio::{Input, ProcessId};
 
-use crate::support::{pass, soon, start_simulated};
+use crate::support::{me, pass, soon, start_simulated};
 
 #[derive(Debug)]
 struct Forwarder {
@@ -58,5 +58,22 @@ async fn a_resumed_server_pauses_for_a_slow_receiver() {
     for number in 0..=5_000 {
         let Some(Input::Message(cast)) = soon(receiver.recv()).await else { panic!("{number}") };
         assert_eq!(cast.payload, ServerRef::<Forwarder>::write_cast(&number).unwrap());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_mailbox_accepts_a_system_request_but_no_call() {
+    let node = start_simulated("a@127.0.0.1").await;
+    let receiver = me(&node).await;
+    let forwarder = Forwarder { to: receiver.id(), handled: Arc::default() };
+    let options = StartOptions::default().mailbox(1, 1 << 20);
+    let server = node.start_server_with(options, forwarder).await.unwrap();
+
+    // More rounds than the reserve holds.
+    for number in 0..20 {
+        server.suspend().await.unwrap();
+        server.cast(&number).await;
+        let (called, resumed) = tokio::join!(server.call(&()), server.resume());
+        assert!(called.is_err() && resumed.is_ok(), "{called:?} {resumed:?}");
     }
 }

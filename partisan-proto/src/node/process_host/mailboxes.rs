@@ -205,7 +205,12 @@ impl ProcessHost {
 
     /// Returns `false` if the mailbox is full.
     pub(super) fn put_if_room(&mut self, key: Key, entry: Entry) -> bool {
-        let has_room = self.mailboxes.get(key).is_none_or(|mailbox| mailbox.admission.has_room());
+        let has_room = self.mailboxes.all.get_mut(&key).is_none_or(|mailbox| match &entry {
+            Entry::Other(Input::Request { payload, .. }) => {
+                mailbox.admission.admits_request(payload)
+            }
+            _ => mailbox.admission.has_room(),
+        });
         match has_room {
             true => self.put(key, entry),
             false => self.counters.overflowed += 1,

@@ -43,6 +43,7 @@ pub enum SystemRequest {
     /// Like [`SystemRequest::Start`], with this process as a second parent, whose exit also
     /// terminates the behavior.
     StartFor(ProcessId),
+    // A new variant must also raise `envelope::SYSTEM_VARIANTS`.
 }
 
 /// The result of a start.

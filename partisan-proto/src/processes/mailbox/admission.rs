@@ -2,6 +2,7 @@
 
 use super::flow::Backpressure;
 use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
+use crate::processes::envelope;
 use crate::types::{Duration, Instant};
 
 /// The stall timeout: how long a full mailbox blocks a connection before its receiver counts as
@@ -16,6 +17,9 @@ const MIN_STALL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the start of a node senders wait for an inbox that the application has not
 /// opened.
 pub const INBOX_GRACE: Duration = Duration::from_secs(60);
+
+/// How many system requests a mailbox accepts each time it is full.
+const SYSTEM_RESERVE: u8 = 8;
 
 /// An amount of messages. Calls count as messages; signals do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -46,6 +50,8 @@ pub struct Admission {
     state: State,
     /// A connection has timed out waiting for this mailbox, and it has been full ever since.
     is_paused: bool,
+    /// How much of [`SYSTEM_RESERVE`] was used since the mailbox last had capacity.
+    reserve_used: u8,
     dropped: u64,
     backpressure: Backpressure,
 }
@@ -74,6 +80,7 @@ impl Admission {
             load: Load::default(),
             state: State::Open,
             is_paused: false,
+            reserve_used: 0,
             dropped: 0,
             backpressure: Backpressure::default(),
         }
@@ -135,6 +142,20 @@ impl Admission {
         self.has_room() || matches!(self.state, State::Abandoned | State::Closed)
     }
 
+    /// Whether the driver may add this request. A full mailbox still accepts a few system requests,
+    /// so that an overloaded server can be resumed or stopped.
+    #[doc(hidden)]
+    #[inline]
+    pub fn admits_request(&mut self, payload: &[u8]) -> bool {
+        if self.has_room() {
+            return true;
+        }
+
+        let is_admitted = envelope::is_system(payload) && self.reserve_used < SYSTEM_RESERVE;
+        self.reserve_used += u8::from(is_admitted);
+        is_admitted
+    }
+
     /// Whether a connection may deliver a frame to this mailbox. If the mailbox is full, this may
     /// ask the peer to pause, and admit the frame beyond the limit.
     #[inline]
@@ -185,6 +206,7 @@ impl Admission {
         self.backpressure.set_overflow(self.overflow(), flow);
         if self.has_room() {
             self.is_paused = false;
+            self.reserve_used = 0;
             self.backpressure.resume(flow);
         }
     }

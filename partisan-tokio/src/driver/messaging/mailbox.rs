@@ -315,7 +315,7 @@ impl MailboxQueue {
         if state.admission.is_closed() {
             return Err(Failure::NoProcess);
         }
-        if !state.admission.has_room() {
+        if !state.admission.admits_request(&payload) {
             return Err(Failure::Overloaded);
         }
         state.push(payload.len(), Entry::Request(reply_to, payload), &self.flow);
