@@ -6,14 +6,16 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use partisan_proto::types::read_whole;
 use partisan_tokio::{
-    CallError, CallOptions, Failure, Node, ProcessId, ProcessName, RequestError, SimulatedNetwork,
-    StreamError, StreamListener, StreamReader, StreamWindow, StreamWriter,
+    CallError, CallOptions, ExitReason, Failure, Node, Process, ProcessId, ProcessName,
+    RequestError, Signal, SimulatedNetwork, StreamError, StreamListener, StreamReader,
+    StreamWindow, StreamWriter,
 };
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
 use crate::support::{
-    DEADLINE, in_network, pair, pair_of, pass, settings, simulated_pair, soon, tcp_config,
+    DEADLINE, in_network, me, pair, pair_of, pass, settings, signal, simulated_pair, soon,
+    tcp_config,
 };
 
 fn depot() -> ProcessName {
@@ -329,4 +331,28 @@ async fn bytes_that_are_flushed_into_a_full_window_arrive_without_a_further_writ
     let mut received = vec![0; sent.len()];
     soon(reader.read_exact(&mut received)).await.unwrap();
     assert!(received == sent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_monitor_follows_calls_that_look_like_chunks() {
+    let (a, b) = simulated_pair().await;
+    let exit_early = |mut process: Process| async move {
+        let mut requests = Vec::new();
+        for _ in 0..60 {
+            requests.push(process.recv().await);
+        }
+    };
+    let server = b.spawn(exit_early).await.unwrap();
+
+    let mut client = me(&a).await;
+    let zeros = "\0".repeat(60_000);
+    let mut calls = Vec::new();
+    for _ in 0..100 {
+        let options = CallOptions::default().no_timeout().key(0);
+        calls.push(client.send_request::<_, ()>(server, &zeros, options).await.unwrap());
+    }
+    client.monitor(server).await;
+
+    let down = signal(&mut client).await;
+    assert!(matches!(down, Signal::Down { reason: ExitReason::NoProcess, .. }), "{down:?}");
 }

@@ -11,7 +11,7 @@ use crate::interface::{Call, Server};
 use crate::processes::envelope::STREAM_OPENING;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Serial, Target};
-use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
+use crate::wire::{Destination, Frame, ProcessMessage, ServerAt, TargetAt};
 
 /// How far the bytes that overtake chunks may run ahead of the chunks that are sent.
 const MAX_LEAD_BYTES: usize = 64 << 10;
@@ -79,15 +79,15 @@ impl QueuedChunks {
             CallMessage::Follower(follower) => match &follower.frame {
                 Frame::App { destination: Destination::Process(to), .. } => is_receiver(&to.serial),
                 Frame::App { destination: Destination::Name(_), .. } => has_general_sender,
-                // An early monitor or link misses nothing, and an exit withdraws its process's chunks.
-                Frame::Signal(signal) => {
-                    has_general_sender
-                        && matches!(
-                            **signal,
-                            ProcessMessage::Exit { linked: false, .. }
-                                | ProcessMessage::Unlink { .. }
-                        )
-                }
+                Frame::Signal(signal) if has_general_sender => match &**signal {
+                    ProcessMessage::Monitor { target: TargetAt::Process(to), .. }
+                    | ProcessMessage::Link { to, .. } => is_receiver(&to.serial),
+                    ProcessMessage::Monitor { target: TargetAt::Name(_), .. }
+                    | ProcessMessage::Exit { linked: false, .. }
+                    | ProcessMessage::Unlink { .. } => true,
+                    // The exit of a process withdraws its chunks.
+                    _ => false,
+                },
                 _ => false,
             },
         }
