@@ -65,7 +65,8 @@ impl fmt::Debug for Placeholder {
     }
 }
 
-/// Specifies a permanent child that is an async task, as of [`Node::spawn`](crate::Node::spawn).
+/// Specifies a permanent child that is an async task, like one that
+/// [`Node::spawn`](crate::Node::spawn) starts.
 /// [The manual](crate::manual::processes#supervisors) has an example.
 ///
 /// At each start, `run` gets a new process and the arguments of [`ServerHandle::start_child`], or

@@ -16,7 +16,7 @@ use crate::types::sync::Mutex;
 /// (`gen_server:reqids_new/0` and related functions). [`recv`](Self::recv) returns whichever
 /// request completes first.
 ///
-/// Dropping the collection cancels its requests. So `next` within `tokio::time::timeout` is
+/// Dropping the collection cancels its requests. So `recv` within `tokio::time::timeout` is
 /// `wait_response/3`, and dropping the collection after a timeout makes it `receive_response/3`.
 /// The cost per reply does not depend on the number of requests.
 ///

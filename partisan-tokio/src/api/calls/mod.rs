@@ -252,8 +252,9 @@ impl Node {
         outcomes
     }
 
-    /// Sends a plain message, which a server does not take for a cast. It waits only under
-    /// backpressure from the send queue or the mailbox. Errors are logged.
+    /// Sends a plain message. A server receives it in `handle_info`; to reach `handle_cast`, use
+    /// [`Node::server`]. This method waits only under backpressure from the send queue or the
+    /// mailbox. Errors are logged.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[cfg_attr(not(api_check), doc(hidden))]
