@@ -32,7 +32,9 @@ impl Gauge {
         let was_in_flight = self.level >= limit;
         self.level += weight;
         // Any credit allows one message of any size. Its excess must drain first, or the level would grow.
-        self.peak = self.peak.max(if was_in_flight { self.level } else { self.level.min(limit) });
+        // What arrives without credit raises the limit, and excuses an excess of up to its own size.
+        let accepted = if was_in_flight { limit + 2 * weight } else { limit };
+        self.peak = self.peak.max(self.level.min(accepted));
     }
 
     pub(super) const fn remove(&mut self, weight: u64) {
@@ -65,9 +67,11 @@ mod tests {
         for _ in 0..1_000 {
             if gauge.credit(100) > 0 {
                 gauge.add(70, 100);
+                // An urgent message needs no credit.
+                gauge.add(4, 100);
             }
             gauge.remove(10);
-            assert!(gauge.level() < 100 + 70);
+            assert!(gauge.level() < 100 + 70 + 4);
         }
     }
 }

@@ -214,7 +214,7 @@ fn path<'a>(trees: &'a Trees, flow: &FlowControl, origin: Instance) -> Path<'a> 
         trees,
         supplier: windows.supplier(origin),
         is_busy: windows.is_busy(origin),
-        is_held_back: windows.is_held_back(origin),
+        is_paced: windows.is_paced(origin),
     }
 }
 

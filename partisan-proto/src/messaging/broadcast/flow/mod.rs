@@ -199,6 +199,8 @@ impl FlowControl {
             Some(flow) => flow.gauge.limit(window),
             None => window,
         };
+        // Whatever gets credit must also be pinned.
+        let limit = limit.min(2 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW));
         (limit.saturating_sub(held).min(consumer_credit), waits_for)
     }
 

@@ -209,7 +209,7 @@ fn requested_history_outlasts_another_cache_of_live_messages() {
 }
 
 #[test]
-fn a_store_has_room_for_the_windows_of_all_quiet_senders() {
+fn a_store_has_capacity_for_the_windows_of_all_quiet_senders() {
     let config = crate::Config::default();
     let mut windows = Windows::default();
     let mut granted = 0;

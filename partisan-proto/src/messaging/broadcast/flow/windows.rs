@@ -104,7 +104,7 @@ impl Windows {
     }
 
     /// Whether a full consumer on this node paces an origin.
-    pub(crate) fn is_held_back(&self, origin: Instance) -> bool {
+    pub(crate) fn is_paced(&self, origin: Instance) -> bool {
         self.all.get(&origin).is_some_and(|flow| flow.consumer_credit.is_some())
     }
 
@@ -159,7 +159,7 @@ impl Windows {
         // One that has shut down has no route any more, but its last messages still arrive.
         let is_bounded = |via| has_flow_control(cx.routes, via) || cx.routes.peer(via).is_none();
         let max_pinned = match via.is_none_or(is_bounded) {
-            true => 2 * (config.memory() + INITIAL_WINDOW),
+            true => 3 * (config.memory() + INITIAL_WINDOW),
             false => self.share(cx.config),
         };
         let window = self.share(cx.config);

@@ -69,7 +69,7 @@ pub(crate) struct Path<'a> {
     pub(crate) supplier: Option<Supplier>,
     pub(crate) is_busy: bool,
     /// Whether a full consumer on this node paces the origin.
-    pub(crate) is_held_back: bool,
+    pub(crate) is_paced: bool,
 }
 
 /// What to do about an origin's missing messages.

@@ -175,7 +175,7 @@ impl Repair {
         let numbers = seen.numbers(origin);
         // The estimates serve all origins, so they take only delays that a tree has caused.
         let is_sample =
-            !path.is_held_back && !seen.is_history(MessageId { origin, sequence: wait.first });
+            !path.is_paced && !seen.is_history(MessageId { origin, sequence: wait.first });
         let delay = cx.now.since(wait.since);
         let mut add_sample = || {
             if is_sample {

@@ -32,7 +32,7 @@ fn origin() -> Instance {
 }
 
 fn path(trees: &Trees) -> Path<'_> {
-    Path { origin: origin(), trees, supplier: None, is_busy: false, is_held_back: false }
+    Path { origin: origin(), trees, supplier: None, is_busy: false, is_paced: false }
 }
 
 /// A node that misses messages of origin 7.

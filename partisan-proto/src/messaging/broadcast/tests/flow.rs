@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::config;
 use super::net::{Net, handler, ms};
-use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig};
+use crate::config::{BroadcastConfig, HandlerOptions, ManagerConfig, OwnTrees};
 use crate::interface::{Notification, SubscriberState};
 use crate::messaging::broadcast::flow::INITIAL_WINDOW;
 use crate::services::groups::GROUP_HANDLER;
@@ -103,7 +103,7 @@ fn an_origin_accepts_a_cache_then_refuses_and_says_when_there_is_room() {
 
 #[test]
 fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages() {
-    let mut net = cluster(&[(0, 1), (0, 2)], |_| {});
+    let mut net = cluster(&[(0, 1), (0, 2)], |it| it.own_trees = OwnTrees::Never);
     net.peers[0].broadcasts.let_senders_wait();
     net.congest(0, 1, true);
     let mut ids = fill(&mut net, 0, 3);
@@ -118,7 +118,7 @@ fn senders_that_can_wait_are_refused_once_all_eager_links_have_unsent_messages()
 
 #[test]
 fn senders_that_can_wait_get_a_whole_cache_during_an_injected_partition() {
-    let mut net = cluster(&[(0, 1)], |_| {});
+    let mut net = cluster(&[(0, 1)], |it| it.own_trees = OwnTrees::Never);
     net.peers[0].broadcasts.let_senders_wait();
     let other = net.id(1);
     net.nodes[0].routes.partition(vec![other]);

@@ -76,7 +76,7 @@ fn a_slow_subscriber_paces_its_sender_evenly() {
 /// The restarted server starts far ahead of the slow client, and later is its only source.
 #[test]
 #[ignore = "long tier"]
-fn a_slow_client_loses_nothing_if_its_servers_go_one_after_the_other() {
+fn a_restarted_server_keeps_later_messages_for_a_slow_client() {
     sweep(0..4, |_| Scenario {
         overlay: Overlay::Star { servers: 2 },
         nodes: 4,
