@@ -392,6 +392,11 @@ impl Parts<'_> {
                 return self.send_unresolved(cx, send);
             }
             SendPath::Monotonic => {
+                // An older cast of a decoded reference must not replace this when the session opens.
+                if cx.routes.is_paused(to) && channel.to_foreign().foreign_number().is_some() {
+                    let queued = Send { channel: channel.to_foreign(), ..send.clone() };
+                    self.optional.get_or_create(cx).waiting.supersede(&queued);
+                }
                 return self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send);
             }
             // The session is not open yet, so either queue the message for it or relay it.

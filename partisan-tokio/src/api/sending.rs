@@ -270,6 +270,7 @@ impl Node {
         &self,
         to: NodeId,
         payload: Bytes,
+        is_for_group: bool,
         options: &SendOptions,
     ) -> Result<(), SendError> {
         self.before_sending(options).await;
@@ -278,7 +279,7 @@ impl Node {
             Err(blocked) if blocked.is_final(options) => return Err(to_send_error(to, blocked)),
             Err(SendBlocked::NoSession) => {
                 let send = options.to_send(to, payload.clone());
-                if Box::pin(self.queue_for_session(send)).await {
+                if Box::pin(self.queue_for_session(send, is_for_group)).await {
                     return Ok(());
                 }
             }
@@ -289,8 +290,16 @@ impl Node {
 
     /// Returns whether the core has accepted the message. Waiting for its reply keeps the message
     /// ahead of what this task sends next, with any handle.
-    async fn queue_for_session(&self, send: partisan_proto::Send) -> bool {
-        let _turn = self.driver.wait_for_dial_capacity(send.to).await;
+    async fn queue_for_session(&self, send: partisan_proto::Send, is_for_group: bool) -> bool {
+        // The casts to a group run at once, so they take turns to dial. A single cast waits for its own
+        // session instead, because the turn may be taken by dials to dead nodes.
+        let mut _turn = None;
+        if is_for_group {
+            _turn = self.driver.wait_for_dial_capacity(send.to).await;
+        } else if self.driver.must_delay_cast(send.to) {
+            return false;
+        }
+
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
         let operation = Operation::Command(Command::Send(send), reply);

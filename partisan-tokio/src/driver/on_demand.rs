@@ -99,6 +99,10 @@ impl Driver {
         }
     }
 
+    pub(crate) fn must_delay_cast(&self, node: NodeId) -> bool {
+        self.published.load().routes.must_delay_cast(node, &self.config.on_demand)
+    }
+
     /// Waits until a cast may request a session with this node. Keep the result until the core has
     /// the cast, so that the next sender counts its request.
     pub(crate) async fn wait_for_dial_capacity(&self, node: NodeId) -> Option<OwnedMutexGuard<()>> {
@@ -109,8 +113,7 @@ impl Driver {
 
         let config = &self.config.on_demand;
         let mut version = self.version.subscribe();
-        let must_wait =
-            || !self.has_stopped() && self.published.load().routes.must_delay_cast(node, config);
+        let must_wait = || !self.has_stopped() && self.must_delay_cast(node);
         let capacity = async { while must_wait() && version.changed().await.is_ok() {} };
         if must_wait() {
             _ = tokio::time::timeout(config.timeout, capacity).await;

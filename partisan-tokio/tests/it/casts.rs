@@ -306,3 +306,31 @@ async fn a_shutdown_or_a_leave_sends_queued_casts_after_a_failed_dial() {
         expect_cast(&mut server, 7).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_cast_does_not_replace_a_newer_monotonic_message() {
+    let ([here, _there, _hub], mut server) = cast_decoded_burst(&distant_network(), "beat").await;
+    let lane = Lane { channel: here.channel("beat").unwrap(), key: None };
+    here.server::<Numbers>(ServerRef::<Numbers>::new(server.id()).on(lane)).cast(&5_000).await;
+    expect_cast(&mut server, 5_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cast_does_not_wait_for_another_tasks_casts_to_dead_nodes() {
+    let network = distant_network();
+    let nodes = star_of(2, |mut settings| {
+        settings.config.on_demand.max_sessions = 3;
+        with_default_timeout(&network, settings)
+    })
+    .await;
+    let mut server = me(&nodes[1]).await;
+    let dead =
+        nodes[0].servers::<Numbers>((1..30).map(partisan_tokio::NodeId::from_u64), named("server"));
+    tokio::spawn(async move { dead.cast(&0).await });
+    pass(Duration::from_millis(100)).await;
+
+    let began = Instant::now();
+    nodes[0].server::<Numbers>(server.id()).cast(&7).await;
+    expect_cast(&mut server, 7).await;
+    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+}

@@ -116,9 +116,8 @@ impl Routes {
         self.awaits_session(node) && matches!(self.gate(node), None | Some(Gate::Closed))
     }
 
-    /// Whether a cast to `node` should wait before it requests a session, because no more can be
-    /// dialed at once. The request would spend its timeout behind the others. The cast waits at
-    /// most `config.timeout` for its turn, so that other senders cannot starve it. For drivers.
+    /// Whether the sender of a cast to `node` should wait, because no more sessions can be dialed at
+    /// once. Further requests would spend their timeouts behind the others. For drivers.
     #[doc(hidden)]
     #[must_use]
     pub fn must_delay_cast(&self, node: NodeId, config: &OnDemandConfig) -> bool {

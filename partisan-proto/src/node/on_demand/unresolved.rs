@@ -11,7 +11,7 @@ use crate::types::{ChannelId, CommandError, NodeId};
 
 impl Waiting {
     /// Removes the messages that have the channel, ordering key and destination of `newest`.
-    fn supersede(&mut self, newest: &Send) {
+    pub(in crate::node) fn supersede(&mut self, newest: &Send) {
         let place = (newest.channel, newest.key, &newest.destination);
         let mut count = 0;
         for entry in self.take(newest.to) {

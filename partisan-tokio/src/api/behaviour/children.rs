@@ -76,7 +76,8 @@ impl fmt::Debug for Placeholder {
 ///
 /// To stop the child, the supervisor cancels the task and waits until it is dropped, so a task that
 /// blocks its thread delays the supervisor. With [`ChildSpec::trap_exit`], the task receives
-/// [`Signal::Exit`] instead, and must then return that signal's reason.
+/// [`Signal::Exit`] instead, and must then return that signal's reason. If the supervisor itself is
+/// killed, its successor can start a task before the old one is dropped.
 pub fn task_child<A, F, Fut>(id: impl Into<String>, run: F) -> ChildSpec
 where
     A: DeserializeOwned + Send + 'static,

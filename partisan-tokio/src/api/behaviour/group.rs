@@ -70,9 +70,10 @@ impl<P: Protocol> ServerGroup<P> {
     /// Backpressure from one server delays the return, but not this message to the others.
     pub async fn cast(&self, cast: &P::Cast) {
         let payload = &ServerRef::<P>::write_cast(cast);
+        let is_for_group = true;
         let sends = self.each().map(|server| async move {
             let sent = match payload.clone() {
-                Ok(payload) => server.send(payload).await,
+                Ok(payload) => server.send(payload, is_for_group).await,
                 Err(error) => Err(SendError::Encode(error)),
             };
             if let Err(error) = sent {

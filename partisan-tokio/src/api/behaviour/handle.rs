@@ -225,8 +225,9 @@ impl<P: Protocol> ServerHandle<P> {
     /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
     /// another session waits while `on_demand.max_sessions` allows no further dial.
     pub async fn cast(&self, cast: &P::Cast) {
+        let is_for_group = false;
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
-            Ok(payload) => self.send(payload).await,
+            Ok(payload) => self.send(payload, is_for_group).await,
             Err(error) => Err(SendError::Encode(error)),
         };
         if let Err(error) = sent {
@@ -234,7 +235,11 @@ impl<P: Protocol> ServerHandle<P> {
         }
     }
 
-    pub(super) async fn send(&self, mut payload: Bytes) -> Result<(), SendError> {
+    pub(super) async fn send(
+        &self,
+        mut payload: Bytes,
+        is_for_group: bool,
+    ) -> Result<(), SendError> {
         let Lane { channel, key } = self.server.routed_lane();
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT
@@ -255,7 +260,7 @@ impl<P: Protocol> ServerHandle<P> {
         let options =
             SendOptions::from_parts(channel, key, relay).with_destination(Destination::of(target));
         // Boxed to keep the future of a local cast small.
-        Box::pin(self.node.cast_bytes(target.node(), payload, &options)).await
+        Box::pin(self.node.cast_bytes(target.node(), payload, is_for_group, &options)).await
     }
 
     /// Stops the server with this exit reason, and waits for it to exit (`gen_server:stop/3`).

@@ -53,6 +53,8 @@ impl Place {
     ///
     /// The host stops the child when its owner exits or the connection to the owner is lost. It
     /// never runs two instances of one child of one owner.
+    ///
+    /// The tokio driver's `task_child` expects the encoding of `SelfDescribing(args)`.
     pub fn host(
         host: impl Into<ServerRef<Supervisor>>,
         id: impl Into<String>,
