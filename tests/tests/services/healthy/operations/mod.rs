@@ -73,6 +73,22 @@ fn a_slow_subscriber_paces_its_sender_evenly() {
     });
 }
 
+/// One burst of such messages keeps the subscriber busy for most of a minute.
+#[test]
+#[ignore = "long tier"]
+fn a_sender_of_small_messages_is_paced_evenly_by_its_only_neighbor() {
+    sweep(0..2, |_| Scenario {
+        nodes: 2,
+        shrink: 1,
+        size: 100,
+        rate: None,
+        latency: SECOND / 20,
+        duration: MINUTE,
+        slow_subscriber: Some(1),
+        ..Scenario::default()
+    });
+}
+
 /// The restarted server starts far ahead of the slow client, and later is its only source.
 #[test]
 #[ignore = "long tier"]
