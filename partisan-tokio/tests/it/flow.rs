@@ -115,7 +115,9 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     let mut sent = 0_u64;
     let waiting = loop {
         let sender = a.clone();
-        let mut sending = tokio::spawn(async move { sender.broadcast("default", &sent).await });
+        assert!(sent < 100, "the sender has used up its window");
+        let message = (sent, "x".repeat(64 << 10));
+        let mut sending = tokio::spawn(async move { sender.broadcast("default", &message).await });
         let timeout = if sent < MAILBOX_CAPACITY { DEADLINE } else { Duration::from_millis(200) };
         let outcome = tokio::time::timeout(timeout, &mut sending).await;
         let doubled: u32 = a.rpc(b.id(), "double", &21_u32, DEADLINE).await.unwrap();
@@ -126,10 +128,10 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     };
     assert!(sent >= MAILBOX_CAPACITY, "waits after {sent}");
     for number in 0..sent {
-        assert_eq!(next_broadcast(&mut heard).await.decode::<u64>().unwrap(), number);
+        assert_eq!(next_broadcast(&mut heard).await.decode::<(u64, String)>().unwrap().0, number);
     }
     soon(waiting).await.unwrap().unwrap();
-    assert_eq!(next_broadcast(&mut heard).await.decode::<u64>().unwrap(), sent);
+    assert_eq!(next_broadcast(&mut heard).await.decode::<(u64, String)>().unwrap().0, sent);
 }
 
 #[tokio::test(start_paused = true)]
