@@ -32,7 +32,7 @@ impl Gauge {
         let was_in_flight = self.level >= limit;
         self.level += weight;
         // Any credit allows one message of any size. Its excess must drain first, or the level would grow.
-        // What arrives without credit raises the limit, and excuses an excess of up to its own size.
+        // A message that arrives without credit raises the limit by at most twice its weight.
         let accepted = if was_in_flight { limit + 2 * weight } else { limit };
         self.peak = self.peak.max(self.level.min(accepted));
     }

@@ -21,7 +21,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_BURST: u64 = 128 << 10;
 /// How much may wait for a paced link beyond its credit. It covers a burst that was queued before the
 /// pacing began, which might take minutes to drain.
-const PACED_QUEUE: u64 = 128 << 10;
+const PACED_QUEUE: u64 = 72 << 10;
 
 /// The broadcasts that this node has refused.
 #[derive(Debug, Default, Hash)]

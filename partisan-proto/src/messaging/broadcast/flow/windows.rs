@@ -159,6 +159,7 @@ impl Windows {
         // One that has shut down has no route any more, but its last messages still arrive.
         let is_bounded = |via| has_flow_control(cx.routes, via) || cx.routes.peer(via).is_none();
         let max_pinned = match via.is_none_or(is_bounded) {
+            // Credit ends at twice this sum. The rest is for messages in flight, and a shutdown's flush.
             true => 3 * (config.memory() + INITIAL_WINDOW),
             false => self.share(cx.config),
         };
