@@ -393,11 +393,16 @@ impl Parts<'_> {
             }
             SendPath::Monotonic => {
                 // An older cast of a decoded reference must not replace this when the session opens.
-                if cx.routes.is_paused(to) && channel.to_foreign().foreign_number().is_some() {
-                    let queued = Send { channel: channel.to_foreign(), ..send.clone() };
+                let foreign = channel.to_foreign();
+                let may_be_queued = cx.routes.is_paused(to)
+                    && self.presumed_monotonic(cx, to, foreign) == Some(channel);
+                let queued = may_be_queued.then(|| Send { channel: foreign, ..send.clone() });
+                let answer =
+                    self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send)?;
+                if let Some(queued) = queued {
                     self.optional.get_or_create(cx).waiting.supersede(&queued);
                 }
-                return self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send);
+                return Ok(answer);
             }
             // The session is not open yet, so either queue the message for it or relay it.
             SendPath::Lane if cx.routes.awaits_session(to) => match self.need_of(cx, &send) {

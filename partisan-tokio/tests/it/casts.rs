@@ -324,8 +324,7 @@ async fn a_cast_does_not_wait_for_another_tasks_casts_to_dead_nodes() {
     })
     .await;
     let mut server = me(&nodes[1]).await;
-    let dead =
-        nodes[0].servers::<Numbers>((1..30).map(partisan_tokio::NodeId::from_u64), named("server"));
+    let dead = nodes[0].servers::<Numbers>((1..30).map(NodeId::from_u64), named("server"));
     tokio::spawn(async move { dead.cast(&0).await });
     pass(Duration::from_millis(100)).await;
 

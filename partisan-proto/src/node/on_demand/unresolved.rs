@@ -77,7 +77,7 @@ impl Parts<'_> {
     }
 
     /// The monotonic channel that a foreign one stands for, by what is known about `node`.
-    fn presumed_monotonic(
+    pub(in crate::node) fn presumed_monotonic(
         &self,
         cx: &Context<'_>,
         node: NodeId,
