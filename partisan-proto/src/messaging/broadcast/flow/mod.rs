@@ -199,8 +199,11 @@ impl FlowControl {
             Some(flow) => flow.gauge.limit(window),
             None => window,
         };
-        // Whatever gets credit must also be pinned.
-        let limit = limit.min(2 * (cx.config.broadcast.cache.memory() + INITIAL_WINDOW));
+        // Whatever gets credit must also be pinned, and so must the messages that may exceed it: one of any
+        // size, and those of light handlers.
+        let max_pinned = windows::max_pinned(&cx.config.broadcast.cache);
+        let reserve = flow.map_or(0, |flow| flow.max_frame) + max_pinned / 32;
+        let limit = limit.min(max_pinned.saturating_sub(reserve)).max(window);
         (limit.saturating_sub(held).min(consumer_credit), waits_for)
     }
 

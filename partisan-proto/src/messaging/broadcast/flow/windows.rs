@@ -62,6 +62,11 @@ pub(crate) struct Supplier {
     pub(crate) predecessors: u8,
 }
 
+/// The most that a node pins of another origin, even if its neighbors ignore their credit.
+pub(super) fn max_pinned(config: &CacheConfig) -> u64 {
+    2 * (config.memory() + INITIAL_WINDOW)
+}
+
 impl Windows {
     /// The window of a busy origin.
     pub(super) fn share(&self, config: &Config) -> u64 {
@@ -159,8 +164,7 @@ impl Windows {
         // One that has shut down has no route any more, but its last messages still arrive.
         let is_bounded = |via| has_flow_control(cx.routes, via) || cx.routes.peer(via).is_none();
         let max_pinned = match via.is_none_or(is_bounded) {
-            // Credit ends at twice this sum. The rest is for messages in flight, and a shutdown's flush.
-            true => 3 * (config.memory() + INITIAL_WINDOW),
+            true => max_pinned(config),
             false => self.share(cx.config),
         };
         let window = self.share(cx.config);
