@@ -1,6 +1,6 @@
 //! Delivery to application stores: each message is either merged or reported as missed.
 //!
-//! Each store has a [`Backlog`]. While it is long, the store withholds credit from its senders, as a
+//! Each store has a [`Backlog`]. While it is long, the store limits the credit of its senders, as a
 //! full subscription does.
 //!
 //! # Slow and failing stores
