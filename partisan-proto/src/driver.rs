@@ -159,6 +159,6 @@ pub mod services {
             offer::RunMailboxes,
             topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
         },
-        types::rtt::RttEstimator,
+        types::{log::NodeNames, rtt::RttEstimator},
     };
 }

@@ -24,6 +24,7 @@ use super::{Connection, Connections, Origin, OverlayState, Peer, Slot};
 use crate::interface::{
     Action, Change, Contact, ContactId, Context, DialError, Notification, Timer,
 };
+use crate::types::log::debug;
 use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::types::{
@@ -92,6 +93,15 @@ impl Connections {
                 true => config.dial_grace.saturating_add(self.random.up_to(config.retry_least)),
                 false => Duration::ZERO,
             };
+            if patient {
+                debug!(
+                    cx,
+                    "dial delayed",
+                    peer = node,
+                    delay = wait,
+                    reason = "the peer dials first"
+                );
+            }
             cx.set_timer(Slot::membership(node).timer(), wait);
         }
         if outdated {
@@ -348,6 +358,17 @@ impl Connections {
     /// Schedules the next dial: immediately if `failures` is 0, otherwise after a backoff.
     pub(super) fn dial_later(&mut self, cx: &mut Context<'_>, slot: Slot, failures: u32) {
         let wait = self.backoff(cx, failures, cx.config.max_dial_backoff());
+        if failures > 0 {
+            debug!(
+                cx,
+                "dial delayed",
+                peer = slot.node,
+                channel = slot.channel.0,
+                delay = wait,
+                failures = failures,
+                reason = "backoff"
+            );
+        }
         cx.set_timer(slot.timer(), wait);
     }
 
@@ -431,6 +452,16 @@ impl Connections {
 
     fn dial_contact_later(&mut self, cx: &mut Context<'_>, id: ContactId, failures: u32) {
         let wait = self.backoff(cx, failures, cx.config.max_dial_backoff());
+        if let Some(dial) = self.contacts.get(&id) {
+            debug!(
+                cx,
+                "dial delayed",
+                contact = *dial.target.addresses,
+                delay = wait,
+                failures = failures,
+                reason = "backoff"
+            );
+        }
         cx.set_timer(Timer::DialContact(id.0), wait);
     }
 

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::interface::{
     Action, Answer, Change, Neighbors, Notification, Question, QuestionId, Routes, Timer, Timers,
 };
+use crate::types::log::{self, NodeNames};
 use crate::types::{
     ChannelId, CommandError, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId,
     NodeSpec, Ticket,
@@ -43,6 +44,7 @@ pub struct Context<'a> {
     /// The neighbors of this node in the overlay. Only the manager changes them, with
     /// [`Context::neighbor_up`] and the related methods.
     pub neighbors: &'a mut Neighbors,
+    pub(crate) names: &'a NodeNames,
     pub(crate) questions: &'a mut QuestionId,
     pub(crate) actions: &'a mut Vec<Action>,
     pub(crate) changes: &'a mut VecDeque<Change>,
@@ -79,6 +81,7 @@ impl Context<'_> {
         let receivers = self.receivers.as_deref().copied().map(AssertUnwindSafe);
         Context {
             now: *now,
+            names: self.names,
             config,
             me,
             timers,
@@ -128,6 +131,9 @@ impl Context<'_> {
 
     /// Sends a notification to the application.
     pub fn notify(&mut self, notification: Notification) {
+        if log::is_enabled() {
+            super::log::on_notification(self, &notification);
+        }
         self.actions.push(Action::Notify(notification));
     }
 
@@ -147,6 +153,9 @@ impl Context<'_> {
 
     /// Queues a change for all components of the node.
     pub fn change(&mut self, change: Change) {
+        if log::is_enabled() {
+            super::log::on_change(self, &change);
+        }
         self.changes.push_back(change);
     }
 

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::{Action, Change, Context, Me, Neighbors, QuestionId, Routes, Timers};
 use crate::config::Config;
 use crate::types::Instant;
+use crate::types::log::NodeNames;
 
 /// Owns everything that a [`Context`] borrows.
 // No path exports it. It is `pub` because in unit tests an `Overlay` dereferences to it.
@@ -19,6 +20,7 @@ pub struct Environment {
     pub(crate) routes: Routes,
     pub(crate) neighbors: Neighbors,
     questions: QuestionId,
+    names: NodeNames,
     pub(crate) actions: Vec<Action>,
     pub(crate) changes: VecDeque<Change>,
 }
@@ -33,15 +35,18 @@ impl Environment {
             routes,
             neighbors: Neighbors::default(),
             questions: QuestionId::default(),
+            names: NodeNames::default(),
             actions: Vec::new(),
             changes: VecDeque::new(),
         }
     }
 
     pub(crate) fn context(&mut self) -> Context<'_> {
-        let Self { now, config, me, timers, routes, neighbors, questions, actions, changes } = self;
+        let Self { now, config, me, timers, routes, neighbors, questions, actions, changes, names } =
+            self;
         Context {
             now: *now,
+            names,
             config,
             me,
             timers,

@@ -13,6 +13,7 @@ mod describe;
 mod environment;
 mod event;
 mod held;
+mod log;
 pub(crate) mod marked;
 mod neighbors;
 mod notification;

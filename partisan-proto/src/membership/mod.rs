@@ -42,7 +42,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::interface::{Change, Command, Contact, Context, QuestionId, Response, Timer};
-use crate::types::{Duration, Instance, Instant, JoinError, NodeId, Ticket};
+use crate::types::{Address, Duration, Instance, Instant, JoinError, NodeId, Ticket};
 use crate::wire::ControlMessage;
 
 /// The partial views of a manager that knows only part of the cluster.
@@ -140,6 +140,12 @@ pub trait Manager: fmt::Debug + Send {
     /// and that the application has not chosen. By default, it is an ordinary command.
     fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.command(cx, ticket, command);
+    }
+
+    /// Stops trying to join contacts with this address, and returns whether there were any. By default
+    /// it does nothing.
+    fn cancel_join(&mut self, _cx: &mut Context<'_>, _address: &Address) -> bool {
+        false
     }
 
     /// Handles an event from another component of the node. The manager must respond to each

@@ -7,6 +7,7 @@ use super::Node;
 use crate::interface::{Outbox, SubscriberState};
 use crate::messaging::broadcast::{BroadcastFlow, Burst, Pace};
 use crate::processes::mailbox::Load;
+use crate::types::log::{Variant, trace};
 use crate::types::{ConnectionId, HandlerId, Instant};
 use crate::wire::{ADDRESS_HANDLER_ID, BroadcastMessage, Frame, ProcessAt};
 
@@ -26,6 +27,7 @@ impl Node {
     ) {
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| {
+            trace!(cx, "event", kind = "SubscriberState", detail = Variant(&state));
             parts.broadcast.set_subscriber_state(cx, handler, state, None)
         });
         out.wake_at = self.timers.next();
@@ -47,6 +49,7 @@ impl Node {
         self.now = self.now.max(now);
         let unread = Some((backlog.messages, backlog.bytes));
         self.run(out, None, |parts, cx| {
+            trace!(cx, "event", kind = "SubscriberState", detail = Variant(&state));
             parts.broadcast.set_subscriber_state(cx, handler, state, unread)
         });
         out.wake_at = self.timers.next();
@@ -110,6 +113,13 @@ impl Node {
             if let Some((source, _)) =
                 parts.transport.connections.on_received(cx, connection, sample)
             {
+                trace!(
+                    cx,
+                    "event",
+                    kind = "Broadcasts",
+                    peer = source.peer,
+                    count = messages.len()
+                );
                 parts.broadcast.receive_messages(cx, source.peer, messages);
             }
         });
@@ -129,7 +139,10 @@ impl Node {
     /// identifiers than [`Burst::add`] returned.
     pub fn send_burst(&mut self, now: Instant, burst: Burst, out: &mut Outbox) {
         self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| parts.broadcast.send_burst(cx, burst));
+        self.run(out, None, |parts, cx| {
+            trace!(cx, "event", kind = "Burst");
+            parts.broadcast.send_burst(cx, burst);
+        });
         out.wake_at = self.timers.next();
     }
 }

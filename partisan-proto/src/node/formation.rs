@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::Node;
 use super::parts::Parts;
 use crate::interface::{Command, Event, Outbox};
+use crate::types::log;
 use crate::types::{Address, ConnectionId, Instant, Ticket};
 
 /// How many peers with failing lanes are described.
@@ -28,6 +29,9 @@ impl Node {
         );
         self.run(out, None, |parts, cx| {
             if is_join && !cx.me.stopping && !parts.is_leaving() {
+                if log::is_enabled() {
+                    parts.log_event(cx, &Event::Command { ticket, command: command.clone() });
+                }
                 parts.transport.manager.join_seed(cx, ticket, command);
                 parts.update_seeds();
             } else {
@@ -35,6 +39,20 @@ impl Node {
             }
         });
         out.wake_at = self.timers.next();
+    }
+
+    /// Stops trying to join contacts with this address, and returns whether there were any. Commands
+    /// that wait for such a join fail with [`JoinError::Cancelled`](crate::types::JoinError::Cancelled).
+    /// A node that has already been joined stays a member.
+    pub fn cancel_join(&mut self, now: Instant, address: &Address, out: &mut Outbox) -> bool {
+        self.now = self.now.max(now);
+        let mut was_joining = false;
+        self.run(out, None, |parts, cx| {
+            was_joining = !cx.me.stopping && parts.transport.manager.cancel_join(cx, address);
+            parts.update_seeds();
+        });
+        out.wake_at = self.timers.next();
+        was_joining
     }
 
     /// Tells the node which address has answered a dial. Call it right after

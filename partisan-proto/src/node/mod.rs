@@ -10,6 +10,7 @@ pub mod built_in;
 mod calls;
 mod departure;
 mod formation;
+mod log;
 mod on_demand;
 mod optional;
 mod parts;
@@ -36,6 +37,7 @@ pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
+use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
     ConfigError, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec,
@@ -65,6 +67,7 @@ pub struct Node {
     optional: Optional,
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     previous_run: Incarnation,
+    names: NodeNames,
 }
 
 impl Node {
@@ -100,6 +103,7 @@ impl Node {
             broadcast: Broadcasts::new(&seed),
             optional: Optional::new(incarnation),
             previous_run,
+            names: NodeNames::default(),
             config,
         };
         if node.config.on_demand.enabled {
@@ -191,7 +195,7 @@ impl Node {
         step: impl FnOnce(&mut Parts<'_>, &mut Context<'_>),
     ) {
         let Self { now, config, me, timers, routes, neighbors, questions, .. } = self;
-        let Self { connections, manager, broadcast, optional, .. } = self;
+        let Self { connections, manager, broadcast, optional, names, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
         let mut parts = Parts { transport, broadcast, optional };
         let now = *now;
@@ -206,6 +210,7 @@ impl Node {
             routes,
             neighbors,
             questions,
+            names,
             actions,
             changes,
             receivers,
@@ -220,6 +225,9 @@ impl Node {
         // Handling an address broadcast may record further changes, so finish the step again.
         if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first_action) {
             parts.finish(&mut cx);
+        }
+        if is_enabled() {
+            parts.log_actions(&cx, first_action);
         }
     }
 
@@ -302,6 +310,13 @@ impl Node {
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn rtt_estimator(&self) -> RttEstimator {
         self.connections.rtt.clone()
+    }
+
+    /// The names by which the node's services refer to nodes in the log.
+    #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
+    pub fn names(&self) -> NodeNames {
+        self.names.clone()
     }
 
     /// The node's cumulative counters since it started.

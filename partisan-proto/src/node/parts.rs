@@ -14,6 +14,7 @@ use crate::messaging::fast_path::SendPath;
 use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
 use crate::processes::host::{Notice, is_death_report};
+use crate::types::log;
 use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, Misbehaviour, NodeId, RequestId,
     Serial, Ticket, TimerId,
@@ -62,6 +63,10 @@ impl Parts<'_> {
 
     /// Passes an event to the component that handles it.
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>, event: Event) {
+        if log::is_enabled() {
+            self.log_event(cx, &event);
+        }
+
         match event {
             Event::Accepted { connection } => {
                 self.transport.connections.on_accepted(cx, connection, None)
@@ -440,6 +445,10 @@ impl Parts<'_> {
     }
 
     pub(super) fn on_timer(&mut self, cx: &mut Context<'_>, timer: Timer) {
+        if log::is_enabled() {
+            self.log_timer(cx, timer);
+        }
+
         match timer {
             Timer::KeepAlive(id) => {
                 self.transport.connections.on_keep_alive_timer(cx, self.optional, id)

@@ -9,6 +9,7 @@ pub(crate) mod escape;
 mod exit_reason;
 mod id;
 pub(crate) mod limited;
+pub(crate) mod log;
 #[doc(hidden)]
 pub mod ordered;
 #[doc(hidden)]

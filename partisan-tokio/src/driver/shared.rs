@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use partisan_proto::built_in::Tags;
 use partisan_proto::driver::readiness::Readiness;
-use partisan_proto::driver::services::RttEstimator;
+use partisan_proto::driver::services::{NodeNames, RttEstimator};
 use partisan_proto::interface::HeldSenders;
 use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::processes::keyed::SharedLimits;
@@ -123,6 +123,7 @@ pub(crate) struct Driver {
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
     pub(crate) rtt: RttEstimator,
+    pub(crate) node_names: NodeNames,
     /// Upgrades connections to TLS. `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
     /// Sends events from tasks to the event loop.
@@ -256,6 +257,7 @@ impl Driver {
             erlang: ErlangConnections::default(),
             machine,
             rtt: core.rtt_estimator(),
+            node_names: core.names(),
             state_dir,
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),
             config,

@@ -20,6 +20,7 @@ use super::{OverlayState, Users, has_users, send};
 use crate::connections::Connections;
 use crate::connections::session::{Lane, LaneState};
 use crate::interface::{Change, Context, Gate, Step};
+use crate::types::log::debug;
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeId};
 use crate::wire::{Frame, OnDemandMessage};
 
@@ -217,6 +218,12 @@ impl Connections {
         entry.ending =
             Some(Ending { since, lanes: None, is_drained: false, is_peer_drained: false, closed });
         cx.routes.set_gate(node, Some(Gate::Closed));
+        debug!(
+            cx,
+            "closing a session on demand",
+            peer = node,
+            reason = if is_urgent { "session limit" } else { "idle" }
+        );
         send(cx, node, OnDemandMessage::Ending { round, lanes: lanes.len() as u16, is_urgent });
         lanes.into_iter().for_each(|lane| cx.send_on(lane, Frame::end_marker(round)));
     }

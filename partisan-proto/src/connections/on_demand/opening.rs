@@ -9,6 +9,7 @@ use alloc::boxed::Box;
 use super::{Need, Users, send};
 use crate::connections::{Connections, Origin, Peer, Slot};
 use crate::interface::{Action, Context, DialError, Gate, Step};
+use crate::types::log::debug;
 use crate::types::{CloseReason, Duration, Instant, NodeId, OpenError, ReachError, Refusal};
 use crate::wire::{DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER, OnDemandMessage};
 
@@ -143,6 +144,13 @@ impl Connections {
             cx.routes.set_gate(other, None);
             cx.on_demand(Step::Poll(other));
         }
+        debug!(
+            cx,
+            "dial delayed",
+            peer = node,
+            delay = backoff,
+            reason = "no session could be opened"
+        );
         state.failed.insert(node, cx.now + backoff);
         cx.routes.set_gate(node, Some(gate));
         cx.on_demand(Step::Poll(node));
@@ -277,6 +285,8 @@ impl Connections {
         let fresh = || Box::new(Peer { secret, ..Peer::new(spec.clone(), instance) });
         let peer = self.peers.get_or_insert_with(node, fresh);
         peer.last_epoch = peer.last_epoch.max(epoch);
+        cx.learn_name(&spec);
+        debug!(cx, "dialing on demand", peer = node);
         let opened = self.open_to(cx, Origin::For(slot), spec.addresses().into());
         self.set_dialing(slot, opened.ok());
         if let Some(peer) = self.peers.get_mut(node) {
@@ -305,6 +315,7 @@ impl Connections {
         error: DialError,
     ) {
         self.set_dialing(Slot::membership(node), None);
+        debug!(cx, "dial failed", peer = node, reason = error);
         // Resume the manager's dial if it wants this peer. Otherwise the entry is no longer needed.
         match self.peers.get_mut(node).filter(|peer| peer.session.is_none()) {
             Some(peer) if peer.is_persistent || peer.is_probed => self.ensure_dial_timer(cx, node),

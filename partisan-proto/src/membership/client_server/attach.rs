@@ -9,6 +9,7 @@ use super::{ClientServer, Role};
 use crate::interface::{Change, Context, Timer};
 use crate::membership::pluggable::full::is_empty_entry;
 use crate::membership::pluggable::strategy::{Outcome, Outcomes};
+use crate::types::log::debug;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{Entry, StableHasher, StarMessage, StarPiece};
@@ -244,6 +245,7 @@ impl ClientServer {
         attempt.is_dialing = true;
         let instance = Instance { node, incarnation: known.incarnation };
         cx.change(Change::Probe { instance, spec: attempt.target(&known.spec) });
+        debug!(cx, "dialing a server", peer = node, is_reported_up = self.up.contains(&node));
     }
 
     /// This client's preference for a server, where lower is better. With rendezvous hashing

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 
 use super::{ClientServer, Role};
 use crate::interface::{Context, Step};
+use crate::types::log::debug;
 use crate::types::{Duration, Instant, NodeId};
 use crate::wire::FEATURE_ON_DEMAND;
 
@@ -77,6 +78,7 @@ impl ClientServer {
             |node: &NodeId| self.up.contains(node) && self.rank(*node) < self.rank(*worst);
         let (ready, _) = self.candidates(cx.now);
         if let Some(better) = ready.into_iter().find(is_better) {
+            debug!(cx, "server chosen", peer = better, replaces = *worst, reason = "rebalancing");
             self.moves.target = Some(better);
             self.dial(cx, better);
         }

@@ -30,7 +30,7 @@ use super::peers::{Purpose, State};
 use super::shuffle::introduction_of_self;
 use crate::interface::{Change, Contact, ContactId, Context};
 use crate::types::compact::make_room;
-use crate::types::{Duration, Instant, NodeId};
+use crate::types::{Address, Duration, Instant, NodeId};
 use crate::wire::{ControlMessage, Declined, HyParViewMessage, Introduction, Introductions, Walk};
 
 /// The maximum size of a contact's sample of joining nodes.
@@ -331,6 +331,24 @@ impl HyParView {
         }
         make_room(&mut self.contacts);
         self.contacts.push(contact);
+    }
+
+    /// Removes the fallback contacts with this address, and returns whether there were any.
+    pub(super) fn forget_contact(&mut self, cx: &mut Context<'_>, address: &Address) -> bool {
+        let count = self.contacts.len();
+        self.contacts.retain(|contact| !contact.addresses.contains(address));
+        if self.contacts.len() == count {
+            return false;
+        }
+
+        // The dials are numbered by position, so those of the other contacts start anew.
+        if self.is_dialing_fallback_contacts {
+            self.stop_dialing_fallback_contacts(cx);
+            self.dial_fallback_contacts(cx);
+        }
+        self.unsaved = true;
+        self.save(cx);
+        true
     }
 
     /// Dials the contacts of earlier joins, because no other node can be reached.

@@ -43,6 +43,7 @@ mod join;
 mod neighbor;
 mod passive;
 mod peers;
+mod reasons;
 mod removal;
 mod repair;
 mod shuffle;
@@ -65,9 +66,10 @@ use crate::interface::{
     Change, Command, Contact, ContactId, Context, Me, Notification, QuestionId, Response, Snapshot,
     Timer,
 };
+use crate::types::log::debug;
 use crate::types::{
-    CloseReason, CommandError, ConfigError, ConnectionId, Epoch, Incarnation, Instance, Instant,
-    NodeId, NodeSpec, Random, Refusal, Seed, Ticket,
+    Address, CloseReason, CommandError, ConfigError, ConnectionId, Epoch, Incarnation, Instance,
+    Instant, NodeId, NodeSpec, Random, Refusal, Seed, Ticket,
 };
 use crate::wire::{ControlMessage, HyParViewMessage, StableHasher};
 use address_book::AddressBook;
@@ -284,6 +286,7 @@ impl HyParView {
         let released = self.has_released(node);
         let has_lasted = self.has_lasted(cx.now, peer);
         if state == State::Active {
+            debug!(cx, "neighbor lost", peer = node, reason = reason);
             self.count_loss(cx.now);
         }
         self.deactivate(cx, node);
@@ -416,6 +419,13 @@ impl Manager for HyParView {
     fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.run_seed_command(cx, ticket, command);
         self.after_event(cx);
+    }
+
+    fn cancel_join(&mut self, cx: &mut Context<'_>, address: &Address) -> bool {
+        let was_joining = self.joining.cancel_at(cx, address);
+        let was_fallback = self.forget_contact(cx, address);
+        self.after_event(cx);
+        was_joining || was_fallback
     }
 
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {

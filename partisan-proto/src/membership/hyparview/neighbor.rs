@@ -13,11 +13,12 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::HyParView;
 use super::check::is_inconclusive;
 use super::passive::KnownNode;
 use super::peers::{Peer, Purpose, State};
+use super::{HyParView, reasons};
 use crate::interface::{Change, Context, DialError, Notification, Timer};
+use crate::types::log::{Variant, debug};
 use crate::types::planted::Bug;
 use crate::types::{CloseReason, Duration, NodeId, NodeSpec, Refusal};
 use crate::wire::{
@@ -85,6 +86,7 @@ impl HyParView {
             None => {
                 let spec = known.spec;
                 cx.change(Change::Probe { instance, spec: spec.clone() });
+                debug!(cx, "dialing", peer = node, reason = reasons::of_purpose(purpose));
                 let state = State::Dialing(purpose);
                 self.peers.insert(Peer::new(instance, spec, Default::default(), state));
                 // Long enough to try every address, and for a handshake.
@@ -142,6 +144,7 @@ impl HyParView {
             return;
         };
         peer.state = State::Requested(purpose);
+        debug!(cx, "neighbor chosen", peer = node, reason = reasons::of_purpose(purpose));
         let request = NeighborRequest { wish, seen: peer.seen, offer, exchange };
         let message = HyParViewMessage::Neighbor(request.into());
         cx.send(node, ControlMessage::HyParView(message));
@@ -235,6 +238,7 @@ impl HyParView {
             Declined::Crowded => self.sample_join_burst(node),
             Declined::Full | Declined::Placed => self.sample_of_both(node),
         };
+        debug!(cx, "neighbor request declined", peer = node, reason = Variant(&why));
         self.stats.counters.declined += 1;
         let message = HyParViewMessage::Decline(NeighborDecline { why, exchange }.into());
         cx.send(node, ControlMessage::HyParView(message));
@@ -296,6 +300,7 @@ impl HyParView {
     }
 
     fn on_declined(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose, why: Declined) {
+        debug!(cx, "declined by the peer", peer = node, reason = Variant(&why));
         self.stats.counters.declined_by_peer += 1;
         if purpose == Purpose::Join {
             self.on_join_declined(cx, node, why);
@@ -328,6 +333,7 @@ impl HyParView {
         drain_timeout: Duration,
     ) {
         let known = self.peers.get(replaced).map(|peer| peer.introduction().into());
+        debug!(cx, "neighbor dropped", peer = replaced, reason = reasons::EXCHANGED);
         self.leave_active_view(cx, replaced);
         cx.set_timer(Timer::Peer(replaced), drain_timeout);
         self.activate_for(cx, node, Some(replaced));
@@ -341,6 +347,7 @@ impl HyParView {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
+        debug!(cx, "neighbor added", peer = node, reason = reasons::of_activation(peer.state));
         peer.state = State::Active;
         peer.linked_at = cx.now;
         let instance = peer.instance();
@@ -402,6 +409,7 @@ impl HyParView {
         let Some(known) = self.peers.get(node).map(|peer| peer.introduction().into()) else {
             return;
         };
+        debug!(cx, "neighbor dropped", peer = node, reason = reasons::of_disconnect(why));
         self.send_disconnect(cx, node, why, hints);
         self.deactivate(cx, node);
         self.drain(cx, node);
@@ -456,6 +464,12 @@ impl HyParView {
         self.stats.counters.parted_by_peer += u64::from(state == State::Active);
         match state {
             State::Active => {
+                debug!(
+                    cx,
+                    "dropped by a neighbor",
+                    peer = node,
+                    reason = reasons::of_disconnect(end.why)
+                );
                 let exchanged = match end.why {
                     DisconnectReason::Exchanged(round) => self.on_exchanged(cx, node, round),
                     _ => false,
@@ -504,6 +518,7 @@ impl HyParView {
                 self.on_unreachable(cx, known, purpose);
             }
             State::Requested(purpose) => {
+                debug!(cx, "neighbor request timed out", peer = node);
                 self.release(cx, node);
                 self.add_to_passive(known);
                 self.passive.suspect(node);
@@ -541,6 +556,7 @@ impl HyParView {
     /// Moves an unreachable node from the passive view to the address book.
     fn on_unreachable(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
         let node = known.node;
+        debug!(cx, "kept out of the passive view", peer = node, reason = "unreachable");
         self.passive.remove(node);
         if !self.removals.covers(known.instance()) {
             self.address_book.mark_unreachable(known);

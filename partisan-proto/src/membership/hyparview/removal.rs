@@ -30,6 +30,7 @@ use super::passive::KnownNode;
 use super::peers::State;
 use crate::interface::{Change, Context, Notification, Timer};
 use crate::membership::outdated::{MembershipStatus, Reaction, prepare_for_removal};
+use crate::types::log::debug;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Bounded, CloseReason, Duration, Incarnation, Instance, Instant, NodeId, Refusal,
@@ -256,6 +257,9 @@ impl HyParView {
         if !was_active && from != Some(node) {
             send_removal(cx, node, (node, upto));
         }
+        if was_active {
+            debug!(cx, "neighbor dropped", peer = node, reason = "it left or was removed");
+        }
         self.deactivate(cx, node);
         self.peers.remove(node);
         cx.timers.cancel(Timer::Peer(node));
@@ -346,6 +350,7 @@ impl HyParView {
         self.reset_exchanges(cx);
         let active: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for node in active {
+            debug!(cx, "neighbor dropped", peer = node, reason = reason);
             self.deactivate(cx, node);
         }
         for peer in self.peers.clear() {
@@ -399,6 +404,12 @@ impl HyParView {
         for node in peers {
             let state = self.peers.state(node);
             if state == Some(State::Active) {
+                debug!(
+                    cx,
+                    "neighbor dropped",
+                    peer = node,
+                    reason = "this node has a new incarnation"
+                );
                 let known = self.peers.get(node).map(|peer| peer.introduction().into());
                 self.deactivate(cx, node);
                 if let Some(known) = known {

@@ -26,7 +26,9 @@ use alloc::vec::Vec;
 use crate::interface::{
     Answer, Change, Contact, ContactId, Context, DialError, Notification, Timer,
 };
-use crate::types::{CloseReason, CommandError, Duration, JoinError, NodeId, Refusal, Ticket};
+use crate::types::{
+    Address, CloseReason, CommandError, Duration, JoinError, NodeId, Refusal, Ticket,
+};
 use joins::{Join, Joins, join_error};
 
 use super::JoinInfo;
@@ -347,6 +349,21 @@ impl Joining {
             end_join(cx, join, error);
         }
         self.fail_joins_through(cx, node, error);
+    }
+
+    /// Handles [`Manager::cancel_join`](super::Manager::cancel_join): cancels the joins whose contact has
+    /// this address, and returns whether there were any.
+    pub fn cancel_at(&mut self, cx: &mut Context<'_>, address: &Address) -> bool {
+        let matching =
+            self.joins.iter().filter(|(_, join)| join.target.addresses.contains(address));
+        let contacts: Vec<ContactId> = matching.map(|(contact, _)| contact).collect();
+        for &contact in &contacts {
+            if let Some(join) = self.joins.remove(contact) {
+                cx.change(Change::DropContact { contact });
+                end_join(cx, join, &CommandError::Join(JoinError::Cancelled));
+            }
+        }
+        !contacts.is_empty()
     }
 
     /// Fails the joins that have reached `node`, and the commands that wait for its lanes.

@@ -36,9 +36,10 @@ use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
     Action, Change, Command, ContactId, Context, Me, Notification, Snapshot, Timer,
 };
+use crate::types::log::debug;
 use crate::types::{
-    CloseReason, CommandError, ConfigError, ConnectionId, Duration, Incarnation, Instance, Instant,
-    JoinError, NodeId, NodeSpec, Random, Refusal, Seed, SnapshotError, Ticket,
+    Address, CloseReason, CommandError, ConfigError, ConnectionId, Duration, Incarnation, Instance,
+    Instant, JoinError, NodeId, NodeSpec, Random, Refusal, Seed, SnapshotError, Ticket,
 };
 use crate::wire::{ControlMessage, Entry, StableHasher};
 use full::Full;
@@ -163,6 +164,7 @@ impl Pluggable {
                     self.left = false;
                     let incarnation = instance.incarnation;
                     cx.notify(Notification::MemberJoined { spec, incarnation });
+                    debug!(cx, "member added", peer = instance);
                     if let Some(peer) = cx.routes.peer(instance.node).map(|peer| peer.instance) {
                         cx.neighbor_up(peer);
                     }
@@ -190,7 +192,10 @@ impl Pluggable {
                     let patient = !self.is_starting && has_higher_id && self.strategy.is_mutual();
                     cx.change(Change::Keep { instance, spec, patient });
                 }
-                Outcome::Release { node, reason } => cx.change(Change::Release { node, reason }),
+                Outcome::Release { node, reason } => {
+                    debug!(cx, "peer released", peer = node, reason = reason);
+                    cx.change(Change::Release { node, reason });
+                }
                 Outcome::Synced { node } => {
                     self.complete_joins_after_sync(cx, node);
                     self.check_neighbor(cx, node);
@@ -477,6 +482,12 @@ impl Manager for Pluggable {
     fn join_seed(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.run_seed_command(cx, ticket, command);
         self.flush(cx);
+    }
+
+    fn cancel_join(&mut self, cx: &mut Context<'_>, address: &Address) -> bool {
+        let was_joining = self.joining.cancel_at(cx, address);
+        self.flush(cx);
+        was_joining
     }
 
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {

@@ -136,6 +136,7 @@ impl ProcessHost {
         let mut runner = Runner::new(actor, id, name);
         runner.set_time_of_day(self.time_of_day.clone());
         runner.set_rtt_estimator(self.rtt.clone());
+        runner.set_names(self.node_names.clone());
         runner.set_mailbox_limit(limit);
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };

@@ -61,6 +61,7 @@ use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::{Catch, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::log::NodeNames;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
@@ -82,6 +83,7 @@ pub struct ProcessHost {
     now: Instant,
     time_of_day: TimeOfDay,
     rtt: RttEstimator,
+    node_names: NodeNames,
     last_serial: u64,
     processes: OrderedMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -244,6 +246,7 @@ impl ProcessHost {
             now,
             time_of_day: TimeOfDay::default(),
             rtt: node.rtt_estimator(),
+            node_names: node.names(),
             last_serial: Serial::NODE.0,
             processes: OrderedMap::new(),
             mailboxes: Mailboxes::new(now, me, &options),

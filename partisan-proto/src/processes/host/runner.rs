@@ -20,6 +20,7 @@ use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
 use crate::processes::process::time_of_day::TimeOfDay;
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
+use crate::types::log::NodeNames;
 use crate::types::rtt::RttEstimator;
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
@@ -37,6 +38,7 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     output: Output,
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
+    names: Option<NodeNames>,
     mailbox_limit: Load,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
@@ -102,6 +104,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             output,
             clock: TimeOfDay::default(),
             rtt: None,
+            names: None,
             mailbox_limit: Load::default(),
             takes_runs,
             runs: None,
@@ -144,6 +147,11 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// LAN.
     pub fn set_rtt_estimator(&mut self, rtt: RttEstimator) {
         self.rtt = Some(rtt);
+    }
+
+    /// Lets library servers log nodes by name. Without it they log identifiers.
+    pub fn set_names(&mut self, names: NodeNames) {
+        self.names = Some(names);
     }
 
     /// Lets a suspended behavior buffer as much as its mailbox would.
@@ -324,6 +332,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             .serving(&mut self.callers);
         cx.clock = Some(&self.clock);
         cx.rtt = self.rtt.as_ref();
+        cx.names = &self.names;
         let result = code(&mut self.actor, &mut cx);
         self.callers.end_step();
         result
@@ -343,6 +352,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.mailbox_limit = self.mailbox_limit;
         cx.is_congested = self.output.is_congested();
         cx.rtt = self.rtt.as_ref();
+        cx.names = &self.names;
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

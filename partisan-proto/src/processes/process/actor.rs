@@ -22,10 +22,11 @@ use crate::processes::mailbox::Load;
 use crate::processes::offer::{DirectDelivery, RunMailboxes};
 use crate::processes::overview::Overview;
 use crate::processes::report::Report;
+use crate::types::log::{NodeNames, Scope};
 use crate::types::rtt::{Rtt, RttEstimator};
 use crate::types::{
-    ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, ProcessId,
-    ProcessName, ReplyTo, Serial, Target,
+    ChannelId, Duration, ExitReason, Failure, HandlerId, Instant, MonitorId, NodeId, NodeName,
+    ProcessId, ProcessName, ReplyTo, Serial, Target,
 };
 use crate::wire::{Destination, ProcessAt};
 
@@ -235,6 +236,7 @@ pub struct ActorContext<'a> {
     pub(crate) callers: Option<&'a mut Callers>,
     pub(crate) clock: Option<&'a TimeOfDay>,
     pub(crate) rtt: Option<&'a RttEstimator>,
+    pub(crate) names: &'a Option<NodeNames>,
     /// The limit of the process's mailbox, or zero if the driver has not stated it.
     pub(crate) mailbox_limit: Load,
     /// Whether the actor's output was congested when this step began.
@@ -245,6 +247,16 @@ pub struct ActorContext<'a> {
     pub(crate) call_class: Option<CallClass>,
     /// The requests that this step has dropped without a reply.
     pub(crate) skipped: Vec<ReplyTo>,
+}
+
+impl Scope for ActorContext<'_> {
+    fn local_node(&self) -> NodeId {
+        self.me.node
+    }
+
+    fn name_of(&self, node: NodeId) -> Option<NodeName> {
+        self.names.as_ref()?.get(node)
+    }
 }
 
 impl fmt::Debug for ActorContext<'_> {
@@ -282,6 +294,7 @@ impl<'a> ActorContext<'a> {
             callers,
             clock: None,
             rtt: None,
+            names: &None,
             mailbox_limit: Load::default(),
             is_congested: false,
             deadline,

@@ -38,6 +38,7 @@ use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
+use crate::types::log::{Variant, debug};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, NodeId};
 
@@ -153,6 +154,7 @@ impl GroupServer {
             }
             return;
         }
+        debug!(cx, "node suspected", peer = node, reason = reason);
         self.probes.on_node_down(state);
         self.suspicions.by_node.insert(node, Suspicion::new(state, Cause::SessionEnded));
         let stagger = stagger(cx, node, self.connected.len());
@@ -190,6 +192,7 @@ impl GroupServer {
         if node == cx.me().node || is_covered || !can_challenge {
             return;
         }
+        debug!(cx, "node suspected", peer = node, reason = Variant(&cause));
         self.suspicions.by_node.insert(node, Suspicion::new(state, cause));
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
@@ -373,6 +376,14 @@ impl GroupServer {
     /// full mesh, also reports the death to the local node, which may have had no session with it.
     pub(super) fn mark_dead(&mut self, cx: &mut ActorContext<'_>, lost: &RecordState) {
         let left = self.records.mark_dead(cx.now(), lost);
+        if !left.is_empty() {
+            debug!(
+                cx,
+                "group members removed",
+                peer = lost.node,
+                reason = "the node was declared dead"
+            );
+        }
         if self.is_partial && !left.is_empty() {
             report_death(cx, Instance { node: lost.node, incarnation: lost.server.birth });
         }

@@ -26,6 +26,7 @@ use super::{KeyedError, KeyedOptions, ShardId};
 use crate::interface::{Signal, SpawnOptions};
 use crate::processes::ActorContext;
 use crate::processes::overview::{Role, Router};
+use crate::types::log::{Text, Variant, debug};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
@@ -124,6 +125,7 @@ impl Placement {
         {
             kind.admission.set_shutdown(cx.now(), Some(kind.counts.servers()));
             self.serves_until = Some(cx.now() + kind.options.serving_time());
+            self.shards.keys().for_each(|shard| self.log_move(cx, *shard));
             self.shards.values().for_each(|shard| cx.exit(*shard, ExitReason::Shutdown));
         }
     }
@@ -184,6 +186,17 @@ impl Placement {
             return is_lower.then_some(owner).ok_or(KeyedError::NotRunning);
         }
         let lease = kind.options.lease_name(shard).map_err(|_| KeyedError::NotRunning)?;
+        debug!(
+            cx,
+            "acquiring a shard",
+            kind = Text(&kind.options.kind()),
+            shard = shard,
+            reason = if owner == me {
+                "it is assigned to this host"
+            } else {
+                "lookups keep arriving here"
+            }
+        );
         let actor = Box::new(Shard::new(cx.now(), kind, lease, me));
         let options = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
         let (process, _) = cx.spawn_monitor_with(actor, options);
@@ -253,6 +266,9 @@ impl Placement {
             _ if self.kind.is_none() || self.is_drained => true,
             _ => !self.standby.is_on_probation(cx.now()),
         };
+        if let Some(kind) = self.kind.as_ref().filter(|_| role != before) {
+            debug!(cx, "role changed", kind = Text(&kind.options.kind()), role = Variant(&role));
+        }
         self.peers.set_role(cx, role, is_ready);
         self.peers.broadcast(cx);
         let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
@@ -266,10 +282,33 @@ impl Placement {
             for (shard, process) in &self.shards {
                 // Without any host, a shard stays here until it loses its lease.
                 let is_elsewhere = self.shares.owner(*shard).is_some_and(|owner| owner != cx.me());
-                set_moving(cx, *process, is_elsewhere || self.is_drained);
+                let is_moving = is_elsewhere || self.is_drained;
+                if is_moving {
+                    self.log_move(cx, *shard);
+                }
+                set_moving(cx, *process, is_moving);
             }
         }
         is_new
+    }
+
+    fn log_move(&self, cx: &ActorContext<'_>, shard: ShardId) {
+        let Some(kind) = &self.kind else { return };
+        let reason = match self.peers.me.role {
+            _ if self.is_leaving => "this node is leaving",
+            _ if self.is_drained => "this node is drained",
+            Role::CutOff => "this node has no quorum",
+            _ => "the hosts have changed",
+        };
+        debug!(
+            cx,
+            "moving a shard",
+            kind = Text(&kind.options.kind()),
+            shard = shard,
+            peer =
+                self.shares.owner(shard).filter(|owner| *owner != cx.me()).map(|owner| owner.node),
+            reason = reason
+        );
     }
 
     /// Returns the role to announce. A host that is drained or on standby counts as a client.

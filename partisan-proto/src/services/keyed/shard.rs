@@ -37,6 +37,7 @@ use crate::processes::description::Description;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer, Offset};
 use crate::services::library_call::call_as_library;
+use crate::types::log::{Text, Variant, debug};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
@@ -269,6 +270,13 @@ impl Shard {
     fn on_fence(&mut self, cx: &mut ActorContext<'_>, fence: Option<u64>) {
         let Some(fence) = fence else { return self.abandon(cx, &Err(KeyedError::NoMajority)) };
         self.fence = fence;
+        debug!(
+            cx,
+            "shard acquired",
+            kind = Text(&self.kind.options.kind()),
+            shard = self.number(),
+            process = cx.me().serial.0
+        );
         self.phase = Phase::Serving;
         self.was_asked = true;
         self.permit = self.kind.counts.shards.take(usize::MAX);
@@ -280,6 +288,14 @@ impl Shard {
         if let Err(error @ (KeyedError::NoMajority | KeyedError::OtherOptions(_))) = found {
             self.kind.counts.note_wait(cx, &self.kind.options, (self.number(), error.clone()));
         }
+        debug!(
+            cx,
+            "shard not acquired",
+            kind = Text(&self.kind.options.kind()),
+            shard = self.number(),
+            holder = found.as_ref().ok().map(|holder| holder.node),
+            reason = found.as_ref().err().map(|error| Variant(error))
+        );
         self.waiters.answer(cx, found);
         self.drain(cx);
     }

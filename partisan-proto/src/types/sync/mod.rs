@@ -18,6 +18,6 @@ pub(crate) use testing::{AtomicBool, AtomicU8, AtomicUsize, Mutex};
 pub(crate) type Mutex<T> = SpinMutex<T>;
 
 #[cfg(feature = "std")]
-type SpinMutex<T> = spin::mutex::SpinMutex<T, spin::relax::Yield>;
+pub(crate) type SpinMutex<T> = spin::mutex::SpinMutex<T, spin::relax::Yield>;
 #[cfg(not(feature = "std"))]
-type SpinMutex<T> = spin::mutex::SpinMutex<T>;
+pub(crate) type SpinMutex<T> = spin::mutex::SpinMutex<T>;

@@ -173,6 +173,7 @@ pub(crate) fn actor_task(
     let effects = Vec::new();
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
+    runner.set_names(driver.node_names.clone());
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);

@@ -79,7 +79,8 @@ impl Scamp {
             return Self::send(cx, node, ScampMessage::Holds(false));
         }
 
-        if !self.add_to_view(cx, out, &Introduction { incarnation, spec: spec.clone() }) {
+        let peer = Introduction { incarnation, spec: spec.clone() };
+        if !self.add_to_view(cx, out, &peer, "this node has reached it") {
             out.push(Outcome::Unwanted { node });
             out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         } else if join == Some(Join::Subscribe) {
@@ -106,7 +107,7 @@ impl Scamp {
         let incarnation = session.instance.incarnation;
         let peer = Introduction { incarnation, spec: session.spec.clone() };
         let is_renewal = false;
-        match (self.add_to_view(cx, out, &peer), join) {
+        match (self.add_to_view(cx, out, &peer, "this node joins through it"), join) {
             (false, _) => out.push(Outcome::Unwanted { node }),
             (true, Join::Subscribe) => self.subscribe(cx, node, is_renewal),
             (true, Join::Link) => self.on_subscribed(out, node),

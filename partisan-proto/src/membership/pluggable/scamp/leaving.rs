@@ -198,7 +198,7 @@ impl Scamp {
         let was_in_view = self.view.contains_key(&from.node);
         self.apply_removal(cx, out, from.node, from.incarnation, CloseReason::Left);
         if let Some(replacement) = replacement.filter(|_| was_in_view) {
-            self.add_to_view(cx, out, replacement);
+            self.add_to_view(cx, out, replacement, "it replaces a node that left");
         }
     }
 }

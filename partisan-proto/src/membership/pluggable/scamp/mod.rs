@@ -48,6 +48,7 @@ use super::strategy::{Outcome, Outcomes, Saved, Strategy};
 use crate::config::{PluggableConfig, ScampConfig};
 use crate::interface::{Context, Me};
 use crate::membership::{MembershipCounters, Views};
+use crate::types::log::debug;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, Duration, Incarnation, Instance, Instant, Member, NodeId, NodeSpec, Random,
@@ -193,6 +194,7 @@ impl Scamp {
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         node: &Introduction,
+        reason: &'static str,
     ) -> bool {
         let instance = node.instance();
         let id = instance.node;
@@ -235,6 +237,8 @@ impl Scamp {
         out.push(Outcome::Keep { instance, spec });
         out.push(Outcome::Changed);
         if is_new {
+            cx.learn_name(&node.spec);
+            debug!(cx, "neighbor chosen", peer = id, reason = reason);
             Self::send(cx, id, ScampMessage::Holds(true));
         }
         true

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::Scamp;
 use crate::interface::{Change, Context};
 use crate::membership::pluggable::strategy::Outcomes;
+use crate::types::log::debug;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Incarnation, Instance, Member, NodeId, NodeSpec};
 use crate::wire::ScampMessage;
@@ -100,6 +101,7 @@ impl Scamp {
         let dead = dead.filter(|(_, entry)| now.since(entry.last_seen) >= self.config.dead_after);
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
         for node in dead {
+            debug!(cx, "neighbor dropped", peer = node, reason = "silent for `dead_after`");
             if let Some(entry) = self.remove_from_view(cx, out, node, CloseReason::NotWanted) {
                 self.lost_nodes
                     .remember(node, Member { incarnation: entry.incarnation, spec: entry.spec });
@@ -117,6 +119,7 @@ impl Scamp {
         let expired: Vec<NodeId> = expired.map(|(node, _)| *node).collect();
         for node in expired {
             if self.view.len() > 1 {
+                debug!(cx, "neighbor dropped", peer = node, reason = "its subscription expired");
                 self.remove_from_view(cx, out, node, CloseReason::NotWanted);
             }
         }

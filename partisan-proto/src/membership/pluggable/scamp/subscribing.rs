@@ -47,7 +47,7 @@ impl Scamp {
         }
         if from == subscriber && node.spec.addresses().is_empty() {
             // The subscriber has no address, so no other node could dial it. Keep it here.
-            self.add_to_view(cx, out, &node);
+            self.add_to_view(cx, out, &node, "no other node can dial it");
             return;
         }
         let mut others = self.reachable();
@@ -62,7 +62,7 @@ impl Scamp {
         }
         // There is no other node to send a copy to, so keep the subscription here.
         if others.is_empty() {
-            self.add_to_view(cx, out, &node);
+            self.add_to_view(cx, out, &node, "no other node can keep its subscription");
             return;
         }
         // A renewal gets no extra copies, because the cluster has not grown.
@@ -96,7 +96,7 @@ impl Scamp {
         let known = self.view.get(&subscriber).map(|entry| entry.incarnation);
         if known.is_some_and(|known| known < node.incarnation) {
             // The later incarnation replaces the earlier one.
-            self.add_to_view(cx, out, &node);
+            self.add_to_view(cx, out, &node, "it has a new incarnation");
             return;
         }
         let is_reachable =
@@ -106,7 +106,7 @@ impl Scamp {
         let probability = 1.0 / (1.0 + self.view.len() as f64);
         let forced = hops >= self.config.hop_limit;
         if can_keep && (forced || self.random.chance(probability)) {
-            self.add_to_view(cx, out, &node);
+            self.add_to_view(cx, out, &node, "its subscription's walk ended here");
             return;
         }
         let next = self.pick_next_hop(subscriber);
@@ -117,7 +117,7 @@ impl Scamp {
             }
             // The copy cannot be forwarded any further, so keep it here.
             _ if can_keep => {
-                self.add_to_view(cx, out, &node);
+                self.add_to_view(cx, out, &node, "its subscription cannot be forwarded");
             }
             // No node on the path could keep the copy, so it is dropped.
             _ => {}
