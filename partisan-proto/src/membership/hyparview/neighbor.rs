@@ -524,6 +524,9 @@ impl HyParView {
                 self.passive.suspect(node);
                 self.on_attempt_failed(cx, purpose, node);
             }
+            State::Idle | State::Draining if cx.neighbors.draining.contains(&node) => {
+                self.drain(cx, node)
+            }
             State::Idle | State::Draining => self.release(cx, node),
             State::Active => {}
         }

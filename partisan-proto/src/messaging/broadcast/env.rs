@@ -6,7 +6,8 @@ use core::ops::{Deref, DerefMut};
 use super::BroadcastCounters;
 use super::handlers::Handlers;
 use crate::interface::{BroadcastTimer, Context, Timer};
-use crate::types::{Duration, NodeId, Random};
+use crate::types::log::Scope;
+use crate::types::{Duration, NodeId, NodeName, Random};
 use crate::wire::{ControlMessage, PlumtreeMessage};
 
 /// What an [`Env`] adds to the node's context.
@@ -43,6 +44,16 @@ impl Env<'_> {
 
     pub(crate) fn schedule(&mut self, timer: BroadcastTimer, after: Duration) {
         self.set_timer(Timer::Broadcast(timer), after);
+    }
+}
+
+impl Scope for Env<'_> {
+    fn local_node(&self) -> NodeId {
+        self.context.local_node()
+    }
+
+    fn name_of(&self, node: NodeId) -> Option<NodeName> {
+        self.context.name_of(node)
     }
 }
 

@@ -27,6 +27,11 @@ impl Gauge {
         self.limit(window).saturating_sub(self.level).min(window)
     }
 
+    /// How much more it accepts with a window of zero.
+    pub(super) const fn refill(&self) -> u64 {
+        self.peak.saturating_sub(self.level)
+    }
+
     pub(super) fn add(&mut self, weight: u64, window: u64) {
         let limit = self.limit(window);
         let was_in_flight = self.level >= limit;
@@ -35,6 +40,11 @@ impl Gauge {
         // A message that arrives without credit raises the limit by at most twice its weight.
         let accepted = if was_in_flight { limit + 2 * weight } else { limit };
         self.peak = self.peak.max(self.level.min(accepted));
+    }
+
+    /// Accepts more, although nothing has drained.
+    pub(super) const fn raise(&mut self, weight: u64) {
+        self.peak += weight;
     }
 
     pub(super) const fn remove(&mut self, weight: u64) {

@@ -111,6 +111,7 @@ impl Engine {
             let has_refusals = self.admission.on_tick(cx, elapsed, bottleneck);
             let has_polls = self.flow.poll_links(cx, &self.log, &self.handing_over(cx));
             self.retire_flows(cx);
+            self.remove_drained_links(cx);
             if has_refusals || has_polls || !self.consumers.are_ready() {
                 self.flow.start_ticking(cx);
             }

@@ -11,7 +11,10 @@ use crate::messaging::broadcast::links::Links;
 use crate::messaging::broadcast::repair::send_holdings;
 use crate::messaging::broadcast::trees::send_graft;
 use crate::types::{CloseReason, NodeId};
-use crate::wire::PlumtreeMessage;
+use crate::wire::{FEATURE_BROADCAST_SUMMARIES, PlumtreeMessage};
+
+/// The most former neighbors that stay links because of a backlog.
+const MAX_DRAINING: usize = 8;
 
 impl Engine {
     /// Called once, after creation. Sends the initial state on each link, and `Awake` to the other
@@ -52,6 +55,7 @@ impl Engine {
                 if matches!(reason, CloseReason::Stopped | CloseReason::Left) {
                     self.log.seen_mut().on_stopped(instance, cx.now);
                 }
+                self.remove_drained_links(cx);
                 self.consumers.on_session_closed(instance.node);
                 self.flow.lanes_mut().remove_closed(cx.routes);
             }
@@ -84,6 +88,7 @@ impl Engine {
 
     fn on_neighbor_up(&mut self, cx: &mut Env<'_>, node: NodeId) {
         self.log.seen_mut().on_neighbor_up(cx.now);
+        cx.neighbors.draining.retain(|draining| *draining != node);
         let me = cx.me.instance.node;
         let max_links = Links::max_links(cx.config);
         if self.links.wants(me, node, cx.neighbors, max_links) {
@@ -123,7 +128,9 @@ impl Engine {
         self.open_link(cx, node);
         // The GRAFTs must come after the initial heartbeats, which do not mark the neighbor as the parent
         // and would make the link lazy again.
-        grafts.into_iter().for_each(|tree| send_graft(cx, node, tree));
+        grafts
+            .into_iter()
+            .for_each(|tree| send_graft(cx, node, tree, "this node has no other eager link"));
     }
 
     /// Adds a link that the trees already have to the other machines, and sends it their state.
@@ -158,6 +165,37 @@ impl Engine {
     }
 
     fn on_neighbor_down(&mut self, cx: &mut Env<'_>, node: NodeId) {
+        if self.should_drain(cx, node) && cx.neighbors.draining.len() < MAX_DRAINING {
+            cx.neighbors.draining.push(node);
+            self.flow.start_ticking(cx);
+        } else {
+            self.remove_neighbor(cx, node);
+        }
+    }
+
+    /// Whether a link should outlast its neighborship. A node before 0.1.7 drops its end at once.
+    fn should_drain(&self, cx: &Env<'_>, node: NodeId) -> bool {
+        cx.routes.peer(node).is_some()
+            && cx.routes.has_feature(node, FEATURE_BROADCAST_SUMMARIES)
+            && !cx.neighbors.contains(node)
+            && (self.flow.has_backlog(cx, &self.log, node) || self.lags_behind_origin(cx, node))
+    }
+
+    /// Whether this node lacks a busy neighbor's own messages, for which its link has no cursor.
+    fn lags_behind_origin(&self, cx: &Env<'_>, node: NodeId) -> bool {
+        cx.routes.peer(node).is_some_and(|peer| {
+            self.flow.windows().is_busy(peer.instance) && self.repair.has_gap(peer.instance)
+        })
+    }
+
+    /// Removes the links to former neighbors whose backlog or session has ended.
+    pub(super) fn remove_drained_links(&mut self, cx: &mut Env<'_>) {
+        for node in core::mem::take(&mut cx.neighbors.draining) {
+            self.on_neighbor_down(cx, node);
+        }
+    }
+
+    fn remove_neighbor(&mut self, cx: &mut Env<'_>, node: NodeId) {
         self.forget_neighbor(cx, node);
         self.exchanges.schedule_control_repair(cx, &self.log);
         for tree in self.trees.remove_link(cx, node) {
@@ -171,7 +209,7 @@ impl Engine {
 
     fn on_neighbor_swapped(&mut self, cx: &mut Env<'_>, gone: NodeId, node: NodeId) {
         // The new neighbor can inherit a role only if `gone` was a link and `node` is not one yet.
-        if !self.links.contains(gone) || self.links.contains(node) {
+        if !self.links.contains(gone) || self.links.contains(node) || self.should_drain(cx, gone) {
             self.on_neighbor_down(cx, gone);
             return self.on_neighbor_up(cx, node);
         }

@@ -7,6 +7,7 @@ use crate::messaging::broadcast::links::{Links, has_flow_control};
 use crate::messaging::broadcast::log::{Loss, Overflow};
 use crate::messaging::broadcast::repair::{Decision, exchange_holdings, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
+use crate::types::log::debug;
 use crate::types::{HandlerId, Instance, MessageId, NodeId};
 use crate::wire::{
     FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range, StatusKind, TreeId, Wanted,
@@ -126,9 +127,20 @@ impl Engine {
         }
 
         self.check_own_number(cx, origin, progress.received);
-        self.flow.on_progress(cx, &self.log, from, progress);
+        let previous = self.flow.acknowledged(from, origin);
+        self.flow.on_progress(cx, &mut self.log, from, progress);
         let path = path(&self.trees, &self.flow, origin);
         self.repair.on_progress(cx, self.log.seen_mut(), path, from, progress);
+
+        // A neighbor that lags may still get what this node has given up. It does not announce that, because
+        // this node's acknowledgment covers it.
+        if let Some((previous, oldest)) = previous.zip(progress.oldest) {
+            let first = oldest.max(previous.saturating_add(1));
+            let last = progress.received.min(self.log.received(origin));
+            if first <= last {
+                self.repair.on_holding(cx, self.log.seen(), path, from, (first, last));
+            }
+        }
 
         match *kind {
             // Another supplier would not help a node that is itself held back.
@@ -149,12 +161,15 @@ impl Engine {
 
     /// Requests the overdue messages of an origin, and gives up the lost ones.
     pub(super) fn on_gap_due(&mut self, cx: &mut Env<'_>, origin: Instance) {
-        // Without credit nothing can arrive, so nothing is late or lost.
+        // Without credit nothing is late or lost. Only messages below the acknowledgment can still arrive.
+        let mut path = path(&self.trees, &self.flow, origin);
         if let (0, _) = self.flow.credit(cx, &self.log, origin) {
-            return self.repair.postpone(cx, origin);
+            if path.is_paced || !self.repair.is_history_offered(self.log.seen(), origin) {
+                return self.repair.postpone(cx, origin);
+            }
+            path.is_paced = true;
         }
 
-        let path = path(&self.trees, &self.flow, origin);
         if let Some(first) = self.repair.first_overdue(cx, self.log.seen(), path) {
             let is_asking_store = self.repair.check_staleness(origin, |id, subject| {
                 // Behind the merges of a busy store, a query is not worth the transfer that it may save.
@@ -184,12 +199,33 @@ impl Engine {
         match decision {
             Decision::Graft { node, tree, named } => {
                 if let Some(tree) = tree {
+                    debug!(
+                        cx,
+                        "link grafted",
+                        peer = node,
+                        tree = tree,
+                        reason = "announced messages are overdue"
+                    );
                     self.trees.graft(cx, node, tree);
                 }
                 self.repair.send_grafts(cx, node, tree, origin, &named);
             }
             Decision::Supply { node, named, rest } => {
-                self.flow.windows_mut().set_supplier(self.log.cache(), origin, node, cx.now);
+                // A neighbor that has only history may be behind, so it must not replace the live path.
+                let last = rest.last().or_else(|| named.last().copied());
+                if last > Some(self.log.seen().received(origin)) {
+                    debug!(
+                        cx,
+                        "supplier chosen",
+                        peer = node,
+                        origin = origin,
+                        reason = "messages of a busy sender are overdue"
+                    );
+                    self.flow.windows_mut().set_supplier(self.log.cache(), origin, node, cx.now);
+                } else {
+                    self.flow.windows_mut().mark_changed(origin);
+                }
+
                 // The status also tells the neighbor how much of what it has sent is still in flight.
                 self.flow.send_updates(cx, &self.log);
                 self.repair.send_grafts(cx, node, None, origin, &named);

@@ -140,7 +140,8 @@ impl Engine {
             return Some(me.node);
         }
         if !handler.is_library
-            && let Some(node) = self.trees.awaited_neighbor(now, me)
+            && let Some(node) =
+                self.trees.awaited_neighbor(now, me, |node| self.flow.round_trip(node))
             && self.admission.is_bursting(&self.flow, me)
         {
             return Some(node);

@@ -19,9 +19,6 @@ const REPORT_DELAY: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The unacknowledged weight from which a busy sender is in a burst.
 const MIN_BURST: u64 = 128 << 10;
-/// How much may wait for a paced link beyond its credit. It covers a burst that was queued before the
-/// pacing began, which might take minutes to drain.
-const PACED_QUEUE: u64 = 72 << 10;
 
 /// The broadcasts that this node has refused.
 #[derive(Debug, Default, Hash)]
@@ -81,6 +78,11 @@ impl Admission {
         }
 
         let backlogged = self.can_senders_wait.then(|| backlogged_link(flow, me, is_eager))??;
+        // A paced link may need minutes for its queue. The sender refills a part of what drains meanwhile.
+        if backlogged.is_held_back(me) && own.gauge.refill() > 0 {
+            return None;
+        }
+
         // A lane that is closed, or cut by an injected partition, may stay so until the sender goes on. But it
         // may also be about to open, so a large burst waits until the link is skipped.
         let lane = routes.lane(backlogged.node, handler.channel, Some(me.node.as_u64()), 0, |_| 0);
@@ -93,7 +95,10 @@ impl Admission {
     /// How much weight this node can broadcast before it may have to wait for acknowledgments.
     pub(crate) fn credit(flow: &FlowControl, me: Instance, config: &Config) -> u64 {
         let Some(own) = flow.windows.all.get(&me) else { return u64::MAX };
-        let left = |cursor| headroom(cursor, own.pins.end());
+        let left = |cursor: &Cursor| {
+            let refill = if cursor.waits_for.is_some() { own.gauge.refill() } else { 0 };
+            cursor.offset.saturating_add(cursor.credit).saturating_sub(own.pins.end()).max(refill)
+        };
         let of_links =
             flow.links.values().map(|link| link.cursors.get(&me).map_or(u64::MAX, left)).max();
         own.gauge.credit(capacity(config)).min(of_links.unwrap_or(u64::MAX))
@@ -146,12 +151,6 @@ fn capacity(config: &Config) -> u64 {
     config.broadcast.cache.memory() + INITIAL_WINDOW
 }
 
-/// How much more a link takes after the offset `end`.
-fn headroom(cursor: &Cursor, end: u64) -> u64 {
-    let queue = if cursor.waits_for.is_some() { PACED_QUEUE } else { 0 };
-    (cursor.offset + queue).saturating_add(cursor.credit).saturating_sub(end)
-}
-
 /// A link that lacks messages of this node, if no link has taken them all. A sender that can
 /// wait should do so now, because a shutdown may not have the time to send a whole cache.
 fn backlogged_link(
@@ -165,20 +164,15 @@ fn backlogged_link(
     let unacknowledged =
         |link: &Link| link.cursors.get(&me).map(|it| end.saturating_sub(it.offset));
     let has_taken_all = |link: &Link| {
-        let can_queue = |it: &Cursor| {
-            it.waits_for.is_some() && it.credit < PACED_QUEUE && headroom(it, end) > 0
-        };
-        (!link.has_unsent(me) || link.cursors.get(&me).is_some_and(can_queue))
-            && (link.is_child(me, &is_eager) || unacknowledged(link) == Some(0))
+        !link.has_unsent(me) && (link.is_child(me, &is_eager) || unacknowledged(link) == Some(0))
     };
     if links.clone().any(has_taken_all) {
         return None;
     }
 
     // While all neighbors have chosen other suppliers, the messages are not even queued.
-    let are_all_behind = links.clone().all(|link| {
-        let is_paced = link.cursors.get(&me).is_some_and(|it| it.waits_for.is_some());
-        is_paced || unacknowledged(link) > Some(INITIAL_WINDOW)
-    });
+    let are_all_behind = links
+        .clone()
+        .all(|link| link.is_held_back(me) || unacknowledged(link) > Some(INITIAL_WINDOW));
     links.find(|link| are_all_behind || link.has_unsent(me))
 }

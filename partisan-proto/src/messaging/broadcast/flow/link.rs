@@ -265,6 +265,11 @@ impl Link {
         }
     }
 
+    /// Whether the neighbor itself waits for a consumer or for another node.
+    pub(super) fn is_held_back(&self, origin: Instance) -> bool {
+        self.cursors.get(&origin).is_some_and(|cursor| cursor.waits_for.is_some())
+    }
+
     /// The node that slows an origin's messages on this link: the neighbor, or one that it waits for.
     pub(super) fn bottleneck(&self, origin: Instance) -> NodeId {
         self.cursors.get(&origin).and_then(|cursor| cursor.waits_for).unwrap_or(self.node)

@@ -21,6 +21,7 @@
 //! or store limits the credit further.
 
 mod admission;
+mod lagging;
 mod lanes;
 mod link;
 mod pushing;
@@ -83,6 +84,16 @@ impl FlowControl {
 
     pub(crate) fn link_mut(&mut self, node: NodeId) -> Option<&mut Link> {
         self.links.get_mut(&node)
+    }
+
+    /// A neighbor's last acknowledgment, if this node follows its progress with the origin.
+    pub(crate) fn acknowledged(&self, node: NodeId, origin: Instance) -> Option<u64> {
+        let cursor = self.links.get(&node)?.cursors.get(&origin)?;
+        (cursor.received > 0).then_some(cursor.received)
+    }
+
+    pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
+        self.links.get(&node).map_or(Duration::ZERO, |link| link.round_trip)
     }
 
     pub(crate) fn add_link(&mut self, node: NodeId) {
@@ -184,26 +195,7 @@ impl FlowControl {
             (unforwarded.is_some() && weight > window.min(INITIAL_WINDOW) / 4).then_some(me)
         };
 
-        // A node that joins may start far ahead of a neighbor that a consumer holds back. Nothing is released
-        // until that one reaches the pinned messages, so the window must cover the distance.
-        let is_far_behind = |flow: &Flow| {
-            let next = MessageId { origin, sequence: flow.pins.released().saturating_add(1) };
-            let (first_pinned, _) = log.cache().first_from(next)?;
-            let slowest = self.slowest_link(cx.routes, origin)?.cursors.get(&origin)?;
-            Some(slowest.waits_for.is_some() && slowest.received < first_pinned - 1)
-        };
-        let limit = match flow {
-            Some(flow) if held > window / 2 && is_far_behind(flow) == Some(true) => {
-                flow.gauge.limit(2 * (window + INITIAL_WINDOW))
-            }
-            Some(flow) => flow.gauge.limit(window),
-            None => window,
-        };
-        // Whatever gets credit must also be pinned, and so must the messages that may exceed it: one of any
-        // size, and those of light handlers.
-        let max_pinned = windows::max_pinned(&cx.config.broadcast.cache);
-        let reserve = flow.map_or(0, |flow| flow.max_frame) + max_pinned / 32;
-        let limit = limit.min(max_pinned.saturating_sub(reserve)).max(window);
+        let limit = flow.map_or(window, |flow| flow.limit(cx.config, window));
         (limit.saturating_sub(held).min(consumer_credit), waits_for)
     }
 

@@ -143,9 +143,13 @@ impl Shutdown {
         let origins = flow.windows.all.keys().filter(|origin| **origin != me);
         let forwarded = origins.flat_map(|origin| handover.lacking(*origin)).collect();
 
+        // History goes last, because the driver may not have the time to write everything.
+        let history = flow.take_history();
+        let passes = [(children, None), (others, None), (forwarded, Some(me)), (history, None)];
+
         let backlog = cx.config.broadcast.cache.memory() + INITIAL_WINDOW;
         let mut budget = 4 * backlog;
-        for (lacking, excluded) in [(children, None), (others, None), (forwarded, Some(me))] {
+        for (lacking, excluded) in passes {
             // The later passes may not be needed, so they get only what is left, but enough for one neighbor.
             budget = budget.max(backlog);
             flow.flush(cx, log, links, lacking, excluded, &mut budget);
@@ -158,6 +162,20 @@ impl FlowControl {
     pub(crate) fn has_unsent(&self) -> bool {
         let mut links = self.links.values().filter(|link| !link.meter.is_skipped);
         links.any(|link| link.cursors.values().any(|cursor| !cursor.unsent.is_empty()))
+    }
+
+    /// Removes the requested history from all queues.
+    fn take_history(&mut self) -> Vec<Lacking> {
+        let mut history = Vec::new();
+        for link in self.links.values_mut() {
+            for (origin, cursor) in link.cursors.iter_mut() {
+                let mut numbers = cursor.unsent.clone();
+                cursor.unsent.remove_range(0, cursor.received);
+                numbers.remove_all(&cursor.unsent);
+                history.push(Lacking { node: link.node, origin: *origin, numbers });
+            }
+        }
+        history
     }
 
     /// Queues the messages that some neighbors lack, and sends all queues within a budget, except those

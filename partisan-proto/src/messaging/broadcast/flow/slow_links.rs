@@ -25,6 +25,7 @@ use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::links::has_flow_control;
 use crate::messaging::broadcast::log::Log;
+use crate::types::log::debug;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instance, Instant};
 use crate::wire::{FlowStatus, StatusKind};
@@ -258,9 +259,7 @@ impl FlowControl {
     pub(super) fn judge_links(&mut self, cx: &mut Env<'_>, log: &mut Log, elapsed: Duration) {
         let backlogs: Vec<_> =
             self.links.values().map(|link| self.backlog(cx, log, link)).collect();
-        let is_judged = |link: &Link, origin: &Instance| {
-            link.cursors.get(origin).is_none_or(|cursor| cursor.waits_for.is_none())
-        };
+
         let mut kept_up = OrderedSet::new();
         let mut sharers = 0;
         for (link, backlog) in self.links.values().zip(&backlogs) {
@@ -277,7 +276,7 @@ impl FlowControl {
             self.windows.all.values().map(|flow| flow.max_frame).max().unwrap_or_default();
         let mut has_skipped = false;
         for (link, backlog) in self.links.values_mut().zip(&backlogs) {
-            let has_own_backlog = backlog.iter().any(|origin| is_judged(link, origin));
+            let has_own_backlog = backlog.iter().any(|origin| !link.is_held_back(*origin));
             let is_alone = backlog.iter().all(|origin| kept_up.contains(origin));
             let rate = has_own_backlog.then(|| min_link_rate / if is_alone { 1 } else { sharers });
             let is_behind = !backlog.is_empty();
@@ -285,6 +284,12 @@ impl FlowControl {
             let demand =
                 Demand { elapsed, rate, min_link_rate, max_frame, is_behind, has_one_lane };
             if link.judge(demand) {
+                let reason = if link.meter.silence >= GRACE {
+                    "it does not respond"
+                } else {
+                    "it receives less than broadcast.min_link_rate"
+                };
+                debug!(cx, "link skipped", peer = link.node, reason = reason);
                 has_skipped = true;
                 link.watch_all();
                 cx.counters.skipped += 1;
@@ -298,7 +303,7 @@ impl FlowControl {
     }
 
     /// The origins of which a neighbor has a backlog: unsent messages, or a large part of a window.
-    fn backlog(&self, cx: &Env<'_>, log: &Log, link: &Link) -> Vec<Instance> {
+    pub(super) fn backlog(&self, cx: &Env<'_>, log: &Log, link: &Link) -> Vec<Instance> {
         // Below the poll threshold, a missing acknowledgment may only mean that no report was due.
         let min_weight =
             self.windows.poll_threshold(cx.config).max(self.windows.share(cx.config) / 4);

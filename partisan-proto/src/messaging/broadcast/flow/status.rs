@@ -168,11 +168,15 @@ impl FlowControl {
     pub(crate) fn on_progress(
         &mut self,
         cx: &Env<'_>,
-        log: &Log,
+        log: &mut Log,
         from: NodeId,
         progress: &Progress,
     ) {
         let Progress { origin, received, .. } = *progress;
+        if progress.waits_for.is_some() {
+            self.on_held_back(cx, log, from, MessageId { origin, sequence: received });
+        }
+
         let Some(flow) = self.windows.all.get(&origin) else { return };
         let next =
             log.cache().first_from(MessageId { origin, sequence: received.saturating_add(1) });

@@ -63,7 +63,7 @@ pub(crate) struct Supplier {
 }
 
 /// The most that a node pins of another origin, even if its neighbors ignore their credit.
-pub(super) fn max_pinned(config: &CacheConfig) -> u64 {
+fn max_pinned(config: &CacheConfig) -> u64 {
     2 * (config.memory() + INITIAL_WINDOW)
 }
 
@@ -278,6 +278,18 @@ impl Flow {
             supplier: None,
             last_before_shutdown: 0,
         }
+    }
+
+    /// The most that this node accepts of the origin for now.
+    pub(super) fn limit(&self, config: &Config, window: u64) -> u64 {
+        self.gauge.limit(window).min(self.max_limit(config)).max(window)
+    }
+
+    /// Whatever gets credit must also be pinned, and so must the messages that may exceed it: one of any
+    /// size, and those of light handlers.
+    pub(super) fn max_limit(&self, config: &Config) -> u64 {
+        let max_pinned = max_pinned(&config.broadcast.cache);
+        max_pinned.saturating_sub(self.max_frame + max_pinned / 32)
     }
 
     /// Measures the origin's rate after a run was cached at `offset`. Returns whether it became busy.

@@ -251,6 +251,25 @@ impl Cache {
         pins.handlers.retain(|(_, weight)| *weight > 0);
     }
 
+    /// Pins the released messages of an origin after `last` again.
+    pub(crate) fn pin_after(&mut self, last: MessageId, pins: &mut Pins) {
+        let previous = core::mem::replace(&mut pins.released, last.sequence);
+        let next = MessageId { sequence: last.sequence + 1, ..last };
+        let from = self.find(next).map_or(next, |(entry, _)| entry.first.id);
+
+        for (_, entry) in self.entries.range_mut(from..=MessageId { sequence: previous, ..last }) {
+            let unpinned = if entry.state == State::Released {
+                entry.state = State::Pinned;
+                entry.weight()
+            } else {
+                entry.weight_up_to(previous)
+            };
+            let weight = unpinned - entry.weight_up_to(last.sequence);
+            pins.weight += weight;
+            *pins.of_handler(entry.first.handler) += weight;
+        }
+    }
+
     /// Whether an entry is beyond the limits, and only waits for its acknowledgment.
     pub(crate) fn has_retained(&self) -> bool {
         self.entries.len() > self.order.len()
@@ -621,6 +640,31 @@ mod tests {
             "larger than the whole cache"
         );
         assert!(cache.is_empty() && cache.bytes == 0);
+    }
+
+    #[test]
+    fn pinning_again_undoes_a_release_within_and_across_entries() {
+        let config = CacheConfig { messages: 640, ..CacheConfig::default() };
+        let arrival = Arrival { via: None, at: Instant::ZERO, is_pinned: true };
+        let all = run(1..=30);
+        for (earlier, later) in
+            (0..30).flat_map(|later| (0..later).map(move |earlier| (earlier, later)))
+        {
+            let mut cache = Cache::default();
+            let mut pins = Pins::default();
+            cache.insert(&all, arrival, &mut pins, &config);
+            cache.release(all[earlier].id, &mut pins);
+            let weight = pins.weight();
+
+            cache.release(all[later].id, &mut pins);
+            cache.pin_after(all[earlier].id, &mut pins);
+            cache.expire(Instant::ZERO + config.age, &config);
+            assert_eq!(pins.weight(), weight);
+            assert!(all[earlier + 1..].iter().all(|message| cache.contains(message.id)));
+
+            cache.release(all[29].id, &mut pins);
+            assert!(cache.is_empty() && pins.weight() == 0);
+        }
     }
 
     #[test]

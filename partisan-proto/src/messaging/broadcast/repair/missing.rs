@@ -80,6 +80,8 @@ pub(super) struct Wait {
     pub(super) deadline: Instant,
     /// The first missing message when the deadline was set, to recognize progress.
     pub(super) first: u64,
+    /// This node's acknowledgment at that time.
+    pub(super) received: u64,
     /// The bytes that the supplier had sent at that time.
     pub(super) arrived: u64,
 }
@@ -103,6 +105,13 @@ impl Gap {
     /// The first offered message that is not in `seen`.
     pub(super) fn first_offered(&mut self, seen: &Ranges) -> Option<u64> {
         self.offers.iter_mut().filter_map(|offer| offer.numbers.skip_all_in(seen)).min()
+    }
+
+    /// The first live message, if it is offered and has not moved during the wait.
+    pub(super) fn stalled_live(&self, received: u64) -> Option<u64> {
+        let next = received.checked_add(1)?;
+        let is_offered = self.offers.iter().any(|offer| offer.numbers.contains(next));
+        (is_offered && self.wait?.received == received).then_some(next)
     }
 
     pub(super) fn last_offered(&self) -> u64 {

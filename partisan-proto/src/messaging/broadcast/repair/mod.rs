@@ -68,7 +68,7 @@ pub(crate) struct Path<'a> {
     pub(crate) trees: &'a Trees,
     pub(crate) supplier: Option<Supplier>,
     pub(crate) is_busy: bool,
-    /// Whether a full consumer on this node paces the origin.
+    /// Whether this node itself holds the origin back, as for a full consumer.
     pub(crate) is_paced: bool,
 }
 
@@ -77,7 +77,8 @@ pub(crate) struct Path<'a> {
 pub(crate) enum Decision {
     /// Request these from a neighbor, and make the link eager if a tree is named.
     Graft { node: NodeId, tree: Option<TreeId>, named: Vec<u64> },
-    /// Make a neighbor the supplier. Request the first messages by name, and the rest as ranges.
+    /// Request the first messages of a busy origin by name, and the rest as ranges. The neighbor becomes the
+    /// supplier, unless they are all history.
     Supply { node: NodeId, named: Vec<u64>, rest: Ranges },
     /// A neighbor has left the requests for this many messages unanswered.
     Unanswered(u64),

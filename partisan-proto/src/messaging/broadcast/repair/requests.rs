@@ -71,6 +71,7 @@ impl Repair {
         let own = route.map_or_else(|| path.trees.has_own(origin), |(_, own)| own);
         let timeout = self.eager_timeout(cx, from, own);
         self.set_wait(
+            seen,
             origin,
             path.supplier.map(|it| it.node),
             (first, last),
@@ -98,6 +99,10 @@ impl Repair {
         };
 
         let Some(gap) = self.missing.get_mut(id.origin) else { return };
+        // A GRAFT makes the link of an orphan its parent, which does not count as grafted.
+        let is_asked = gap.request.as_ref().is_some_and(|request| request.node == from);
+        let has_no_eager_path =
+            has_no_eager_path || (is_asked && !path.is_busy && tree.is_eager(from));
         let Some(wait) = &mut gap.wait else { return };
         // IHAVEs that arrive together share the wait.
         if has_no_eager_path || wait.since == cx.now {
@@ -134,6 +139,7 @@ impl Repair {
 
     fn set_wait(
         &mut self,
+        seen: &Seen,
         origin: Instance,
         supplier: Option<NodeId>,
         (first, last): (u64, u64),
@@ -143,7 +149,14 @@ impl Repair {
         let supplier = supplier.and_then(|node| self.sources.get(&node));
         let arrived = supplier.map_or(0, |source| source.arrived);
         if let Some(gap) = self.missing.get_mut(origin) {
-            gap.wait = Some(Wait { last, since, deadline, first, arrived });
+            gap.wait = Some(Wait {
+                last,
+                since,
+                deadline,
+                first,
+                received: seen.received(origin),
+                arrived,
+            });
             self.missing.set_due_by(origin, deadline);
         }
     }
@@ -312,9 +325,20 @@ impl Repair {
         first: u64,
     ) -> Option<Decision> {
         let origin = path.origin;
-        let offered_in = self.tree_of_offers(path.trees, origin);
         let gap = self.missing.get_mut(origin)?;
         let wait = gap.wait?;
+
+        // History must not hide that the live messages have stopped.
+        let received = seen.received(origin);
+        let is_history = first <= received;
+        if is_history
+            && !path.is_paced
+            && let Some(live) = gap.stalled_live(received)
+        {
+            let node = self.choose_source(seen, path, live)?;
+            return self.request(cx, seen, path, node, Extent::All);
+        }
+
         let has_first = |node: &NodeId| {
             gap.offers.iter().any(|offer| offer.node == *node && offer.numbers.contains(first))
         };
@@ -326,40 +350,31 @@ impl Repair {
             return self.request(cx, seen, path, node, Extent::All);
         }
 
-        // A supplier that delivers is kept for its tenure.
-        let kept = path.supplier.filter(|supplier| {
+        // Evictions advance `first` too, but only an arrival is progress.
+        let has_progress = seen.numbers(origin).first_from(wait.first).is_some_and(|it| it < first);
+        // A supplier that delivers is kept for its tenure, and while the delay is not its fault.
+        let is_kept = |supplier: &Supplier| {
             let tenure = MIN_TENURE * (1 << supplier.predecessors.min(6));
             let is_active =
                 self.sources.get(&supplier.node).is_some_and(|it| it.arrived > wait.arrived);
-            is_active && cx.now < supplier.since + tenure && has_first(&supplier.node)
-        });
-        // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
-        // later one, it is the one that is slow.
-        let is_hole = seen.numbers(origin).last().is_some_and(|last| last > first);
-        // A sender may have moved to its own tree since. The root of the shared one is a poor supplier.
-        let (_, tree) =
-            if is_hole && path.is_busy { path.trees.resolve(true, origin) } else { offered_in };
-        let rank = |offer: &Offer| match tree.is_eager(offer.node) {
-            true if is_hole || (offer.route.is_some() && !offer.is_busy) => 0,
-            false => 1,
-            true => 2,
+            is_active && (path.is_paced || is_history || cx.now < supplier.since + tenure)
         };
-        let round_trip = |node| self.sources.get(&node)?.round_trip;
-        let node = kept.map(|it| it.node).or_else(|| gap.choose(first, round_trip, rank))?;
+        let sending_history = overdue.filter(|_| is_history && has_progress);
+        let kept = [sending_history, path.supplier.filter(is_kept).map(|it| it.node)];
+        let kept = kept.into_iter().flatten().find(has_first);
+        let node = kept.or_else(|| self.choose_source(seen, path, first))?;
 
+        let gap = self.missing.get_mut(origin)?;
         let supplier = path.supplier.map(|it| it.node);
         // A former supplier has dropped its queue, even if the last message came from it.
         let is_sending = gap.last_sender == Some(node) && supplier.is_none_or(|it| it == node);
-        // There is no need to ask a neighbor for what it is already sending. Its evictions advance `first`
-        // too, but only an arrival is progress.
-        let has_progress = seen.numbers(origin).first_from(wait.first).is_some_and(|it| it < first);
         if has_progress && (kept.is_some() || is_sending) {
             // The timeout counts from its last reply, because it may have dropped the others.
             let request = gap.request.as_ref().filter(|request| request.node == node);
             let since = request.map_or(cx.now, |request| request.in_transit_until);
             let earliest = cx.now + cx.config.broadcast.graft_timeout;
             let deadline = earliest.max(since + self.reply_timeout(cx, node, 1));
-            self.set_wait(origin, supplier, (first, wait.last), wait.since, deadline);
+            self.set_wait(seen, origin, supplier, (first, wait.last), wait.since, deadline);
             return None;
         }
 
@@ -367,9 +382,32 @@ impl Repair {
             let source = self.sources.get_mut(&offer.node)?;
             source.reply_delay.add_sample(cx.now.since(offer.asked_at?));
         }
+        let is_hole = seen.numbers(origin).last() > Some(first);
         // A repeated request only checks whether the first messages were dropped.
         let is_repeated = overdue == Some(node) || (is_sending && !is_hole);
         self.request(cx, seen, path, node, if is_repeated { Extent::Start } else { Extent::All })
+    }
+
+    /// Chooses the neighbor to ask for the messages from `first` on.
+    fn choose_source(&mut self, seen: &Seen, path: Path<'_>, first: u64) -> Option<NodeId> {
+        let origin = path.origin;
+        let is_hole = seen.numbers(origin).last() > Some(first);
+        // A sender may have moved to its own tree since. The root of the shared one is a poor supplier.
+        let (_, tree) = if is_hole && path.is_busy {
+            path.trees.resolve(true, origin)
+        } else {
+            self.tree_of_offers(path.trees, origin)
+        };
+
+        // Asking an eager neighbor changes no tree. But unless it has announced the message or sent a
+        // later one, it is the one that is slow.
+        let rank = |offer: &Offer| match tree.is_eager(offer.node) {
+            true if is_hole || (offer.route.is_some() && !offer.is_busy) => 0,
+            false => 1,
+            true => 2,
+        };
+        let round_trip = |node| self.sources.get(&node)?.round_trip;
+        self.missing.get_mut(origin)?.choose(first, round_trip, rank)
     }
 
     /// Asks a neighbor for the missing messages that it offers.
@@ -431,11 +469,11 @@ impl Repair {
         if is_busy {
             // Its reply shares a busy uplink, so the round trip says little about how long it takes.
             let deadline = cx.now + timeout.max(cx.config.broadcast.graft_timeout);
-            self.set_wait(origin, Some(node), awaited, wait.since, deadline);
+            self.set_wait(seen, origin, Some(node), awaited, wait.since, deadline);
             return Some(Decision::Supply { node, named, rest });
         }
         let supplier = path.supplier.map(|it| it.node);
-        self.set_wait(origin, supplier, awaited, wait.since, cx.now + timeout);
+        self.set_wait(seen, origin, supplier, awaited, wait.since, cx.now + timeout);
         let tree = route.map(|(_, own)| path.trees.resolve(own, origin)).map(|(id, _)| id);
         Some(Decision::Graft { node, tree, named })
     }

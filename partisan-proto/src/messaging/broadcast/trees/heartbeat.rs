@@ -27,7 +27,7 @@ use crate::wire::{Heartbeat, MAX_HEARTBEATS, PlumtreeMessage, TreeId};
 
 /// How long a sender's new tree may take to form before messages use it.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
-/// How long a burst waits for a new tree, before it goes on in the shared one.
+/// How long a burst waits for a new tree beyond a round trip, before it goes on in the shared one.
 const MAX_BURST_DELAY: Duration = Duration::from_millis(250);
 
 /// This node's state in the election of the broadcast root.
@@ -108,9 +108,17 @@ impl Trees {
     }
 
     /// A neighbor that is about to join this node's new tree, so that a burst should wait for it.
-    pub(crate) fn awaited_neighbor(&self, now: Instant, me: Instance) -> Option<NodeId> {
-        let is_new = now + (SETTLE_TIME - MAX_BURST_DELAY) < self.sender.ready_at;
-        self.own.get(&me).filter(|_| is_new)?.unanswered()
+    pub(crate) fn awaited_neighbor(
+        &self,
+        now: Instant,
+        me: Instance,
+        round_trip: impl Fn(NodeId) -> Duration,
+    ) -> Option<NodeId> {
+        if now >= self.sender.ready_at {
+            return None;
+        }
+        let waited = SETTLE_TIME.saturating_sub(self.sender.ready_at.since(now));
+        self.own.get(&me)?.unanswered().filter(|node| waited < MAX_BURST_DELAY + round_trip(*node))
     }
 
     /// Starts to use this node's new tree as soon as all its neighbors have joined it, for a sender in a
@@ -372,7 +380,7 @@ impl Trees {
             self.notify_parent(cx, id, from);
         } else if let Some(first) = tree.parent.filter(|_| Bug::PrunesParent.is_planted()) {
             tree.relax(first);
-            send_prune(cx, first, id);
+            send_prune(cx, first, id, "a planted bug");
         } else {
             tree.relax(from);
         }

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use super::Trees;
 use crate::messaging::broadcast::control::{is_control, is_flooded};
 use crate::messaging::broadcast::env::Env;
+use crate::types::log::{Field, Scope, Value, debug};
 use crate::types::{Bounded, NodeId};
 use crate::wire::{BroadcastMessage, Graft, PlumtreeMessage, TreeId};
 
@@ -82,9 +83,9 @@ impl Trees {
         tree.attach(better);
         let demoted = tree.demote(from);
         cx.counters.optimized += 1;
-        send_graft(cx, better, id);
+        send_graft(cx, better, id, "it has a shorter path");
         if demoted {
-            send_prune(cx, from, id);
+            send_prune(cx, from, id, "another link has a shorter path");
         }
     }
 
@@ -117,7 +118,7 @@ impl Trees {
             if tree.parent == Some(from) {
                 tree.parent = via.flatten();
             }
-            send_prune(cx, from, id);
+            send_prune(cx, from, id, "it sent a duplicate");
         }
     }
 
@@ -152,7 +153,7 @@ impl Trees {
             if let Some(faster) = faster {
                 tree.attach(faster);
             }
-            send_prune(cx, from, id);
+            send_prune(cx, from, id, "it keeps sending duplicates");
         }
     }
 
@@ -165,7 +166,7 @@ impl Trees {
         let Some(tree) = self.tree_mut(id) else { return };
         if tree.is_eager(from) && !tree.demote(from) {
             // This is the node's only eager link, so it must remain eager at both ends.
-            return send_graft(cx, from, id);
+            return send_graft(cx, from, id, "the peer pruned the only eager link");
         }
         if tree.parent == Some(from) {
             tree.parent = None;
@@ -219,6 +220,15 @@ impl Trees {
     }
 }
 
+impl Field for TreeId {
+    fn value(&self, scope: &dyn Scope) -> Value {
+        match self {
+            Self::Shared => "shared".value(scope),
+            Self::Own(origin) => origin.value(scope),
+        }
+    }
+}
+
 /// Whether payloads and PRUNEs shape this tree, as in the paper. They do for per-sender trees,
 /// and for the shared tree when heartbeats are disabled.
 fn is_shaped_by_messages(cx: &Env<'_>, tree: TreeId) -> bool {
@@ -226,12 +236,14 @@ fn is_shaped_by_messages(cx: &Env<'_>, tree: TreeId) -> bool {
 }
 
 /// Sends a GRAFT that requests no messages and only makes the link eager.
-pub(crate) fn send_graft(cx: &mut Env<'_>, node: NodeId, tree: TreeId) {
+pub(crate) fn send_graft(cx: &mut Env<'_>, node: NodeId, tree: TreeId, reason: &'static str) {
+    debug!(cx, "link grafted", peer = node, tree = tree, reason = reason);
     let graft = Graft { tree: Some(tree), wanted: Bounded::new() };
     cx.send_plumtree(node, PlumtreeMessage::Graft(graft.into()));
 }
 
-pub(super) fn send_prune(cx: &mut Env<'_>, node: NodeId, tree: TreeId) {
+pub(super) fn send_prune(cx: &mut Env<'_>, node: NodeId, tree: TreeId, reason: &'static str) {
+    debug!(cx, "link pruned", peer = node, tree = tree, reason = reason);
     cx.counters.prunes += 1;
     cx.send_plumtree(node, PlumtreeMessage::Prune(tree));
 }

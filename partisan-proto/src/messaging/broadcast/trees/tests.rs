@@ -108,8 +108,9 @@ fn a_waiting_sender_uses_its_tree_once_all_neighbors_have_joined_it() {
         trees.on_heartbeats(cx, node, [answer], false);
         trees.hasten_own_tree(cx);
         let is_ready = trees.has_ready_tree(cx.now, me);
-        assert_eq!(trees.awaited_neighbor(cx.now, me).is_none(), is_ready);
-        assert_eq!(trees.awaited_neighbor(cx.now + crate::Duration::from_millis(250), me), None);
+        let ms = crate::Duration::from_millis;
+        assert_eq!(trees.awaited_neighbor(cx.now + ms(500), me, |_| ms(300)).is_none(), is_ready);
+        assert_eq!(trees.awaited_neighbor(cx.now + ms(550), me, |_| ms(300)), None);
         is_ready
     });
     assert_eq!(is_ready, [false, false, true]);

@@ -105,6 +105,38 @@ fn a_restarted_server_keeps_later_messages_for_a_slow_client() {
     });
 }
 
+/// Each join evicts neighbors, until the slow node has none of those that keep its backlog.
+#[test]
+#[ignore = "long tier"]
+fn a_paced_node_loses_nothing_when_hyparview_replaces_its_neighbors() {
+    sweep(0..8, |_| Scenario {
+        overlay: Overlay::HyParView,
+        nodes: 6,
+        size: 4_000,
+        rate: Some(500),
+        duration: 18 * SECOND,
+        slow_subscriber: Some(3),
+        operations: (6..12)
+            .map(|node| (if node == 6 { 10 * SECOND } else { SECOND }, Join(node)))
+            .collect(),
+        ..Scenario::default()
+    });
+}
+
+/// These seeds of the long tier draw rare combinations.
+#[test]
+#[ignore = "long tier"]
+fn broadcasts_arrive_during_overlapping_operations() {
+    let seeds = [
+        622,    // A node joins far ahead of a paced one.
+        51_190, // A paced link becomes a sender's only one.
+        51_366, // A node shuts down while it serves history.
+        51_949, // A lagging neighbor gets what a node has given up.
+        52_719, // History and live messages come from different neighbors.
+    ];
+    seeds.into_iter().for_each(|seed| sweep(seed..seed + 1, Scenario::draw));
+}
+
 /// A first burst takes the shared tree, although its sender already has a tree of its own.
 #[test]
 fn a_graceful_shutdown_hands_over_a_first_burst() {
