@@ -4,7 +4,7 @@
 use core::fmt::Debug;
 
 use super::parts::Parts;
-use crate::interface::{Action, Context, Event, Signal, Timer};
+use crate::interface::{Action, Context, Event, Notification, Signal, Timer};
 use crate::types::log::{Variant, debug, trace};
 use crate::types::{ConnectionId, NodeId, Serial};
 use crate::wire::{ControlMessage, Frame};
@@ -158,13 +158,15 @@ impl<'a> Summary<'a> {
             }
             Action::Serve(request) => Self::default().sized(&request.payload),
             Action::Signal { process, signal } => Self::of_process(*process).with(signal),
-            Action::End { process, reason } => Self::of_process(*process).with(reason),
+            Action::End { process, .. } => Self::of_process(*process),
 
             Action::Reply { result: Ok(answer), .. } => Self::default().with(answer),
             Action::Reply { result: Err(error), .. } => Self::default().with(error),
             Action::Persist(snapshot) => Self::default().sized(snapshot),
             Action::Ask { question, .. } => Self::default().with(question),
-            Action::Notify(notification) => Self::default().with(notification),
+            Action::Notify(notification) => {
+                Self { peer: subject(notification), ..Self::default() }.with(notification)
+            }
         }
     }
 
@@ -202,6 +204,29 @@ impl<'a> Summary<'a> {
 
     fn sized(self, payload: &[u8]) -> Self {
         Self { bytes: Some(payload.len()), ..self }
+    }
+}
+
+/// The peer that a notification is about.
+fn subject(notification: &Notification) -> Option<NodeId> {
+    match notification {
+        Notification::MemberJoined { spec, .. } => Some(spec.id()),
+        Notification::NodeUp { instance, .. }
+        | Notification::NodeDown { instance, .. }
+        | Notification::NeighborUp { instance }
+        | Notification::PeerSuspected { instance, .. }
+        | Notification::PeerTrusted { instance } => Some(instance.node),
+        Notification::MemberLeft { node }
+        | Notification::MemberForgotten { node }
+        | Notification::NeighborDown { node }
+        | Notification::ChannelUp { node, .. }
+        | Notification::ChannelDown { node, .. }
+        | Notification::FullyConnected { node }
+        | Notification::Unreachable { node, .. } => Some(*node),
+        Notification::DialFailed { node, .. }
+        | Notification::PeerRefused { node, .. }
+        | Notification::PeerMisbehaved { node, .. } => *node,
+        _ => None,
     }
 }
 

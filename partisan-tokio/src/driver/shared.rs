@@ -199,6 +199,28 @@ pub(super) struct Prepared {
 /// An application panic leaves no state here inconsistent: see [`sync`](crate::types::sync).
 impl RefUnwindSafe for Driver {}
 
+impl LoopQueues {
+    /// Creates the queues, and the senders of events, requests and operations.
+    fn open(
+        gate: &SendGate,
+    ) -> (
+        Self,
+        mpsc::Sender<LoopEvent>,
+        mpsc::Sender<LoopRequest>,
+        mpsc::UnboundedSender<super::processes::QueuedOperation>,
+    ) {
+        let (events, event_queue) = mpsc::channel(EVENT_QUEUE);
+        let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
+        let (operations, operation_queue) = mpsc::unbounded_channel();
+        let queues = Self {
+            events: event_queue,
+            requests: gate.guard(request_queue),
+            operations: gate.guard(operation_queue),
+        };
+        (queues, events, requests, operations)
+    }
+}
+
 impl Driver {
     /// Creates the driver for a core, the sender for its first handle, and the event loop's queues.
     pub(super) fn new(
@@ -206,16 +228,10 @@ impl Driver {
         prepared: Prepared,
     ) -> (Arc<Self>, mpsc::Sender<LoopRequest>, LoopQueues) {
         let Prepared { limits, machine, tls, readiness, recovered, state_dir } = prepared;
-        let (events, event_queue) = mpsc::channel(EVENT_QUEUE);
-        let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
-        let (sender, operation_queue) = mpsc::unbounded_channel();
         let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
         let send_gate = SendGate::default();
-        let queues = LoopQueues {
-            events: event_queue,
-            requests: send_gate.guard(request_queue),
-            operations: send_gate.guard(operation_queue),
-        };
+        let (queues, events, requests, sender) = LoopQueues::open(&send_gate);
+
         let room = Arc::clone(&loop_capacity);
         let Instance { node, incarnation: birth } = core.instance();
         let config = Arc::clone(core.config());

@@ -58,7 +58,8 @@ impl Field for Text<'_> {
     }
 }
 
-/// Shows the name of an enum's variant, and none of its content.
+/// Shows the name of an enum's variant, and none of its content. The enum must derive `Debug`, which
+/// [`ExitReason`] does not.
 pub(crate) struct Variant<'a>(pub(crate) &'a dyn Debug);
 
 impl Field for Variant<'_> {
@@ -98,14 +99,30 @@ fields! {
     &'static str, CloseReason, JoinError, OpenError, Refusal => |text, _| Value::text(text);
     Duration => |span, _| Value::text(&format_args!("{span:.1?}"));
     ConnectionId => |id, _| Value::text(&format_args!("{id:?}"));
-    // The content of a reason is the application's.
-    ExitReason => |reason, scope| Variant(reason).value(scope);
     Instance => |instance, scope| instance.node.value(scope);
     NodeId => |node, scope| match scope.name_of(*node) {
         Some(name) => Value::text(&name),
         None => Value::text(node),
     };
     [Address] => |all, _| Value::text(&all.iter().map(Address::to_string).collect::<Vec<_>>().join(","));
+}
+
+impl Field for ExitReason {
+    fn value(&self, _: &dyn Scope) -> Value {
+        match self {
+            // The content of these is the application's.
+            Self::ShutdownWith(_) => Value::text(&"shutdown"),
+            Self::Panicked(_) => Value::text(&"panicked"),
+            Self::Other(_) => Value::text(&"application error"),
+            Self::Normal
+            | Self::Shutdown
+            | Self::Kill
+            | Self::Killed
+            | Self::NoProcess
+            | Self::NoConnection
+            | Self::SystemLimit => Value::text(self),
+        }
+    }
 }
 
 impl<T: Field> Field for Option<T> {
