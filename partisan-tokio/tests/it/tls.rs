@@ -2,6 +2,7 @@
 
 mod certificates;
 mod files;
+mod kept_authority;
 
 use partisan_proto::config::Secret;
 use partisan_proto::wire::{FEATURE_TLS, Frame, Hello};

@@ -29,7 +29,7 @@ pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
         reported = problems.into_iter().map(|(problem, _)| problem).collect();
         sleep(tls.config.reload_interval).await;
         let Some(result) = reload(&tls).await else { continue };
-        let error = result.err().map(|error| error.to_string());
+        let error = result.err();
         // Report an error only when it occurs twice in a row, because a reload may race with a tool
         // that replaces the files one at a time.
         if error.is_none() || error == last_error {
@@ -40,7 +40,7 @@ pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
 }
 
 /// Applies the files if they have changed. Returns `None` while they are being written.
-async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
+async fn reload(tls: &Arc<Tls>) -> Option<Result<(), String>> {
     let read = async || {
         let tls = Arc::clone(tls);
         spawn_blocking(move || Files::read(&tls.config)).await.ok().flatten()
@@ -56,10 +56,25 @@ async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
         return None;
     }
     let tls = Arc::clone(tls);
-    spawn_blocking(move || tls.replace(&old, &new)).await.ok()
+    spawn_blocking(move || tls.replace(&old, &new).map_err(|error| tls.explain(&error, &new)))
+        .await
+        .ok()
 }
 
 impl Tls {
+    /// Describes a failed reload. A CA file that was not applied comes first, because the operator may
+    /// believe that a CA has been removed.
+    fn explain(&self, error: &StartError, new: &Files) -> String {
+        if self.files.lock().as_ref().is_some_and(|in_use| in_use.authority == new.authority) {
+            return error.to_string();
+        }
+        format!(
+            "the new `tls.authority` is not applied, so the old CA is still trusted and its nodes \
+             can still join. That ends when the file is valid and this node has a certificate from \
+             a CA in it. With the new file: {error}"
+        )
+    }
+
     /// Applies the new files or, if that fails, the largest consistent subset of them. So a broken
     /// certificate does not delay a revocation, and a broken CRL does not delay a renewal.
     fn replace(&self, old: &Files, new: &Files) -> Result<(), StartError> {

@@ -28,7 +28,7 @@ pub(super) fn failed(wanted: TlsError) -> impl Fn(&Notification) -> bool {
     move |event| matches!(event, Notification::EncryptionFailed { error, .. } if *error == wanted)
 }
 
-async fn warned(events: &mut EventStream, wanted: &str) {
+pub(super) async fn warned(events: &mut EventStream, wanted: &str) {
     let is_it =
         |event| matches!(event, NodeEvent::CertificateWarning { text } if text.contains(wanted));
     soon(async { while !is_it(events.next().await.unwrap()) {} }).await;
