@@ -8,6 +8,7 @@ x-node: &node
   environment:
     PARTISAN_DISCOVER: dns:store:9000
     PARTISAN_HTTP: 0.0.0.0:9464
+    PARTISAN_HTTP_HOSTS: store  # besides the node's own name
     PARTISAN_REQUIRE_SECRET: "true"
     PARTISAN_SECRET: ${PARTISAN_SECRET:?set it to the output of "partisan secret"}
     PARTISAN_STATE_DIR: /var/lib/partisan

@@ -61,6 +61,12 @@ pub enum NodeEvent {
         /// Which address it is, and what to do.
         text: String,
     },
+    /// The HTTP server has refused a request for an unknown host name. Only the first is reported.
+    #[non_exhaustive]
+    HttpHostRefused {
+        /// The name, and the setting that allows it.
+        text: String,
+    },
 }
 
 /// A stream of a node's events, from the time of subscribing. It applies no backpressure: a slow

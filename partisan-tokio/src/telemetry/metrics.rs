@@ -267,8 +267,12 @@ fn broadcasts(sample: &Sample, named: usize) -> [Metric; 3] {
 /// The per-peer gauges. Peers after the first `named` share one series, which has the maximum of
 /// their round-trip times and the sum of each other gauge.
 fn peers(sample: &Sample, named: usize) -> Vec<Metric> {
-    let (named, others) = sample.peers.split_at(named.min(sample.peers.len()));
-    let metric = |name, help, value: fn(&[Peer]) -> Option<f64>| {
+    // Connected peers come first, because dead members can outnumber the series.
+    let mut peers: Vec<&Peer> = sample.peers.iter().collect();
+    peers.sort_by_key(|peer| !peer.connected);
+    let (named, others) = peers.split_at(named.min(peers.len()));
+
+    let metric = |name, help, value: fn(&[&Peer]) -> Option<f64>| {
         let per_peer =
             named.iter().map(|peer| (Cow::Owned(peer.name.clone()), value(slice::from_ref(peer))));
         let aggregate = (!others.is_empty()).then(|| (Cow::Borrowed(OTHERS), value(others)));

@@ -42,6 +42,7 @@ pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
             warning("discovery-failed", format!("{provider}: no nodes were found: {error}"))
         }
         NodeEvent::DiscoveryEnded { text } => warning("discovery-ended", text.clone()),
+        NodeEvent::HttpHostRefused { text } => warning("http-host-refused", text.clone()),
         NodeEvent::AddressLost { text } => warning("address-lost", text.clone()),
         NodeEvent::CertificateWarning { text } => warning("certificate-warning", text.clone()),
         NodeEvent::TooManyHttpConnections { source } => warning(

@@ -5,15 +5,21 @@ use std::net::IpAddr;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request, StatusCode};
+use partisan_proto::{Host, NodeSpec};
 
 /// The status and message with which a request is rejected.
 pub(super) type Refused = (StatusCode, String);
 
 /// Checks the method, the host and the origin of a request. `hosts` are the allowed names, in lower
 /// case, besides `localhost`.
-pub(super) fn check<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Refused> {
+pub(super) fn check<B>(
+    request: &Request<B>,
+    hosts: &[String],
+    on_unknown_host: impl FnOnce(&str),
+) -> Result<(), Refused> {
     let host = host(request)?;
     if !is_allowed(host, hosts) {
+        on_unknown_host(host);
         let text = format!(
             "This node does not answer under the name `{host}`. Use an IP address or localhost, or \
              allow the name in the setting `http_hosts`."
@@ -31,6 +37,17 @@ pub(super) fn check<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Ref
         return Err((StatusCode::METHOD_NOT_ALLOWED, text.into()));
     }
     Ok(())
+}
+
+/// The host names in a node's name and advertised addresses. A name without `@` counts as a host name,
+/// because containers are named so.
+pub(super) fn own_hosts(spec: &NodeSpec) -> impl Iterator<Item = String> {
+    let name = spec.name();
+    let advertised = spec.addresses().iter().filter_map(|address| match &address.host {
+        Host::Name(host) => Some(host.to_string()),
+        Host::Ip(_) => None,
+    });
+    advertised.chain([name.host().unwrap_or_else(|| name.as_str()).to_owned()])
 }
 
 /// The host and port that the request is for.
@@ -77,7 +94,7 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(()).unwrap();
-        check(&request, &["node.example".into()])
+        check(&request, &["node.example".into()], |_| {})
             .map_or_else(|(status, _)| status.as_u16(), |()| 200)
     }
 

@@ -19,7 +19,8 @@ const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName =
     HeaderName::from_static("cross-origin-resource-policy");
 
 pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response<String> {
-    let mut response = match access::check(request, &site.hosts) {
+    let access = access::check(request, &site.hosts, |host| site.on_unknown_host(host));
+    let mut response = match access {
         Ok(()) => serve(site, request.uri().path()).await,
         Err((status, text)) => plain(status, text),
     };

@@ -92,6 +92,7 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
         }
         NodeEvent::CertificateWarning { text }
         | NodeEvent::DiscoveryEnded { text }
+        | NodeEvent::HttpHostRefused { text }
         | NodeEvent::AddressLost { text } => text.clone(),
         NodeEvent::TooManyHttpConnections { source } => {
             format!("this port has too many connections, the most from {source}")

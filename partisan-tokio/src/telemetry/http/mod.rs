@@ -11,7 +11,7 @@ mod state;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use hyper::server::conn::http1;
@@ -52,9 +52,9 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct HttpOptions {
     /// The address to listen on. Port 0 means any free port.
     pub listen: Address,
-    /// Host names by which browsers and scrapers may reach the node, besides `localhost`, the name
-    /// in `listen` and any IP address. Requests for other names are rejected, to prevent DNS
-    /// rebinding attacks.
+    /// Host names by which browsers and scrapers may reach the node, besides `localhost`, any IP
+    /// address, and the hosts in `listen`, in the node's name and in its advertised addresses.
+    /// Requests for other names are rejected, to prevent DNS rebinding attacks.
     pub hosts: Vec<String>,
 }
 
@@ -101,9 +101,25 @@ struct Site {
     node: Node,
     /// The allowed host names, in lowercase.
     hosts: Vec<String>,
+    first_refusal: Once,
     recent: Recent,
     overlay: Cache,
     shards: Cache,
+}
+
+impl Site {
+    /// Warns only once, because anyone who reaches the port can cause a refusal.
+    fn on_unknown_host(&self, host: &str) {
+        self.first_refusal.call_once(|| {
+            let host = host.escape_debug().to_string();
+            let text = format!(
+                "refused an HTTP request for `{host:.260}`; if that is this node, add the name \
+                 without its port to `http_hosts`. Further refusals are not logged"
+            );
+            tracing::warn!(target: "partisan::cluster", "{text}");
+            self.node.driver.emit(NodeEvent::HttpHostRefused { text });
+        });
+    }
 }
 
 /// # HTTP
@@ -136,10 +152,12 @@ impl Node {
         if let Host::Name(name) = listen.host {
             hosts.push(name.to_string());
         }
+        hosts.extend(access::own_hosts(&self.spec()));
         let hosts = hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
         let site = Site {
             node: self.clone(),
             hosts,
+            first_refusal: Once::new(),
             recent: Recent::default(),
             overlay: Cache::default(),
             shards: Cache::default(),

@@ -1,4 +1,3 @@
-"use strict";
 // Reads the state of the node every second and shows it. Texts come from other nodes, so they are only
 // ever set as text.
 
@@ -8,9 +7,10 @@ const MANY = 60;  // with more peers the overlay has thin lines and few names
 const byId = (id) => document.getElementById(id);
 const svg = (tag) => document.createElementNS("http://www.w3.org/2000/svg", tag);
 
-let last = null;    // the state before this one, for rates
+let last = null;    // the state that is shown
 let chosen = null;  // the name of the node that is chosen in the overlay
 let order = [];     // the names of the nodes in the overlay, from the inside
+let tree = [];      // the last answer for the overlay; its first row is the node that gave it
 let seen = new Map();  // by name, to which neighbors a node passes broadcasts of this one on
 
 // Characters that change the direction of all text behind them.
@@ -76,9 +76,9 @@ function showNumbers(state) {
   showFigures(byId("numbers"), numbers);
 }
 
-function showChannels(state) {
-  const seconds = last && (state.uptime_ms - last.uptime_ms) / 1000;
-  const before = (name) => seconds > 0 && last.channels.find((channel) => channel.name === name);
+function showChannels(state, previous) {
+  const seconds = previous && (state.uptime_ms - previous.uptime_ms) / 1000;
+  const before = (name) => previous?.channels.find((channel) => channel.name === name);
   const rate = (channel, key, show) => {
     const then = before(channel.name);
     return then ? `${show((channel[key] - then[key]) / seconds)}/s` : "…";
@@ -192,14 +192,6 @@ function arrange(state, routes) {
     });
   }
   return { nodes: levels.flatMap((level) => level.nodes), dot: Math.max(5, Math.min(18, gap * 0.36)) };
-}
-
-// The parts before the `@`, if that tells the nodes apart. Long ones lose their middle, since the names of a
-// cluster often differ only at the end.
-function shortNames(names) {
-  const short = names.map((name) => name.split("@")[0]);
-  return (new Set(short).size === short.length ? short : names)
-    .map((name) => name.length > 18 ? `${name.slice(0, 8)}…${name.slice(-9)}` : name);
 }
 
 const ruler = document.createElement("canvas").getContext("2d");
@@ -372,6 +364,9 @@ function protection(state) {
 }
 
 function show(state) {
+  const previous = swapState(state);
+  byId("several").hidden = answering.size < 2;
+  seen = new Map(tree[0]?.name === state.name ? tree.map((node) => [node.name, node]) : []);
   state.sorted = [...state.peers].sort((a, b) =>
     b.missing - a.missing || b.connected - a.connected || byName(a.name, b.name));
   document.title = state.name;
@@ -381,7 +376,7 @@ function show(state) {
   showHealth(state);
   showNumbers(state);
   showApplication(state);
-  showChannels(state);
+  showChannels(state, previous);
   showPeers(state);
   showEvents(state);
   showOverlay(state);
@@ -416,4 +411,4 @@ async function poll() {
   setTimeout(poll, EVERY);
 }
 poll();
-repeat("overlay.json", (nodes) => seen = new Map(nodes.map((node) => [node.name, node])));
+repeat("overlay.json", (nodes) => tree = nodes);

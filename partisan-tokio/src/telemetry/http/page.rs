@@ -9,7 +9,8 @@ use super::answer::content;
 
 const DOCUMENT: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("application.js"));
+const SCRIPT: &str =
+    concat!(include_str!("nodes.js"), include_str!("page.js"), include_str!("application.js"));
 
 /// Renders the page. Its Content-Security-Policy has a fresh nonce, so that browsers run only the
 /// page's own style and script, even if other content is injected.

@@ -6,6 +6,7 @@ mod exposition;
 mod page;
 #[cfg(feature = "metrics")]
 mod recorder;
+mod scraping;
 mod traces;
 
 use std::net::SocketAddr;
