@@ -70,6 +70,9 @@ pub enum AddressError {
     /// The host is neither an IP address nor a host name.
     #[error("the host is neither an IP address nor a host name")]
     BadHost,
+    /// There is only a port.
+    #[error("the host is missing; write host:port, such as 127.0.0.1:9000")]
+    NoHost,
 }
 
 /// Why a [`NodeSpec`](crate::NodeSpec) is not valid.

@@ -106,6 +106,9 @@ impl FromStr for Address {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
+        if text.parse::<u16>().is_ok() {
+            return Err(AddressError::NoHost);
+        }
         let (host, port) = text.rsplit_once(':').ok_or(AddressError::NoPort)?;
         let port = port.parse().map_err(|_| AddressError::BadPort)?;
         let bracketed = host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']'));

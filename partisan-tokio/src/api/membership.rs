@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::{
-    Answer, ChannelId, Command, CommandError, ConnectionInfo, Contact, Instance, JoinInfo, Member,
-    NodeId, NodeName, NodeSpec, PeerInfo, Views,
+    Address, Answer, ChannelId, Command, CommandError, ConnectionInfo, Contact, Instance, JoinInfo,
+    Member, NodeId, NodeName, NodeSpec, PeerInfo, Views,
 };
 
 use crate::api::Node;
@@ -243,6 +243,15 @@ impl Node {
     /// [`NodeError::Stopped`].
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
         self.query_loop(LoopRequest::Joins).await
+    }
+
+    /// Stops trying to join the contacts with this address, and returns whether there were any. A node
+    /// that has already been joined stays a member, and discovery may list the address again.
+    ///
+    /// # Errors
+    /// [`NodeError::Stopped`].
+    pub async fn cancel_join(&self, address: Address) -> Result<bool, NodeError> {
+        self.query_loop(|reply| LoopRequest::CancelJoin(address, reply)).await
     }
 
     /// Leaves the cluster. The node continues alone, as a new incarnation: see [`Command::Leave`].

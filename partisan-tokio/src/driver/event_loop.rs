@@ -25,9 +25,9 @@ use partisan_proto::processes::mailbox::INBOX_GRACE;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
-    Action, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError, ConfigError,
-    ConnectionId, Event, ExchangeInfo, HandlerId, Instance, Instant, JoinInfo, NodeId, OpenError,
-    Outbox, PeerInfo, QuestionId, Response, Ticket, Views,
+    Action, Address, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError,
+    ConfigError, ConnectionId, Event, ExchangeInfo, HandlerId, Instance, Instant, JoinInfo, NodeId,
+    OpenError, Outbox, PeerInfo, QuestionId, Response, Ticket, Views,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -131,6 +131,7 @@ pub(crate) enum LoopRequest {
     Views(oneshot::Sender<Views>),
     Joins(oneshot::Sender<Vec<JoinInfo>>),
     Tree(NodeId, oneshot::Sender<BroadcastTree>),
+    CancelJoin(Address, oneshot::Sender<bool>),
     Exchanges(oneshot::Sender<Vec<ExchangeInfo>>),
     Calls(oneshot::Sender<(usize, usize)>),
     /// Returns the core's status, including details of these peers.
@@ -390,6 +391,9 @@ impl EventLoop {
                 let ticket = self.ticket();
                 self.tickets.insert(ticket, reply);
                 self.core.join_seed(self.now, ticket, command, &mut self.out);
+            }
+            LoopRequest::CancelJoin(address, reply) => {
+                _ = reply.send(self.core.cancel_join(self.now, &address, &mut self.out));
             }
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {

@@ -11,6 +11,7 @@ mod reload;
 mod security;
 #[cfg(target_os = "linux")]
 mod service;
+mod unix_tools;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

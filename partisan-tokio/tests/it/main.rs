@@ -7,6 +7,7 @@ mod behaviours;
 mod broadcasts;
 mod busy_runtime;
 mod calls;
+mod canceled_joins;
 mod casts;
 mod cli;
 mod delivery;

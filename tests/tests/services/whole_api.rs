@@ -193,6 +193,7 @@ async fn membership(task: &Task) -> Outcome {
         (node.is_connected(peer), node.peers(), node.neighbors(), node.partitions(), node.counters());
         node.peer(peer).await;
         node.joins().await;
+        node.cancel_join("nowhere:1".parse().unwrap()).await;
         node.views().await;
         (node.set_tags([]), node.tags());
         node.member_tags(SECOND).await;

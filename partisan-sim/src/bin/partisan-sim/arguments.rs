@@ -33,7 +33,8 @@ pub(crate) const LARGE: usize = 1_000;
 /// Simulates Partisan clusters deterministically, with seeded fault injection.
 ///
 /// Exit codes: 0 success, 10 a safety violation, 11 a liveness violation, 12 a panic, 13 two runs
-/// of one seed differ, 20 an experiment missed its threshold or target, 2 invalid arguments.
+/// of one seed differ, 20 an experiment missed its threshold or target, 2 invalid arguments,
+/// 1 the output cannot be written, 141 its reader has closed the pipe.
 #[derive(Debug, Parser)]
 #[command(version)]
 pub(crate) struct Arguments {

@@ -6,6 +6,7 @@ use partisan_sim::{Report, Scenario, Sparse, Wire};
 use serde_json::{Value, json};
 
 use crate::arguments::{Manager, Shape};
+use crate::output::outln;
 use crate::{memory, to_json};
 
 /// The performance targets for one cluster size with partial views, on one modern core.
@@ -37,9 +38,15 @@ pub(crate) fn bench(
     manager: Manager,
     span: Duration,
 ) -> (u8, Value) {
-    println!(
+    outln!(
         "{:>8} {:>12} {:>12} {:>10} {:>10} {:>12} {:>10}",
-        "nodes", "events", "events/s", "formed s", "wall s", "bytes/node", "peak MB"
+        "nodes",
+        "events",
+        "events/s",
+        "formed s",
+        "wall s",
+        "bytes/node",
+        "peak MB"
     );
     let sizes = if sizes.is_empty() { shape.sizes() } else { sizes };
     let mut rows = Vec::new();
@@ -74,7 +81,7 @@ pub(crate) fn bench(
 }
 
 fn print_row(nodes: usize, report: &Report) {
-    println!(
+    outln!(
         "{nodes:>8} {:>12} {:>12.0} {:>10} {:>10.3} {:>12} {:>10.1}",
         report.events,
         report.events_per_second(),
@@ -88,7 +95,7 @@ fn print_row(nodes: usize, report: &Report) {
 /// Prints the target for the row above.
 fn print_target(target: &Target) {
     let or_dash = |bound: Option<String>| bound.unwrap_or_else(|| "-".into());
-    println!(
+    outln!(
         "{:>8} {:>12} {:>12} {:>10} {:>10} {:>12} {:>10}",
         "target",
         "",

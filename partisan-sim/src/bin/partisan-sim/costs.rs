@@ -8,6 +8,7 @@ use partisan_sim::paper::costs::{Cost, Costs};
 use serde_json::{Value, json};
 
 use crate::arguments::Manager;
+use crate::output::outln;
 use crate::paper::EXIT_MISSED;
 
 /// Kinds with fewer frames per node than this are not shown.
@@ -50,10 +51,7 @@ impl CostArguments {
                 costs.seed = self.seed;
                 costs.has_topics = !self.no_topics;
                 let title = format!("{manager}, n = {nodes}");
-                println!(
-                    "{title:44} {:>10} {:>5} {:>10}  kinds of frames",
-                    "frames", "aim", "bytes"
-                );
+                outln!("{title:44} {:>10} {:>5} {:>10}  kinds of frames", "frames", "aim", "bytes");
                 let rows = costs.measure();
                 rows.iter().for_each(print_row);
                 is_met &= rows.iter().all(Cost::is_met);
@@ -74,7 +72,7 @@ fn check_growth(by_size: &BTreeMap<usize, Vec<Cost>>) -> bool {
         for (Cost { event, unit, frames, .. }, large) in smaller.iter().zip(larger) {
             if !is_linear(*frames, large.frames) {
                 is_all_linear = false;
-                println!(
+                outln!(
                     "NOT LINEAR: {event}: {frames:.1} {unit} at {few} nodes, {:.1} {unit} at {many}",
                     large.frames
                 );
@@ -100,7 +98,7 @@ fn print_row(cost: &Cost) {
         (true, true) => "",
     };
     let kinds = kinds.join("; ");
-    println!("{event:44} {frames:>8.1} {unit} {aim:>5} {bytes:>8.0} {unit}  {verdict}{kinds}");
+    outln!("{event:44} {frames:>8.1} {unit} {aim:>5} {bytes:>8.0} {unit}  {verdict}{kinds}");
 }
 
 fn size(text: &str) -> Result<usize, String> {

@@ -11,6 +11,7 @@ use partisan_sim::explore::{Conversation, Covered, Explored, Fault, Order, Scope
 use serde_json::{Value, json};
 
 use crate::arguments::{Managers, managers};
+use crate::output::{errln, outln};
 
 #[derive(Debug, Args)]
 pub(crate) struct Explore {
@@ -61,7 +62,7 @@ impl Explore {
                 let explored = explore(&cluster, &self.scope(&cluster));
                 let name = load.to_possible_value();
                 let name = format!("{manager}, {}", name.as_ref().map_or("?", |n| n.get_name()));
-                println!("{name}: {explored}");
+                outln!("{name}: {explored}");
                 objects.push(to_json(&name, &explored));
                 if explored.counterexample.is_some() {
                     return (self.show(&explored), json!({ "explored": objects }));
@@ -86,12 +87,12 @@ impl Explore {
         let Some(conversation) = &explored.counterexample else {
             return 0;
         };
-        println!("{conversation}");
+        outln!("{conversation}");
         if let Some(path) = &self.picture {
             match fs::write(path, conversation.picture().standalone()) {
-                Ok(()) => println!("the picture is in {}", path.display()),
+                Ok(()) => outln!("the picture is in {}", path.display()),
                 Err(error) => {
-                    eprintln!("cannot write the picture to {}: {error}", path.display());
+                    errln!("cannot write the picture to {}: {error}", path.display());
                     return 1;
                 }
             }
@@ -102,9 +103,14 @@ impl Explore {
 
 /// Prints the size of the shortest counterexample of each example protocol.
 fn show_examples() -> (u8, Value) {
-    println!(
+    outln!(
         "{:<44} {:>6} {:>6} {:>9} {:>7} {:>16}",
-        "protocol", "faults", "steps", "states", "s", "Filibuster runs"
+        "protocol",
+        "faults",
+        "steps",
+        "states",
+        "s",
+        "Filibuster runs"
     );
     let mut objects = Vec::new();
     let mut code = 0;
@@ -113,7 +119,7 @@ fn show_examples() -> (u8, Value) {
         let run = explored.counterexample.as_ref();
         let text = |number: Option<usize>| number.map_or_else(|| "-".to_owned(), |n| n.to_string());
         let faults = run.map(Conversation::faults);
-        println!(
+        outln!(
             "{:<44} {:>6} {:>6} {:>9} {:>7.2} {:>16}",
             example.name,
             text(faults),
@@ -124,7 +130,7 @@ fn show_examples() -> (u8, Value) {
         );
         objects.push(to_json(example.name, &explored));
         if faults != example.faults {
-            println!("  expected {} faults", text(example.faults));
+            outln!("  expected {} faults", text(example.faults));
             code = 10;
         }
     }

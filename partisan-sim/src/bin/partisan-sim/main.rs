@@ -1,15 +1,19 @@
 //! Simulates Partisan clusters from the command line; see `--help`.
 
+// The printing macros panic if the output is closed or full.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod arguments;
 mod bench;
 mod costs;
 mod explore;
 mod huge_pages;
 mod memory;
+mod output;
 mod paper;
 mod report;
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::ops::Range;
 use std::panic;
 use std::process::ExitCode;
@@ -26,6 +30,7 @@ use partisan_sim::{Report, Scenario, World};
 use serde_json::{Value, json};
 
 use arguments::{Arguments, Cluster, Command, LARGE};
+use output::{outln, print};
 
 /// How many nodes the runs of a sweep have by default.
 const SWEPT_NODES: Range<usize> = 3..9;
@@ -65,7 +70,7 @@ fn main() -> ExitCode {
         }
     };
     if json {
-        println!("{object}");
+        outln!("{object}");
     }
     ExitCode::from(code)
 }
@@ -112,9 +117,14 @@ struct ProgressLog {
 
 impl ProgressLog {
     fn new(span: Duration) -> Self {
-        println!(
+        outln!(
             "{:>12} {:>10} {:>12} {:>12} {:>10} {:>10}",
-            "simulated s", "real s", "events", "events/s", "waiting", "MB"
+            "simulated s",
+            "real s",
+            "events",
+            "events/s",
+            "waiting",
+            "MB"
         );
         Self { began: std::time::Instant::now(), interval: span / 12, next: Instant::ZERO }
     }
@@ -125,7 +135,7 @@ impl ProgressLog {
         }
         self.next = world.now() + self.interval;
         let real = self.began.elapsed().as_secs_f64();
-        println!(
+        outln!(
             "{:>12.1} {real:>10.1} {:>12} {:>12.0} {:>10} {:>10.1}",
             world.now().as_secs_f64(),
             world.events(),
@@ -137,8 +147,8 @@ impl ProgressLog {
 }
 
 fn print_report(scenario: &Scenario, report: &Report, given: &str) {
-    println!("seed {} with {} nodes: hash {:016x}", scenario.seed, scenario.nodes, report.hash);
-    println!(
+    outln!("seed {} with {} nodes: hash {:016x}", scenario.seed, scenario.nodes, report.hash);
+    outln!(
         "{} events, {} frames in {:.1} simulated s and {:.3} real s: {:.0} events/s",
         report.events,
         report.frames,
@@ -147,18 +157,18 @@ fn print_report(scenario: &Scenario, report: &Report, given: &str) {
         report.events_per_second()
     );
     if let Some(seconds) = report.formed_seconds {
-        println!("every node had a neighbour after {seconds:.3} real s");
+        outln!("every node had a neighbour after {seconds:.3} real s");
     }
     if report.peak_bytes > 0 {
-        println!("{} bytes a node, {} at the peak", report.bytes_per_node, report.peak_bytes);
+        outln!("{} bytes a node, {} at the peak", report.bytes_per_node, report.peak_bytes);
     }
     for violation in &report.violations {
-        println!("{violation}");
+        outln!("{violation}");
     }
     if report.violations.is_empty() {
-        println!("no violation");
+        outln!("no violation");
     } else {
-        println!("again: {}", scenario.command(given));
+        outln!("again: {}", scenario.command(given));
     }
 }
 
@@ -198,9 +208,7 @@ fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64)
     let mut exit_code = 0;
     let mut objects = Vec::new();
     for (name, cluster) in each.drain(..) {
-        print!("{name}: ");
-        // The next output may take long, so the name is printed now.
-        _ = std::io::stdout().flush();
+        print(format_args!("{name}: "));
         let (code, mut object) = sweep(seeds.clone(), &cluster, jobs, twice);
         object["manager"] = json!(name);
         objects.push(object);
@@ -221,12 +229,12 @@ fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) 
         let report = if repeats { scenario.run_twice() } else { scenario.run() };
         bar.inc(1);
         if let Some(violation) = report.violations.first() {
-            bar.suspend(|| println!("{violation}\n  again: {}", command(seed)));
+            bar.suspend(|| outln!("{violation}\n  again: {}", command(seed)));
         }
         report
     });
     bar.finish_and_clear();
-    println!("{seeds} seeds, {} failed; {events} events in {wall_seconds:.1} s", failed.len());
+    outln!("{seeds} seeds, {} failed; {events} events in {wall_seconds:.1} s", failed.len());
     let code = failed.first().map_or(0, |(_, report)| report.exit_code());
     let failure = |(seed, report): &(u64, Report)| {
         let mut object = violation_json(&report.violations[0]);
@@ -244,7 +252,7 @@ fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) 
 fn replay(scenario: &Scenario, given: &str) -> (u8, Value) {
     let report = scenario.run();
     for line in &report.trace {
-        println!("{line}");
+        outln!("{line}");
     }
     print_report(scenario, &report, given);
     (report.exit_code(), to_json(scenario, &report))
@@ -261,17 +269,17 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
     let found = shrink::shrink(&Scenario { trace: None, ..scenario.clone() }, || bar.inc(1));
     bar.finish_and_clear();
     let Some((small, kind)) = found else {
-        println!("seed {} does not fail", scenario.seed);
+        outln!("seed {} does not fail", scenario.seed);
         return (0, json!({ "violations": [] }));
     };
     let plan = small.plan();
-    println!("{kind:?} still occurs with only:");
+    outln!("{kind:?} still occurs with only:");
     for (at, fault) in small.faults_left() {
-        println!("  {at} {fault:?}");
+        outln!("  {at} {fault:?}");
     }
     for (number, (at, work)) in plan.work.iter().enumerate() {
         if !small.without_work.contains(&number) {
-            println!("  {at} {work:?}");
+            outln!("  {at} {work:?}");
         }
     }
     replay(&Scenario { trace: scenario.trace, ..small }, given)

@@ -1,5 +1,6 @@
 //! The subcommand that reproduces the experiments of a paper.
 
+use crate::output::{errln, outln, print};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::IsTerminal;
@@ -43,7 +44,7 @@ impl Bars {
 impl Watcher for Bars {
     fn begins(&self, number: usize, of: usize, name: &str) {
         if !std::io::stderr().is_terminal() {
-            eprintln!("{} of {of}: {name}", number + 1);
+            errln!("{} of {of}: {name}", number + 1);
             return;
         }
         let template = "{bar:40} {pos} of {len} experiments, {elapsed}";
@@ -82,7 +83,7 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
     if let Some(all) = bars.all.get() {
         all.finish_and_clear();
     }
-    print!("{}", findings.table());
+    print(format_args!("{}", findings.table()));
     let rows: Vec<Value> = findings.rows.iter().map(to_json).collect();
     let object = json!({ "paper": paper.name(), "rows": rows, "missed": findings.missed() });
     if let Some(path) = output {
@@ -91,10 +92,10 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
         let command = format!("partisan-sim paper {name}{quick} --seeds {}", options.seeds);
         let title = format!("{}: the experiments", paper.name());
         if let Err(error) = fs::write(path, findings.html(&title, &command)) {
-            eprintln!("cannot write the page: {error}");
+            errln!("cannot write the page: {error}");
             return (1, object);
         }
-        println!("the page is in {}", path.display());
+        outln!("the page is in {}", path.display());
     }
     (if findings.missed() { EXIT_MISSED } else { 0 }, object)
 }

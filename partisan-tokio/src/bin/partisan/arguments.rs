@@ -26,7 +26,8 @@ this order of precedence. An annotated example of the file is partisan-tokio/exa
 Every key of the file has an environment variable: PARTISAN_ and the key in capitals, with _ in place
 of . and -, and without `config.`, such as PARTISAN_NAME, PARTISAN_LISTEN, PARTISAN_TLS_ENCRYPTION and
 PARTISAN_CLUSTER. Lists are separated by commas. PARTISAN_CONFIG, PARTISAN_MANAGER,
-PARTISAN_DISCOVER, PARTISAN_LOG_FORMAT and PARTISAN_LOG_LEVEL are the flags of these names.
+PARTISAN_DISCOVER, PARTISAN_LOG_FORMAT, PARTISAN_LOG_LEVEL and PARTISAN_LOG_COMPONENTS are the flags
+of these names.
 
 The node reads commands from standard input, one on each line; `help` lists them. At a terminal it
 shows a prompt with a history, and Ctrl-D or Ctrl-C stops the node. When the input comes from a pipe,
@@ -192,6 +193,28 @@ pub(crate) struct NodeArguments {
     /// [default: error; with `--log-format json` info].
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) log_level: Option<LogLevel>,
+    /// Show `debug` and `trace` events only of these components [default: all].
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "COMPONENTS")]
+    pub(crate) log_components: Option<Vec<Component>>,
+}
+
+/// A source of log events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Component {
+    /// Each event, timer and action of the protocol.
+    Node,
+    /// Dials, sessions and failure detection.
+    Connections,
+    /// Joins, members and neighbors.
+    Membership,
+    /// Broadcast trees.
+    Messaging,
+    /// Monitors and links.
+    Processes,
+    /// Groups, leases and keyed servers.
+    Services,
+    /// Everything outside the protocol, such as sockets and files.
+    Driver,
 }
 
 /// A node's output format.
@@ -231,7 +254,7 @@ pub(crate) enum CtlCommand {
         /// The address of that node.
         address: Address,
         /// How long to wait for the result, as in 500ms; 0s does not wait. The join continues in
-        /// the background afterward.
+        /// the background afterward, until `remove ADDRESS` ends it.
         #[arg(long, default_value = "10s", value_parser = parse_duration)]
         wait: Duration,
     },
@@ -248,9 +271,9 @@ pub(crate) enum CtlCommand {
         undo: bool,
     },
     /// Remove another node, running or not, from the cluster. A node that is asked to remove itself
-    /// leaves.
+    /// leaves. With an address, stop trying to join it.
     Remove {
-        /// The name of the node.
+        /// The name of the node, or the address of a join.
         node: String,
     },
     /// List the node's neighbors in the overlay. Broadcasts and relayed messages travel through

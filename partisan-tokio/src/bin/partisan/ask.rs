@@ -1,6 +1,6 @@
 //! `partisan ctl`: sends a request to a running node.
 
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use partisan_tokio::program::requests::{Reply, Request};
 
 use crate::arguments::{CtlArguments, CtlCommand};
 use crate::failure::Failure;
+use crate::output::print;
 use crate::table::render;
 
 /// How long to wait for a reply, in addition to the `--wait` time of a join.
@@ -98,19 +99,6 @@ async fn watch(mut connection: Connection, first: &Reply, json: bool) -> Result<
         }
     }
     Err(Failure::no_reply("the node has stopped"))
-}
-
-/// Writes to standard output. Returns `false` if the reader has closed the pipe.
-///
-/// # Errors
-/// If the write fails for any other reason, such as a full disk.
-fn print(text: &str) -> Result<bool, Failure> {
-    let mut output = std::io::stdout();
-    match output.write_all(text.as_bytes()).and_then(|()| output.flush()) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::failed(format!("the output cannot be written: {error}"))),
-    }
 }
 
 impl CtlCommand {

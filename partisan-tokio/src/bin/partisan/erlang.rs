@@ -36,7 +36,7 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     })?;
     let mailbox = node.register(&arguments.register).await;
     let mailbox = mailbox.map_err(|error| Failure::usage(error.to_string()))?;
-    let log = Log::start(node.name().clone(), LogFormat::Text, None);
+    let log = Log::start(node.name().clone(), LogFormat::Text, None, None);
     let (console, lines) = Console::open(node.name(), log);
     let name = node.name();
     let address = node.address();

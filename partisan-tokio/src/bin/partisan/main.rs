@@ -1,6 +1,9 @@
 //! The program `partisan`: runs a node, sends requests to a running one, and demonstrates a
 //! cluster.
 
+// The printing macros panic if the output is closed or full.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 mod arguments;
 mod ask;
 mod demo;

@@ -1,6 +1,5 @@
 //! `partisan completions` and `partisan man`: files for shells and for `man`.
 
-use std::io::Write;
 use std::path::Path;
 
 use clap::CommandFactory;
@@ -8,12 +7,13 @@ use clap_complete::Shell;
 
 use crate::arguments::Arguments;
 use crate::failure::Failure;
+use crate::output::print;
 
 /// Prints the completions for a shell.
 pub(crate) fn completions(shell: Shell) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "partisan", &mut script);
-    print(&script)
+    print(&script).map(drop)
 }
 
 /// Prints the manual page of the program, or writes the pages of all commands into a directory.
@@ -27,10 +27,5 @@ pub(crate) fn man(directory: Option<&Path>) -> Result<(), Failure> {
     let mut page = Vec::new();
     let rendered = clap_mangen::Man::new(Arguments::command()).render(&mut page);
     rendered.map_err(|error| Failure::failed(format!("cannot render the man page: {error}")))?;
-    print(&page)
-}
-
-fn print(text: &[u8]) -> Result<(), Failure> {
-    let written = std::io::stdout().write_all(text);
-    written.map_err(|error| Failure::failed(format!("the output cannot be written: {error}")))
+    print(&page).map(drop)
 }

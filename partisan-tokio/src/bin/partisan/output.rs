@@ -1,12 +1,33 @@
-//! Prints text without ever making the program wait for a slow reader.
+//! Prints text: directly, or through a queue that never makes a node wait for a slow reader.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::io::{self, ErrorKind, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::failure::Failure;
+
 /// How many bytes may wait to be printed.
 const MAX_BYTES: usize = 1 << 20;
+
+/// Writes to standard output. The result is that of [`is_still_read`].
+pub(crate) fn print(text: &(impl AsRef<[u8]> + ?Sized)) -> Result<bool, Failure> {
+    let mut output = io::stdout();
+    is_still_read(output.write_all(text.as_ref()).and_then(|()| output.flush()))
+}
+
+/// Judges a write to standard output. Returns `false` if the reader has closed the pipe.
+///
+/// # Errors
+/// If the write has failed for any other reason, such as a full disk.
+pub(crate) fn is_still_read(written: io::Result<()>) -> Result<bool, Failure> {
+    match written {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Failure::failed(format!("the output cannot be written: {error}"))),
+    }
+}
 
 /// Writes one text to its destination.
 pub(crate) type Print = Box<dyn FnMut(String) + Send>;

@@ -1,9 +1,9 @@
 //! `partisan secret`: makes a shared secret.
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 
 use crate::failure::Failure;
+use crate::output;
 
 /// Prints a new secret of 256 bits.
 pub(crate) fn print() -> Result<(), Failure> {
@@ -16,6 +16,5 @@ pub(crate) fn print() -> Result<(), Failure> {
         let _ = write!(text, "{byte:02x}");
         text
     });
-    writeln!(std::io::stdout(), "{text}")
-        .map_err(|error| Failure::failed(format!("the secret cannot be printed: {error}")))
+    output::print(&(text + "\n")).map(drop)
 }

@@ -11,7 +11,8 @@ use super::requests::{
 use super::{Host, application, overlay, partitions, processes};
 use crate::service::text::time;
 use crate::{
-    Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
+    Address, ChannelId, CommandError, Contact, Node, NodeError, NodeName, SendOptions,
+    SendReliable, Tag,
 };
 
 /// How long to wait for the members to report their tags.
@@ -220,7 +221,13 @@ async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String
         return Ok(format!("joining {address} in the background; `joins` shows the progress"));
     }
     let joined = node.sync_join(contact, Duration::from_millis(wait_ms)).await;
-    let contact_id = joined.map_err(|error| error.to_string())?;
+    let contact_id = joined.map_err(|error| match error {
+        NodeError::Command(CommandError::JoinTimeout { .. }) => format!(
+            "{error}. The node keeps trying, and will join any node that answers there; \
+             `remove {address}` ends that"
+        ),
+        _ => error.to_string(),
+    })?;
     let members = node.members();
     let name = members.iter().find(|member| member.spec.id() == contact_id);
     let name = name.map_or_else(|| contact_id.to_string(), |m| m.spec.name().to_string());
@@ -234,9 +241,19 @@ async fn leave(node: &Node) -> Result<String, String> {
 }
 
 async fn remove(node: &Node, name: &str) -> Result<String, String> {
-    let name = member(node, name)?;
+    let name = match (member(node, name), name.parse()) {
+        (Err(_), Ok(address)) => return cancel_join(node, address).await,
+        (member, _) => member?,
+    };
     node.remove(&name).await.map_err(|error| replace_id_with_name(&error.to_string(), &name))?;
     Ok(format!("removed {name}"))
+}
+
+async fn cancel_join(node: &Node, address: Address) -> Result<String, String> {
+    match node.cancel_join(address.clone()).await.map_err(|error| error.to_string())? {
+        true => Ok(format!("stopped trying to join {address}; no member was removed")),
+        false => Err(format!("{address} is not being joined; see `joins`, or name a member")),
+    }
 }
 
 async fn send(

@@ -52,3 +52,16 @@ fn a_wrong_level_in_the_environment_is_explained() {
     let text = errors(&output);
     assert!(text.contains("PARTISAN_LOG_LEVEL") && text.contains("off, error, warn"), "{text}");
 }
+
+#[test]
+fn a_level_that_is_raised_later_shows_the_chosen_components_with_names() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut a = Process::start(directory.path(), "a", &["--log-components", "connections"]);
+    let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
+    a.await_members(&[("a@127.0.0.1", "self"), ("b@127.0.0.1", "connected")]);
+    assert!(a.ctl(&["log", "trace"]).status.success());
+
+    drop(b);
+    a.await_line(r#"debug connections: session closed (peer="b@127.0.0.1", reason="#);
+    assert!(!a.seen.iter().any(|line| line.contains("] trace")), "{:#?}", a.seen);
+}

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::arguments::DemoArguments;
 use crate::failure::Failure;
+use crate::output::is_still_read;
 use cluster::DemoCluster;
 use report::{DemoReport, NAME};
 
@@ -29,13 +30,16 @@ impl<E: std::error::Error> From<E> for DemoError {
 
 /// Runs all steps and prints the summary.
 pub(crate) async fn run(arguments: DemoArguments) -> Result<(), Failure> {
-    let mut report = DemoReport::new(arguments.fast);
+    let (sender, mut write_errors) = tokio::sync::mpsc::channel(1);
+    let mut report = DemoReport::new(arguments.fast, sender);
     let result = tokio::select! {
         biased;
+        Some(error) = write_errors.recv() => return is_still_read(Err(error)).map(drop),
         result = run_steps(&mut report, usize::from(arguments.nodes)) => result,
         _ = tokio::signal::ctrl_c() => Err(DemoError("interrupted".into())),
     };
     report.summary(result.as_ref().err().map(|failure| failure.0.as_str()));
+    is_still_read(write_errors.try_recv().map_or(Ok(()), Err))?;
     // The message is empty, because the summary has already printed the failure.
     result.map_err(|_| Failure::failed(""))
 }

@@ -1,8 +1,10 @@
 //! Prints the steps of the demonstration with times, in color on terminals, and a summary.
 
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use anstyle::{AnsiColor, Style};
+use tokio::sync::mpsc;
 
 /// The names of nodes.
 pub(crate) const NAME: Style = AnsiColor::Cyan.on_default().bold();
@@ -21,28 +23,36 @@ pub(crate) struct DemoReport {
     fast: bool,
     steps: usize,
     passed: Vec<String>,
+    write_errors: mpsc::Sender<io::Error>,
 }
 
 impl DemoReport {
-    pub(crate) fn new(fast: bool) -> Self {
-        Self { began: Instant::now(), fast, steps: 0, passed: Vec::new() }
+    pub(crate) fn new(fast: bool, write_errors: mpsc::Sender<io::Error>) -> Self {
+        Self { began: Instant::now(), fast, steps: 0, passed: Vec::new(), write_errors }
+    }
+
+    fn print(&self, line: &str) {
+        if let Err(error) = writeln!(anstream::stdout(), "{line}") {
+            // Only the first error matters.
+            _ = self.write_errors.try_send(error);
+        }
     }
 
     /// Prints a line with the time since the beginning.
     pub(crate) fn print_timed(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs_f64();
-        anstream::println!("{DIM}{seconds:7.3}{DIM:#}  {text}");
+        self.print(&format!("{DIM}{seconds:7.3}{DIM:#}  {text}"));
     }
 
     /// Prints a line without a time.
     pub(crate) fn print_plain(&self, text: &str) {
-        anstream::println!("         {text}");
+        self.print(&format!("         {text}"));
     }
 
     /// Begins a step and prints its title.
     pub(crate) async fn step(&mut self, title: &str) {
         self.steps += 1;
-        anstream::println!("\n{TITLE}{}. {title}{TITLE:#}", self.steps);
+        self.print(&format!("\n{TITLE}{}. {title}{TITLE:#}", self.steps));
         self.pause(200).await;
     }
 
@@ -62,14 +72,14 @@ impl DemoReport {
     /// Prints all checks that passed, and the one that failed.
     pub(crate) fn summary(&self, failure: Option<&str>) {
         let seconds = self.began.elapsed().as_secs_f64();
-        anstream::println!("\n{TITLE}Checked in {seconds:.1} s{TITLE:#}");
+        self.print(&format!("\n{TITLE}Checked in {seconds:.1} s{TITLE:#}"));
         for what in &self.passed {
-            anstream::println!("  {GOOD}✓{GOOD:#} {what}");
+            self.print(&format!("  {GOOD}✓{GOOD:#} {what}"));
         }
         match failure {
-            None => anstream::println!("{GOOD}All of it is true.{GOOD:#}"),
+            None => self.print(&format!("{GOOD}All of it is true.{GOOD:#}")),
             Some(what) => {
-                anstream::println!("  {BAD}✗ {what}{BAD:#}\nThe remaining steps were skipped.")
+                self.print(&format!("  {BAD}✗ {what}{BAD:#}\nThe remaining steps were skipped."))
             }
         }
     }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use partisan_tokio::NodeName;
 use rustyline::error::ReadlineError;
-use rustyline::{DefaultEditor, ExternalPrinter};
 use tokio::sync::mpsc;
 
+use super::editor::LineEditor;
 use super::log::Log;
 use crate::output::{Output, Print};
 
@@ -121,18 +121,13 @@ impl Console {
 }
 
 fn prompt(name: &NodeName, lines: &mpsc::Sender<Line>) -> Option<Print> {
-    let mut editor = DefaultEditor::new().ok()?;
-    let mut printer = editor.create_external_printer().ok()?;
+    let (mut editor, print) = LineEditor::open().ok()?;
     let prompt = format!("{}> ", name.as_str());
     let lines = lines.clone();
     std::thread::spawn(move || {
         loop {
-            let line = match editor.readline(&prompt) {
-                Ok(text) => {
-                    // An error is ignored: the history is only a convenience.
-                    let _ = editor.add_history_entry(text.as_str());
-                    Line::Text(text)
-                }
+            let line = match editor.read_line(&prompt) {
+                Ok(text) => Line::Text(text),
                 // A signal such as a window resize has interrupted the read.
                 Err(ReadlineError::Signal(_)) => continue,
                 // Reading from a closed terminal fails with an I/O error.
@@ -144,7 +139,7 @@ fn prompt(name: &NodeName, lines: &mpsc::Sender<Line>) -> Option<Print> {
             }
         }
     });
-    Some(Box::new(move |text| drop(printer.print(text))))
+    Some(print)
 }
 
 /// Forwards the lines of standard input to `lines` until end of input or an error.

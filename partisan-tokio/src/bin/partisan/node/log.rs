@@ -16,11 +16,12 @@ use partisan_tokio::program::time;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
+use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber, set_global_default};
 use tracing::{Event, Level, Metadata};
 
-use crate::arguments::LogFormat;
+use crate::arguments::{Component, LogFormat};
 use crate::output::Output;
 
 /// The `tracing` target of cluster events.
@@ -35,6 +36,8 @@ struct Shared {
     node: NodeName,
     format: LogFormat,
     level: AtomicU8,
+    /// The components whose `debug` and `trace` events are shown. `None` for all.
+    components: Option<Vec<Component>>,
     started: Instant,
     /// Where lines go once the console is open. Earlier ones go to standard output.
     output: OnceLock<Output>,
@@ -42,7 +45,12 @@ struct Shared {
 
 impl Log {
     /// Installs the log as the global subscriber. The default level depends on the format.
-    pub(crate) fn start(node: NodeName, format: LogFormat, level: Option<LogLevel>) -> Self {
+    pub(crate) fn start(
+        node: NodeName,
+        format: LogFormat,
+        level: Option<LogLevel>,
+        components: Option<Vec<Component>>,
+    ) -> Self {
         let level = level.unwrap_or(match format {
             LogFormat::Text => LogLevel::Error,
             LogFormat::Json => LogLevel::Info,
@@ -51,6 +59,7 @@ impl Log {
             node,
             format,
             level: AtomicU8::new(level as u8),
+            components,
             started: Instant::now(),
             output: OnceLock::new(),
         }));
@@ -66,6 +75,8 @@ impl Log {
 
     pub(crate) fn set_level(&self, level: LogLevel) {
         self.0.level.store(level as u8, Ordering::Relaxed);
+        // This makes `tracing` read `max_level_hint` again.
+        tracing::callsite::rebuild_interest_cache();
     }
 
     pub(crate) fn is_json(&self) -> bool {
@@ -82,6 +93,15 @@ impl Log {
         metadata.is_event()
             && target.starts_with("partisan")
             && (self.is_json() || target != CLUSTER_TARGET)
+            && (*metadata.level() < Level::DEBUG || self.is_selected(target))
+    }
+
+    fn is_selected(&self, target: &str) -> bool {
+        self.0.components.as_ref().is_none_or(|selected| {
+            let component =
+                core_layer(target).and_then(|name| Component::from_str(name, false).ok());
+            selected.contains(&component.unwrap_or(Component::Driver))
+        })
     }
 
     fn line(&self, metadata: &Metadata<'_>, fields: Fields) -> String {
@@ -94,18 +114,21 @@ impl Log {
                 node: self.0.node.as_str(),
                 target: metadata.target(),
                 message: &message,
-                fields: others,
+                fields: others.into_iter().map(|(name, value)| (name.into(), value)).collect(),
             };
             // Serializing strings, numbers and maps of them cannot fail.
             return serde_json::to_string(&line).unwrap_or_default() + "\n";
         }
         let seconds = self.0.started.elapsed().as_secs_f64();
-        let others: Vec<String> =
-            others.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let layer = core_layer(metadata.target());
+        // Each event of the core names its node, but this process runs only one.
+        let others = others.iter().filter(|(name, _)| layer.is_none() || *name != "node");
+        let others: Vec<String> = others.map(|(name, value)| format!("{name}={value}")).collect();
         let others =
             if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
         let level = level.as_str();
-        format!("[{seconds:9.3}] {level}: {}\n", harmless(&format!("{message}{others}")))
+        let layer = layer.map(|name| format!(" {name}")).unwrap_or_default();
+        format!("[{seconds:9.3}] {level}{layer}: {}\n", harmless(&format!("{message}{others}")))
     }
 }
 
@@ -117,6 +140,11 @@ impl Subscriber for Log {
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         self.is_relevant(metadata) && level_of(metadata.level()) <= self.level()
+    }
+
+    /// Lets the core skip its events with one check.
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(if self.level() < LogLevel::Debug { LevelFilter::INFO } else { LevelFilter::TRACE })
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -142,6 +170,11 @@ impl Subscriber for Log {
     fn enter(&self, _: &Id) {}
 
     fn exit(&self, _: &Id) {}
+}
+
+/// The top-level module of the core that a target belongs to.
+fn core_layer(target: &str) -> Option<&str> {
+    target.strip_prefix("partisan_proto::")?.split("::").next()
 }
 
 fn level_of(level: &Level) -> LogLevel {
@@ -170,14 +203,14 @@ struct Line<'a> {
 #[derive(Debug, Default)]
 struct Fields {
     message: String,
-    others: Map<String, Value>,
+    others: Vec<(&'static str, Value)>,
 }
 
 impl Fields {
     fn add(&mut self, field: &Field, value: Value) {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
-            (name, value) => _ = self.others.insert(name.to_owned(), value),
+            (name, value) => self.others.push((name, value)),
         }
     }
 }

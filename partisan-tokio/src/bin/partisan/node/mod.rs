@@ -1,6 +1,7 @@
 //! `partisan node`: runs a node until it is told to stop.
 
 pub(crate) mod console;
+mod editor;
 mod events;
 pub(crate) mod log;
 mod prompt;

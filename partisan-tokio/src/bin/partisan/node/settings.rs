@@ -12,6 +12,9 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
     let mut variables = std::env::vars_os().collect();
     let format = take_variable(&mut variables, "PARTISAN_LOG_FORMAT", one_of)?;
     let level = take_variable(&mut variables, "PARTISAN_LOG_LEVEL", one_of)?;
+    let components = take_variable(&mut variables, "PARTISAN_LOG_COMPONENTS", |list| {
+        list.split(',').map(str::trim).map(one_of).collect()
+    })?;
     let flags = Flags {
         name: arguments.name,
         config: arguments.config,
@@ -31,7 +34,8 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
     };
     let plan = Plan::read(options(variables, flags))?;
     let format = arguments.log_format.or(format).unwrap_or_default();
-    let log = Log::start(plan.name().clone(), format, arguments.log_level.or(level));
+    let components = arguments.log_components.or(components);
+    let log = Log::start(plan.name().clone(), format, arguments.log_level.or(level), components);
     Ok((plan, log))
 }
 
