@@ -78,8 +78,8 @@ impl Simulation {
     /// receives the settings for its node: `name`, the simulated network and disk, and a state
     /// directory.
     ///
-    /// Every node listens on port 9000, so other programs reach `keeper@one` at `one:9000`. If the
-    /// program returns an error or panics, the run fails.
+    /// With these settings the node listens on port 9000, so other programs reach `keeper@one` at
+    /// `one:9000`. If the program returns an error or panics, the run fails.
     ///
     /// # Panics
     /// If `name` is not a valid [`NodeName`].

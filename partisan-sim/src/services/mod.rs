@@ -131,6 +131,9 @@ impl Simulation {
     }
 
     /// Returns the default driver configuration, set up to use the simulated network.
+    ///
+    /// Unlike [`Simulation::start`], this does not choose port 9000. Join such a node through its
+    /// `Node::spec`, or set `Settings::listen` to `0.0.0.0:9000`.
     #[must_use]
     pub fn driver(&self) -> DriverConfig {
         DriverConfig { network: Some(self.0.network.clone()), ..DriverConfig::default() }

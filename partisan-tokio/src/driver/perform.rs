@@ -14,6 +14,7 @@ use crate::driver::event_loop::{EventLoop, LoopEvent};
 use crate::driver::events::NodeEvent;
 use crate::driver::message_tickets::ReplySink;
 use crate::driver::messaging::mailboxes::Arrived;
+use crate::io::NodeActivity;
 
 /// The target of log events about the cluster.
 const CLUSTER: &str = "partisan::cluster";
@@ -87,6 +88,7 @@ impl EventLoop {
             }
             Action::Notify(notification) => {
                 self.log(&notification);
+                self.driver.machine.observe(NodeActivity::Notified(&notification));
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
                 if let Notification::LaneFailing(_) = notification {
                     self.driver.overviews.expect_concerns();

@@ -51,6 +51,7 @@ mod calls;
 mod directory;
 mod dropped;
 mod everything;
+mod failed_dials;
 mod faults;
 mod flow;
 mod formation;

@@ -20,9 +20,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use partisan_proto::NodeId;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
+use partisan_proto::{NodeId, Notification};
 use partisan_tokio::{NetworkEvent, NodeActivity, NodeName, SimulatedNetwork};
 
 use self::calls::PendingCalls;
@@ -256,8 +256,30 @@ impl Recording {
                 self.on_local_request(at, request);
             }
             NodeActivity::Outcome(call, outcome) => self.on_outcome(at, call, outcome),
+            NodeActivity::Notified(notification) => self.on_notification(at, node, notification),
             _ => self.on_fault(at, node, activity),
         }
+    }
+
+    /// Records failed dials and joins. Retries thin out as in a log, so that they do not crowd out the
+    /// application's events.
+    fn on_notification(&mut self, at: Duration, node: NodeId, notification: &Notification) {
+        let is_relevant = match notification {
+            // The report already shows that a node is down.
+            Notification::DialFailed { node: Some(peer), .. }
+            | Notification::Unreachable { node: peer, .. } => !self.active_faults.is_down(*peer),
+            Notification::ContactDialFailed { .. } | Notification::JoinEnded { result: Err(_) } => {
+                true
+            }
+            _ => false,
+        };
+        if !is_relevant || notification.is_repetition() || self.active_faults.is_down(node) {
+            return;
+        }
+
+        let name_of = |id| self.nodes.iter().find(|name| name.id() == id).cloned();
+        let text = notification.describe(name_of).to_string();
+        self.add_text(at, Some(node), Category::Change, text);
     }
 
     /// Records a message. Returns its event number, or `None` if the scope excludes it.

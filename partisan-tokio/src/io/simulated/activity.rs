@@ -12,7 +12,9 @@ use partisan_proto::interface::Request;
 use partisan_proto::processes::Actor;
 use partisan_proto::types::{CallError, ReplyTo};
 use partisan_proto::wire::Destination;
-use partisan_proto::{Config, ExitReason, Incarnation, NodeId, ProcessId, ProcessName, Serial};
+use partisan_proto::{
+    Config, ExitReason, Incarnation, NodeId, Notification, ProcessId, ProcessName, Serial,
+};
 
 use super::{SimulatedNetwork, State, TaskKind};
 
@@ -53,6 +55,8 @@ pub enum NodeActivity<'a> {
     Request(&'a Request),
     /// A call made by this node has completed.
     Outcome(ReplyTo, &'a Result<Bytes, CallError>),
+    /// The node notifies its application, for example of a failed dial.
+    Notified(&'a Notification),
 }
 
 /// A fault that stays active until it is healed.
