@@ -68,21 +68,40 @@ impl Relay {
     }
 
     fn acknowledge(&mut self, from: NodeId, received: u64, credit: u64) {
+        self.report(from, received, credit, None);
+    }
+
+    fn report(&mut self, from: NodeId, received: u64, credit: u64, waits_for: Option<NodeId>) {
         let cx = &mut self.solo.cx();
         let progress = Progress {
             origin: origin(),
             received,
             oldest: None,
             credit,
-            waits_for: None,
+            waits_for,
             push: None,
             is_busy: true,
             traffic: None,
         };
-        self.flow.on_progress(cx, &self.log, from, &progress);
+        self.flow.on_progress(cx, &mut self.log, from, &progress);
         self.flow.release_acknowledged(cx, &mut self.log, origin());
         self.flow.send_unsent(cx, &mut self.log, from);
     }
+}
+
+#[test]
+fn a_new_link_that_is_held_back_pins_released_messages_again() {
+    let mut relay = Relay::new();
+    (1..=4).for_each(|sequence| relay.forward(sequence));
+    relay.flow.remove_link(relay.child);
+    relay.acknowledge(relay.parent, 4, INITIAL_WINDOW);
+    assert_eq!(relay.flow.pinned(origin()), Some(0));
+
+    relay.flow.add_link(relay.child);
+    relay.report(relay.child, 1, 0, Some(relay.child));
+    assert_eq!(relay.flow.pinned(origin()), Some(3 * WEIGHT));
+    relay.acknowledge(relay.child, 4, INITIAL_WINDOW);
+    assert_eq!(relay.flow.pinned(origin()), Some(0));
 }
 
 #[test]
