@@ -312,7 +312,7 @@ impl HyParView {
             let known = peer.introduction().into();
             self.add_to_passive(known);
         }
-        self.release(cx, node);
+        self.release_or_drain(cx, node);
         if purpose == Purpose::Fill || why == Declined::Crowded {
             self.refill(cx);
         }
@@ -495,6 +495,16 @@ impl HyParView {
         }
     }
 
+    /// Closes a session that the overlay does not need, unless it still carries a backlog of broadcasts.
+    fn release_or_drain(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if !cx.neighbors.draining.contains(&node) {
+            return self.release(cx, node);
+        }
+        self.drain(cx, node);
+        self.joining.retry(cx, node);
+        self.on_exchange_peer_lost(cx, node);
+    }
+
     /// Immediately closes a session that is no longer needed.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if self.peers.remove(node).is_some() {
@@ -524,10 +534,7 @@ impl HyParView {
                 self.passive.suspect(node);
                 self.on_attempt_failed(cx, purpose, node);
             }
-            State::Idle | State::Draining if cx.neighbors.draining.contains(&node) => {
-                self.drain(cx, node)
-            }
-            State::Idle | State::Draining => self.release(cx, node),
+            State::Idle | State::Draining => self.release_or_drain(cx, node),
             State::Active => {}
         }
     }

@@ -88,7 +88,13 @@ impl Engine {
 
     fn on_neighbor_up(&mut self, cx: &mut Env<'_>, node: NodeId) {
         self.log.seen_mut().on_neighbor_up(cx.now);
-        cx.neighbors.draining.retain(|draining| *draining != node);
+        if cx.neighbors.draining.contains(&node) {
+            // The other end may have dropped the link meanwhile, and starts afresh.
+            cx.neighbors.draining.retain(|draining| *draining != node);
+            self.flow.requeue_in_flight(cx, node);
+            self.send_initial_state(cx, node);
+        }
+
         let me = cx.me.instance.node;
         let max_links = Links::max_links(cx.config);
         if self.links.wants(me, node, cx.neighbors, max_links) {
@@ -141,7 +147,10 @@ impl Engine {
         if !self.log.is_idle(cx) {
             cx.change(Change::Measure { node });
         }
+        self.send_initial_state(cx, node);
+    }
 
+    fn send_initial_state(&mut self, cx: &mut Env<'_>, node: NodeId) {
         self.trees.send_all_heartbeats(cx, node);
         self.shutdown.announce(cx, &mut self.flow, &self.log, node);
         self.flow.send_initial_status(cx, &self.log, node);
@@ -178,14 +187,8 @@ impl Engine {
         cx.routes.peer(node).is_some()
             && cx.routes.has_feature(node, FEATURE_BROADCAST_SUMMARIES)
             && !cx.neighbors.contains(node)
-            && (self.flow.has_backlog(cx, &self.log, node) || self.lags_behind_origin(cx, node))
-    }
-
-    /// Whether this node lacks a busy neighbor's own messages, for which its link has no cursor.
-    fn lags_behind_origin(&self, cx: &Env<'_>, node: NodeId) -> bool {
-        cx.routes.peer(node).is_some_and(|peer| {
-            self.flow.windows().is_busy(peer.instance) && self.repair.has_gap(peer.instance)
-        })
+            && (self.flow.has_backlog(cx, &self.log, node)
+                || self.repair.depends_on(cx, self.log.seen(), node))
     }
 
     /// Removes the links to former neighbors whose backlog or session has ended.

@@ -1,8 +1,8 @@
 //! Neighbors that lag far behind while the overlay changes.
 //!
 //! Each hop before a bottleneck holds a window, so nodes can be several caches apart. Only a node's
-//! neighbors keep its backlog. So a link with a backlog outlasts the overlay's decision to drop it, and a
-//! new neighbor keeps whatever it still has.
+//! neighbors keep its backlog. So a link with a backlog outlasts the overlay's decision to drop it, until
+//! the lagging node's other neighbors offer as much. A new neighbor keeps whatever it still has.
 
 use super::FlowControl;
 use crate::messaging::broadcast::env::Env;
@@ -10,17 +10,18 @@ use crate::messaging::broadcast::log::Log;
 use crate::types::{MessageId, NodeId};
 
 impl FlowControl {
-    /// Whether either end of a link may hold the last copy of messages that the other lacks.
+    /// Whether a neighbor is so far behind that other nodes may have evicted what it lacks.
     pub(crate) fn has_backlog(&self, cx: &Env<'_>, log: &Log, node: NodeId) -> bool {
         let Some(link) = self.links.get(&node).filter(|link| !link.meter.is_skipped) else {
             return false;
         };
-        let is_retaining = log.cache().has_retained();
-        let is_apart = link.cursors.iter().any(|(origin, cursor)| {
-            let received = log.received(*origin);
-            cursor.received > received || (is_retaining && cursor.received < received)
+        let lacks_retained = link.cursors.iter().any(|(origin, cursor)| {
+            log.cache().is_retained(MessageId {
+                origin: *origin,
+                sequence: cursor.received.saturating_add(1),
+            })
         });
-        is_apart || !self.backlog(cx, log, link).is_empty()
+        lacks_retained || !self.backlog(cx, log, link).is_empty()
     }
 
     /// Handles the acknowledgment of a neighbor that a consumer or another node holds back.
@@ -48,15 +49,15 @@ impl FlowControl {
             flow.gauge.add(flow.pins.weight() - before, u64::MAX);
         }
 
-        // Nothing is released until the neighbor reaches the pinned messages. So that the origin does not
+        // Nothing is released until the neighbor reaches the cached messages. So that the origin does not
         // pause for that long, the spare memory is spread over the distance, at half its speed at most.
         let next = MessageId { origin, sequence: previous.saturating_add(1) };
         if is_slowest
             && previous > 0
-            && let Some((first_pinned, _)) = log.cache().first_from(next)
-            && first_pinned > next.sequence
+            && let Some((first_cached, _)) = log.cache().first_from(next)
+            && first_cached > next.sequence
         {
-            let distance = first_pinned - next.sequence;
+            let distance = first_cached - next.sequence;
             let spare = flow.max_limit(cx.config).saturating_sub(flow.gauge.limit(0));
             let step = (last.sequence - previous).min(distance);
             flow.gauge.raise(step * (spare / distance).min(flow.max_frame / 2));

@@ -275,6 +275,10 @@ impl Cache {
         self.entries.len() > self.order.len()
     }
 
+    pub(crate) fn is_retained(&self, id: MessageId) -> bool {
+        self.find(id).is_some_and(|(entry, _)| entry.state == State::Retained)
+    }
+
     /// The weight of the pinned messages of an origin after `id`.
     pub(crate) fn pinned_after(&self, id: MessageId) -> u64 {
         let later = self.entries.range(id..=MessageId { sequence: u64::MAX, ..id });

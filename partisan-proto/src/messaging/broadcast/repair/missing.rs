@@ -95,6 +95,8 @@ pub(super) struct Request {
     /// Until when the neighbor's word holds that they are in transit. Without its word, the time of the
     /// request or of its last reply.
     pub(super) in_transit_until: Instant,
+    /// The message that its last notice has named.
+    pub(super) in_transit: Option<u64>,
 }
 
 impl Gap {
@@ -183,6 +185,10 @@ impl Recent {
 }
 
 impl Missing {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Instance, &Gap)> {
+        self.gaps.iter()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.gaps.len()
     }

@@ -27,7 +27,7 @@ impl Repair {
         Announcement { id, hops, own, subject }: Announcement,
     ) {
         let config = &cx.config.broadcast;
-        if hops == Announcement::IN_TRANSIT && self.on_in_transit(cx, from, id.origin) {
+        if hops == Announcement::IN_TRANSIT && self.on_in_transit(cx, from, id) {
             return;
         }
         let range = (id.sequence, id.sequence);
@@ -106,6 +106,23 @@ impl Repair {
         let first =
             self.missing.get_mut(origin).and_then(|gap| gap.first_offered(seen.numbers(origin)));
         first.is_some_and(|first| first <= seen.received(origin))
+    }
+
+    /// Whether the status of a former neighbor offers missing messages that no current one does.
+    pub(crate) fn depends_on(&self, cx: &Env<'_>, seen: &Seen, node: NodeId) -> bool {
+        self.missing.iter().any(|(origin, gap)| {
+            let Some(offer) = gap.offers.iter().find(|offer| offer.node == node) else {
+                return false;
+            };
+            let mut numbers = offer.numbers.clone();
+            numbers.remove_all(seen.numbers(*origin));
+            for other in gap.offers.iter().filter(|other| cx.neighbors.contains(other.node)) {
+                numbers.remove_all(&other.numbers);
+            }
+            numbers
+                .first_from(seen.received(*origin).saturating_add(1))
+                .is_some_and(|first| first <= offer.received)
+        })
     }
 
     /// Records that a neighbor has a range of messages. Returns its offer, unless none of them is

@@ -254,8 +254,8 @@ impl Repair {
 
     /// Extends the wait for a reply, because the neighbor says that it is in transit. Returns `false` if
     /// the neighbor was not asked.
-    pub(super) fn on_in_transit(&mut self, cx: &Env<'_>, from: NodeId, origin: Instance) -> bool {
-        let Some(gap) = self.missing.get_mut(origin) else { return false };
+    pub(super) fn on_in_transit(&mut self, cx: &Env<'_>, from: NodeId, id: MessageId) -> bool {
+        let Some(gap) = self.missing.get_mut(id.origin) else { return false };
         let Some(offer) = gap.offer(from).filter(|offer| offer.asked_at.is_some()) else {
             return false;
         };
@@ -263,6 +263,7 @@ impl Repair {
         if let Some(request) = &mut gap.request {
             // After a quarter of the cache's age limit, other neighbors still have the message.
             request.in_transit_until = cx.now + cx.config.broadcast.cache.age / 4;
+            request.in_transit = Some(id.sequence);
             request.node = from;
         }
         true
@@ -307,11 +308,21 @@ impl Repair {
             return None;
         };
 
-        let in_transit_until = gap.request.as_ref().map(|request| request.in_transit_until);
-        let deadline = wait.deadline.max(in_transit_until.unwrap_or_default());
-        if cx.now < deadline {
-            self.missing.set_due_by(path.origin, deadline);
+        if cx.now < wait.deadline {
+            self.missing.set_due_by(path.origin, wait.deadline);
             return None;
+        }
+
+        // A notice holds only while its message is the first to wait for. An earlier one may be offered at any time.
+        if let Some(request) =
+            gap.request.as_mut().filter(|request| cx.now < request.in_transit_until)
+        {
+            if request.in_transit == first {
+                let due = request.in_transit_until.min(cx.now + cx.config.broadcast.graft_timeout);
+                self.missing.set_due_by(path.origin, due);
+                return None;
+            }
+            request.in_transit_until = cx.now;
         }
         first
     }
@@ -463,7 +474,7 @@ impl Repair {
         let numbers: Ranges = named.iter().map(|it| (*it, *it)).chain(rest.iter()).collect();
         let awaited = (*named.first()?, wait.last.max(numbers.last()?));
         cx.counters.grafts = cx.counters.grafts.saturating_add(numbers.count());
-        gap.request = Some(Request { node, numbers, in_transit_until: cx.now });
+        gap.request = Some(Request { node, numbers, in_transit_until: cx.now, in_transit: None });
 
         let timeout = self.reply_timeout(cx, node, attempts);
         if is_busy {

@@ -137,3 +137,16 @@ fn a_silent_holder_of_the_oldest_message_does_not_block_the_later_ones() {
         assert_eq!(receiver.decide(), Some(graft));
     }
 }
+
+#[test]
+fn a_message_in_transit_does_not_block_an_earlier_one() {
+    let (mut receiver, [slow, other, _]) = Receiver::new();
+    receiver.announce(slow, 2);
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == slow));
+    assert!(receiver.repair.on_in_transit(&receiver.solo.cx(), slow, message(7, 2).id));
+
+    let deadline = receiver.solo.cx().now + Duration::from_secs(1);
+    receiver.announce(other, 1);
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == other));
+    assert!(receiver.solo.cx().now <= deadline);
+}
