@@ -68,10 +68,11 @@ spec:
             - {name: PARTISAN_HTTP, value: "0.0.0.0:9464"}
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: PARTISAN_HTTP_HOSTS  # the DNS names of the pod and of the service
-              value: "$(PARTISAN_NAME).store,$(PARTISAN_NAME).store.$(NAMESPACE),\
-                $(PARTISAN_NAME).store.$(NAMESPACE).svc,$(PARTISAN_NAME).store.$(NAMESPACE).svc.cluster.local,\
-                store,store.$(NAMESPACE),store.$(NAMESPACE).svc,store.$(NAMESPACE).svc.cluster.local"
+            # The DNS names of the pod and of the service. Short forms such as `store-0.store` and
+            # `store.dev` are omitted, because they are also public domains.
+            - name: PARTISAN_HTTP_HOSTS
+              value: "$(PARTISAN_NAME).store.$(NAMESPACE).svc,$(PARTISAN_NAME).store.$(NAMESPACE).svc.cluster.local,\
+                store,store.$(NAMESPACE).svc,store.$(NAMESPACE).svc.cluster.local"
             - {name: PARTISAN_STATE_DIR, value: /var/lib/partisan}
           volumeMounts:
             - {name: state, mountPath: /var/lib/partisan}
