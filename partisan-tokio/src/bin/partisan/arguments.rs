@@ -181,8 +181,8 @@ pub(crate) struct NodeArguments {
     /// address, as in 127.0.0.1:9464. The endpoints are read-only and have no authentication.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) http: Option<Address>,
-    /// A host name by which browsers and scrapers reach the HTTP address, besides localhost and IP
-    /// addresses; may be repeated. Other names are refused.
+    /// A host name by which browsers and scrapers reach the HTTP address, besides localhost, IP
+    /// addresses and the node's own host names; may be repeated. Other names are refused.
     #[arg(long = "http-host", value_delimiter = ',', value_name = "NAME")]
     pub(crate) http_hosts: Vec<String>,
     /// The output format: human-readable text, or one JSON object per line with a UTC timestamp

@@ -75,7 +75,10 @@ fn is_allowed(host: &str, hosts: &[String]) -> bool {
         None => host.split(':').next().unwrap_or(host),
     };
     let name = name.to_ascii_lowercase();
-    name == "localhost" || name.parse::<IpAddr>().is_ok() || hosts.contains(&name)
+    // A final dot only marks a DNS name as absolute.
+    let is_listed =
+        hosts.iter().any(|host| host.trim_end_matches('.') == name.trim_end_matches('.'));
+    name == "localhost" || name.parse::<IpAddr>().is_ok() || is_listed
 }
 
 /// Whether the `Origin` header names this node's own page.

@@ -14,9 +14,14 @@ async fn a_node_answers_under_its_own_names_and_reports_the_first_other_one() {
         let node = Node::start(settings).await.unwrap();
         let mut events = node.events();
         let (server, at) = serve(&node).await;
-        for (host, wanted) in
-            [("store-0", 200), ("public.example", 200), ("store-0.example", 403), ("a", 403)]
-        {
+        for (host, wanted) in [
+            ("store-0", 200),
+            ("public.example", 200),
+            ("public.example.", 200),
+            ("store-0.example", 403),
+            ("store-0.example.", 403),
+            ("a", 403),
+        ] {
             let request = format!("GET /metrics HTTP/1.1\r\nHost: {host}:9464\r\n\r\n");
             assert_eq!(status(&ask(at, &request).await.0), wanted, "{host}");
         }
