@@ -27,6 +27,13 @@ fn a_full_output_fails_with_a_message() {
 }
 
 #[test]
+fn help_into_a_full_output_fails() {
+    let full = File::create("/dev/full").unwrap();
+    let done = Command::new(PROGRAM).arg("help").stdout(full).output().unwrap();
+    assert_eq!(done.status.code(), Some(1));
+}
+
+#[test]
 fn a_report_shows_each_stage_on_a_terminal() {
     // `script`, of util-linux, runs the program on a pseudoterminal.
     let report = "\"$PROGRAM\" report --seed 1 --nodes 3 --for 2s --output /dev/null";

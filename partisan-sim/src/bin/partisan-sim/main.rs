@@ -36,7 +36,20 @@ use output::{outln, print};
 const SWEPT_NODES: Range<usize> = 3..9;
 
 fn main() -> ExitCode {
-    let Arguments { command, json } = Arguments::parse();
+    let Arguments { command, json } = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) if error.use_stderr() => error.exit(),
+        // `exit` would report success even if the help or the version cannot be written.
+        Err(help) => {
+            if let Err(error) = help.print()
+                && error.kind() != std::io::ErrorKind::BrokenPipe
+            {
+                output::exit_with(&error);
+            }
+            return ExitCode::SUCCESS;
+        }
+    };
+
     if command.is_large() {
         huge_pages::enable_huge_pages();
     }

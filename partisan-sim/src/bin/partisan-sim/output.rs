@@ -26,11 +26,14 @@ pub(crate) fn print(text: Arguments<'_>) {
     match output.write_fmt(text).and_then(|()| output.flush()) {
         Ok(()) => {}
         Err(error) if error.kind() == ErrorKind::BrokenPipe => process::exit(CLOSED_PIPE),
-        Err(error) => {
-            errln!("partisan-sim: the output cannot be written: {error}");
-            process::exit(1);
-        }
+        Err(error) => exit_with(&error),
     }
+}
+
+/// Reports a failed write to standard output, and exits.
+pub(crate) fn exit_with(error: &io::Error) -> ! {
+    errln!("partisan-sim: the output cannot be written: {error}");
+    process::exit(1)
 }
 
 pub(crate) fn print_error(text: Arguments<'_>) {

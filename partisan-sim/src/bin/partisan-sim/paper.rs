@@ -1,6 +1,5 @@
 //! The subcommand that reproduces the experiments of a paper.
 
-use crate::output::{errln, outln, print};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::IsTerminal;
@@ -11,6 +10,8 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use partisan_sim::paper::{Options, Paper, Row, Watcher};
 use serde_json::{Value, json};
+
+use crate::output::{errln, outln, print};
 
 /// The exit code if a result misses its threshold.
 pub(crate) const EXIT_MISSED: u8 = 20;

@@ -30,16 +30,13 @@ use output::Output;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let result = match tokio::runtime::Runtime::new() {
-        Ok(runtime) => {
-            let result = runtime.block_on(perform(arguments));
-            // Do not wait for tasks that still run, such as a read of standard input.
-            runtime.shutdown_background();
-            result
-        }
-        Err(error) => Err(Failure::failed(format!("cannot start the tokio runtime: {error}"))),
+    let result = match Arguments::try_parse() {
+        Ok(arguments) => run(arguments),
+        Err(error) if error.use_stderr() => error.exit(),
+        // `exit` would report success even if the help or the version cannot be written.
+        Err(help) => output::is_still_read(help.print()).map(drop),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -54,6 +51,15 @@ fn main() -> ExitCode {
             ExitCode::from(failure.code)
         }
     }
+}
+
+fn run(arguments: Arguments) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Runtime::new()
+        .map_err(|error| Failure::failed(format!("cannot start the tokio runtime: {error}")))?;
+    let result = runtime.block_on(perform(arguments));
+    // Do not wait for tasks that still run, such as a read of standard input.
+    runtime.shutdown_background();
+    result
 }
 
 async fn perform(arguments: Arguments) -> Result<(), Failure> {

@@ -4,8 +4,14 @@ use std::process::Stdio;
 
 use crate::support::program::{Process, errors, output, partisan};
 
-const PRINTING: [&[&str]; 4] =
-    [&["demo", "--fast"], &["secret"], &["man"], &["completions", "bash"]];
+const PRINTING: [&[&str]; 6] = [
+    &["demo", "--fast"],
+    &["secret"],
+    &["man"],
+    &["completions", "bash"],
+    &["help"],
+    &["--version"],
+];
 
 #[test]
 fn a_closed_pipe_ends_a_command_quietly() {
