@@ -16,7 +16,7 @@ use partisan_tokio::{
 use support::{DEADLINE, contact, in_network, name, pass};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Metadata, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 
 /// Every payload, exit reason, key and secret of the scene contains this.
 const PRIVATE: &str = "confidential";
@@ -24,12 +24,12 @@ const SETTLE: Duration = Duration::from_secs(30);
 
 static LOG: Mutex<String> = Mutex::new(String::new());
 
-/// Writes the core's events to [`LOG`], and escapes nothing.
+/// Writes the `debug` and `trace` events of all targets to [`LOG`], and escapes nothing.
 struct Recorder;
 
 impl Subscriber for Recorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("partisan_proto")
+        *metadata.level() >= Level::DEBUG
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -150,13 +150,14 @@ fn the_log_explains_a_run_without_changing_it_or_revealing_its_data() {
         assert!(lines.iter().any(|line| line.contains(wanted)), "no `{wanted}` in {lines:#?}");
     }
 
-    for line in log.lines() {
+    assert_eq!(log.lines().find(|line| line.contains(PRIVATE)), None);
+    for line in log.lines().filter(|line| line.contains(" partisan_proto::")) {
         assert!(
             line.split(" node=").nth(1).unwrap().split(' ').next().unwrap().contains('@'),
             "{line}"
         );
         // Bytes would appear as a list or in quotes.
-        assert!(!line.contains(PRIVATE) && !line.contains(['[', '"', '\u{202e}']), "{line}");
+        assert!(!line.contains(['[', '"', '\u{202e}']), "{line}");
         assert!(!line.contains("Reseeded") || line.ends_with("kind=Reseeded"), "{line}");
     }
 }
