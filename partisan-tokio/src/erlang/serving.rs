@@ -203,7 +203,8 @@ async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: 
 }
 
 async fn refuse(call: Call, reason: Term) {
-    tracing::debug!(%reason, "a call from an Erlang node is refused");
+    // The reason may hold data of the application.
+    tracing::debug!("a call from an Erlang node is refused");
     // An error means that this node has stopped.
     let _ = call.reject(reason).await;
 }
