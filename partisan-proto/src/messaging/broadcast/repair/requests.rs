@@ -279,14 +279,16 @@ impl Repair {
     ) -> Option<Decision> {
         let gap = self.missing.get_mut(path.origin)?;
         // Even the supplier must be asked, because it does not push what it had before it took over.
-        let has_asked = gap.request.is_some();
+        let has_asked = gap.request.as_ref().is_some_and(|request| request.node == from);
         let is_settled =
             |it: Supplier| (it.node == from && has_asked) || cx.now < it.since + MIN_TENURE;
         if path.supplier.is_some_and(is_settled) {
             return None;
         }
 
-        let first = gap.first_offered(seen.numbers(path.origin))?;
+        // The warning is about live messages, so history that only others have does not matter.
+let first_live = seen.received(path.origin).saturating_add(1);
+let first = gap.first_offered(seen.numbers(path.origin))?.max(first_live);
         gap.offer(from).filter(|offer| offer.numbers.contains(first))?;
         self.request(cx, seen, path, from, Extent::All)
     }

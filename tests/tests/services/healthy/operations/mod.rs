@@ -129,6 +129,7 @@ fn a_paced_node_loses_nothing_when_hyparview_replaces_its_neighbors() {
 fn broadcasts_arrive_during_overlapping_operations() {
     let seeds = [
         622,    // A node joins far ahead of a paced one.
+        50_757, // A node is warned while it waits for history.
         51_190, // A paced link becomes a sender's only one.
         51_366, // A node shuts down while it serves history.
         51_949, // A lagging neighbor gets what a node has given up.
