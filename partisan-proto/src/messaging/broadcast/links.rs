@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 
 use crate::config::Config;
-use crate::interface::{Neighbors, Routes};
+use crate::interface::{Context, Neighbors, Routes};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instance, NodeId};
 use crate::wire::{FEATURE_BROADCAST_FLOW, StableHasher};
@@ -28,6 +28,11 @@ pub(super) fn has_flow_control(routes: &Routes, node: NodeId) -> bool {
 /// Whether a neighbor is the origin itself, in the same incarnation, and so has all its messages.
 pub(super) fn is_origin(routes: &Routes, node: NodeId, origin: Instance) -> bool {
     node == origin.node && routes.peer(node).is_some_and(|peer| peer.instance == origin)
+}
+
+/// Whether a link leads to a former neighbor. It carries only a backlog, and belongs to no tree.
+pub(super) fn is_draining(cx: &Context<'_>, node: NodeId) -> bool {
+    cx.neighbors.draining.contains(&node)
 }
 
 /// All links, each with whether it stays: it has not announced a shutdown.

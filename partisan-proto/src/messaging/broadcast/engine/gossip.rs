@@ -11,7 +11,7 @@ use crate::messaging::broadcast::control::{
 };
 use crate::messaging::broadcast::env::Env;
 use crate::messaging::broadcast::flow::acknowledge_by_ihave;
-use crate::messaging::broadcast::links::{has_flow_control, is_origin};
+use crate::messaging::broadcast::links::{has_flow_control, is_draining, is_origin};
 use crate::messaging::broadcast::repair::Expected;
 use crate::messaging::broadcast::run::{Onward, Run, last_id, message_count, run_len};
 use crate::messaging::broadcast::trees::announcement;
@@ -27,7 +27,9 @@ impl Engine {
         messages: &[Arc<BroadcastMessage>],
     ) {
         // Direct control broadcasts bypass the tree, so they do not make their sender a link.
-        let is_link = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
+        let is_link = !messages.iter().all(|message| is_direct(message))
+            && self.accept(cx, from)
+            && !is_draining(cx, from);
         let bytes = application_bytes(cx, messages);
         self.flow.link_mut(from).into_iter().for_each(|link| link.on_payloads(bytes));
         self.repair.on_payloads(from, bytes);

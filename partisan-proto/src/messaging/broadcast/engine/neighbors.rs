@@ -7,7 +7,7 @@ use super::reused_numbers::send_last_number;
 use crate::interface::{Change, ExchangeSelector};
 use crate::messaging::broadcast::consumers::Questions;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::Links;
+use crate::messaging::broadcast::links::{Links, is_draining};
 use crate::messaging::broadcast::repair::send_holdings;
 use crate::messaging::broadcast::trees::send_graft;
 use crate::types::{CloseReason, NodeId};
@@ -88,16 +88,10 @@ impl Engine {
 
     fn on_neighbor_up(&mut self, cx: &mut Env<'_>, node: NodeId) {
         self.log.seen_mut().on_neighbor_up(cx.now);
-        if cx.neighbors.draining.contains(&node) {
-            // The other end may have dropped the link meanwhile, and starts afresh.
-            cx.neighbors.draining.retain(|draining| *draining != node);
-            self.flow.requeue_in_flight(cx, node);
-            self.send_initial_state(cx, node);
-        }
 
         let me = cx.me.instance.node;
         let max_links = Links::max_links(cx.config);
-        if self.links.wants(me, node, cx.neighbors, max_links) {
+        if is_draining(cx, node) || self.links.wants(me, node, cx.neighbors, max_links) {
             self.add_link(cx, node);
         } else {
             // The neighbor may still choose this node as a link.
@@ -127,11 +121,21 @@ impl Engine {
     }
 
     fn add_link(&mut self, cx: &mut Env<'_>, node: NodeId) {
-        if self.links.contains(node) {
+        let was_draining = is_draining(cx, node);
+        if self.links.contains(node) && !was_draining {
             return;
         }
+
         let grafts = self.trees.add_link(cx, node);
-        self.open_link(cx, node);
+        if was_draining {
+            // The other end may have dropped the link meanwhile, and starts afresh.
+            cx.neighbors.draining.retain(|draining| *draining != node);
+            self.flow.requeue_in_flight(cx, node);
+            self.send_initial_state(cx, node);
+        } else {
+            self.open_link(cx, node);
+        }
+
         // The GRAFTs must come after the initial heartbeats, which do not mark the neighbor as the parent
         // and would make the link lazy again.
         grafts
@@ -173,12 +177,13 @@ impl Engine {
         }
     }
 
-    fn on_neighbor_down(&mut self, cx: &mut Env<'_>, node: NodeId) {
+    /// Keeps the link to a former neighbor while it has a backlog, but only for flow control and repair.
+    fn drain_or_forget(&mut self, cx: &mut Env<'_>, node: NodeId) {
         if self.should_drain(cx, node) && cx.neighbors.draining.len() < MAX_DRAINING {
             cx.neighbors.draining.push(node);
             self.flow.start_ticking(cx);
         } else {
-            self.remove_neighbor(cx, node);
+            self.forget_neighbor(cx, node);
         }
     }
 
@@ -194,12 +199,13 @@ impl Engine {
     /// Removes the links to former neighbors whose backlog or session has ended.
     pub(super) fn remove_drained_links(&mut self, cx: &mut Env<'_>) {
         for node in core::mem::take(&mut cx.neighbors.draining) {
-            self.on_neighbor_down(cx, node);
+            self.drain_or_forget(cx, node);
+            self.flow.release_all_acknowledged(cx, &mut self.log);
         }
     }
 
-    fn remove_neighbor(&mut self, cx: &mut Env<'_>, node: NodeId) {
-        self.forget_neighbor(cx, node);
+    fn on_neighbor_down(&mut self, cx: &mut Env<'_>, node: NodeId) {
+        self.drain_or_forget(cx, node);
         self.exchanges.schedule_control_repair(cx, &self.log);
         for tree in self.trees.remove_link(cx, node) {
             self.repair.on_parent_lost(cx, &self.trees, tree);

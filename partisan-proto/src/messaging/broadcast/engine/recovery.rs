@@ -3,7 +3,7 @@
 use super::{Engine, path};
 use crate::interface::Notification;
 use crate::messaging::broadcast::env::Env;
-use crate::messaging::broadcast::links::{Links, has_flow_control};
+use crate::messaging::broadcast::links::{Links, has_flow_control, is_draining};
 use crate::messaging::broadcast::log::{Loss, Overflow};
 use crate::messaging::broadcast::repair::{Decision, exchange_holdings, send_holdings};
 use crate::messaging::broadcast::run::numbers_in;
@@ -33,6 +33,7 @@ impl Engine {
 
             // The other messages show that the peer treats this node as a link.
             _ if !self.accept(cx, from) => {}
+            PlumtreeMessage::Heartbeats(_) if is_draining(cx, from) => {}
             PlumtreeMessage::Heartbeats(list) => {
                 self.trees.on_heartbeats(cx, from, list, self.log.is_idle(cx))
             }
@@ -62,7 +63,7 @@ impl Engine {
 
     /// Handles GRAFT: makes the link eager if a tree is named, and sends the requested messages.
     fn on_graft(&mut self, cx: &mut Env<'_>, from: NodeId, graft: &Graft) {
-        if let Some(tree) = graft.tree {
+        if let Some(tree) = graft.tree.filter(|_| !is_draining(cx, from)) {
             self.trees.on_graft(cx, from, tree);
         }
 
@@ -198,7 +199,7 @@ impl Engine {
         let Some(decision) = decision else { return };
         match decision {
             Decision::Graft { node, tree, named } => {
-                if let Some(tree) = tree {
+                if let Some(tree) = tree.filter(|_| !is_draining(cx, node)) {
                     debug!(
                         cx,
                         "link grafted",

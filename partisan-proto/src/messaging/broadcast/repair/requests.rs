@@ -287,8 +287,8 @@ impl Repair {
         }
 
         // The warning is about live messages, so history that only others have does not matter.
-let first_live = seen.received(path.origin).saturating_add(1);
-let first = gap.first_offered(seen.numbers(path.origin))?.max(first_live);
+        let first_live = seen.received(path.origin).saturating_add(1);
+        let first = gap.first_offered(seen.numbers(path.origin))?.max(first_live);
         gap.offer(from).filter(|offer| offer.numbers.contains(first))?;
         self.request(cx, seen, path, from, Extent::All)
     }
