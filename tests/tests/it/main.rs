@@ -1,17 +1,24 @@
 //! Tests of the whole system, which no single crate can run alone.
 
+#[macro_use]
+mod scenarios;
+
+mod broadcast;
+mod calls;
+mod connections;
 mod corpora;
-mod demers;
 mod drivers;
 mod endpoint;
 mod examples;
-mod golden;
 mod guide;
 mod house_rules;
 mod interfaces;
-mod overlay;
+mod membership;
+mod messaging;
+mod monitors;
 mod papers;
+mod processes;
 mod released;
-mod scenarios;
+mod servers;
 mod streams;
 mod vectors;

@@ -1,89 +1,25 @@
-//! Async services in virtual time.
+//! Async services in virtual time, with one module for each feature.
 //!
-//! The workload in `everything` uses all features at once in the service simulator: leases, keyed
-//! servers that defer replies or save when they stop, cluster names, groups, monitors, streams,
-//! async servers, supervisors, calls, broadcasts, and acknowledged, ordered, causal and monotonic
-//! messages. A run passes through a rolling upgrade, bulk load, a load spike, all faults together,
-//! recovery and a graceful shutdown. In a mesh, hosts also leave and are drained, and the voters
-//! change: as the manual prescribes, in a single unsafe rollout, or on one misconfigured node. The
-//! seed determines the faults, the number of nodes and voters, and some limits.
-//!
-//! The load spike hits a server, a key or a link; alternatively, one subscriber is frozen or
-//! killed. The workload then checks the goodput, the recovery time, the worst latency of each kind
-//! of traffic, the memory use, and the number of frames per request or publication.
-//!
-//! Each guarantee of the manual that the workload checks has a name. The test prints how often each
-//! was checked, and the first seeds that violate it. Safety guarantees, such as one holder per
-//! lease, are checked at all times. Liveness guarantees are checked only in the phases in which
-//! they apply. Those that need a session with an arbitrary node are checked only in a full mesh or
-//! with sessions on demand.
-//!
-//! ```sh
-//! PARTISAN_SIM_SEEDS=0..2000 PARTISAN_SIM_NODES=3..9 \
-//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture in_a_mesh
-//! ```
-//!
-//! | selects | how |
-//! |---|---|
-//! | the manager | the filter `in_a_mesh`, `under_hyparview`, `under_scamp`, `under_client_server`, or `over_relays` for HyParView without sessions on demand |
-//! | seeds | `PARTISAN_SIM_SEEDS=0..500`, or `PARTISAN_SIM_SEED=17` for one |
-//! | the number of nodes | `PARTISAN_SIM_NODES=9..25`, without the upper end. A seed repeats only with the same range. |
-//!
-//! The workload does not reach the limits on leases and group memberships; other tests do.
-//!
-//! `production` runs thousands of keys on one slow database, and `wide` runs up to 60 nodes on
-//! links with high latency. See their module docs. All three workloads record their checks with
-//! `ledger`.
-//!
-//! `healthy` loads a cluster without faults by each way to send, and checks that what is accepted
-//! arrives. See its module docs.
-//! `formation` starts clusters in many kinds of deployments, and checks that each becomes one.
-//! `gray` judges the service while one link or host is bad.
-//!
-//! `stores` uses application stores that are slow, late or failing, and checks that each one either
-//! receives every broadcast or is notified of the loss.
-//!
-//! `whole_api` calls every method of `Node` from several tasks at once, and checks that two runs of
-//! each seed send the same bytes at the same times.
+//! `workloads` has the large tests that combine features, and describes their variables.
+//! `ledger`, `memory` and `support` are shared by the tests.
 
-mod bursts;
+mod backpressure;
+mod broadcast;
 mod calls;
-mod directory;
-mod dropped;
-mod everything;
-mod failed_dials;
-mod faults;
-mod flow;
-mod formation;
-mod gray;
-mod healthy;
+mod cancellation;
+mod groups;
 mod keyed;
-mod lag;
-mod lanes;
-mod large_broadcasts;
+mod leases;
 mod ledger;
-mod limits;
-mod machines;
+mod lifecycle;
+mod membership;
 #[path = "../../../partisan-sim/src/bin/partisan-sim/memory.rs"]
 mod memory;
 mod on_demand;
 mod overload;
-mod production;
-mod reach;
-mod reports;
-mod retire;
-mod runner;
-mod rush;
+mod processes;
 mod servers;
-mod service_faults;
-mod shutdown;
-mod slow_broadcasts;
-mod slow_parties;
-mod star;
-mod steps;
-mod stores;
+mod simulator;
 mod support;
-mod suspend;
-mod voters;
-mod whole_api;
-mod wide;
+mod topics;
+mod workloads;

@@ -1,6 +1,6 @@
 //! Processes: messages, names, monitors, links, exits, timers.
 
-mod life;
+mod lifecycle;
 mod links;
 mod messages;
 mod monitors;

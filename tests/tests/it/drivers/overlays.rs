@@ -15,7 +15,7 @@ use partisan_tests::tcp_config;
 use partisan_tokio::{DriverConfig, Node, Settings, View};
 
 use super::{DEADLINE, cases};
-use crate::overlay::star::Star;
+use crate::membership::custom_overlay::star::Star;
 
 /// The idle timeout of sessions on demand, short enough that they close during a case.
 pub(super) const IDLE: Duration = Duration::from_millis(30);

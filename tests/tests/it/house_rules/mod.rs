@@ -1,11 +1,11 @@
 //! Lints for this repository's conventions, written as tests. Each violation is reported with its
 //! location and a fix.
 
-mod floors;
-mod front;
+mod api_docs;
+mod determinism;
+mod driver_layers;
 mod layers;
 mod parts;
-mod repeatable;
 mod shared_state;
 mod source;
 

@@ -6,7 +6,7 @@ use partisan_proto::wire::Frame;
 use partisan_proto::{Config, HandlerId};
 use partisan_sim::{InFlight, World};
 
-use super::disturbed::{events, publish, subscribed_with};
+use super::restarts::{events, publish, subscribed_with};
 use super::{SECOND, Topic, Trial, is_publication};
 use crate::setup::{count_frames, drop_frames};
 

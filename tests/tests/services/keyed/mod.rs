@@ -1,7 +1,10 @@
 //! Keyed servers through restarts, crashes and all faults.
 
-mod hand_over;
+mod directory;
+mod draining;
 mod lab;
+mod limits;
+mod rebalancing;
 mod rooms;
 
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 mod callers;
 mod exempt;
+mod expired_requests;
 mod hosted;
-mod late;
 mod links;
 mod servers;
 

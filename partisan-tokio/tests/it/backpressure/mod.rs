@@ -1,0 +1,4 @@
+//! Backpressure from full lanes and mailboxes.
+
+mod actors;
+mod slow_receivers;

@@ -1,0 +1,5 @@
+//! The sessions between nodes, and their connections.
+
+mod failure_detection;
+mod protocol_violations;
+mod unauthenticated;

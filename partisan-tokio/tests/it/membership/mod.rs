@@ -1,0 +1,8 @@
+//! Membership: how nodes find, join and leave a cluster, under each manager.
+
+mod addresses;
+mod canceled_joins;
+mod discovery;
+mod managers;
+mod recovery;
+mod stored_state;

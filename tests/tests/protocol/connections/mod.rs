@@ -1,0 +1,5 @@
+//! The sessions between nodes, and their connections.
+
+mod control_messages;
+mod failure_detection;
+mod resets;

@@ -1,0 +1,5 @@
+//! Process groups: their members, and the messages to them.
+
+mod client_server;
+mod endpoints;
+mod slow_receivers;

@@ -1,0 +1,3 @@
+//! Membership: how nodes find, join and leave a cluster, under each manager.
+
+mod formation;

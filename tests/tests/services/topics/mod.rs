@@ -1,0 +1,4 @@
+//! Topics: what subscribers receive, and when publishers wait.
+
+mod on_demand;
+mod slow_receivers;
