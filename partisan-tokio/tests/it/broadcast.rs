@@ -13,9 +13,10 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{Fetched, HandlerName, MessageId};
 use partisan_tokio::{
     Broadcast, BroadcastHandler, Broadcasts, CommandError, Config, DriverConfig, HandlerError,
-    LocalCluster, Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,
+    Input, LocalCluster, Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,
     SimulatedNetwork,
 };
+use tokio::sync::mpsc;
 
 async fn next(broadcasts: &mut Broadcasts) -> ReceivedBroadcast {
     match soon(broadcasts.recv()).await.expect("the node has stopped") {
@@ -357,4 +358,26 @@ async fn broadcasts_survive_backpressure_from_a_slow_link_and_a_paused_subscribe
         }
         tasks.join_all().await;
     }
+}
+
+#[tokio::test]
+async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
+    let (a, b) = pair().await;
+    let (sender, mut heard) = mpsc::unbounded_channel();
+    let process = b.spawn(|mut process| async move {
+        let unknown = process.subscribe("orders").await;
+        assert_eq!(unknown, Err(NodeError::UnknownHandler("orders".into())));
+        process.subscribe("default").await.unwrap();
+        sender.send((process.node().id(), String::new())).unwrap();
+        while let Some(Input::Message(message)) = process.receive().await {
+            sender.send((message.from, message.decode().unwrap())).unwrap();
+        }
+    });
+    process.await.unwrap();
+    soon(heard.recv()).await.unwrap();
+    a.broadcast("default", "news").await.unwrap();
+    assert_eq!(soon(heard.recv()).await.unwrap(), (a.id(), "news".to_owned()));
+    assert_eq!(b.counters().unreceived, 0);
+    a.shutdown().await;
+    b.shutdown().await;
 }

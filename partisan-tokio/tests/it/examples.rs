@@ -16,6 +16,6 @@ async fn no_broadcast_is_missed_when_twenty_of_fifty_nodes_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_exit_of_a_monitored_process_is_reported_once() {
+async fn monitors_report_every_exit_once() {
     monitors::run(&|text| println!("{text}")).await.expect("every promise is kept");
 }

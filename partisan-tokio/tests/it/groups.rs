@@ -1,4 +1,4 @@
-//! Process groups, cluster names and processes that subscribe to broadcasts, over loopback.
+//! Process groups and cluster names, over loopback.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
 use partisan_tokio::{
-    Config, DriverConfig, ExitReason, Group, GroupError, Input, MemberChange, Node, NodeError,
-    Process, ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
+    Config, DriverConfig, ExitReason, Group, GroupError, Input, MemberChange, Node, Process,
+    ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
 };
 use tokio::sync::mpsc;
 
@@ -212,28 +212,6 @@ async fn only_one_process_keeps_a_cluster_name_after_a_conflict() {
     b.shutdown().await;
 }
 
-#[tokio::test]
-async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
-    let (a, b) = pair().await;
-    let (sender, mut heard) = mpsc::unbounded_channel();
-    let process = b.spawn(|mut process| async move {
-        let unknown = process.subscribe("orders").await;
-        assert_eq!(unknown, Err(NodeError::UnknownHandler("orders".into())));
-        process.subscribe("default").await.unwrap();
-        sender.send((process.node().id(), String::new())).unwrap();
-        while let Some(Input::Message(message)) = process.receive().await {
-            sender.send((message.from, message.decode().unwrap())).unwrap();
-        }
-    });
-    process.await.unwrap();
-    soon(heard.recv()).await.unwrap();
-    a.broadcast("default", "news").await.unwrap();
-    assert_eq!(soon(heard.recv()).await.unwrap(), (a.id(), "news".to_owned()));
-    assert_eq!(b.counters().unreceived, 0);
-    a.shutdown().await;
-    b.shutdown().await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_joining_node_does_not_take_the_name_of_a_running_process() {
     // Try all combinations: the joining node uses groups before it joins, it waits for the join to
@@ -286,7 +264,7 @@ async fn a_supervisor_that_loses_its_cluster_name_exits_with_its_children() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn groups_do_not_count_against_the_monitor_limit() {
+async fn groups_do_not_count_against_the_limit_of_monitors() {
     let mut config = Config::default();
     config.processes.max_monitors = 4;
     let cluster = simulated(1, 1, config).await;

@@ -215,3 +215,35 @@ async fn reserved_names_are_refused_for_mailboxes_and_processes() {
     assert_eq!(node.register_process(name, process.id()).await.unwrap_err(), reserved);
     drop(node.register("partisans").unwrap());
 }
+
+/// A process that is being spawned while its node stops gets an exit signal, as the others do.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
+    for round in 0..20 {
+        let mut settings = settings(&format!("a{round}@127.0.0.1"));
+        // A process that misses its signal delays the shutdown beyond the deadline.
+        settings.driver.process_grace = 2 * DEADLINE;
+        let node = Node::start(settings).await.unwrap();
+        let spawner = tokio::spawn({
+            let node = node.clone();
+            async move {
+                let mut number = 0;
+                loop {
+                    number += 1;
+                    let name = ProcessName::new(&format!("p{number}")).unwrap();
+                    let options = SpawnOptions::default().name(name).trap_exit();
+                    let task = |mut process: partisan_tokio::Process| async move {
+                        // The process exits on its first input, which is the exit signal.
+                        process.receive().await;
+                        partisan_tokio::ExitReason::Normal
+                    };
+                    if node.spawn_with(options, task).await.is_err() {
+                        return;
+                    }
+                }
+            }
+        });
+        tokio::time::timeout(DEADLINE, node.shutdown()).await.expect("all processes end at once");
+        spawner.await.unwrap();
+    }
+}

@@ -334,7 +334,7 @@ async fn bytes_that_are_flushed_into_a_full_window_arrive_without_a_further_writ
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_monitor_follows_calls_that_look_like_chunks() {
+async fn monitors_follow_calls_that_look_like_chunks() {
     let (a, b) = simulated_pair().await;
     let exit_early = |mut process: Process| async move {
         let mut requests = Vec::new();

@@ -38,7 +38,7 @@ async fn abandon(future: impl Future, after: Duration) {
 }
 
 #[test]
-fn canceling_hold_at_any_time_leaks_no_lease() {
+fn canceling_hold_at_any_time_leaks_no_leases() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
         let first = attach(cluster.node(1)).await;
@@ -68,7 +68,7 @@ fn canceling_hold_at_any_time_leaks_no_lease() {
 }
 
 #[test]
-fn canceling_hold_does_not_release_the_lease_that_another_hold_acquired() {
+fn canceling_hold_keeps_leases_that_another_hold_acquired() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
         let holder = attach(cluster.node(1)).await;

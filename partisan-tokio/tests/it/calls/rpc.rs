@@ -289,7 +289,7 @@ async fn a_process_is_spawned_on_another_node_by_name() {
 }
 
 #[tokio::test]
-async fn spawning_remotely_with_a_monitor_or_a_link_reports_every_exit_reason() {
+async fn spawning_remotely_with_monitors_or_links_reports_every_exit_reason() {
     let (a, b) = pair().await;
     let at_once =
         |_: Process, word: String| async move { ExitReason::other(word.as_bytes()).unwrap() };
@@ -406,4 +406,16 @@ async fn functions_are_dropped_when_their_node_stops() {
     assert_eq!(node.rpc::<_, usize>(node.id(), "members", &(), DEADLINE).await.unwrap(), 1);
     soon(node.shutdown()).await;
     eventually(|| Arc::strong_count(&held) == 1).await;
+}
+
+#[tokio::test]
+async fn arguments_and_results_with_extra_bytes_are_errors() {
+    let node = start("a@127.0.0.1").await;
+    node.register_function("double", |number: u32| async move { Ok::<_, ()>(number * 2) }).unwrap();
+    node.register_function("pair", |(): ()| async move { Ok::<_, ()>((1_u32, "text")) }).unwrap();
+    let asked = node.rpc::<_, u32>(node.id(), "double", "hello there", DEADLINE).await;
+    assert!(asked.is_err(), "{asked:?}");
+    let answered = node.rpc::<_, u32>(node.id(), "pair", &(), DEADLINE).await;
+    assert!(matches!(answered, Err(RequestError::Decode(_))), "{answered:?}");
+    node.shutdown().await;
 }

@@ -35,7 +35,7 @@ async fn messages_and_calls_stay_in_order() {
 }
 
 #[tokio::test]
-async fn a_monitor_is_installed_before_a_later_message_makes_its_target_exit() {
+async fn monitors_are_installed_before_a_later_message_makes_their_target_exit() {
     let (a, b) = pair().await;
     for node in [&a, &b] {
         let mut watcher = me(&a).await;
@@ -96,7 +96,7 @@ async fn a_reply_does_not_overtake_an_earlier_exit_signal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_down_for_a_node_handle_follows_the_replies_that_wait_for_the_lane() {
+async fn monitors_of_a_node_handle_fire_after_the_replies_that_wait_for_the_lane() {
     const CALLS: usize = 8;
     let (a, b) = simulated_pair().await;
     let mut worker = me(&b).await;

@@ -259,7 +259,7 @@ async fn a_server_runs_terminate_when_its_parent_exits_or_its_node_stops() {
 }
 
 #[tokio::test]
-async fn a_parent_can_monitor_a_server_from_its_start() {
+async fn a_parent_monitors_a_server_from_its_start() {
     let node = start("a@127.0.0.1").await;
     let mut parent = me(&node).await;
     let process = ServerProcess::new(Bank::default());

@@ -13,12 +13,12 @@ use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(super) use super::ends::{crash, last_step, oldest_first, panics};
+pub(super) use super::exits::{crash, last_step, oldest_first, panics};
 pub(super) use super::keys::keyed;
 pub(super) use super::random_steps::random_steps as steps;
 use super::scripted::{Log, Scripted, Steps, describe, name};
 pub(super) use super::servers::{foreign_references, suspended};
-pub(super) use super::services::{groups, topics, watches};
+pub(super) use super::services::{groups, monitors, topics};
 pub(super) use super::signal_order::signals;
 use super::{Case, WAITER};
 

@@ -3,7 +3,7 @@
 //! The cases are written as actors, so all drivers run exactly the same code.
 
 mod cases;
-mod ends;
+mod exits;
 mod keys;
 mod overlays;
 mod random_steps;
@@ -91,7 +91,7 @@ macro_rules! under_every_driver {
 
 under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order, stop, keyed);
 under_every_driver!(steps, crash, oldest_first, panics, last_step, abandoned_requests);
-under_every_driver!(watches, groups, topics, signals);
+under_every_driver!(monitors, groups, topics, signals);
 under_every_driver!(foreign_references, suspended, demonitors);
 
 /// A request must arrive before its short timeout, which real time does not guarantee.

@@ -27,7 +27,7 @@ fn start(cx: &mut ActorContext<'_>, services: impl IntoIterator<Item = Service>)
 }
 
 /// A monitor and a link outlast the session's idle timeout, and then report the real exit reason.
-pub(super) fn watches([_, b, c]: [NodeId; 3], log: &Log) -> Case {
+pub(super) fn monitors([_, b, c]: [NodeId; 3], log: &Log) -> Case {
     let client = Steps::default()
         .then(move |cx, _| {
             cx.trap_exit(true);

@@ -1,7 +1,7 @@
 //! Servers and state machines, compared with golden traces.
 //!
-//! The traces were recorded from the real OTP. Each trace has a test, which must produce exactly the same
-//! trace.
+//! The traces were recorded from the real OTP. Each trace has a test, which must produce
+//! exactly the same trace.
 //!
 //! The files `tests/golden/*.txt` contain the traces in Erlang's notation.
 

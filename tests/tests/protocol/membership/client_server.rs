@@ -309,7 +309,7 @@ fn a_client_keeps_as_many_servers_as_its_application_joins() {
 }
 
 #[test]
-fn rebalancing_keeps_a_session_open_while_a_monitor_uses_it() {
+fn rebalancing_keeps_a_session_open_while_monitors_use_it() {
     let mut star = Star::new(1, 8, OnDemandConfig::enabled());
     let (watched, _) = Probe::spawn(&mut star.world, 0, |_| {});
     let watch =

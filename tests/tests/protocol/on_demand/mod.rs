@@ -110,7 +110,7 @@ fn simultaneous_dials_open_one_session_that_is_invisible_to_the_overlay() {
 
 /// The gap between sends grows by 1 ms each time, so sends race with every phase of an idle close.
 #[test]
-fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitor_fires() {
+fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() {
     for seed in tier::seeds(0..20) {
         let mut world = row(seed, vec![config(); 3]);
         let (server, served) = probe(&mut world, 2, |_| {});
@@ -157,7 +157,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitor_fires() 
 /// A monitor opens a session on demand. A join turns it into an overlay link, and a removal turns
 /// it back, all without reconnecting.
 #[test]
-fn a_monitor_survives_its_session_joining_and_leaving_the_overlay_and_fires_on_a_reset() {
+fn monitors_survive_their_session_joining_and_leaving_the_overlay_and_fire_on_a_reset() {
     let mut world = row(0, vec![config(); 3]);
     let (target, _) = probe(&mut world, 2, |_| {});
     let (_, log) = probe(&mut world, 0, move |cx| _ = cx.monitor(target));

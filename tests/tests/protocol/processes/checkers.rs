@@ -101,7 +101,7 @@ fn nobody(world: &World) -> Target {
 }
 
 #[test]
-fn repeated_and_unrequested_down_signals_are_reported() {
+fn repeated_and_unrequested_signals_of_monitors_are_reported() {
     let (world, truth) = cluster();
     let owner = world.processes(0)[0];
     let number = 1;
@@ -137,7 +137,7 @@ fn repeated_and_unrequested_down_signals_are_reported() {
 /// The name `free` is unregistered, but `p1` belongs to a live process, so its monitor must not
 /// fire.
 #[test]
-fn a_false_down_signal_for_a_name_is_reported() {
+fn monitors_of_names_that_fire_falsely_are_reported() {
     let (world, truth) = cluster();
     let owner = world.processes(0)[0].serial;
     let node = world.hosts()[1].name().id();
@@ -225,7 +225,7 @@ fn rewrite(frame: Frame) -> Verdict {
 
 /// A monitored process exits. One rule falsifies the exit reason, and another drops all signals.
 #[test]
-fn false_and_missing_monitor_signals_are_reported() {
+fn false_and_missing_signals_of_monitors_are_reported() {
     let watch = |world: &mut World| {
         deed(world, 0, 1, Deed::Watch(remote(1), ROAD));
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
@@ -258,7 +258,7 @@ fn signal_to(frame: &InFlight<'_>) -> Option<ProcessMessage> {
 }
 
 #[test]
-fn a_monitor_that_a_later_message_overtakes_is_reported() {
+fn monitors_that_a_later_message_overtakes_are_reported() {
     let watch = |world: &mut World| {
         Work::Deed { node: 0, process: 1, deed: Box::new(Deed::Watch(remote(1), ROAD)) }
             .perform(world);

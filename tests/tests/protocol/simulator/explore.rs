@@ -222,7 +222,7 @@ fn dropping_all_frames_of_one_kind_violates_a_guarantee() {
 }
 
 #[test]
-fn a_frame_that_is_lost_without_notice_breaks_a_monitor() {
+fn a_frame_that_is_lost_without_notice_breaks_monitors() {
     let run = counterexample_with_losses((2, ManagerConfig::default(), Load::Monitor), &[], 1)
         .expect("one lost frame is enough");
     assert_eq!((run.wrong.as_str(), run.faults()), ("the monitor did not fire", 1));

@@ -171,7 +171,7 @@ fn a_dead_connection_that_is_pinged_forever_is_found() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_monitor_that_is_forgotten_early_is_found() {
+fn monitors_that_are_forgotten_early_are_found() {
     let runs = Scenario { seed: 34, ..mesh(3, Load::Processes, &[Cut]) };
     find(Bug::ForgetsMonitorEarly, &runs, ViolationKind::Untold, &["cut", "cut lane"]);
 }

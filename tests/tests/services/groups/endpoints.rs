@@ -147,7 +147,7 @@ fn a_forwarder_that_joins_its_own_group_forwards_each_message_once() {
 }
 
 #[test]
-fn state_for_forged_topic_servers_is_bounded_and_expires() {
+fn state_of_topics_for_forged_servers_is_bounded_and_expires() {
     let mut pair = Pair::new(Load::MAILBOX);
     let to = pair.servers[0][1];
     let real = pair.servers[1][1];

@@ -252,7 +252,7 @@ fn a_new_subscriber_gets_no_gap_for_a_publisher_that_has_left_before() {
 }
 
 #[test]
-fn an_idle_session_is_pinged_rarely_until_a_monitor_needs_it() {
+fn an_idle_session_is_pinged_rarely_until_monitors_need_it() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         // This overlay does not change, so its own pings are constant.
         let config = Config {

@@ -8,8 +8,9 @@ use partisan_tokio::messaging::SendReliable;
 use partisan_tokio::{SendError, SendOptions};
 use tokio::time::Instant;
 
-use super::plan::Overlay;
+use super::plan::{Overlay, Way};
 use super::run::{CAUSAL, LATEST, Run};
+use super::sweep;
 use super::tally::Message;
 use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
 
@@ -28,7 +29,7 @@ enum Order {
 }
 
 /// Plain messages arrive once and in order, because no connection fails and no receiver goes.
-pub(super) async fn plain(run: Arc<Run>) -> Outcome {
+async fn plain(run: Arc<Run>) -> Outcome {
     let method = run.plan.variant(&[Method::Send, Method::Send, Method::TrySend]);
     read_inboxes(&run)?;
     run.play(method, |run, sender| send(run, sender, method, SendOptions::default())).await;
@@ -39,7 +40,7 @@ pub(super) async fn plain(run: Arc<Run>) -> Outcome {
 
 /// Relayed messages never arrive twice. They are lost only if they overflow a relay, or if the
 /// overlay changes.
-pub(super) async fn relayed(run: Arc<Run>) -> Outcome {
+async fn relayed(run: Arc<Run>) -> Outcome {
     read_inboxes(&run)?;
     let options = SendOptions::default().relay();
     run.play((), |run, sender| send(run, sender, Method::Send, options.clone())).await;
@@ -48,7 +49,7 @@ pub(super) async fn relayed(run: Arc<Run>) -> Outcome {
 }
 
 /// The last value arrives, and no value arrives after a newer one.
-pub(super) async fn latest(run: Arc<Run>) -> Outcome {
+async fn latest(run: Arc<Run>) -> Outcome {
     read_inboxes(&run)?;
     let options = SendOptions::default().channel(run.nodes[0].channel(LATEST).unwrap());
     run.play((), |run, sender| send(run, sender, Method::Send, options.clone())).await;
@@ -78,7 +79,7 @@ pub(super) async fn latest(run: Arc<Run>) -> Outcome {
 
 /// A message whose send succeeds arrives once. A send fails only if the message expires, behind
 /// more than the links or the receiver can take in that time.
-pub(super) async fn acknowledged(run: Arc<Run>) -> Outcome {
+async fn acknowledged(run: Arc<Run>) -> Outcome {
     let order = run.plan.variant(&[Order::Unordered, Order::Fifo, Order::Causal]);
     // Causal messages cannot be relayed.
     let order = if order == Order::Causal && has_relays(&run) { Order::Fifo } else { order };
@@ -190,4 +191,24 @@ fn on_outcome(
     run.ledger.check("a send fails only behind a backlog that outlasts it", is_excused, || {
         format!("{message:?} to n{receiver}, with a backlog of {time_needed:?}: {error}")
     });
+}
+
+#[test]
+fn plain_messages_arrive() {
+    sweep(Way::Plain, plain);
+}
+
+#[test]
+fn acknowledged_messages_arrive() {
+    sweep(Way::Acknowledged, acknowledged);
+}
+
+#[test]
+fn relayed_messages_arrive_unless_they_overflow_a_relay() {
+    sweep(Way::Relayed, relayed);
+}
+
+#[test]
+fn the_latest_value_arrives() {
+    sweep(Way::Latest, latest);
 }

@@ -44,26 +44,6 @@ use crate::ledger::{self, Ledger};
 use crate::support::{MINUTE, Outcome, range};
 
 #[test]
-fn plain_messages_arrive() {
-    sweep(Way::Plain, messaging::plain);
-}
-
-#[test]
-fn acknowledged_messages_arrive() {
-    sweep(Way::Acknowledged, messaging::acknowledged);
-}
-
-#[test]
-fn relayed_messages_arrive_unless_they_overflow_a_relay() {
-    sweep(Way::Relayed, messaging::relayed);
-}
-
-#[test]
-fn the_latest_value_arrives() {
-    sweep(Way::Latest, messaging::latest);
-}
-
-#[test]
 fn streams_arrive() {
     sweep(Way::Stream, streams::play);
 }
@@ -79,91 +59,13 @@ fn keyed_calls_are_answered() {
 }
 
 #[test]
-fn publications_arrive() {
+fn publications_to_topics_arrive() {
     sweep(Way::Topic, fan_out::topic);
 }
 
 #[test]
-fn group_messages_arrive() {
+fn messages_to_groups_arrive() {
     sweep(Way::Group, fan_out::group);
-}
-
-#[test]
-fn broadcasts_arrive() {
-    sweep(Way::Broadcast, broadcast::play);
-}
-
-/// In these seeds, the tree leads through a sender that shuts down too.
-#[test]
-#[ignore = "long tier"]
-fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
-    for seed in [70_368, 70_425, 70_456, 70_461, 200_190, 300_163, 340_602] {
-        sweep_seeds(Way::Broadcast, seed..seed + 1, broadcast::play);
-    }
-}
-
-/// The nodes that stay need not be among the links of a sender, or of any node that it reaches.
-#[test]
-#[ignore = "long tier"]
-fn broadcasts_arrive_if_most_of_a_large_mesh_shuts_down() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 45..60, 0..1_000));
-    sweep_plans(Plan::draw_scale_in, seeds, broadcast::play);
-}
-
-/// Such a link has little to spare for duplicates, or for a pause during a change of supplier.
-#[test]
-#[ignore = "long tier"]
-fn a_link_just_above_the_minimum_rate_is_not_skipped() {
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..2, 0..100));
-    sweep_plans(Plan::draw_narrow_links, seeds, broadcast::play);
-}
-
-/// Their IHAVEs and GRAFTs carry keys, and take almost as many bytes as the messages.
-#[test]
-#[ignore = "long tier"]
-fn a_link_with_small_stored_messages_is_not_taken_for_a_slow_one() {
-    let draw = |seed| {
-        let mut plan = Plan::draw_narrow_links(seed);
-        plan.count = 100_000;
-        plan
-    };
-    for seed in [238, 245] {
-        sweep_plans(draw, seed..seed + 1, broadcast::play);
-    }
-}
-
-/// Naming each of these messages in a request would take more bytes than sending it.
-#[test]
-#[ignore = "long tier"]
-fn a_backlog_of_small_broadcasts_arrives_at_the_rate_of_its_link() {
-    sweep_plans(Plan::draw_long_backlog, 0..1, broadcast::play);
-}
-
-/// For seconds, the stores validate no message of some origins.
-#[test]
-#[ignore = "long tier"]
-fn a_slow_store_is_not_taken_for_a_slow_link() {
-    sweep_seeds(Way::Broadcast, 80_670..80_671, broadcast::play);
-}
-
-/// After a change of supplier, a link of a saturated sender carries only duplicates for seconds.
-#[test]
-#[ignore = "long tier"]
-fn a_link_with_duplicates_is_not_taken_for_a_slow_one() {
-    sweep_seeds(Way::Broadcast, 200_464..200_465, broadcast::play);
-}
-
-/// Large messages wait for minutes in the send queue of a slow link.
-#[test]
-#[ignore = "long tier"]
-fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
-    sweep_seeds(Way::Broadcast, 100_656..100_657, broadcast::play);
-    // These come from a store, after their origin has gone quiet.
-    sweep_seeds(Way::Broadcast, 120_076..120_077, broadcast::play);
-    // These are the first of a burst, from before their origin counts as busy.
-    sweep_seeds(Way::Broadcast, 170_061..170_062, broadcast::play);
-    // These wait for a store one hop further, while the offer of a later message times out.
-    sweep_seeds(Way::Broadcast, 230_131..230_132, broadcast::play);
 }
 
 /// The calls wait for a slow link for longer than the idle timeout of their servers.
