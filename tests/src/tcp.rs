@@ -272,6 +272,7 @@ impl Tcp {
     /// Collects the events of a node in tasks of the runtime.
     fn observe(&self, node: &Node, seen: &Arc<Mutex<Observed>>) {
         self.listen(node, seen);
+
         let mut events = node.events();
         let notes = Arc::clone(seen);
         let shared = Arc::clone(&self.shared);
@@ -287,9 +288,9 @@ impl Tcp {
                 shared.changed();
             }
         });
-        let barrier_seen = Arc::clone(seen);
+
         let mut inbox = node.inbox().expect("nobody else took it");
-        let seen = Arc::clone(seen);
+        let inbox_seen = Arc::clone(seen);
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             while let Some(message) = inbox.recv().await {
@@ -300,19 +301,21 @@ impl Tcp {
                     destination: Destination::Inbox,
                     payload: message.payload,
                 };
-                seen.lock().expect("not poisoned").deliveries.push(delivery);
+                inbox_seen.lock().expect("not poisoned").deliveries.push(delivery);
                 shared.changed();
             }
         });
-        let mut rest = node.register(BARRIER).expect("nobody else took it");
-        let barrier_seen = barrier_seen;
+
+        let mut barriers = node.register(BARRIER).expect("nobody else took it");
+        let barrier_seen = Arc::clone(seen);
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
-            while rest.recv().await.is_some() {
+            while barriers.recv().await.is_some() {
                 barrier_seen.lock().expect("not poisoned").barriers += 1;
                 shared.changed();
             }
         });
+
         let node = node.clone();
         let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {

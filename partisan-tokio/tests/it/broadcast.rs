@@ -103,6 +103,7 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_applies_backpressure
         payload.resize(100_000, 0);
         Bytes::from(payload)
     };
+
     // The subscriber does not read, so backpressure must eventually block the sender.
     let mut number = 0;
     let send = |number| a.broadcast_bytes("default", Bytes::new(), payload(number));
@@ -111,11 +112,14 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_applies_backpressure
         number += 1;
         assert!(number < 1_000, "100 MB for a queue of four messages");
     }
+
     // Every broadcast that the node reads goes to the queue, so this bound holds at any time: 4
     // fill the queue, 11 fill the sender's lane, and 8 are in flight until the sender is paused.
     let received = b.counters().protocol.broadcast.received;
     assert!(received <= 4 + 11 + 8, "{received} were read, though four fill the queue");
     assert!(b.is_connected(a.id()), "the control traffic goes on");
+
+    // Once the subscriber reads, the sender resumes.
     let count = number + 50;
     let sender = tokio::spawn(async move {
         for number in number..count {
@@ -130,6 +134,7 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_applies_backpressure
         numbers.push(u32::from_be_bytes(*number));
     }
     sender.await.unwrap();
+
     assert_eq!(slow.try_recv(), None);
     numbers.sort_unstable();
     assert!(numbers.into_iter().eq(0..count), "each once");

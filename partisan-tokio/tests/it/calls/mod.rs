@@ -574,6 +574,7 @@ async fn a_request_collection_returns_replies_in_order_of_arrival() {
     let (silent, mut requests) = spawn_silent_server(&a).await;
     let mut asked = RequestCollection::new();
     assert!(asked.next().await.is_none() && asked.check().is_none());
+
     let options = CallOptions::default().no_timeout();
     let mut keys = Vec::new();
     let mut waiting = Vec::new();
@@ -584,11 +585,13 @@ async fn a_request_collection_returns_replies_in_order_of_arrival() {
     }
     assert!(asked.check().is_none());
     assert!(tokio::time::timeout(Duration::from_millis(20), asked.next()).await.is_err());
+
     // The third request is answered first, while `next` waits.
     let third = waiting.remove(2);
     let answer = async { third.reply(&3_u64).await.unwrap() };
     let (next, ()) = soon(async { tokio::join!(asked.next(), answer) }).await;
     assert_eq!(next, Some(("three", Ok(3))));
+
     // One request is removed and answered separately.
     let (label, two) = asked.remove(keys[1]).unwrap();
     waiting.remove(1).reply(&2_u64).await.unwrap();
@@ -596,6 +599,7 @@ async fn a_request_collection_returns_replies_in_order_of_arrival() {
     assert!(asked.remove(keys[1]).is_none() && asked.remove(keys[2]).is_none());
     let left: Vec<_> = asked.labels().map(|(key, label)| (key, *label)).collect();
     assert_eq!(left, [(keys[0], "one"), (keys[3], "four")]);
+
     // `check` returns replies that have already arrived, without waiting.
     for request in waiting {
         request.reply(&9_u64).await.unwrap();

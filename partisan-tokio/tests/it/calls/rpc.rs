@@ -324,6 +324,7 @@ async fn a_remotely_spawned_process_starts_with_its_options_or_exits_with_its_sp
     let (a, b) = pair().await;
     a.register_spawnable("greeter", greeter).unwrap();
     let mut process = trapping(&b).await;
+
     let argument = (process.id(), "hello");
     let traps = SpawnOptions::default().trap_exit();
     for (options, traps_exits) in [(SpawnOptions::default(), false), (traps, true)] {
@@ -339,11 +340,12 @@ async fn a_remotely_spawned_process_starts_with_its_options_or_exits_with_its_sp
         })
         .await;
     }
+
     // The spawner is killed before it permits the new process to start.
     let before = a.processes();
     for _ in 0..20 {
         let there = a.id();
-        let hasty = b
+        let spawner = b
             .spawn(move |process: Process| async move {
                 let options = SpawnOptions::default();
                 let argument = (process.id(), "never");
@@ -351,8 +353,9 @@ async fn a_remotely_spawned_process_starts_with_its_options_or_exits_with_its_sp
             })
             .await
             .unwrap();
-        b.exit(hasty, ExitReason::Kill).await.unwrap();
+        b.exit(spawner, ExitReason::Kill).await.unwrap();
     }
+
     soon(async {
         while a.processes().len() > before.len() || a.processes() != before {
             a.is_alive(process.id()).await.unwrap_or(false);

@@ -22,24 +22,33 @@ async fn a_process_exit_is_reported_once_with_its_reason() {
         .await
         .unwrap();
     let killed = a.spawn(exit_on_message).await.unwrap();
+
+    // The process returns a reason or an error.
     for (process, expected) in [(ended, exit_reason("done")), (failing, exit_reason("an error"))] {
         let number = watcher.monitor(process).await;
         eventually_watched(&a, process).await;
         watcher.send(process, "done").await.unwrap();
         assert_eq!(down(&mut watcher).await, (number, expected));
     }
+
+    // It panics.
     let number = watcher.monitor(panicking).await;
     eventually_watched(&a, panicking).await;
     watcher.send(panicking, "go").await.unwrap();
     let (found, reason) = down(&mut watcher).await;
     assert!(found == number && reason.to_string().contains("no"), "{reason}");
     assert!(matches!(reason, ExitReason::Panicked(_)));
+
+    // It is killed.
     let number = watcher.monitor(killed).await;
     watcher.exit(killed, ExitReason::Kill).await;
     assert_eq!(down(&mut watcher).await, (number, ExitReason::Killed));
+
+    // Its node is unknown.
     let stranger = ProcessId { node: crate::support::name("c@h").id(), ..killed };
     let number = watcher.monitor(stranger).await;
     assert_eq!(down(&mut watcher).await, (number, ExitReason::NoConnection));
+
     settled(&watcher).await;
     assert!(watcher.try_receive().is_none());
     // A panic terminates only the process, not the node.

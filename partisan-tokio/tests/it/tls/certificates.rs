@@ -158,6 +158,7 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
         ours.write(&format!("{file}.key"), key);
         tls
     };
+
     let curve = ours.issue("curve", host());
     let mut inline = ours.issue("inline", host());
     // P-384 becomes P-521.
@@ -166,6 +167,7 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
     inline.key = Some(key.clone().into());
     let mut of_other = foreign.issue("a", host());
     of_other.authority = Some(ours.path("authority"));
+
     let cases = [
         (ours.issue_until("old", host(), now - DAY), "this node's certificate has expired"),
         (
@@ -188,6 +190,7 @@ async fn a_node_does_not_start_with_unusable_files_and_says_why() {
         (with_key("bare", &key.replace("-----", "")), "no private key in PEM"),
         (inline, "not shown"),
     ];
+
     for (tls, expected) in cases {
         let error = Node::start(certified("a", tls)).await.unwrap_err();
         let message = format!("{error} {error:?}");

@@ -137,6 +137,7 @@ fn coordinator(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
         let mut round = shared.lock().unwrap();
         let all: Vec<Target> =
             round.processes.iter().map(|it| Target::from(*it)).chain([far.clone()]).collect();
+
         match &input {
             // The monitor keeps a session on demand open however long a round takes. While one
             // reopens, the coordinator's calls could overtake the messages of the subject.
@@ -151,14 +152,18 @@ fn coordinator(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
             }
             _ => {}
         }
+
+        // Call every process twice, one at a time. The second replies are the reports.
         if input.is_some() && calls < 2 * all.len() {
             cx.call(all[calls % all.len()].clone().into(), Bytes::new(), None);
             return calls += 1;
         }
+
         if input.is_some() {
             round.started.sort_unstable();
             log.push(format!("{}: {line} started {:?}", round.number, round.started));
         }
+
         if round.number < count {
             (calls, line) = (0, String::new());
             *round = Round { number: round.number + 1, ..Round::default() };
@@ -229,6 +234,7 @@ fn effect(
     let address = rng.pick(&round.addresses());
     let text = format!("step: {index}");
     let handler = HandlerId::of(&"default".parse().unwrap());
+
     match rng.below(26) {
         0 | 1 => cx.send(&round.processes[1].into(), Bytes::new()),
         2 | 3 => cx.send(far, Bytes::new()),

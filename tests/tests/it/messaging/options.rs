@@ -82,6 +82,7 @@ fn every_combination_works_or_is_refused(cluster: &mut impl Cluster) {
     cluster.form(2, &config);
     let label = LabelId::of(&config.delivery.labels[0]);
     let to = cluster.id(1);
+
     let mut sent = Vec::new();
     for (number, combination) in combinations(&config).into_iter().enumerate() {
         // Long enough for compression.
@@ -105,6 +106,7 @@ fn every_combination_works_or_is_refused(cluster: &mut impl Cluster) {
                 Command::Send(Send { to, channel, key, destination, relay, payload })
             }
         };
+
         let ticket = cluster.ask(0, command);
         let answer = cluster.wait_for_answer(ticket);
         assert_eq!(answer, expected(&config, combination), "{combination:?}");
@@ -114,6 +116,7 @@ fn every_combination_works_or_is_refused(cluster: &mut impl Cluster) {
             cluster.wait("delivery", |cluster| cluster.deliveries(1).len() == count);
         }
     }
+
     let deliveries = cluster.deliveries(1);
     let got = Vec::from_iter(deliveries.into_iter().map(|one| (one.channel, one.payload)));
     assert_eq!(got, sent);

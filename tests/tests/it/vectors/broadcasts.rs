@@ -63,6 +63,7 @@ pub(super) fn trees() -> Vec<Vector> {
     let ranges = Bounded::from_first([Range { origin: origin(), first: 7, last: 300 }]);
     let holdings = Holdings { answer: true, ranges };
     let missing = Bounded::from_first([id()]);
+
     vec![
         (
             "plumtree_heartbeats",

@@ -44,6 +44,7 @@ pub(super) fn links() -> Vec<Vector> {
     let accept = NeighborAccept { seen: 300, exchange: nodes() };
     let accept = hyparview(HyParViewMessage::Accept(accept.into()));
     let exchanged = DisconnectReason::Exchanged(round());
+
     vec![
         (
             "hyparview_neighbor_low",

@@ -43,6 +43,7 @@ pub(super) fn vectors() -> Vec<Vector> {
     let confirm = Box::new(Confirm { proof: Some([0x5a; 32]), spec: None, known: None });
     let previous = Box::new([0xa5; 32]);
     let custom = ControlMessage::custom(&Hops(300)).unwrap();
+
     vec![
         ("flow_hold", "send nothing more to a receiver", flow(FlowMessage::Hold(receiver))),
         ("flow_resume", "send to it again", flow(FlowMessage::Resume(receiver))),

@@ -19,6 +19,7 @@ pub(super) fn relay() -> Vec<Vector> {
     };
     let header =
         |flooded, key, destination| carrying(RelayedFrame::Message, flooded, key, destination);
+
     let terms = Terms::default();
     let reliable = RelayedFrame::Reliable { sequence: 300, floor: 299, terms };
     let terms = Terms { order: Some(InOrder { order: 9, after: Some(299) }), id: Some(7) };
@@ -29,11 +30,13 @@ pub(super) fn relay() -> Vec<Vector> {
     let relayed =
         |header, payload: &'static [u8]| Frame::Relayed { header, payload: payload.into() };
     let store = Destination::name("größe").unwrap();
+
     let notice = || Box::new(RelayNotice { id, target, hops: 2 });
     let reason = RelayFailure::Congested;
     let failed = RelayMessage::Failed { notice: notice(), reason };
     let too_large = RelayMessage::TooLarge { notice: notice(), sequence: 300 };
     let relay_control = |message| control(ControlMessage::Relay(message));
+
     vec![
         (
             "relayed_one_way",
@@ -120,6 +123,7 @@ pub(super) fn delivery() -> Vec<Vector> {
         after: Bounded::from_first([message]),
         elsewhere: Bounded::from_first([Elsewhere { to, message, age: 300 }]),
     };
+
     let on_terms = |causal, terms, destination| {
         let header = ReliableHeader { sequence: 300, floor: 299, causal, terms, destination };
         Frame::Reliable { header: header.into(), payload: b"hello"[..].into() }
@@ -127,6 +131,7 @@ pub(super) fn delivery() -> Vec<Vector> {
     let reliable = |causal, destination| on_terms(causal, Terms::default(), destination);
     let in_order = |after| Some(InOrder { order: 9, after });
     let id = Some(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
+
     let (place, number) = (0x0123_4567_89ab_cdef, 300);
     let header = NewestHeader { place, number, destination: Destination::Inbox };
     let payload = b"hello"[..].into();
@@ -135,6 +140,7 @@ pub(super) fn delivery() -> Vec<Vector> {
         also: Bounded::from_first([(302, 305), (400, 400)]),
         newest: Bounded::from_first([(place, number)]),
     };
+
     vec![
         ("reliable", "a message that must arrive", reliable(None, Destination::Inbox)),
         (

@@ -19,6 +19,7 @@ pub(super) fn process() -> Vec<Vector> {
     let to = ProcessAt { birth: Incarnation(4), serial: Serial(6) };
     let reason = || ExitReason::shutdown_with(b"later").unwrap();
     let bulk = ChannelName::new("bulk").ok();
+
     let target = TargetAt::Process(to);
     let by_name = ProcessMessage::Monitor { monitor, target: named, channel: None, key: None };
     let by_id = ProcessMessage::Monitor { monitor, target, channel: bulk, key: Some(7) };
@@ -27,6 +28,7 @@ pub(super) fn process() -> Vec<Vector> {
         ProcessMessage::Exit { from, to, reason, linked }
     };
     let down = || ProcessMessage::Down { monitor, reason: reason() };
+
     let request = RequestId { owner: Serial(5), number: 300 };
     let abandon = ProcessMessage::Abandon { birth: Incarnation(3), request };
     let (series, place) = (2, 300);
@@ -35,6 +37,7 @@ pub(super) fn process() -> Vec<Vector> {
     let settle = ProcessMessage::Settle { number: 300 };
     let series = ProcessMessage::Series { number: 300, oldest: 2 };
     let at = Frame::App { destination: Destination::Process(AT), payload: b"hello"[..].into() };
+
     let mut vectors = vec![
         ("app_process", "a message for a process", at),
         ("process_monitor_name", "watch whoever has the name", process(by_name)),
@@ -53,6 +56,7 @@ pub(super) fn process() -> Vec<Vector> {
         ("process_settle", "has everything taken effect?", process(settle)),
         ("process_settled", "it has", process(ProcessMessage::Settled { number: 300 })),
     ];
+
     let reasons = [
         ("process_exit_normal", ExitReason::Normal),
         ("process_exit_shutdown", ExitReason::Shutdown),

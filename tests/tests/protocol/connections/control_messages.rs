@@ -27,6 +27,7 @@ fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
     ];
     let mailbox = |number| Destination::name(&format!("mailbox {number}")).unwrap();
     let mailboxes: Vec<_> = (0..2_000).map(mailbox).collect();
+
     for manager in managers {
         let mut network = Network::default();
         for _ in 0..2 {
@@ -39,6 +40,8 @@ fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
         let now = network.now();
         network[0].join(now, Contact::at(Network::address(1))).unwrap();
         network.run_for(5 * SECOND);
+
+        // Each mailbox gets one message more than it holds.
         let now = network.now();
         let to = network[1].node().instance().node;
         for mailbox in &mailboxes {
@@ -52,8 +55,10 @@ fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
             }
         }
         network.run_for(SECOND);
+
         mailboxes.iter().for_each(|mailbox| network[1].close_mailbox(mailbox));
         network.run_for(SECOND);
+
         let is_down = |event: &EndpointEvent| {
             matches!(event, EndpointEvent::Notification(Notification::NodeDown { .. }))
         };

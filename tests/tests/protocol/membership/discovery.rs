@@ -39,6 +39,7 @@ impl Cluster {
             drivers[number] = None;
             return;
         };
+
         let now = world.now();
         let members = node.members();
         let notifications = world.notifications(number);
@@ -53,6 +54,7 @@ impl Cluster {
             joins: Vec::new(),
             notified: notifications.len(),
         });
+
         for (_, notification) in &notifications[std::mem::replace(notified, notifications.len())..]
         {
             discovery.on_notification(notification);
@@ -60,6 +62,7 @@ impl Cluster {
         joins.retain(|(id, ticket)| {
             world.reply(number, *ticket).map(|reply| discovery.on_reply(now, *id, reply)).is_none()
         });
+
         if discovery.wake_at().is_none_or(|at| at > now) {
             return;
         }

@@ -225,18 +225,19 @@ fn no_acknowledged_message_is_lost_after_the_sender_is_rolled_back() {
                 let mut net = TestNetwork::at_snapshot();
                 for number in 100..100 + undone {
                     if reconnects && number == 105 {
-                        let all = net.first_nodes_connections();
-                        all.into_iter().for_each(|connection| {
+                        for connection in net.first_nodes_connections() {
                             let reason = CloseReason::Broken;
                             net.close((0, connection));
                             net.handle(0, Event::Closed { connection, reason });
-                        });
+                        }
                         net.run_for(20 * SECOND);
                     }
                     net.send(number);
                     net.run_for(SECOND / 10);
                 }
                 net.run_for(SECOND);
+
+                // The node sends before and after it notices that its connections are dead.
                 let dead = net.roll_back();
                 (200..200 + unnoticed).for_each(|number| net.send(number));
                 for connection in dead {
@@ -245,13 +246,14 @@ fn no_acknowledged_message_is_lost_after_the_sender_is_rolled_back() {
                 net.run_for(40 * SECOND);
                 (300..320).for_each(|number| net.send(number));
                 net.run_for(90 * SECOND);
+
                 let case =
                     format!("{undone} undone, {unnoticed} unnoticed, reconnects: {reconnects}");
                 let reached: BTreeSet<u64> =
                     net.delivered.iter().map(|(_, number)| *number).collect();
-                let all: BTreeSet<u64> = (200..200 + unnoticed).chain(300..320).collect();
-                assert_eq!(net.acknowledged, all, "{case}");
-                assert_eq!(reached, all, "{case}");
+                let expected: BTreeSet<u64> = (200..200 + unnoticed).chain(300..320).collect();
+                assert_eq!(net.acknowledged, expected, "{case}");
+                assert_eq!(reached, expected, "{case}");
                 for number in 300..320 {
                     for node in 1..NODES {
                         assert!(net.broadcast.contains(&(node, number)), "{case}: {node} {number}");

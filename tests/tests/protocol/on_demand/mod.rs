@@ -116,6 +116,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() 
         let (server, served) = probe(&mut world, 2, |_| {});
         // Let the server start, so that it traps the exit signals below.
         world.run_for(SOON);
+
         let mut logs = Vec::new();
         for number in 0..150u8 {
             match (u64::from(number) + seed) % 3 {
@@ -131,6 +132,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() 
             world.run_for(IDLE + Duration::from_millis(u64::from(number)));
         }
         world.run_for(SOON);
+
         let sent = (0..150).filter(|number| (u64::from(*number) + seed) % 3 == 0);
         assert_eq!(received(&world, 2, 0), Vec::from_iter(sent));
         for (_, log) in &logs {
@@ -140,6 +142,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() 
                 "{log:?}"
             );
         }
+
         let served = served.lock().unwrap();
         assert_eq!(served.len(), 3 * logs.len());
         for inputs in served.chunks(3) {
@@ -148,6 +151,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() 
                 "{inputs:?}"
             );
         }
+
         let counters = counters(&world, 0);
         assert!(counters.idle > 30 && counters.lost + counters.failed == 0, "{counters:?}");
         assert_eq!(world.violations(), []);
@@ -318,6 +322,7 @@ fn an_unreachable_node_is_reported_once_and_retries_do_not_flood_the_overlay() {
             send(&mut world, 0, 2, 0).unwrap();
             world.run_for(SOON);
         }
+
         world.crash_as(2, Death::Machine);
         let ask = move |cx: &mut ActorContext<'_>| _ = cx.call(target.into(), vec![].into(), None);
         let reliable = Command::SendReliable(SendReliable::new(target.node, vec![0]).into());
@@ -329,6 +334,7 @@ fn an_unreachable_node_is_reported_once_and_retries_do_not_flood_the_overlay() {
             world.run_for(Duration::from_millis(100));
         }
         world.run_for(TIMEOUT);
+
         for log in logs {
             let log = log.lock().unwrap();
             let [Input::Signal(Signal::Answer { result, .. })] = &log[..] else {
@@ -340,15 +346,18 @@ fn an_unreachable_node_is_reported_once_and_retries_do_not_flood_the_overlay() {
             assert_eq!(*reason == ReachError::NotFound, !was_known);
         }
         assert!(matches!(world.reply(0, ticket), Some(Err(CommandError::Unreachable { .. }))));
-        let notifications = |(_, it): &&(_, _)| {
-            matches!(it, Notification::Unreachable { .. } | Notification::MessagesDropped { .. })
+
+        let is_report = |(_, note): &&(_, _)| {
+            matches!(note, Notification::Unreachable { .. } | Notification::MessagesDropped { .. })
         };
-        assert_eq!(world.notifications(0).iter().filter(notifications).count(), 2);
+        assert_eq!(world.notifications(0).iter().filter(is_report).count(), 2);
         assert_eq!(world.violations(), []);
-        let all = world.hosts()[0].node().unwrap().counters();
+        let counters = world.hosts()[0].node().unwrap().counters();
         assert!(
-            all.on_demand.broadcasts <= 11 && all.dialled <= 40 && all.on_demand.dropped == 1,
-            "{all:?}"
+            counters.on_demand.broadcasts <= 11
+                && counters.dialled <= 40
+                && counters.on_demand.dropped == 1,
+            "{counters:?}"
         );
     }
 }
@@ -475,14 +484,17 @@ fn faults_reorder_no_messages_and_leak_no_sessions_or_calls() {
     let scamp = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
     let hyparview = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
     let managers = [hyparview, scamp, ManagerConfig::default()];
+
     for seed in tier::pick(0..3, 0..12) {
         let config = Config { manager: managers[seed as usize % 3].clone(), ..config() };
         let mut world = watched(seed, config);
         world.add_nodes(NODES);
         let mut logs = Vec::new();
         (1..NODES).for_each(|node| _ = world.join(node, node / 2));
+
         for round in 0..60u8 {
             logs.extend(exchange_messages(&mut world, round, seed));
+
             let dice = (seed + u64::from(round) + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
             let one = 1 + dice as usize % (NODES - 1);
             let other = (dice >> 8) as usize % NODES;
@@ -506,6 +518,8 @@ fn faults_reorder_no_messages_and_leak_no_sessions_or_calls() {
             }
             world.run_for(IDLE + Duration::from_millis((dice >> 24) % 300));
         }
+
+        // After the faults, every call succeeds again.
         world.run_for(30 * TIMEOUT);
         assert!(logs.iter().all(|log| log.lock().unwrap().len() <= 1));
         let last = exchange_messages(&mut world, 60, seed);
@@ -517,6 +531,7 @@ fn faults_reorder_no_messages_and_leak_no_sessions_or_calls() {
                 "seed {seed}: {log:?}"
             );
         }
+
         for node in 0..NODES {
             assert!(
                 (0..NODES).all(|from| received(&world, from, node).is_sorted_by(|a, b| a < b)),

@@ -137,15 +137,18 @@ fn rewrite_relayed(
 #[test]
 fn broken_relayed_messages_are_reported() {
     assert_eq!(relay_around_ring(|_| Verdict::Pass), []);
+
     let renumbered = rewrite_relayed((3..4, 2), |header, _| header.id.sequence += 1);
     assert_eq!(
         relay_around_ring(renumbered),
         [ViolationKind::Duplicate],
         "each copy has another number"
     );
+
     let corrupted =
         rewrite_relayed((1..4, 2), |_, payload| *payload = [&[0], &payload[1..]].concat().into());
     assert_eq!(relay_around_ring(corrupted), [ViolationKind::Misdelivered]);
+
     let third = "n3@sim".parse::<NodeName>().expect("a valid name").id();
     let wrong_origin = rewrite_relayed((1..4, 2), move |header, _| header.id.origin = third);
     assert_eq!(
@@ -153,6 +156,7 @@ fn broken_relayed_messages_are_reported() {
         [ViolationKind::Misdelivered],
         "the message claims to be from node 3"
     );
+
     let first = "n1@sim".parse::<NodeName>().expect("a valid name").id();
     let diverted = rewrite_relayed((0..1, 1), move |header, _| header.target = first);
     assert_eq!(
@@ -160,12 +164,14 @@ fn broken_relayed_messages_are_reported() {
         [ViolationKind::Misdelivered],
         "the message is delivered at node 1"
     );
+
     let raised_ttl = rewrite_relayed((0..1, 1), |header, _| header.ttl += 1);
     assert_eq!(
         relay_around_ring(raised_ttl),
         [ViolationKind::Loop],
         "the message may take one hop too many"
     );
+
     let failed = relay_around_ring(|frame| match frame.frame {
         Frame::Control(ControlMessage::Relay(RelayMessage::Found(notice))) => {
             let notice = notice.clone();

@@ -100,18 +100,19 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
     for seed in tier::seeds(0..300) {
         let failing = Arc::default();
         let mut world = cluster(seed, &failing);
+
         for round in 0..40 {
             let dice = draw(seed, Label::Application, 7, round);
             let node = dice as usize % NODES;
-            let whom = dice >> 16;
-            let whom = ["a", "b", "x", "y", "z", "below"][whom as usize % 6];
+            let victim = ["a", "b", "x", "y", "z", "below"][(dice >> 16) as usize % 6];
             let target = world.hosts()[node].name().id();
             let from = (dice >> 32) as usize % NODES;
-            let panics = dice >> 40 & 1 == 0 && whom != "below";
-            world.spawn(from, Killer { victim: (target, name(whom)).into(), by_panic: panics });
+            let panics = dice >> 40 & 1 == 0 && victim != "below";
+            world.spawn(from, Killer { victim: (target, name(victim)).into(), by_panic: panics });
             if dice >> 44 & 7 == 0 {
                 *failing.lock().unwrap() = (dice >> 48) as u32 % 4;
             }
+
             if round == 20 {
                 // The top supervisor has no supervisor that could restart it, so its start must not
                 // fail.
@@ -123,9 +124,11 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
             }
             world.run_for(Duration::from_millis(dice >> 50 & 511));
         }
+
         *failing.lock().unwrap() = 0;
         world.run_for(Duration::from_secs(60));
         assert_eq!(world.violations(), [], "seed {seed}");
+
         for node in 0..NODES {
             let processes = world.processes(node);
             assert_eq!(processes.len(), TREE, "seed {seed}, node {node}: {processes:?}");

@@ -71,10 +71,12 @@ async fn fill(load: Load, senders: usize, a: &Node, b: &Node) -> Outcome {
     let here = sink(a).await?;
     let there = sink(b).await?;
     let options = SendOptions::default();
+
     let mut viewer = b.topic::<String>("video").await?.subscribe().await?;
     tokio::spawn(async move { while viewer.recv().await.is_some() {} });
     let video = a.topic::<String>("video").await?;
     let text = "x".repeat(LONG.len());
+
     let name = ProcessName::new("streams")?;
     let mut listener = b.listen_for_streams(name.clone()).await?;
     tokio::spawn(async move {
@@ -82,6 +84,7 @@ async fn fill(load: Load, senders: usize, a: &Node, b: &Node) -> Outcome {
             tokio::spawn(async move { while let Ok(Some(_)) = stream.next().await {} });
         }
     });
+
     let send = async |_| -> Outcome {
         loop {
             match load {

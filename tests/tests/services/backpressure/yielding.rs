@@ -53,6 +53,7 @@ async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
     let mut process = node.attach(SpawnOptions::default()).await?;
     let _asked = node.send_request_bytes(process.id(), Bytes::new(), MINUTE).await?;
     let Some(Input::Request(request)) = process.receive().await else { panic!("no request") };
+
     let topic = node.topic::<u8>("topic").await?;
     let group = node.group("group").await?;
     let mut subscriber = node.topic::<u8>("other").await?.subscribe().await?;
@@ -60,11 +61,14 @@ async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
     let mut heard = node.broadcasts("default", Overflow::DropOldest)?;
     let mut events = node.events();
     let mut nodes = node.monitor_nodes(Default::default()).await?;
+
     let name = ProcessName::new("streams")?;
     let mut monitor = node.monitor(ended).await?;
     let mut listener = node.listen_for_streams(name.clone()).await?;
     let opening = node.open_stream((node.id(), name), &(), MINUTE);
     let (mut writer, mut reader) = open_local_stream(opening, listener.accept()).await?;
+
+    // The second pass runs on a stopped node.
     let mut found = Vec::new();
     let long = "x".repeat(300);
     for _ in 0..2 {

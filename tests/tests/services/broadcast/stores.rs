@@ -140,9 +140,11 @@ fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
             if !is_mesh {
                 config.manager = partial_view(MINUTE).manager;
             }
+
             let cluster = start_unjoined(&simulation, pick(&[3, 5, 12]) as usize, config).await?;
             join_as_tree(&cluster, cluster.nodes().len(), SECOND).await?;
             pass(10 * SECOND).await;
+
             let (writer, readers) = cluster.nodes().split_first().unwrap();
             let mut stores = Vec::new();
             for node in readers {
@@ -161,6 +163,7 @@ fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
                 });
                 stores.push(store);
             }
+
             let count = pick(&[100, tier::pick(200, 1_000), tier::pick(300, 4_000)]) as usize;
             write(writer, count, pick(&[0, 1, 20]) * MILLISECOND).await?;
             pass(30 * MINUTE).await;
@@ -169,6 +172,7 @@ fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
                 // one.
                 write(writer, 1, 7 * MINUTE).await?;
             }
+
             for (node, store) in readers.iter().zip(&stores) {
                 let merged = store.len();
                 let missed = missed(node);

@@ -371,6 +371,7 @@ async fn services(task: &Task) -> Outcome {
     let voters = MACHINES.map(|name| NodeName::new(name).unwrap());
     let leases = node.leases(LeaseOptions::new(&voters).length(SECOND)).await?;
     let mut followed = group.follow().await?;
+
     let mut listener = node.listen_for_streams(name.clone()).await?;
     let read = async {
         let mut stream = listener.accept().await.ok_or(StreamError::Dropped)?;
@@ -382,6 +383,7 @@ async fn services(task: &Task) -> Outcome {
         stream.write_all(&[7; 3000]).await?;
         Outcome::Ok(stream.finish().await?)
     };
+
     report! { task;
         node.start_server(Delegate(node.clone())).await?.call(&()).await;
         tokio::join!(timeout(SECOND, read), timeout(SECOND, write));
@@ -509,6 +511,7 @@ fn the_whole_api_is_deterministic() {
         let mut reports = clerk.inbox()?;
         tokio::spawn(async move { while reports.recv().await.is_some() {} });
         witness.sync_join(Contact::from(&*clerk.spec()), MINUTE).await?;
+
         let seed = simulation.seed();
         for name in MACHINES {
             let witness = (witness.clone(), clerk.id());
@@ -520,6 +523,7 @@ fn the_whole_api_is_deterministic() {
                 program(settings, witness.clone(), finished.clone())
             });
         }
+
         if seed > 0 {
             simulation.trouble_with(6 * SECOND, &Simulation::FAULTS, ServiceFault::ALL).await;
         }

@@ -128,12 +128,14 @@ fn a_report_lists_manually_injected_faults_and_their_effects() {
         simulation.decode_calls::<Option<u8>, ()>("never");
         let cluster = cluster(&simulation, 3).await?;
         let [one, two, three] = [0, 1, 2].map(|number| cluster.node(number));
+
         let server = one.start_async_server(Room::default()).await?;
         server.cast(&'a').await;
         two.register_function("refuse", |()| async { Err::<(), _>("sold out") })?;
         let _: Result<(), RequestError> = one.rpc(two.id(), "refuse", &(), SECOND).await;
         one.broadcast("default", "to both").await?;
         pass(SECOND).await;
+
         let network = simulation.network();
         network.cut(one.id(), two.id());
         let options = CallOptions::from(SECOND);
@@ -145,6 +147,7 @@ fn a_report_lists_manually_injected_faults_and_their_effects() {
         pass(SECOND).await;
         Err("wrong".into())
     };
+
     let found = failure(Sweep::new(0..1), test);
     let expected = [
         ": 'a'",
@@ -159,6 +162,7 @@ fn a_report_lists_manually_injected_faults_and_their_effects() {
         r#"n1 -> n3 send to inbox: "too late" (has not arrived)"#,
     ];
     assert_in_order(&found, &expected);
+
     // Each class appears once in the legend, so a real use makes at least two.
     for class in ["bad-link", "paused", "down"] {
         assert!(

@@ -59,6 +59,7 @@ impl Run {
             self.take_over_addresses().await;
             return Ok(());
         }
+
         let all: Vec<usize> = (0..self.plan.nodes).collect();
         let guarantee = match (self.plan.source, self.plan.addressing) {
             (_, Addressing::Balancer { .. }) => "nodes behind a balancer form one cluster",
@@ -69,11 +70,13 @@ impl Run {
         if !self.check_cluster(guarantee, &all).await {
             return Ok(());
         }
+
         // A removal may also come while some nodes are still working through their contacts.
         let is_early = self.deployment.simulation.seed().is_multiple_of(2);
         if !(is_early && self.plan.incident == Incident::RemovalWhileRunning) {
             self.check_rest().await?;
         }
+
         match self.plan.incident {
             Incident::None | Incident::Takeover | Incident::StartApart => {}
             Incident::ScaleIn => self.scale_in().await,

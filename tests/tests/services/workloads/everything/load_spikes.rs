@@ -235,6 +235,7 @@ async fn check_fairness(run: &Run, from: &Node, to: &Node, load: Load) -> Outcom
     let here = from.group("turn").await?;
     let there = to.group("turn").await?;
     pass(PREPARATION + 3 * SECOND).await;
+
     let message = async {
         from.send(to.id(), &(), &SendOptions::default().destination("turn")?).await?;
         plain.recv().await;
@@ -272,6 +273,7 @@ async fn check_fairness(run: &Run, from: &Node, to: &Node, load: Load) -> Outcom
         }
         Ok(())
     };
+
     let kinds = [
         ("load spike: a message is not starved", message.boxed_local()),
         ("load spike: a call is not starved", call.boxed_local()),
@@ -281,6 +283,7 @@ async fn check_fairness(run: &Run, from: &Node, to: &Node, load: Load) -> Outcom
         ("load spike: a subscription is not starved", subscription.boxed_local()),
         ("load spike: a join is not starved", join.boxed_local()),
     ];
+
     let max_latency = longest_wait(run, load);
     let time = async |(guarantee, work)| {
         let began = Instant::now();
@@ -314,13 +317,15 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
     let _unread = lost.topic::<String>("prices").await?.subscribe().await?;
     let topic = node.topic::<String>("prices").await?;
     let bytes = count_bytes(simulation.network());
+
     run.enter(Phase::Unsettled);
     match is_killed {
         true => simulation.kill(lost.id()),
         false => simulation.network().pause(lost.id()),
     }
+
     let began = Instant::now();
-    let longest = Cell::new(Duration::ZERO);
+    let longest_gap = Cell::new(Duration::ZERO);
     let publish = async {
         for _ in 0..PUBLICATIONS {
             topic.publish(&text).await?;
@@ -334,7 +339,8 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
         while count < PUBLICATIONS {
             let event = timeout(12 * TIMEOUT, reader.recv()).await?.ok_or("the topic has ended")?;
             count += u32::from(matches!(event, TopicEvent::Message(_)));
-            longest.set(longest.get().max(std::mem::replace(&mut last, Instant::now()).elapsed()));
+            longest_gap
+                .set(longest_gap.get().max(std::mem::replace(&mut last, Instant::now()).elapsed()));
         }
         Ok(())
     };
@@ -343,14 +349,18 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
         Ok(began.elapsed())
     };
     let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
-    let longest = longest.get();
+
+    let longest_gap = longest_gap.get();
     let copies = bytes.load(Relaxed) / text.len();
-    run.check("topics: a lost node blocks no other", longest < SECOND, || format!("{longest:?}"));
+    run.check("topics: a lost node blocks no other", longest_gap < SECOND, || {
+        format!("{longest_gap:?}")
+    });
     run.check("topics: a lost node blocks no subscription", subscribed < SECOND, || {
         format!("{subscribed:?}")
     });
     let is_cheap = copies <= 2 * PUBLICATIONS as usize;
     run.check("topics: one copy for each node", is_cheap, || format!("{copies} copies"));
+
     match is_killed {
         true => simulation.restart(lost.id()),
         false => simulation.network().resume(lost.id()),

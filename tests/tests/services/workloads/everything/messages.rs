@@ -117,6 +117,7 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
     let run = &member.run;
     let from = member.node.instance();
     let sent = Instant::now();
+
     let number = {
         let record = &mut run.records().messages;
         let number = record.orders.len();
@@ -132,6 +133,7 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
         record.orders.push(Order { kind, from, to, sent, past, read_by, receivers, is_overtaken });
         number
     };
+
     let order = SendReliable {
         channel,
         destination: Destination::name(ORDERS).unwrap(),
@@ -142,6 +144,7 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
     };
     let must_arrive = run.phase() == Phase::Healed && (run.plan.reaches_all() || order.relay);
     let delivery = node.begin_reliable(order).await;
+
     let run = run.clone();
     tokio::spawn(async move {
         let outcome = async { delivery?.await }.await;
@@ -292,6 +295,7 @@ pub(super) async fn crowd(run: &Run, node: &Node) {
 pub(super) fn check_arrivals(run: &Run) {
     let nodes = run.nodes();
     let record = &run.records().messages;
+
     for order in &record.orders {
         if order.kind != Kind::Acknowledged && !order.receivers.is_empty() {
             let guarantee = match order.kind {
@@ -300,6 +304,7 @@ pub(super) fn check_arrivals(run: &Run) {
             };
             run.check(guarantee, !order.is_overtaken, || describe(run, order));
         }
+
         let Some(read_by) = order.read_by else { continue };
         let ended = |(node, at): &(NodeId, Instant)| {
             *node == order.to && (order.sent..=read_by).contains(at)
@@ -307,15 +312,16 @@ pub(super) fn check_arrivals(run: &Run) {
         let is_explained = !order.receivers.is_empty() || record.ends.iter().any(ended);
         run.check("acknowledged: means received", is_explained, || describe(run, order));
     }
+
     // A broadcast may be lost if its origin has restarted since.
-    let lives =
+    let is_origin_alive =
         |it: &&SentBroadcast| record.subscribers.values().any(|(start, _)| *start == it.origin);
     for node in nodes {
         let (start, since) = record.subscribers[&node.id()];
         let due = record
             .broadcasts
             .iter()
-            .filter(lives)
+            .filter(is_origin_alive)
             .filter(|it| it.sent > Some(since) && it.origin != start);
         let missing: Vec<_> = due.filter(|it| !it.receivers.contains(&start)).collect();
         let reported = node.counters().protocol.broadcast.missed;

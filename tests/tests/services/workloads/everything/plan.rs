@@ -70,6 +70,7 @@ impl Plan {
     pub(super) fn draw(seed: u64, sizes: &Range<u64>, overlay: Overlay) -> Self {
         let mut random = Stream::new(seed, Label::Size, 0);
         let size = sizes.start as usize + random.below((sizes.end - sizes.start) as usize);
+
         let mut text = format!(
             "name = 'any'
              config.delivery = {{ labels = ['room'], expire_after = '{EXPIRY:?}', causal_patience = '{:?}' }}
@@ -87,12 +88,14 @@ impl Plan {
             // This fills up as the default limit would under a hundred times the traffic.
             config.delivery.max_waiting = 2;
         }
+
         let scene = Scene::draw(&mut Stream::new(seed, Label::Size, 2), overlay != Overlay::Relays);
         // All servers of a node share this limit, so a spike that reached it would fail other
         // calls.
         if !scene.is_call_spike() {
             config.calls.max_served = MAX_SERVED;
         }
+
         config.manager = overlay.manager();
         if !matches!(overlay, Overlay::Mesh | Overlay::Relays) {
             // A short idle timeout makes sessions close and reopen all the time.
@@ -100,6 +103,7 @@ impl Plan {
             let idle = Duration::from_millis(idle);
             config.on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
         }
+
         Self {
             names: (0..size).map(name).collect(),
             overlay,
