@@ -100,6 +100,7 @@ async fn heap_size_after(visits: usize) -> isize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn node_churn_retains_only_node_names_once_the_limits_are_reached() {
     let (early, late) = (heap_size_after(48).await, heap_size_after(108).await);
     assert!(early > 10_000, "the measurement sees the node: {early}");

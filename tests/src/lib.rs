@@ -5,7 +5,7 @@
 //! ([`Cluster::wait`]), and never sleep for a fixed time.
 
 mod probe;
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "released-programs"))]
 pub mod released;
 mod simulated;
 mod tcp;

@@ -4,7 +4,6 @@
 //! Those in `released/programs` come from the history, so they need `.ci/released`.
 
 /// The examples of the README of 0.1.0.
-#[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.0/README.md")]
 pub struct Readme;
 
@@ -33,11 +32,9 @@ pub struct Fourth;
 pub struct Fifth;
 
 /// The examples in all documentation of 0.1.5, if they differ from those above.
-#[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.5/snippets.md")]
 pub struct Sixth;
 
 /// The examples in all documentation of 0.1.6, if they differ from those above.
-#[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.6/snippets.md")]
 pub struct Seventh;

@@ -190,6 +190,7 @@ fn ring(node: usize, options: &mut OverlayOptions) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_manager_delivers_each_broadcast_once_despite_crashes_and_restarts() {
     type Configure = fn(usize, &mut OverlayOptions);
     let managers: [(usize, Configure); 4] =
@@ -228,6 +229,7 @@ fn plumtree_sends_nothing_without_broadcasts() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
     for seed in 0..6 {
         let mut net = Net::joined(seed, 12, hyparview);
@@ -396,6 +398,7 @@ fn count_payloads(net: &Net, node: usize) -> usize {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_link_above_the_minimum_rate_loses_nothing_although_polls_wait_behind_payloads() {
     let (mut net, _) = flood_beside_a_slow_link(400_000, 300, 100_000);
     net.run_for(40 * SECOND);

@@ -240,6 +240,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn distances_in_a_large_random_graph_match_the_theory() {
         let graph = Overlay::random(1, 10_000, 5);
         let distances = graph.distances(1);

@@ -335,6 +335,7 @@ async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn broadcasts_survive_backpressure_from_a_slow_link_and_a_paused_subscriber() {
     const TASKS: usize = 16;
     const EACH: usize = 40;

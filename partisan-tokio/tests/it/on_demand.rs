@@ -212,6 +212,7 @@ async fn a_decoded_reference_falls_back_over_tcp() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn a_cast_to_more_nodes_than_max_sessions_reaches_all() {
     let network = distant_network();
     let nodes = star_of(20, |mut settings| {

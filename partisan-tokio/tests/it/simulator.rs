@@ -137,6 +137,7 @@ async fn a_short_partition_loses_no_messages_and_a_long_one_is_detected() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn a_race_between_two_callers_depends_on_the_seed_alone() {
     /// Two nodes read a counter and write it back. Returns whether they raced and lost an update.
     async fn lost(seed: u64) -> bool {

@@ -294,6 +294,7 @@ async fn upload(from: Node, to: Node, step: usize) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn openings_and_acknowledgments_do_not_wait_for_the_windows_of_other_streams() {
     let (network, a, b) = distant_depots().await;
     network.slow(a.id(), b.id(), Some(2 << 20));

@@ -8,7 +8,7 @@ fn every_committed_fuzzer_input_passes() {
     for &(name, target) in partisan_fuzz::TARGETS {
         let inputs = corpus::read(name).unwrap();
         assert!(inputs.len() >= 10, "{name} has too few inputs");
-        for (input, data) in inputs.into_iter().step_by(tier::pick(30, 1)) {
+        for (input, data) in inputs.into_iter().step_by(tier::pick(150, 1)) {
             let outcome = std::panic::catch_unwind(|| target(&data));
             assert!(outcome.is_ok(), "`{input}` of fuzz/corpus/{name}.txt fails");
         }
@@ -28,6 +28,7 @@ fn a_corpus_is_lines_of_names_and_base64() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_services_survive_random_bytes_from_a_member() {
     for seed in tier::seeds(0..20) {
         let mut state = (seed + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);

@@ -80,6 +80,7 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn the_fixed_tick_loop_referees_a_game_between_tokio_nodes() {
     let (scores, ticks) =
         tokio::time::timeout(Duration::from_secs(60), tick::run()).await.unwrap().unwrap();

@@ -30,11 +30,13 @@ async fn the_store_keeps_its_data_when_a_node_is_killed_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn the_router_keeps_the_order_of_sessions_when_a_node_is_killed() {
     router::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn virtual_actors_move_to_other_nodes_when_theirs_is_killed() {
     actors::run(&|text| println!("{text}")).await.expect("all guarantees hold");
 }

@@ -162,6 +162,7 @@ async fn owners(callers: &[Keyed<Constant<NodeId>>]) -> Outcome<Vec<NodeId>> {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_graceful_shutdown_of_a_host_breaks_no_call_from_a_non_neighbor() {
     Sweep::new(tier::pick(4..5, 0..8)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;

@@ -255,6 +255,7 @@ fn a_dropped_lease_request_does_not_block_the_next_one() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn dropped_lease_requests_are_all_withdrawn_despite_backpressure() {
     let (mut net, leases, [process, _]) = lone_voter();
     let mut bids = Vec::new();

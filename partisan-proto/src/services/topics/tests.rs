@@ -563,6 +563,7 @@ fn a_subscription_waits_until_each_peer_confirms_has_no_topics_disconnects_or_ti
 }
 
 #[test]
+#[ignore = "long tier"]
 fn publications_wait_for_a_silent_node_within_bounds() {
     let (mut server, ..) = connected();
     let publish = TopicCall::publish(&topic("t"), CHANNEL, &()).unwrap();

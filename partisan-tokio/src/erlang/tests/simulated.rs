@@ -78,6 +78,7 @@ async fn a_member_beside_a_native_node_shares_its_machine() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn a_steady_server_of_large_messages_loses_none_and_a_slower_one_blocks_no_other() {
     const CASTS: u64 = 70;
     // Neither server takes half of its 44 messages within the timeout, but the first takes 16 MiB.

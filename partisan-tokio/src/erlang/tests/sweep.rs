@@ -41,6 +41,7 @@ struct ErlangSender {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn what_is_acknowledged_is_delivered_and_calls_end_in_time() {
     let seeds = std::env::var("PARTISAN_SIM_SEEDS").unwrap_or_else(|_| "0..4".into());
     let (first, end) = seeds.split_once("..").expect("a range such as 0..100");

@@ -11,6 +11,7 @@ use crate::support::{DEADLINE, cluster_name};
 use crate::telemetry::application::{Chat, HOSTILE, STUCK};
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn ctl_shows_a_service_that_has_no_control_socket() {
     let chat = Chat::start().await;
     let contact = chat.a.spec().addresses()[0].to_string();

@@ -85,6 +85,7 @@ fn a_monitor_prints_events_until_the_node_stops() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_slow_monitor_is_notified_of_missed_events() {
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("a.toml");

@@ -434,6 +434,7 @@ fn ctl_shows_the_processes_names_and_calls_of_any_node() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn an_unread_stdout_blocks_neither_the_node_nor_its_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("a.sock");

@@ -76,6 +76,7 @@ fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_configured_secret_file_must_exist_unless_a_flag_overrides_it() {
     let directory = tempfile::tempdir().unwrap();
     let at = |file: &str| directory.path().join(file).to_str().unwrap().to_owned();

@@ -23,6 +23,7 @@ impl AsyncServer for Room {
 
 /// Node 0 votes and calls, nodes 1 and 2 run the servers.
 #[tokio::test]
+#[ignore = "long tier"]
 async fn no_call_fails_while_a_host_is_drained_leaves_comes_back_and_retires() {
     let cluster = joined(3, driver()).await;
     let [voter, _, host] = cluster.nodes() else { unreachable!() };

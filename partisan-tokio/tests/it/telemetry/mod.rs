@@ -274,6 +274,7 @@ async fn silent_clients_are_disconnected_and_others_are_served() {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_thousand_scrapes_leak_no_tasks() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;

@@ -43,6 +43,7 @@ async fn a_node_answers_under_its_own_names_and_reports_the_first_other_one() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn a_connected_peer_has_a_series_however_many_are_dead() {
     let network = SimulatedNetwork::new(1);
     let start = async |name: &str| Node::start(in_network(&network, settings(name))).await.unwrap();

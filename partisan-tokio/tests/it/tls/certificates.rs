@@ -240,6 +240,7 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_closes_t
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_revoked_certificate_closes_its_connections_even_while_a_renewal_fails() {
     let root = Authority::new();
     let earlier = Authority::new();
@@ -276,6 +277,7 @@ async fn a_revoked_certificate_closes_its_connections_even_while_a_renewal_fails
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn ca_rotation_keeps_sessions_and_rejects_nodes_of_the_old_ca() {
     let old = Authority::new();
     let new = Authority::new();

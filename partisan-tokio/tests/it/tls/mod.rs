@@ -34,6 +34,7 @@ fn encrypted(node: &Node) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_closes() {
     use partisan_proto::config::{ManagerConfig, OnDemandConfig, StaticConfig};
     let idle = std::time::Duration::from_millis(1);

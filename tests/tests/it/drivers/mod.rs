@@ -64,7 +64,7 @@ macro_rules! in_virtual_time {
 
         #[test]
         fn in_the_service_simulator() {
-            for overlay in super::overlays(stringify!($case)) {
+            for overlay in super::tokio_overlays() {
                 super::in_the_service_simulator(overlay, super::cases::$case);
             }
         }
@@ -78,12 +78,12 @@ macro_rules! under_every_driver {
 
             #[tokio::test]
             async fn over_tcp() {
-                super::over_tcp(super::overlays(stringify!($case)), super::cases::$case).await;
+                super::over_tcp(super::tokio_overlays(), super::cases::$case).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn with_two_threads() {
-                super::over_tcp(super::overlays(stringify!($case)), super::cases::$case).await;
+                super::over_tcp(super::tokio_overlays(), super::cases::$case).await;
             }
         }
     )*};
@@ -120,6 +120,11 @@ fn assert_lines(lines: &[String], expected: &[&str], driver: &str) {
 fn overlays(case: &str) -> Vec<Overlay> {
     let other = 1 + case.bytes().map(usize::from).sum::<usize>() % (Overlay::ALL.len() - 1);
     tier::pick(vec![Overlay::Mesh, Overlay::ALL[other]], Overlay::ALL.to_vec())
+}
+
+/// The overlays for the tokio driver, which is slower. The quick tier takes only the mesh.
+fn tokio_overlays() -> Vec<Overlay> {
+    tier::pick(vec![Overlay::Mesh], Overlay::ALL.to_vec())
 }
 
 fn in_a_world(overlay: Overlay, make: MakeCase) {

@@ -4,6 +4,7 @@
 use std::error::Error;
 
 use partisan_sim::services::Sweep;
+use partisan_sim::tier;
 use partisan_tokio::{
     CallOptions, Config, Contact, DriverConfig, Input, LeaseError, LeaseOptions, Node, SendOptions,
     SendReliable, Settings, SpawnOptions,
@@ -113,6 +114,11 @@ async fn lease(a: &Node, b: &Node) -> Outcome {
     Ok(())
 }
 
+/// The quick tier takes one overlay in which the two nodes need a session on demand.
+fn overlays() -> Vec<Overlay> {
+    tier::pick(vec![Overlay::Static], Overlay::ALL.to_vec())
+}
+
 async fn all_features(overlay: Overlay, driver: DriverConfig) -> Outcome {
     let (_all, [a, b, _]) = overlay.nodes(&driver).await?;
     macro_rules! each {
@@ -129,14 +135,14 @@ async fn all_features(overlay: Overlay, driver: DriverConfig) -> Outcome {
 
 #[test]
 fn in_the_service_simulator() {
-    for overlay in Overlay::ALL {
+    for overlay in overlays() {
         Sweep::new(0..1).once().run(|simulation| all_features(overlay, simulation.driver()));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_tcp() {
-    let runs = Overlay::ALL.map(|overlay| all_features(overlay, DriverConfig::default()));
+    let runs = overlays().into_iter().map(|overlay| all_features(overlay, DriverConfig::default()));
     futures_util::future::try_join_all(runs).await.unwrap();
 }
 

@@ -58,6 +58,7 @@ fn a_client_that_restarts_without_its_state_gets_earlier_broadcasts() {
 /// All broadcast payloads are dropped for a minute after the restart, so the client's first
 /// requests for them fail.
 #[test]
+#[ignore = "long tier"]
 fn a_restarted_client_retries_broadcasts_after_its_first_requests_failed() {
     for seed in 0..SEEDS {
         let (mut world, ledger) = cluster(seed, &["server"]);

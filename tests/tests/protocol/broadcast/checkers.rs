@@ -125,6 +125,7 @@ fn messages_to_a_wrong_handler_are_reported() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_message_with_two_identifiers_is_reported() {
     // Setting a bit changes each identifier only once. A message that got a new identifier at every
     // hop would circulate forever.

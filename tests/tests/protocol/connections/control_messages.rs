@@ -16,6 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Each mailbox sends the sender a pause message when it fills, and a resume when it closes.
 #[test]
+#[ignore = "long tier"]
 fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
     let scamp = StrategyConfig::ScampV2(ScampConfig::default());
     let managers = [

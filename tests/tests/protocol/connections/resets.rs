@@ -18,6 +18,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const MAX_SESSIONS_PER_MINUTE: usize = 500;
 
 #[test]
+#[ignore = "long tier"]
 fn under_hyparview() {
     check(&HyParViewConfig::default().into(), 7);
 }

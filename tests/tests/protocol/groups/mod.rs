@@ -198,6 +198,7 @@ fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
 
 /// This happens when a new client tries one server and then chooses another.
 #[test]
+#[ignore = "long tier"]
 fn no_member_is_removed_when_a_session_with_a_still_unknown_joining_node_closes() {
     let mut cluster = Cluster::without_group_servers(0, hyparview(), |_| {}).with_group_servers();
     let node = cluster.world.add_node();

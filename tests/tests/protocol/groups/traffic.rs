@@ -66,6 +66,7 @@ fn groups_and_presence_grow_linearly_in_a_mesh() {
 
 /// A crash costs 15 to 22 frames for each node, depending on where the overlay repairs itself.
 #[test]
+#[ignore = "long tier"]
 fn groups_and_presence_are_cheap_with_sessions_on_demand() {
     let mut config = hyparview();
     config.on_demand.enabled = true;

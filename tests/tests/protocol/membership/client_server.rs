@@ -228,6 +228,7 @@ fn a_large_star_is_back_a_minute_after_an_outage() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn clients_return_to_servers_after_a_rolling_restart() {
     let mut star = Star::new(1, 24, OnDemandConfig::enabled());
     star.perform(Operation::RollingRestart).unwrap();
@@ -236,6 +237,7 @@ fn clients_return_to_servers_after_a_rolling_restart() {
 
 /// All servers are replaced three times without being removed, so clients know many dead ones.
 #[test]
+#[ignore = "long tier"]
 fn a_failover_skips_the_servers_of_earlier_deployments() {
     for on_demand in [OnDemandConfig::default(), OnDemandConfig::enabled()] {
         let mut star = Star::new(1, 6, on_demand);
@@ -263,6 +265,7 @@ fn a_client_finds_a_server_that_it_believes_to_be_down() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn rebalancing_clients_loses_no_message_and_no_broadcast() {
     let mut star = Star::new(1, 6, OnDemandConfig::enabled());
     (0..3).for_each(|_| star.add_server());

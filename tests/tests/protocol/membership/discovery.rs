@@ -83,6 +83,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nodes_form_one_cluster_under_faults_and_a_node_that_leaves_stays_out() {
     for seed in 0..SEEDS {
         let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });

@@ -124,6 +124,7 @@ fn only_two_nodes_that_cannot_reach_each_other_forget_each_other() {
 /// The forgotten member restarts with its clock set back, so its new incarnation is lower than the
 /// forgotten one. It cannot dial node 2, which advertises no address, so node 2 must dial it.
 #[test]
+#[ignore = "long tier"]
 fn a_forgotten_member_is_dialed_at_the_address_that_others_report() {
     for seed in 0..tier::pick(3, 9) {
         let mut world = world_with(seed, forget_after_ten_minutes());
@@ -261,6 +262,7 @@ fn a_join_to_a_full_cluster_reports_cluster_full() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn servers_forget_dead_nodes_but_no_connected_ones() {
     for seed in 0..tier::pick(1, 4) {
         let star =

@@ -69,6 +69,7 @@ fn no_message_of_a_long_burst_on_several_lanes_is_sent_twice() {
 /// With this seed, node 3 restarts without its state and with its clock set back. It learns that it
 /// must raise its incarnation while its causal messages are queued for a lane.
 #[test]
+#[ignore = "long tier"]
 fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation() {
     let strategy = StrategyConfig::ScampV1(ScampConfig::default());
     let manager =
@@ -90,6 +91,7 @@ fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation(
 /// With this seed, node 0 raises its incarnation while a partition delays the messages that it has
 /// sent on a monotonic channel.
 #[test]
+#[ignore = "long tier"]
 fn monotonic_values_do_not_regress_when_their_sender_raises_its_incarnation() {
     let load = Load::Processes;
     let faults = FaultClass::value_variants().to_vec();

@@ -217,6 +217,7 @@ impl TestNetwork {
 /// `undone` messages are sent between the snapshot and the rollback, and `unnoticed` ones after the
 /// rollback but before the sender notices its broken connections.
 #[test]
+#[ignore = "long tier"]
 fn no_acknowledged_message_is_lost_after_the_sender_is_rolled_back() {
     for undone in [0, 1, 10, 60] {
         for unnoticed in [0, 1, 10, 30] {

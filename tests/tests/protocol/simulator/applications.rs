@@ -89,6 +89,7 @@ mod the_store {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn a_lost_value_is_reported() {
         assert_eq!(violations_with(kv::Trial::default(), pass_all), []);
         // Node 2 gets each write as a deletion.
@@ -106,6 +107,7 @@ mod the_store {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn divergent_replicas_are_reported() {
         let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
@@ -263,6 +265,7 @@ mod the_room {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn an_answer_shown_before_its_question_is_reported() {
         assert_eq!(violations_with(chat::Trial::default(), pass_all), []);
         // Strip the causal dependencies from each chat line, and drop node 0's broadcasts to
@@ -285,6 +288,7 @@ mod the_room {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn missing_lines_are_reported() {
         let drop_rule = |sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
@@ -307,6 +311,7 @@ mod process_groups {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn changes_that_never_arrive_are_reported() {
         assert_eq!(violations_with(groups::Trial::default(), pass_all), []);
         let drop_rule = |sent: &InFlight<'_>| match sent.frame {
@@ -330,6 +335,7 @@ mod caches {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn stale_values_are_reported() {
         assert_eq!(violations_with(cache::Trial::default(), pass_all), []);
         let drop_rule = |sent: &InFlight<'_>| match sent.frame {

@@ -207,6 +207,7 @@ fn partial_view() -> (World, Trial) {
 
 /// A new node publishes behind a partition, and restarts before it ever reaches the cluster.
 #[test]
+#[ignore = "long tier"]
 fn under_a_partial_view_a_gap_follows_a_publisher_that_restarted_before_the_first_contact() {
     for (contact, has_restarted) in [(1, true), (7, true), (7, false)] {
         let (mut world, trial) = partial_view();

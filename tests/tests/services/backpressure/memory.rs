@@ -13,6 +13,7 @@ use crate::support::MINUTE;
 const MAX_MEMORY: usize = 3 << 20;
 
 #[test]
+#[ignore = "long tier"]
 fn queued_short_messages_of_any_kind_do_not_pin_read_buffers() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;

@@ -110,6 +110,7 @@ fn configs() -> [Config; 3] {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn bursts_arrive_once_despite_a_crash_a_reset_an_interposer_and_a_slow_subscriber() {
     let nodes = tier::pick(6, 40);
     for config in configs() {

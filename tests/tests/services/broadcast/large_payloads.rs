@@ -44,6 +44,7 @@ fn the_first_large_broadcast_on_slow_links_costs_at_most_two_copies_for_each_nod
 
 /// No sender has a tree of its own yet, so the root of the shared tree would have to forward everything.
 #[test]
+#[ignore = "long tier"]
 fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
     const SENDERS: u64 = 5;
     const COUNT: u64 = 100;

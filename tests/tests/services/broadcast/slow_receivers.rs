@@ -100,6 +100,7 @@ async fn assert_metric_names(node: &Node, metric: &str, named: &Node) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_slow_subscriber_paces_the_sender_and_is_named() {
     sweep(async |simulation| {
         let cluster = start(&simulation, |_| {}).await?;
@@ -115,6 +116,7 @@ fn a_slow_subscriber_paces_the_sender_and_is_named() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_stalled_subscriber_is_skipped_keeps_what_caches_hold_and_is_told_the_rest() {
     for (stall_timeout, count) in [(5 * SECOND, 300), (Duration::ZERO, 300), (SECOND, 2 * CAPACITY)]
     {
@@ -135,6 +137,7 @@ fn a_stalled_subscriber_is_skipped_keeps_what_caches_hold_and_is_told_the_rest()
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_link_is_waited_for_only_above_the_minimum_rate() {
     const COUNT: u64 = 300;
     let default = Config::default().broadcast.min_link_rate;

@@ -189,6 +189,7 @@ fn heterogeneous_stores_get_each_broadcast_or_report_it_as_missed() {
 
 /// With the longer latency, the queue of the store is much longer than `question_timeout`.
 #[test]
+#[ignore = "long tier"]
 fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
     for (burst, latency) in [(tier::pick(1_500, 20_000), MILLISECOND), (200, SECOND)] {
         sweep().run(async |simulation: Simulation| -> Outcome {
@@ -210,6 +211,7 @@ fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
 /// The fast store keeps the sender running, so the burst is evicted from the caches before the slow
 /// store has merged it.
 #[test]
+#[ignore = "long tier"]
 fn a_slow_store_next_to_a_fast_one_reports_the_missed_tail_of_a_burst() {
     const COUNT: usize = 600;
     for max_missing in [40, 8_192] {
@@ -231,6 +233,7 @@ fn a_slow_store_next_to_a_fast_one_reports_the_missed_tail_of_a_burst() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_store_that_recovers_from_a_long_hang_applies_backpressure_again() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let mut config = config(256);
@@ -269,6 +272,7 @@ fn a_merge_that_succeeds_after_its_timeout_is_not_reported_as_missed() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_slow_store_applies_backpressure_to_the_sender() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let (config, payload) = small_window();
@@ -333,6 +337,7 @@ fn a_failed_merge_is_retried() {
 
 /// The store in the middle fails at once, fails slowly, or hangs.
 #[test]
+#[ignore = "long tier"]
 fn a_failing_store_reports_missed_broadcasts_and_does_not_stall_forwarding() {
     const COUNT: usize = 100;
     for latency in [Duration::ZERO, SECOND, 60 * MINUTE] {

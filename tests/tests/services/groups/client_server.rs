@@ -66,6 +66,7 @@ fn sweep() -> Sweep {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_traffic_of_an_idle_client_does_not_grow_with_the_number_of_clients() {
     let traffic = [5, tier::pick(15, 100)].map(|clients| {
         let bytes = Arc::new(AtomicUsize::new(0));
@@ -92,6 +93,7 @@ fn the_traffic_of_an_idle_client_does_not_grow_with_the_number_of_clients() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn all_nodes_remove_the_group_members_of_a_crashed_client() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let star = Star::start(&simulation, 6).await?;

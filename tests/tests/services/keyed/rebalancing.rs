@@ -65,6 +65,7 @@ fn deferred_and_delegated_replies_survive_a_join_and_a_shutdown() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn two_hosts_that_shut_down_together_serve_each_others_nested_calls() {
     with_lab(3, Plan::DEFAULT, async |lab| {
         let mut on = [Vec::new(), Vec::new()];
@@ -149,6 +150,7 @@ fn the_next_activation_starts_after_the_final_write_which_sees_its_stop_cause() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn rebalancing_waits_for_long_handlers_without_blocking_other_keys_of_the_shard() {
     with_lab(1, Plan::DEFAULT, async |lab| {
         let pairs = keys(6).into_iter().map(async |key| {
@@ -232,6 +234,7 @@ fn a_handler_that_calls_a_key_of_its_own_shard_survives_a_join_and_a_shutdown() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_shutdown_grace_period_is_configurable_and_bounds_handlers_and_final_writes() {
     let plan =
         Plan { final_write: 2 * SECOND, options: |it| it.grace(8 * SECOND), ..Plan::DEFAULT };

@@ -490,6 +490,7 @@ async fn program(
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_whole_api_is_deterministic() {
     let finished = Arc::new(AtomicUsize::new(0));
     Sweep::new(tier::seeds(0..20)).run(async |simulation: Simulation| {

@@ -173,6 +173,7 @@ fn a_failure_is_shrunk_to_the_service_fault_that_causes_it() {
 
 /// Node 0 broadcasts once per second. No other fault class lasts long enough to lose a broadcast.
 #[test]
+#[ignore = "long tier"]
 fn an_absence_outlasts_the_caches_of_broadcasts() {
     Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
         let mut config = partisan_tokio::Config::default();

@@ -232,6 +232,7 @@ fn a_dead_subscriber_causes_no_flood_of_relays() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn publications_are_relayed_when_only_the_direct_link_is_lost() {
     for sender in [Sender::Task, Sender::Server] {
         run(3, async |network, cluster| {

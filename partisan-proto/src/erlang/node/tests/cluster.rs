@@ -306,6 +306,7 @@ pub(super) fn rust_node(now: Instant, name: &str, port: u16, manager: Manager) -
 }
 
 #[test]
+#[ignore = "long tier"]
 fn membership_converges_after_connection_losses_and_gossip_settles() {
     for (seed, rust, erlang) in [(1, 3, 2), (2, 1, 3), (3, 4, 0), (4, 2, 2)] {
         let random = &mut Random::fork(&[seed; 32], "losses");

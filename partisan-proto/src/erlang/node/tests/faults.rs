@@ -128,6 +128,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plum_db_exchange_never_gets_noproc() {
     let lock = Task::Call(Term::atom("lock"));
     let server = "plum_db_partition_7_hashtree";
@@ -234,6 +235,7 @@ fn each_broadcast_is_pushed_about_once_and_delivered_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn rpcs_are_served_to_both_versions() {
     for mut run in Run::all(&Config::default(), &[RPC_NAME]) {
         let task = Task::Rpc(Term::atom("x"));
@@ -248,6 +250,7 @@ fn rpcs_are_served_to_both_versions() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn every_monitor_fires_exactly_once() {
     for mut run in Run::all(&Config::default(), &["calc"]) {
         run.run_with_faults(|_, _| {});
@@ -284,6 +287,7 @@ fn every_monitor_fires_exactly_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn suggested_channels_prevent_removal_by_peer_discovery() {
     for mut run in Run::all(&Config::default(), &[]).filter(|run| run.channels.is_empty()) {
         let discover = |run: &mut Run| {

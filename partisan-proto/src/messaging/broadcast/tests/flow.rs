@@ -147,6 +147,7 @@ fn forgetting_origins_blocks_no_sender_and_leaves_nothing_pinned() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_full_subscriber_holds_back_a_distant_origin_for_any_time() {
     let mut net = cluster(&LINE, |_| {});
     set_subscriber(&mut net, 3, SubscriberState::Full);

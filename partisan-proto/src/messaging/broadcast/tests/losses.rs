@@ -18,6 +18,7 @@ const GRAPH: [(usize, usize); 8] = [(0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (0, 
 
 /// No single frame is essential, and traffic stops after the recovery.
 #[test]
+#[ignore = "long tier"]
 fn any_single_lost_frame_is_recovered() {
     for heartbeats in [true, false] {
         for lost in 0.. {

@@ -78,6 +78,7 @@ fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
 
 /// The stream is so fast that the cache turns over several times within `announce_interval`.
 #[test]
+#[ignore = "long tier"]
 fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
     let mut net = triangle();
     net.delay = Duration::from_micros(200);

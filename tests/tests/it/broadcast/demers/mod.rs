@@ -169,6 +169,7 @@ fn acked_mail_fails_if_the_sender_crashes_before_it_retransmits() {
 
 /// With anti-entropy all nodes eventually get the rumor, but a few lost messages break the bound.
 #[test]
+#[ignore = "long tier"]
 fn anti_entropy_converges_late_after_lost_messages() {
     let mut late = 0;
     for seed in 0..8 {

@@ -4,7 +4,7 @@
 //! each other, and the worker then exits. A [history] judges each input that they receive.
 //!
 //! ```sh
-//! PARTISAN_SIM_SEEDS=0..5000 cargo test --profile sim -p partisan-tests --test it signal_order::on_
+//! PARTISAN_SIM_SEEDS=0..5000 cargo test --profile sim -p partisan-tests --test it signal_order::on_ -- --include-ignored
 //! ```
 
 mod history;
@@ -47,6 +47,7 @@ pub(super) fn signals([_, b, _]: [NodeId; 3], log: &Log) -> Case {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn on_lanes_of_unequal_speed() {
     let mut findings = BTreeMap::<String, Vec<u64>>::new();
     for seed in seeds(0..400) {

@@ -93,6 +93,7 @@ fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_failed_custom_check_is_reported_and_shrunk() {
     let faults = vec![FaultClass::Crash, FaultClass::Cut];
     let load = Load::None;

@@ -79,6 +79,7 @@ fn a_node_that_no_peer_refuses_is_dialed_at_its_new_address() {
 /// With these seeds, a node rejoins and then dies. The node that removes it does not yet know of
 /// the rejoin.
 #[test]
+#[ignore = "long tier"]
 fn the_operator_removes_the_latest_membership_of_a_dead_node() {
     for (seed, nodes) in [(8_000_982, 5), (8_001_664, 3)] {
         let load = Load::Processes;

@@ -79,6 +79,7 @@ fn a_node_that_leaves_stops_its_holders_and_releases_their_leases_immediately() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_host_that_retires_fails_no_call_and_is_removed_from_the_membership() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 5).await;

@@ -35,6 +35,7 @@ fn two_meshes_stay_apart_when_an_address_passes_from_one_to_the_other() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_listed_node_that_has_left_is_joined_only_after_its_restart() {
     for manager in MANAGERS {
         Sweep::new(0..1).once().deadline(20 * MINUTE).run(async |simulation| -> Outcome {
@@ -60,6 +61,7 @@ fn a_listed_node_that_has_left_is_joined_only_after_its_restart() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_new_node_joins_a_seed_that_has_left_only_if_no_other_answers() {
     Sweep::new(0..6).once().run(async |simulation| -> Outcome {
         let seed = simulation.seed() as usize;
@@ -130,6 +132,7 @@ fn a_seed_that_was_removed_while_it_was_down_is_joined_when_it_returns() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_node_whose_contact_runs_another_manager_warns_and_stays_unready() {
     let joiners = MANAGERS.into_iter().chain([Manager::ClientServer]);
     for (ours, theirs) in joiners.flat_map(|it| MANAGERS.map(|other| (it, other))) {

@@ -6,7 +6,7 @@
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..5000 \
-//!   cargo test --profile sim -p partisan-tests --test services -- --nocapture formation
+//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture formation
 //! ```
 
 mod deployment;

@@ -15,6 +15,7 @@ use crate::support::{MINUTE, Outcome, SECOND, pass};
 const SOURCES: [Source; 3] = [Source::JoinName, Source::JoinList, Source::Discovery];
 
 #[test]
+#[ignore = "long tier"]
 fn hyparview_comes_to_rest_soon_after_the_last_start() {
     for source in SOURCES {
         after_start(&Plan::new(Manager::HyParView, tier::pick(12, 40), source), async |run| {

@@ -32,6 +32,7 @@ enum Move {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn timers_fire_after_a_drain_across_a_dead_link() {
     sweep(async |simulation, ledger| {
         check_timers(simulation, ledger, Move::Drain, &Config::default()).await;
@@ -63,6 +64,7 @@ fn timers_fire_after_an_undrain_behind_a_dead_link() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn idle_clients_that_cannot_reach_each_other_stop_probing() {
     sweep(async |simulation, ledger| {
         let service = Service::start(simulation, ledger, &Config::default()).await;

@@ -50,6 +50,7 @@ struct Report {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn keys_answer_across_a_dead_link() {
     sweep(async |simulation, ledger| {
         let faults = [LastingFault::Cut, LastingFault::CutOneWay, LastingFault::Resets(ms(200))];

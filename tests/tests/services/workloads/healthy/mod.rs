@@ -12,7 +12,7 @@
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_WAYS=topic,group PARTISAN_SIM_SEEDS=0..200 \
-//!   cargo test --profile sim -p partisan-tests --test services -- --nocapture healthy::
+//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture healthy::
 //! ```
 //!
 //! | selects | how |
@@ -86,7 +86,7 @@ fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
     }
-    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..2, 0..4, 0..100));
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..4, 0..100));
     sweep_seeds(way, seeds, play);
 }
 

@@ -192,6 +192,7 @@ fn a_stated_limit_bounds_the_starts_and_handlers_of_each_host() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nested_calls_and_starts_do_not_deadlock_on_a_limit_of_one() {
     let mut shape = Shape { depth: 3, ..Shape::new(40, DATABASE) };
     shape.options = shape.options.max_concurrency(1);
@@ -202,6 +203,7 @@ fn nested_calls_and_starts_do_not_deadlock_on_a_limit_of_one() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nested_calls_beyond_a_stated_limit_cause_one_warning() {
     let options = default_options().max_concurrency(2);
     run(&Shape { options, ..Shape::new(200, Store::unlimited(ms(100))) }, async |service| {

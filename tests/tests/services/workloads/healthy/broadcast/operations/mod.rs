@@ -19,6 +19,7 @@ use crate::support::{MINUTE, SECOND, range};
 use crate::workloads::healthy::plan::{Overlay, Way};
 
 #[test]
+#[ignore = "long tier"]
 fn broadcasts_arrive_during_operations() {
     if Way::Broadcast.is_selected() {
         let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..4, 0..80, 0..1_000));
@@ -29,6 +30,7 @@ fn broadcasts_arrive_during_operations() {
 /// The caches hold 5 s, so the neighbors keep evicting while the node catches up. The outcome
 /// depends on the timing, so this test and the next take several seeds.
 #[test]
+#[ignore = "long tier"]
 fn a_restarted_node_gets_what_its_neighbors_cache() {
     sweep(0..3, |_| Scenario {
         nodes: 4,
@@ -41,6 +43,7 @@ fn a_restarted_node_gets_what_its_neighbors_cache() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_new_client_loses_nothing_if_one_of_its_servers_crashes() {
     sweep(0..2, |_| Scenario {
         overlay: Overlay::Star { servers: 2 },
@@ -52,6 +55,7 @@ fn a_new_client_loses_nothing_if_one_of_its_servers_crashes() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_rare_message_to_a_slow_subscriber_does_not_delay_other_handlers() {
     sweep(0..1, |_| Scenario {
         rate: Some(100),
@@ -63,6 +67,7 @@ fn a_rare_message_to_a_slow_subscriber_does_not_delay_other_handlers() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_slow_subscriber_paces_its_sender_evenly() {
     sweep(0..1, |_| Scenario {
         size: 2_000,
@@ -140,12 +145,14 @@ fn broadcasts_arrive_during_overlapping_operations() {
 
 /// A first burst takes the shared tree, although its sender already has a tree of its own.
 #[test]
+#[ignore = "long tier"]
 fn a_graceful_shutdown_hands_over_a_first_burst() {
     sweep(0..1, |_| first_burst());
 }
 
 /// Such a node sets up broadcasts at its start, before the driver says that its senders can wait.
 #[test]
+#[ignore = "long tier"]
 fn a_node_with_a_store_accepts_no_more_than_its_shutdown_can_hand_over() {
     sweep(0..1, |_| Scenario { has_store_handler: true, senders: vec![0], ..first_burst() });
 }
