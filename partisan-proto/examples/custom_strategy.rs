@@ -178,6 +178,7 @@ fn run(nodes: &mut [Node; 2], first: usize, command: Command) -> Result<(), Box<
     let mut queue = VecDeque::from([(first, Event::Command { ticket: Ticket(1), command })]);
     let other_end = |id: ConnectionId| ConnectionId::from_u64(id.as_u64() ^ 1);
     let mut out = Outbox::default();
+
     while let Some((index, event)) = queue.pop_front() {
         nodes[index].handle(Instant::from_secs(1), event, &mut out);
         for action in out.actions.drain(..) {

@@ -39,14 +39,17 @@ fn main() -> Result<()> {
         return Err("usage: mio NAME LISTEN_ADDRESS [CONTACT_ADDRESS...]".into());
     };
     let secret = env::var("PARTISAN_SECRET").or(Err("set PARTISAN_SECRET"))?;
+
     let mut driver =
         Driver::start(name, listen.parse()?, secret, format!("{name}.state").as_ref())?;
     for contact in contacts {
         driver.endpoint.join(driver.now(), Contact::at(contact.parse()?))?;
     }
+
     let mut paused_until = None;
     loop {
         driver.turn(paused_until)?;
+
         while let Some(event) = driver.endpoint.poll_event() {
             match event {
                 EndpointEvent::Notification(notification) => eprintln!("{notification}"),
@@ -54,6 +57,8 @@ fn main() -> Result<()> {
                 _ => {}
             }
         }
+
+        // A message that ends in "pause" stops reading the inbox for a while, to show backpressure.
         paused_until.take_if(|until| *until <= driver.now());
         while paused_until.is_none()
             && let Some(Delivery { from, payload, .. }) = driver.endpoint.recv(&Destination::Inbox)
@@ -142,13 +147,16 @@ impl Driver {
             Err(error) if error.kind() != Interrupted => return Err(error),
             _ => {}
         }
+
         while let Ok((socket, from)) = self.listener.accept() {
             let id = self.endpoint.accept(self.now(), Some(from.ip()));
             self.add(id, socket).unwrap_or_else(|_| self.endpoint.on_broken(self.now(), id));
         }
+
         for event in ready.iter().filter(|event| event.token() != LISTENER) {
             self.on_ready(ConnectionId::from_u64(event.token().0 as u64));
         }
+
         while let Some(task) = self.endpoint.poll_io(self.now()) {
             match task {
                 Io::Connect(id, address) => self.connect(id, &address),

@@ -39,14 +39,17 @@ fn main() -> Result<()> {
             "usage: std_net [--for SECONDS] NAME LISTEN_ADDRESS [CONTACT_ADDRESS...]".into()
         );
     };
+
     let mut driver = Driver::start(name, listen)?;
     for contact in contacts {
         driver.endpoint.join(driver.now(), Contact::at(contact.parse()?))?;
     }
+
     while !driver.endpoint.is_stopped() {
         driver.turn()?;
         let now = driver.now();
         let endpoint = &mut driver.endpoint;
+
         while let Some(event) = endpoint.poll_event() {
             match event {
                 EndpointEvent::Notification(Notification::NodeUp { spec, .. }) => {
@@ -63,9 +66,11 @@ fn main() -> Result<()> {
                 _ => {}
             }
         }
+
         while let Some(message) = endpoint.recv(&Destination::Inbox) {
             println!("{} says: {}", message.from, message.payload.escape_ascii());
         }
+
         if stop_at.take_if(|at| *at <= now).is_some() {
             endpoint.stop(now);
         }
@@ -114,16 +119,20 @@ impl Driver {
             thread::sleep(Duration::from_millis(1));
         }
         let now = self.now();
+
         if let Ok((socket, from)) = self.listener.accept() {
             let id = self.endpoint.accept(now, Some(from.ip()));
             self.add(id, socket).unwrap_or_else(|_| self.endpoint.on_broken(now, id));
         }
+
+        // Each dial blocks a thread of its own. Collect those that have finished.
         for (id, dial) in std::mem::take(&mut self.dials) {
             if !dial.is_finished() {
                 self.dials.insert(id, dial);
                 continue;
             }
-            match dial.join().expect("a dial does not panic").and_then(|to| self.add(id, to)) {
+            let dialed = dial.join().expect("a dial does not panic");
+            match dialed.and_then(|socket| self.add(id, socket)) {
                 Ok(()) => self.endpoint.on_connected(now, id),
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                     self.endpoint.on_connect_failed(now, id, OpenError::Refused);
@@ -131,9 +140,11 @@ impl Driver {
                 Err(_) => self.endpoint.on_connect_failed(now, id, OpenError::Unreachable),
             }
         }
+
         for (&id, socket) in &mut self.sockets {
             serve(&mut self.endpoint, now, id, socket);
         }
+
         while let Some(task) = self.endpoint.poll_io(now) {
             match task {
                 Io::Connect(id, address) => {
@@ -143,13 +154,20 @@ impl Driver {
                 // Nothing to do, because the next iteration polls every socket.
                 Io::Read(_) | Io::Write(_) => {}
                 Io::Shutdown(id) => {
-                    _ = self.sockets.get(&id).map(|to| to.shutdown(Shutdown::Write))
+                    if let Some(socket) = self.sockets.get(&id) {
+                        _ = socket.shutdown(Shutdown::Write);
+                    }
                 }
-                Io::Close(id) => _ = (self.sockets.remove(&id), self.dials.remove(&id)),
+                Io::Close(id) => {
+                    self.sockets.remove(&id);
+                    self.dials.remove(&id);
+                }
                 Io::Store(state) => {
+                    // Replace the file by a rename, so that a crash cannot leave half of it.
                     let path = format!("{}.new", self.file);
                     let mut new = fs::File::create(&path)?;
-                    new.write_all(&state).and_then(|()| new.sync_all())?;
+                    new.write_all(&state)?;
+                    new.sync_all()?;
                     fs::rename(path, &self.file)?;
                 }
             }
