@@ -13,14 +13,16 @@ impl Interface {
         let Names { library, private, call, reply, client, .. } = names;
         let ItemTrait { vis, ident, .. } = &self.item;
         let doc = format!("Calls the methods of [`{ident}`] on one server.");
+
         let stubs = self.methods.iter().map(|method| method.stub(names));
-        let arms = self.methods.iter().map(|method| {
+        let name_arms = self.methods.iter().map(|method| {
             let conditions = method.attributes(&["cfg"]);
             let variant = method.variant();
             let name = &method.wire_name;
             quote!(#conditions Self::#variant { .. } => #name,)
         });
-        let errors = self.methods.iter().map(|method| method.error_arm(names));
+        let error_arms = self.methods.iter().map(|method| method.error_arm(names));
+
         quote! {
             #[doc = #doc]
             #[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
@@ -49,13 +51,13 @@ impl Interface {
                 }
 
                 fn method(&self) -> &'static str {
-                    match *self { #(#arms)* }
+                    match *self { #(#name_arms)* }
                 }
 
                 fn error(__reply: &#reply) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
                     use #private::Fallback as _;
                     match __reply {
-                        #(#errors)*
+                        #(#error_arms)*
                         #reply::__Incompatible(reason) => ::core::option::Option::Some(reason),
                     }
                 }

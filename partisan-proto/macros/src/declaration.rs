@@ -137,11 +137,13 @@ fn check_method(item: &TraitItemFn) -> Result<()> {
     if name == "with_timeout" {
         return reject(name, "every client has a method of this name; choose another");
     }
-    if let Some(serde) = item.attrs.iter().find(|it| it.path().is_ident("serde")) {
+
+    if let Some(serde) = item.attrs.iter().find(|attribute| attribute.path().is_ident("serde")) {
         let hint = "only arguments take `#[serde]`; rename a method with `#[interface(name = \"..\")]`, \
                     and return a struct whose fields have the attribute";
         return reject(serde, hint);
     }
+
     if item.sig.asyncness.is_none() {
         return reject(item.sig.fn_token, "a method of an interface is async; write `async fn`");
     }
@@ -152,6 +154,7 @@ fn check_method(item: &TraitItemFn) -> Result<()> {
     if !matches!(receiver, Some(ReceiverKind::Reference(..))) {
         return reject(name, "a method borrows its server; begin with `&self` or `&mut self`");
     }
+
     match &item.default {
         Some(body) => reject(body, "an interface has no default methods; move this to the `impl`"),
         None => Ok(()),

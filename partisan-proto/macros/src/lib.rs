@@ -57,17 +57,15 @@ fn expand(Library { mut name, module }: Library, options: Tokens, item: Tokens) 
         if option.path.is_ident("name") {
             wire_name = Some(option.value()?.parse()?);
         } else if option.path.is_ident("crate") {
-            name = option
-                .value()?
-                .parse::<LitStr>()?
-                .parse_with(Path::parse_mod_style)?
-                .into_token_stream();
+            let path: LitStr = option.value()?.parse()?;
+            name = path.parse_with(Path::parse_mod_style)?.into_token_stream();
         } else {
             return Err(option.error("the options are `name = \"..\"` and `crate = \"..\"`"));
         }
         Ok(())
     });
     parser.parse2(options)?;
+
     let library = quote!(#name::#module);
     match (syn::parse2(item)?, wire_name) {
         (Item::Trait(item), wire_name) => Ok(Interface::parse(wire_name, item)?.expand(&library)),

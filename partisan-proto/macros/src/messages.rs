@@ -22,6 +22,7 @@ impl Interface {
         let Names { library, private, call, reply, .. } = names;
         let ItemTrait { vis, ident, .. } = &self.item;
         let protocol = self.suffixed("Protocol");
+
         let serde = quote!(#private::serde).to_string();
         // The prefix tells the server's host that the caller understands detailed rejections.
         let wire_name = format!("dyn {}", self.wire_name);
@@ -30,14 +31,17 @@ impl Interface {
             #[serde(crate = #serde, remote = "Self", rename = #wire_name)]
             #[allow(missing_docs, clippy::enum_variant_names, clippy::large_enum_variant)]
         };
+
         let call_derives = &self.derives;
         let is_fuzzed = call_derives.iter().any(|derive| mentions(derive, "Arbitrary"));
         let calls = self.methods.iter().map(|method| method.call_variant(names, is_fuzzed));
         let replies = self.methods.iter().map(|method| method.reply_variant(reply));
         let encodings = self.methods.iter().map(|method| method.encodings(names));
+
         let call_doc = format!("A call of a method of [`{ident}`].");
         let reply_doc = format!("What a method of [`{ident}`] has returned.");
         let protocol_doc = format!("The protocol of every server that implements [`{ident}`].");
+
         quote! {
             #(#encodings)*
 

@@ -16,6 +16,7 @@ pub(crate) fn expand(library: &TokenStream, mut item: ItemImpl) -> Result<TokenS
     let Some((interface, _)) = &item.trait_ else {
         return reject(server, "declare the methods in a trait, and write `impl Trait for Server`");
     };
+
     let (generics, _, bounds) = item.generics.split_for_impl();
     let attributes = &item.attrs;
     let methods = quote!(#library::methods);
