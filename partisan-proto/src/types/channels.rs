@@ -191,23 +191,25 @@ impl TryFrom<BTreeMap<ChannelName, ChannelOptions>> for Channels {
 
     fn try_from(mut named: BTreeMap<ChannelName, ChannelOptions>) -> Result<Self, ConfigError> {
         let built_in = [Self::MEMBERSHIP, Self::DEFAULT].map(|name| {
-            let (name, options) = named.remove_entry(name).unwrap_or_else(|| {
+            named.remove_entry(name).unwrap_or_else(|| {
                 let name = ChannelName::new(name).expect("the constant name is valid");
                 (name, ChannelOptions::default())
-            });
-            (name, options)
+            })
         });
-        if built_in[0].1.parallelism != 1 {
-            return Err(ConfigError::MembershipLanes { given: built_in[0].1.parallelism });
+
+        let [(_, membership), _] = &built_in;
+        if membership.parallelism != 1 {
+            return Err(ConfigError::MembershipLanes { given: membership.parallelism });
         }
         for (option, given) in [
-            ("monotonic", built_in[0].1.monotonic),
-            ("compression", built_in[0].1.compression != Compression::None),
+            ("monotonic", membership.monotonic),
+            ("compression", membership.compression != Compression::None),
         ] {
             if given {
                 return Err(ConfigError::MembershipOption { option });
             }
         }
+
         let channels: Vec<_> = built_in.into_iter().chain(named).collect();
         for (name, options) in &channels {
             if !(1..=MAX_PARALLELISM).contains(&usize::from(options.parallelism)) {

@@ -331,6 +331,7 @@ impl FromStr for Reference {
         if parts.next("scheme")? != "partisan" {
             return Err(ParseReferenceError::NotAReference);
         }
+
         match parts.0.next() {
             Some("pid") => {
                 let node = parts.node()?;

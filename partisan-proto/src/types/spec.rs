@@ -240,6 +240,7 @@ impl NodeSpec {
         channels.sort_unstable();
         tags.sort_unstable();
         tags.dedup();
+
         if addresses.len() > MAX_ADDRESSES {
             return Err(SpecError::TooManyAddresses { limit: MAX_ADDRESSES });
         }
@@ -249,6 +250,7 @@ impl NodeSpec {
         if tags.len() > MAX_TAGS {
             return Err(SpecError::TooManyTags { limit: MAX_TAGS });
         }
+
         let has_duplicate = channels.windows(2).any(|pair| pair[0].name == pair[1].name);
         let lanes = |channel: &ChannelSpec| usize::from(channel.parallelism);
         let is_parallelism_valid =
@@ -256,6 +258,7 @@ impl NodeSpec {
         if has_duplicate || !is_parallelism_valid || channels.len() > MAX_CHANNELS {
             return Err(SpecError::BadChannels);
         }
+
         let max_encoded_len = max_encoded_len(&name, &addresses, &channels, &tags);
         let addresses = addresses.into();
         let channels = channels.into();

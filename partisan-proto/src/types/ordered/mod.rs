@@ -248,6 +248,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
             [others @ .., last] if begins_before(last) => others.len(),
             [_, middle @ .., _] => middle.partition_point(begins_before),
         };
+
         let entries = self.chunks.get(chunk).map_or(&[][..], Vec::as_slice);
         let found = match entries {
             [(first, _), ..] if first.borrow() == key => Ok(0),
@@ -370,6 +371,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
             let (Ok(at) | Err(at)) = self.find(key);
             at
         };
+
         let start = match start {
             Bound::Included(key) => before(key),
             Bound::Excluded(key) => after(key),

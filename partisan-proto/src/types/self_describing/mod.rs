@@ -189,11 +189,13 @@ fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, M
     let read_form = |form: &Form<'_>| {
         check_nesting(&form.cbor).map_err(|stop| (stop.into(), false))?;
         let mut input = Input::new(form, is_in_wrapper).map_err(|mismatch| (mismatch, false))?;
-        let value = T::deserialize(input.root());
-        let whole = value
-            .and_then(|it| input.is_at_end().then_some(it).ok_or_else(Mismatch::trailing_bytes));
+        let whole = match T::deserialize(input.root()) {
+            Ok(_) if !input.is_at_end() => Err(Mismatch::trailing_bytes()),
+            result => result,
+        };
         whole.map_err(|mismatch| (mismatch, input.has_nested_message()))
     };
+
     let read_leniently = |form: Form<'_>| match read_form(&form) {
         // If the type cannot represent a `Some` around a null, retry with `None`, as older nodes
         // would read it. Do not retry with nested messages, because that takes exponential time.
@@ -204,11 +206,13 @@ fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, M
         }
         result => result.map_err(|(mismatch, _)| mismatch),
     };
+
     let (compact, readable) =
         Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?);
     match readable {
         // Some types can read only their compact form from CBOR.
-        Some(form) => read_leniently(form).or_else(|it| read_leniently(compact).map_err(|_| it)),
+        Some(form) => read_leniently(form)
+            .or_else(|first_error| read_leniently(compact).map_err(|_| first_error)),
         None => read_leniently(compact),
     }
 }

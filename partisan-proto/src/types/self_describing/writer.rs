@@ -102,6 +102,7 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
         let compact = position.output;
         let start = compact.offset();
         let earlier = compact.replacements.borrow().len();
+
         let depth = position.depth.descend().ok_or_else(|| S::Error::custom(TOO_DEEP))?;
         let has_asked = Cell::new(false);
         let elements = Elements { to, position: Position { depth, ..position } };
@@ -110,6 +111,8 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
             has_asked: &has_asked,
             is_declared: Cell::new(false),
         })?;
+
+        // A value that has asked whether the format is human-readable may have a second form.
         if has_asked.get() && !position.is_readable {
             let output = Output::default();
             let readable = Position { output: &output, is_readable: true, ..position };
