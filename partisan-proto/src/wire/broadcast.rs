@@ -72,6 +72,7 @@ impl BroadcastMessage {
         if body.len() < FIXED_LEN {
             return Err(DecodeError::Truncated);
         }
+
         let flags = body.get_u8();
         let hops = body.get_u8();
         let node = NodeId::from_u64(body.get_u64());
@@ -79,14 +80,16 @@ impl BroadcastMessage {
         let incarnation = incarnation.map_err(|_| DecodeError::BadHeader)?;
         let sequence = body.get_u64();
         let handler = HandlerId::from_u64(body.get_u64());
-        let length = usize::from(body.get_u8());
+        let key_length = usize::from(body.get_u8());
+
         if flags & !(OWN | STORED) != 0 {
             return Err(DecodeError::BadHeader);
         }
-        if body.len() < length {
+        if body.len() < key_length {
             return Err(DecodeError::Truncated);
         }
-        let key = body.split_to(length);
+
+        let key = body.split_to(key_length);
         Ok(Self {
             id: MessageId { origin: Instance { node, incarnation }, sequence },
             hops,

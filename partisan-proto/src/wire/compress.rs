@@ -25,17 +25,20 @@ const MAX_RATIO: usize = 255;
 /// Appends `encoded`, one whole frame with a payload, to `out` as a compressed frame of this kind.
 /// Appends nothing and returns `false` when that would not be shorter.
 pub(super) fn compress(kind: u8, encoded: &[u8], out: &mut Vec<u8>) -> bool {
-    let Some(inner) = encoded.get(FRAME_PREFIX - 1..).filter(|_| encoded.len() >= COMPRESS_FROM)
-    else {
+    if encoded.len() < COMPRESS_FROM {
+        return false;
+    }
+    let Some(inner) = encoded.get(FRAME_PREFIX - 1..) else { return false };
+    let Ok(inner_length) = u32::try_from(inner.len()) else {
         return false;
     };
-    let Ok(length) = u32::try_from(inner.len()) else {
-        return false;
-    };
+
+    // The length prefix is filled in last.
     let start = out.len();
     out.put_u32(0);
     out.put_u8(kind);
-    out.put_u32(length);
+    out.put_u32(inner_length);
+
     let block = out.len();
     out.resize(block + get_maximum_output_size(inner.len()), 0);
     // Cannot fail: the output has room for the longest possible block.
@@ -45,6 +48,7 @@ pub(super) fn compress(kind: u8, encoded: &[u8], out: &mut Vec<u8>) -> bool {
         out.truncate(start);
         return false;
     }
+
     out.truncate(start + bytes);
     // The cast is safe, because the result is shorter than the inner frame, whose length is a u32.
     let length = (bytes - (FRAME_PREFIX - 1)) as u32;

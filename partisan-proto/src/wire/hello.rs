@@ -165,6 +165,8 @@ impl Hello {
             return Err(DecodeError::NotPartisan);
         }
         body.advance(MAGIC.len());
+
+        // The fields of fixed size, in the order in which they are read.
         if body.len() < 2 + 2 + 8 + 4 + 1 + 8 + 8 + 8 + 1 + 32 {
             return Err(DecodeError::Truncated);
         }
@@ -182,9 +184,11 @@ impl Hello {
         let lane = body.get_u8();
         let mut nonce = [0; 32];
         body.copy_to_slice(&mut nonce);
+
         let cluster = ClusterName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
         let name = NodeName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
         let channel = ChannelName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
+
         let is_invalid = versions.least > versions.most
             || incarnation == Incarnation::NONE
             || incarnation > Incarnation::MAX
@@ -193,6 +197,7 @@ impl Hello {
         if is_invalid {
             return Err(DecodeError::BadHello);
         }
+
         Ok(Self {
             versions,
             features,

@@ -52,6 +52,7 @@ impl Refuse {
             Refusal::Unencrypted => (19, 0),
             Refusal::Other(code) => (code, 0),
         };
+
         out.put_u16(code);
         out.put_u64(detail);
         out.put_slice(self.proof.as_ref().map_or(&[], |proof| proof));
@@ -65,6 +66,7 @@ impl Refuse {
         if body.len() < 2 + 8 {
             return Err(DecodeError::Truncated);
         }
+
         let code = body.get_u16();
         let detail = Incarnation(body.get_u64()).min(Incarnation::MAX);
         let refusal = match code {
@@ -89,6 +91,7 @@ impl Refuse {
             19 => Refusal::Unencrypted,
             other => Refusal::Other(other),
         };
+
         let proof = body.first_chunk().copied();
         Ok(Self { refusal, proof })
     }

@@ -203,6 +203,7 @@ impl RelayHeader {
         if rest.len() < FIXED_LEN {
             return Err(DecodeError::Truncated);
         }
+
         let origin = NodeId::from_u64(rest.get_u64());
         let incarnation = Incarnation(rest.get_u64());
         let sequence = rest.get_u64();
@@ -210,6 +211,7 @@ impl RelayHeader {
         let ttl = rest.get_u8();
         let hops = rest.get_u8();
         let flags = rest.get_u8();
+
         let is_invalid = incarnation == Incarnation::NONE
             || incarnation > Incarnation::MAX
             || sequence == 0
@@ -219,6 +221,7 @@ impl RelayHeader {
         if is_invalid {
             return Err(DecodeError::BadHeader);
         }
+
         let key = match flags & KEYED {
             0 => None,
             _ if rest.len() < 8 => return Err(DecodeError::Truncated),

@@ -100,15 +100,13 @@ fn hello() -> BoxedStrategy<Hello> {
         any::<u8>(),
     );
     let names = (name_text(), node_name(), channel_name());
+
     (numbers, any::<[u8; 32]>(), names)
         .prop_map(|(numbers, nonce, (cluster, name, channel))| {
-            let (versions, features, max_frame, dialed, incarnation, epoch, expected, lane) =
+            let ((one, other), features, max_frame, dialed, incarnation, epoch, expected, lane) =
                 numbers;
             Hello {
-                versions: VersionRange {
-                    least: versions.0.min(versions.1),
-                    most: versions.0.max(versions.1),
-                },
+                versions: VersionRange { least: one.min(other), most: one.max(other) },
                 features,
                 max_frame,
                 role: if dialed { Role::Connector } else { Role::Acceptor },
@@ -150,6 +148,7 @@ fn relayed() -> impl Strategy<Value = Frame> {
         (1..=Incarnation::MAX.0)
             .prop_map(|life| RelayedFrame::Acknowledgement { life: Incarnation(life) }),
     ];
+
     let numbers = (ttl_and_hops, any::<bool>(), any::<Option<u64>>(), cargo);
     (relay_id(), node_id(), numbers, app()).prop_map(|(id, target, numbers, app)| {
         let ((ttl, hops), flooded, key, cargo) = numbers;
@@ -283,6 +282,7 @@ fn reliable() -> BoxedStrategy<Frame> {
         after,
         elsewhere,
     });
+
     let header = (number(), number(), option::of(causal));
     let header = header.prop_flat_map(|(sequence, floor, causal)| {
         terms(sequence).prop_map(move |terms| {
@@ -291,11 +291,14 @@ fn reliable() -> BoxedStrategy<Frame> {
             ReliableHeader { sequence, floor, causal, terms, destination }
         })
     });
+
     let newest = (any::<u64>(), number());
     let newest = newest.prop_map(|(place, number)| {
         let destination = Destination::Inbox;
         NewestHeader { place, number, destination }
     });
+
+    // `Result` only serves as a choice between the two headers.
     let kind = prop_oneof![header.prop_map(Ok), newest.prop_map(Err)];
     let frame = (kind, app()).prop_map(|(kind, app)| {
         let Frame::App { destination, payload } = app else { unreachable!("made by `app`") };
@@ -353,6 +356,7 @@ fn reply() -> BoxedStrategy<Frame> {
         payload().prop_map(|payload| (None, payload)),
         failure.prop_map(|failure| (Some(failure), Bytes::new())),
     ];
+
     (incarnation(), request_id(), outcome)
         .prop_map(|(birth, request, (failure, payload))| Frame::Reply {
             header: Box::new(ReplyHeader { birth, request, failure }),
@@ -372,6 +376,7 @@ fn process_message() -> BoxedStrategy<ProcessMessage> {
         ]
     };
     let pair = || (process_at(), process_at());
+
     prop_oneof![
         (monitor(), target(), option::of(channel_name()), any::<Option<u64>>()).prop_map(
             |(monitor, target, channel, key)| ProcessMessage::Monitor {
@@ -524,6 +529,7 @@ fn plumtree() -> BoxedStrategy<PlumtreeMessage> {
         hops,
         parent,
     });
+
     let subject = || {
         let subject = (handler_id(), sized(any::<u8>(), MAX_KEY));
         option::of(subject.prop_map(|(handler, key)| Box::new(Subject { handler, key })))
@@ -531,6 +537,7 @@ fn plumtree() -> BoxedStrategy<PlumtreeMessage> {
     let announcement = (message_id(), any::<u8>(), any::<bool>(), subject());
     let announcement =
         announcement.prop_map(|(id, hops, own, subject)| Announcement { id, hops, own, subject });
+
     let wanted = (message_id(), subject()).prop_map(|(id, subject)| Wanted { id, subject });
     let graft = (option::of(tree()), sized(wanted, MAX_ANNOUNCED));
     let range = (instance(), any::<u64>(), any::<u64>()).prop_map(|(origin, first, last)| Range {
@@ -539,6 +546,7 @@ fn plumtree() -> BoxedStrategy<PlumtreeMessage> {
         last,
     });
     let holdings = (any::<bool>(), sized(range, MAX_HOLDINGS));
+
     prop_oneof![
         sized(heartbeat, MAX_HEARTBEATS).prop_map(PlumtreeMessage::Heartbeats),
         tree().prop_map(PlumtreeMessage::Prune),
