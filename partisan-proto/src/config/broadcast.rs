@@ -272,6 +272,7 @@ impl BroadcastConfig {
         positive("broadcast.cache.age", self.cache.age)?;
         positive("broadcast.exchange.interval", self.exchange.interval)?;
         positive("broadcast.exchange.deadline", self.exchange.deadline)?;
+
         let order = |smaller, greater| Err(ConfigError::Order { smaller, greater });
         if self.max_graft_timeout < self.graft_timeout {
             return order("broadcast.graft_timeout", "broadcast.max_graft_timeout");
@@ -280,6 +281,7 @@ impl BroadcastConfig {
         if self.idle_timeout < self.heartbeat_interval {
             return order("broadcast.heartbeat_interval", "broadcast.idle_timeout");
         }
+
         within("broadcast.optimize_threshold", u64::from(self.optimize_threshold), 1, 255)?;
         within("broadcast.max_links", self.max_links as u64, 4, 1 << 16)?;
         within("broadcast.max_own_trees", self.max_own_trees as u64, 0, 1 << 16)?;
@@ -290,6 +292,7 @@ impl BroadcastConfig {
         within("broadcast.cache.messages", self.cache.messages as u64, 1, 1 << 24)?;
         within("broadcast.cache.bytes", self.cache.bytes as u64, 1, 1 << 40)?;
         within("broadcast.exchange.limit", self.exchange.limit as u64, 1, 1 << 10)?;
+
         self.validate_handlers(channels)
     }
 

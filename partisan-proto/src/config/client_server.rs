@@ -89,6 +89,7 @@ impl ClientServerConfig {
             return Err(ConfigError::SameTag { tag: self.server_tag.clone() });
         }
         within("manager.client-server.servers", self.servers as u64, 1, 1_000)?;
+
         positive("manager.client-server.retry_least", self.retry_least)?;
         if self.retry_most < self.retry_least {
             return Err(ConfigError::Order {
@@ -96,6 +97,7 @@ impl ClientServerConfig {
                 greater: "manager.client-server.retry_most",
             });
         }
+
         positive("manager.client-server.gossip_interval", self.gossip_interval)?;
         positive("manager.client-server.news_interval", self.news_interval)?;
         positive("manager.client-server.removal_spread", self.removal_spread)?;
@@ -103,6 +105,7 @@ impl ClientServerConfig {
         within("manager.client-server.max_members", self.max_members as u64, 1, 1 << 20)?;
         within("manager.client-server.max_removals", self.max_removals as u64, 1, 1 << 20)?;
         within("manager.client-server.max_joins", self.max_joins as u64, 1, 1 << 16)?;
+
         if self.removal_memory < self.removal_spread {
             return Err(ConfigError::Order {
                 smaller: "manager.client-server.removal_spread",

@@ -113,18 +113,20 @@ pub(crate) const MAX_EXPIRY: Duration = Duration::from_secs(3_600);
 
 impl DeliveryConfig {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
-        let spans = [
+        let durations = [
             ("delivery.expire_after", self.expire_after),
             ("delivery.retransmit_after", self.retransmit_after),
         ];
-        for (key, span) in spans {
-            if span.is_zero() {
+        for (key, duration) in durations {
+            if duration.is_zero() {
                 return Err(ConfigError::Zero { key });
             }
         }
+
         let partial_second = u64::from(self.expire_after.subsec_nanos() > 0);
         let seconds = self.expire_after.as_secs().saturating_add(partial_second);
         within("delivery.expire_after", seconds, 1, MAX_EXPIRY.as_secs())?;
+
         let order = |smaller, greater| Err(ConfigError::Order { smaller, greater });
         if self.retransmit_most < self.retransmit_after {
             return order("delivery.retransmit_after", "delivery.retransmit_most");
@@ -132,6 +134,7 @@ impl DeliveryConfig {
         if self.causal_patience < 2 * self.expire_after {
             return order("twice delivery.expire_after", "delivery.causal_patience");
         }
+
         within("delivery.max_outstanding", self.max_outstanding as u64, 1, 1 << 24)?;
         let bytes = self.max_outstanding_bytes as u64;
         within("delivery.max_outstanding_bytes", bytes, 1 << 10, 1 << 40)?;
@@ -149,11 +152,13 @@ impl DeliveryConfig {
             1,
             MAX_DEPENDENCIES as u64,
         )?;
-        let mut labels = self.labels.iter().enumerate();
-        match labels.find(|(index, label)| self.labels[..*index].contains(label)) {
-            Some((_, label)) => Err(ConfigError::LabelTwice { label: label.clone() }),
-            None => Ok(()),
+
+        for (index, label) in self.labels.iter().enumerate() {
+            if self.labels[..index].contains(label) {
+                return Err(ConfigError::LabelTwice { label: label.clone() });
+            }
         }
+        Ok(())
     }
 }
 

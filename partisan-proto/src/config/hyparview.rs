@@ -222,24 +222,29 @@ impl HyParViewConfig {
                 greater: "manager.hyparview.active_walk",
             });
         }
+
         positive("manager.hyparview.shuffle_interval", self.shuffle_interval)?;
         within("manager.hyparview.shuffle_active", self.shuffle_active as u64, 0, 15)?;
         within("manager.hyparview.shuffle_passive", self.shuffle_passive as u64, 0, 15)?;
         within("manager.hyparview.checks", self.checks as u64, 0, 10_000)?;
+
         positive("manager.hyparview.promotion_interval", self.promotion_interval)?;
         within("manager.hyparview.parallel_requests", self.parallel_requests as u64, 1, 100)?;
         positive("manager.hyparview.answer_timeout", self.answer_timeout)?;
         positive("manager.hyparview.draining", self.draining)?;
         within("manager.hyparview.joins_per_second", u64::from(self.joins_per_second), 1, 100_000)?;
+
         within("manager.hyparview.remembered", self.remembered as u64, 0, 1 << 16)?;
         positive("manager.hyparview.healing_interval", self.healing_interval)?;
         positive("manager.hyparview.removal_memory", self.removal_memory)?;
         within("manager.hyparview.max_removals", self.max_removals as u64, 1, 1 << 20)?;
         within("manager.hyparview.max_joins", self.max_joins as u64, 1, 1 << 16)?;
         within("manager.hyparview.max_strangers", self.max_strangers as u64, 1, 1 << 20)?;
+
         let reserved: usize = self.reservations.values().fold(0, |sum, n| sum.saturating_add(*n));
         let max = self.active_size as u64;
         within("the sum of manager.hyparview.reservations", reserved as u64, 0, max)?;
+
         self.xbot.as_ref().map_or(Ok(()), |xbot| xbot.validate(self.active_size))
     }
 }
