@@ -86,6 +86,7 @@ impl fmt::Display for LaneFault {
             write!(f, "{} {address}", if index == 0 { " at" } else { " or" })?;
         }
         write!(f, " is connected, but a lane of the channel `{channel}` ")?;
+
         match error {
             Some(DialError::Closed(CloseReason::PingTimeout)) => {
                 return f.write_str(
@@ -96,6 +97,7 @@ impl fmt::Display for LaneFault {
             Some(error) => write!(f, "does not open ({error})")?,
             None => f.write_str("does not open")?,
         }
+
         f.write_str(match is_dialer {
             true => ", so messages cannot be sent; check the peer's `advertise`",
             false => {
@@ -152,12 +154,14 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::RemovedWhileDown => f.write_str(
                 "this node was removed while it was down; it joins again if it has `join` or discovery",
             ),
+
             Notification::NeighborUp { instance } => {
                 write!(f, "{} is a neighbor", name(&instance.node))
             }
             Notification::NeighborDown { node } => {
                 write!(f, "{} stopped being a neighbor", name(node))
             }
+
             Notification::JoinEnded { result: Ok(node) } => {
                 write!(f, "joined through {}", name(node))
             }
@@ -169,16 +173,19 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 }
                 f.write_str("; stop or rename this one")
             }
+
             Notification::LeaseLost { name, holder, reason } => {
                 write!(f, "{holder} was killed because it lost the lease `{name}`: {reason}")
             }
             Notification::Leases { status } => write!(f, "{status}"),
+
             Notification::Unreachable { node, reason } => {
                 write!(f, "{} cannot be reached: {reason}", name(node))
             }
             Notification::MessagesDropped { node, count } => {
                 write!(f, "{count} messages for {} were dropped without a session", name(node))
             }
+
             Notification::NeedsOnDemand => f.write_str(
                 "leases and keyed servers need sessions with nodes that are no neighbors; set \
                  `on_demand.enabled` on all nodes, or join the voters and hosts",
@@ -196,6 +203,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 "with fewer than 4 neighbors, the overlay can split and stay split for hours; set \
                  `manager.hyparview.active_size` to 4 or more",
             ),
+
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }
@@ -210,7 +218,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
     /// Describes what happens to sessions, and to attempts to begin one.
     fn session(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |id: &NodeId| self.name(*id);
-        let maybe = |id: &Option<NodeId>| id.map_or(NodeRef::Unknown, |id| self.name(id));
+        let name_if_known = |id: &Option<NodeId>| id.map_or(NodeRef::Unknown, |id| self.name(id));
         match self.notification {
             Notification::NodeUp { spec, .. } => write!(f, "{} is up", spec.name()),
             Notification::PeerSuspected { instance, silence } => {
@@ -227,6 +235,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::NodeDown { instance, reason, .. } => {
                 write!(f, "{} is down: {reason}", name(&instance.node))
             }
+
             Notification::ChannelUp { node, channel } => {
                 write!(f, "channel {} to {} is open", channel.0, name(node))
             }
@@ -237,8 +246,9 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::FullyConnected { node } => {
                 write!(f, "all connections to {} are open", name(node))
             }
+
             Notification::DialFailed { node, error, failures } => {
-                let node = maybe(node);
+                let node = name_if_known(node);
                 write!(f, "{node} cannot be reached: {error} ({failures} times so far)")
             }
             Notification::ContactDialFailed { contact, error, failures } => {
@@ -248,14 +258,15 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
                 }
                 write!(f, " cannot be reached: {error} ({failures} times so far)")
             }
+
             Notification::PeerRefused { node, refusal } => {
-                write!(f, "refused {}: {refusal}", maybe(node))
+                write!(f, "refused {}: {refusal}", name_if_known(node))
             }
             Notification::PeerMisbehaved { node, misbehaviour } => {
-                write!(f, "{} {misbehaviour}", maybe(node))
+                write!(f, "{} {misbehaviour}", name_if_known(node))
             }
             Notification::EncryptionFailed { node, error } => {
-                write!(f, "closed a connection with {}: {error}", maybe(node))
+                write!(f, "closed a connection with {}: {error}", name_if_known(node))
             }
             Notification::TooManyPending { source } => {
                 f.write_str(
@@ -276,6 +287,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::RelayFailed { to, sequence, reason } => {
                 write!(f, "relayed message {sequence} did not reach {}: {reason}", self.name(*to))
             }
+
             Notification::BroadcastsMissed { origin, count } => {
                 write!(f, "missed {count} broadcasts of {}", self.name(origin.node))
             }
@@ -294,10 +306,12 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
                  `broadcast.min_link_rate`, or it took nothing for `broadcast.stall_timeout`",
                 self.name(*node)
             ),
+
             Notification::PartitionInjected { id } => {
                 write!(f, "partition {id}: nothing is sent to the neighbors until it is resolved")
             }
             Notification::PartitionResolved { id } => write!(f, "partition {id} is over"),
+
             Notification::ExchangeEnded { exchange, peer, outcome, .. } => {
                 let outcome = match outcome {
                     ExchangeOutcome::Done => "is complete",

@@ -321,6 +321,7 @@ impl Routes {
         if self.is_paused(node) {
             return Err(CommandError::LaneDown(node));
         }
+
         let lane = match key {
             Some(key) if Bug::KeyAmongOpenLanes.is_planted() => {
                 lanes.iter().copied().flatten().cycle().nth(rendezvous(key, lanes.len()))

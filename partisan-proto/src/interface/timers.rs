@@ -178,16 +178,19 @@ impl Timers {
             self.bits |= timer.bit().unwrap_or(0);
             return many.set(timer, at);
         }
+
         // A timer that has just fired is not in the queue, so it needs no search.
         if !has_just_fired && let Some(position) = self.position(timer) {
             // Fast path: some timers are reset for every message, almost always to the same
             // deadline.
             let is_last_at_deadline = self.few.get(position + 1).is_none_or(|(next, _)| *next > at);
-            if self.few[position].0 == at && is_last_at_deadline {
+            let (due, _) = self.few[position];
+            if due == at && is_last_at_deadline {
                 return;
             }
             self.few.remove(position);
         }
+
         // Insert the timer after those with the same deadline. Most timers go to the end.
         let goes_last = self.few.back().is_none_or(|(due, _)| *due <= at);
         let position = match goes_last {
@@ -199,6 +202,7 @@ impl Timers {
         }
         self.few.insert(position, (at, timer));
         self.bits |= timer.bit().unwrap_or(0);
+
         if self.few.len() > MAX_FEW {
             let many = self.many.insert(Box::default());
             mem::take(&mut self.few).into_iter().for_each(|(at, timer)| many.set(timer, at));
