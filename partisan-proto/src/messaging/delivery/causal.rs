@@ -100,6 +100,7 @@ impl Causal {
                 stamp.add_dependency(predecessor);
             }
         }
+
         // The new message subsumes every barrier entry for `to`. The insert below overwrites this
         // node's entry, so the barrier needs a scan only if other origins have entries too.
         let has_other_origins = stamp.after().any(|dependency| dependency.message.origin != from);
@@ -325,11 +326,14 @@ impl Causal {
         let me = cx.me.instance;
         let number = header.number;
         raise(&mut self.delivered, Dependency { origin: from, number }, now);
+
+        // The message is delivered without the predecessors that are still missing.
         for before in predecessors(header, me) {
             if self.is_missing(before) {
                 raise(&mut self.skipped, before, now);
             }
         }
+
         for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
             // Skip this node's own messages, because its barrier is authoritative for them.
             if to == me || message.origin == me || Bug::ForgetsCausalPast.is_planted() {

@@ -398,24 +398,25 @@ impl Incoming {
         let number = header.number;
         self.seen.insert(place);
         let received = Latest { number, content_hash, at, is_from_this_session: true };
+
         if let Some(latest) = self.newest.get_mut(&place) {
             // The sender starts each session with its newest message. After a restore from a VM
             // snapshot its sequence number may be lower, so any different message counts as newer.
-            let newer = match latest.is_from_this_session {
+            let is_newer = match latest.is_from_this_session {
                 true => latest.number < number,
                 false => (latest.number, latest.content_hash) != (number, content_hash),
             };
             latest.at = at;
             latest.is_from_this_session = true;
-            if newer {
+            if is_newer {
                 *latest = received;
             }
-            return newer;
+            return is_newer;
         }
+
         if self.newest.len() >= limit
-            && let Some(oldest) = self.newest.iter().min_by_key(|(_, latest)| latest.at)
+            && let Some((&oldest, _)) = self.newest.iter().min_by_key(|(_, latest)| latest.at)
         {
-            let oldest = *oldest.0;
             self.newest.remove(&oldest);
             self.seen.remove(&oldest);
         }
@@ -434,6 +435,7 @@ impl Incoming {
         if !core::mem::take(&mut self.ack_pending) {
             return None;
         }
+
         let also = if self.to_acknowledge().gaps() <= MAX_RANGES {
             self.unreported = Ranges::default();
             // The range that starts at 1 is omitted, because the cumulative `upto` covers it.
@@ -442,18 +444,21 @@ impl Incoming {
             Bounded::from_first(core::iter::from_fn(|| self.unreported.pop_first()))
         };
         let upto = self.to_acknowledge().upto();
+
         let with_latest_number = |place: u64| Some((place, self.newest.get(&place)?.number));
         let mut newest =
             Bounded::from_first(self.seen.iter().copied().filter_map(with_latest_number));
         // Places that did not fit stay in `seen` for the next acknowledgement.
         let last_reported = newest.last().map_or(0, |(place, _)| *place);
         self.seen.remove_below(&last_reported.saturating_add(u64::from(!newest.is_empty())));
+
         // Rejected messages share the list `newest`, under the reserved place `NO_RECEIVER`.
         while let Some(sequence) = self.rejected.first().copied()
             && newest.push((NO_RECEIVER, sequence)).is_ok()
         {
             self.rejected.remove(&sequence);
         }
+
         self.ack_pending = !self.unreported.is_empty() || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
     }

@@ -286,6 +286,7 @@ impl Deliveries {
                 self.set_timer(cx, *node);
                 self.remove_if_idle(cx, *node);
             }
+
             Change::Relayed { from, parcel } => self.receive_relayed(cx, transport, *from, parcel),
             Change::RelayTooLarge { to, sequence }
                 if self.outgoing.get(to).is_some_and(|outgoing| outgoing.is_relayed(*sequence)) =>
@@ -293,6 +294,7 @@ impl Deliveries {
                 self.complete(cx, *to, &[*sequence], Some(&CommandError::RelayTooLarge(*to)));
                 self.flush(cx, transport, *to);
             }
+
             // A partition began or ended, so retry the peers that have unsent messages.
             Change::Partitioned => {
                 let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();

@@ -33,6 +33,7 @@ impl Deliveries {
                 "relays of messages of monotonic channels; use another channel",
             ));
         }
+
         let limit = cx.config.delivery.max_places;
         let lane = Lane { channel, key };
         let can_add_place = self.places < limit;
@@ -43,6 +44,7 @@ impl Deliveries {
         let (place, superseded) = stored.ok_or(CommandError::TooManyPlaces { limit })?;
         outgoing.newest_at = cx.now;
         self.counters.superseded += u64::from(superseded);
+
         want_session(cx, to);
         self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
         self.set_timer(cx, to);
@@ -61,12 +63,14 @@ impl Deliveries {
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let window = cx.config.delivery.monotonic_window;
+
         for &place in places {
             let Some((lane, frame)) = outgoing.newest.frame(place, window) else { continue };
             // Skip the place while its lane or its destination mailbox applies backpressure.
             if congested.contains(&lane) || cx.routes.holds(to, &frame) {
                 continue;
             }
+
             match transport.transmit(cx, to, lane, frame) {
                 Ok(connection) => outgoing.newest.sent(place, connection, cx.now),
                 Err(error) if is_permanent(&error) => {
@@ -111,12 +115,14 @@ impl Deliveries {
         let may_get_receiver =
             !is_permanently_missing(&header.destination) && !cx.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
+
         // A node that has just started may still register the name, so withhold the acknowledgement
         // to force a retransmission. Do so only for a limited time, because monotonic messages
         // never expire within a session.
         if may_get_receiver && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
             return self.counters.refused += 1;
         }
+
         if incoming.is_newest(&header, content_hash, cx.now, limit) {
             self.counters.delivered += 1;
             let from = from.node;

@@ -77,14 +77,15 @@ impl Newest {
         payload: Bytes,
         can_add_place: bool,
     ) -> Option<(u64, bool)> {
-        let number = place_of(lane, &destination);
-        let existing = self.places.get_mut(&number);
+        let place_id = place_of(lane, &destination);
+        let existing = self.places.get_mut(&place_id);
         if existing.is_none() && !can_add_place {
             return None;
         }
+
         self.last += 1;
         let newest = (self.last, payload);
-        let superseded = !self.unsent.insert(number);
+        let superseded = !self.unsent.insert(place_id);
         match existing {
             Some(place) => place.newest = newest,
             None => {
@@ -97,10 +98,10 @@ impl Newest {
                     sent: None,
                     renumbered: false,
                 };
-                self.places.insert(number, place);
+                self.places.insert(place_id, place);
             }
         }
-        Some((number, superseded))
+        Some((place_id, superseded))
     }
 
     pub(super) fn len(&self) -> usize {

@@ -161,6 +161,7 @@ impl Outgoing {
     pub(super) fn remove(&mut self, sequence: u64, before_removal: impl FnOnce(&Outstanding)) {
         let Some(message) = self.messages.get(sequence) else { return };
         before_removal(message);
+
         self.expiries.remove((message.expires, sequence));
         self.relayable -= usize::from(message.relay);
         if message.ordered
@@ -171,6 +172,7 @@ impl Outgoing {
                 self.ordered.remove(&message.lane);
             }
         }
+
         match message.sent {
             None => _ = self.unsent.remove(&sequence),
             Some((connection, sent_at)) => {
@@ -179,6 +181,7 @@ impl Outgoing {
                 self.relayed -= usize::from(connection.is_none());
             }
         }
+
         self.messages.remove(sequence);
         if self.messages.is_empty() {
             self.stale.clear();
@@ -461,24 +464,36 @@ impl Outgoing {
         let mut due = self.in_flight.due(now, timeout);
         let places = self.newest.retransmit(now, timeout);
         let has_timeouts = !places.is_empty() || !due.is_empty();
-        while let Some((_, sequence)) = self.stale.first().copied().filter(|(at, _)| *at <= now) {
+
+        while let Some(&(at, sequence)) = self.stale.first()
+            && at <= now
+        {
             self.stale.pop_first();
             // Only a message that is in flight needs a retransmission.
-            due.extend(self.get(sequence).and_then(|message| message.sent).map(|_| sequence));
+            if self.get(sequence).is_some_and(|message| message.sent.is_some()) {
+                due.push(sequence);
+            }
         }
         due.sort_unstable();
         due.dedup();
+
         for &sequence in &due {
             let Some(message) = self.messages.get_mut(sequence) else { continue };
             // Retransmit when a dependency expires, so that the receiver stops waiting for it.
             let expiry = message.causal.as_ref().and_then(|stamp| stamp.next_expiry(now, config));
-            self.stale.extend(expiry.filter(|at| *at < message.expires).map(|at| (at, sequence)));
+            if let Some(at) = expiry
+                && at < message.expires
+            {
+                self.stale.insert((at, sequence));
+            }
+
             if let Some((connection, sent_at)) = message.sent.take() {
                 self.in_flight.remove(sent_at, sequence);
                 self.relayed -= usize::from(connection.is_none());
             }
             self.unsent.insert(sequence);
         }
+
         self.timeouts = self.timeouts.saturating_add(u32::from(has_timeouts));
         (due, places)
     }

@@ -34,11 +34,15 @@ impl Deliveries {
             self.counters.refused += 1;
             let is_peer = session.is_some_and(|(instance, _)| instance == from);
             // The peer's current incarnation is lower than one seen before, so notify the peer.
-            if let Some(known) = known.filter(|_| is_peer && cx.config.on_demand.enabled) {
+            if let Some(known) = known
+                && is_peer
+                && cx.config.on_demand.enabled
+            {
                 cx.on_demand(Step::Outdated(known.from()));
             }
             return None;
         }
+
         if known.is_none() {
             self.evict_sender_if_full(cx);
         }
@@ -62,6 +66,7 @@ impl Deliveries {
         let Some(incoming) = self.incoming_of(cx, from) else { return };
         let sequence = header.sequence;
         let mut terms = header.terms;
+
         // The sender has abandoned all missing messages below the floor, so first deliver the
         // buffered messages that were waiting for them.
         incoming.advance_floor(header.floor.min(sequence));
@@ -69,6 +74,7 @@ impl Deliveries {
         if has_buffered {
             self.deliver_released(cx, from);
         }
+
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let content_hash = hash_content(&header.destination, &payload);
         if Bug::ComparesContents.is_planted() {
@@ -81,12 +87,12 @@ impl Deliveries {
             }
             class => class,
         };
+
         match class {
             ArrivalClass::New => {
                 incoming.note_content_hash(sequence, content_hash);
-                let from_node = from.node;
                 let destination = header.destination;
-                let delivery = Delivery { from: from_node, channel, relayed, destination, payload };
+                let delivery = Delivery { from: from.node, channel, relayed, destination, payload };
                 let arrival = Arrival { delivery, terms };
                 match header.causal {
                     Some(causal) => self.take_causal(cx, from, sequence, (causal, arrival)),
@@ -101,10 +107,13 @@ impl Deliveries {
             // Do not acknowledge it yet, because it has not been delivered.
             ArrivalClass::Buffered => {
                 self.counters.duplicates += 1;
-                header.causal.into_iter().for_each(|causal| self.update_causal(cx, from, causal));
+                if let Some(causal) = header.causal {
+                    self.update_causal(cx, from, causal);
+                }
             }
             ArrivalClass::TooFarAhead => self.counters.refused += 1,
         }
+
         if has_buffered {
             self.deliver_released(cx, from);
         }
@@ -125,16 +134,20 @@ impl Deliveries {
         let Some(causal) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
+
         // Treat one sender's messages with this label as an ordered stream, so that a failed
         // message is dropped if it arrives late.
         arrival.terms.order = Some(InOrder { order: label.as_u64(), after: None });
+
         // The label's first message must take the slow path, which sets the cleanup timer.
         let is_ready = !causal.is_empty() && causal.can_deliver_now(cx, &header);
         let waiting = Pending { from, sequence, header, arrival, since, header_received_at: since };
         if is_ready {
             return self.deliver_in_causal_order(cx, waiting);
         }
-        if causal.take(cx, waiting, limit) {
+
+        let is_buffered = causal.take(cx, waiting, limit);
+        if is_buffered {
             if let Some(incoming) = self.incoming.get_mut(&from.node) {
                 incoming.wait(sequence);
             }
@@ -158,17 +171,19 @@ impl Deliveries {
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let after = arrival.terms.order.and_then(|order| order.after);
         // If this is a retransmission of a buffered message, replace it but keep its arrival time.
-        let since = incoming.take_held(sequence).map(|(since, _)| since);
-        self.counters.duplicates += u64::from(since.is_some());
+        let held_since = incoming.take_held(sequence).map(|(since, _)| since);
+        self.counters.duplicates += u64::from(held_since.is_some());
+
         let timer = Timer::Ordered(from.node);
         let Some(after) = after.filter(|after| !incoming.has(*after)) else {
             // The predecessor is not missing. Stop the timer if this emptied the buffer.
-            if since.is_some() && incoming.held() == 0 {
+            if held_since.is_some() && incoming.held() == 0 {
                 cx.timers.cancel(timer);
             }
             self.deliver(cx, from, sequence, arrival);
             return;
         };
+
         let limit = cx.config.delivery.max_waiting;
         let timeout = cx.config.delivery.causal_patience;
         if incoming.held() >= limit
@@ -176,7 +191,8 @@ impl Deliveries {
         {
             return self.counters.refused += 1;
         }
-        let since = since.unwrap_or(cx.now);
+
+        let since = held_since.unwrap_or(cx.now);
         incoming.hold(sequence, after, since, arrival);
         if cx.timers.due(timer).is_none() {
             cx.timers.set(timer, since + timeout);
@@ -271,6 +287,7 @@ impl Deliveries {
             self.refuse(cx, from, sequence, is_permanent);
             return is_permanent;
         }
+
         let limit = cx.config.delivery.max_ids;
         // While a causal message was buffered, its sender may have been evicted or have restarted.
         let incoming = self.incoming.get_mut(&from.node);
@@ -280,12 +297,14 @@ impl Deliveries {
             self.counters.overtaken += 1;
             return false;
         }
+
         if incoming.as_mut().is_none_or(|known| known.is_new_id(terms.id, limit)) {
             self.counters.delivered += 1;
             cx.act(Action::Deliver(delivery));
         } else {
             self.counters.duplicates += 1;
         }
+
         // Messages of an earlier incarnation are not acknowledged.
         if let Some(incoming) = incoming
             && incoming.delivered(from, sequence)
@@ -396,14 +415,13 @@ impl Deliveries {
         if let Some((_, epoch)) = session {
             incoming.set_session(epoch);
         }
+
         let from = incoming.from();
         while let Some(acknowledgement) = incoming.acknowledgement() {
             match (peer, incoming.relayed()) {
                 (Some(peer), _) if peer == from => {
-                    cx.send_in_session(
-                        node,
-                        ControlMessage::Acknowledge(Box::new(acknowledgement)),
-                    );
+                    let message = ControlMessage::Acknowledge(Box::new(acknowledgement));
+                    cx.send_in_session(node, message);
                 }
                 // There is no session, but the sender's messages were relayed, so relay the reply.
                 (None, Some(channel)) => {

@@ -40,6 +40,7 @@ impl Deliveries {
         if to == cx.me.instance.node {
             return self.deliver_locally(cx, ticket, send);
         }
+
         let sequence = match self.enqueue(cx, ticket, send) {
             Ok(sequence) => sequence,
             Err(error) => return cx.reply(ticket, Err(error)),
@@ -47,6 +48,7 @@ impl Deliveries {
         if !may_relay {
             want_session(cx, to);
         }
+
         // The result only says whether to try further messages, and there is just this one.
         _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
@@ -111,11 +113,14 @@ impl Deliveries {
         if self.bytes.saturating_add(send.payload.len()) > limit {
             return Err(CommandError::TooManyOutstandingBytes { limit });
         }
+
         let lifetime = send.expires.unwrap_or(config.expire_after).min(config.expire_after);
         let order = match send.label {
             Some(label) => Some((label, self.causal_receiver(cx, label, send.to)?)),
             None => None,
         };
+
+        // Nothing can fail from here on.
         self.outstanding += 1;
         self.bytes += send.payload.len();
         self.counters.sent += 1;
@@ -211,10 +216,12 @@ impl Deliveries {
         let Some((lane, frame)) = outgoing.frame(cx, to, sequence, congested) else {
             return ControlFlow::Continue(());
         };
+
         // The destination mailbox applies backpressure. Messages for other mailboxes continue.
         if cx.routes.holds(to, &frame) {
             return ControlFlow::Continue(());
         }
+
         match transport.transmit(cx, to, lane, frame) {
             Ok(connection) => {
                 let is_retransmission = outgoing.sent(sequence, Some(connection), cx.now);
@@ -247,6 +254,7 @@ impl Deliveries {
     pub(super) fn set_timer(&self, cx: &mut Context<'_>, to: NodeId) {
         let config = &cx.config.delivery;
         let outgoing = self.outgoing.get(&to);
+
         // Monotonic messages wait for a disconnected node while it is known, so poll for that. If
         // no session on demand opens, they are dropped `expire_after` after the last one was
         // accepted.
@@ -255,14 +263,17 @@ impl Deliveries {
         let next_poll = waiting.map(|outgoing| {
             // Every attempt to open a session on demand runs this, and must not postpone the poll.
             // `age` and `elapsed` align the poll to multiples of `expire_after` since `newest_at`.
-            let age =
-                outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
+            let age = match outgoing.unreachable {
+                Some(_) => cx.now.since(outgoing.newest_at).as_nanos(),
+                None => 0,
+            };
             let elapsed = age.checked_rem(config.expire_after.as_nanos()).unwrap_or(0);
             let next =
                 cx.now + config.expire_after.saturating_sub(Duration::from_nanos(elapsed as u64));
             let planned = outgoing.unreachable.and_then(|_| cx.timers.due(Timer::Retransmit(to)));
             planned.map_or(next, |planned| planned.min(next))
         });
+
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
         match due.into_iter().chain(next_poll).min() {
             Some(due) => cx.timers.set(Timer::Retransmit(to), due),
@@ -284,6 +295,7 @@ impl Deliveries {
             if error.is_some() {
                 outgoing.skip(*sequence, cx.now, &cx.config.delivery);
             }
+
             outgoing.remove(*sequence, |message| {
                 self.outstanding -= 1;
                 self.bytes -= message.payload.len();
@@ -295,7 +307,12 @@ impl Deliveries {
                         Some(_) => causal.failed(cx.now, &cx.config.delivery, stamp),
                     }
                 }
-                cx.reply(message.ticket, error.cloned().map_or(Ok(Answer::Acknowledged), Err));
+
+                let result = match error {
+                    None => Ok(Answer::Acknowledged),
+                    Some(error) => Err(error.clone()),
+                };
+                cx.reply(message.ticket, result);
             });
         }
     }
@@ -315,11 +332,13 @@ impl Deliveries {
         if outgoing.renumber(acknowledgement) {
             return self.flush(cx, transport, from.node);
         }
+
         let acked = outgoing.acknowledged(acknowledgement);
         let rejected = outgoing.rejected(acknowledgement);
         self.counters.acknowledged += acked.len() as u64;
         self.complete(cx, from.node, &acked, None);
         self.complete(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
+
         // The acknowledgement may have freed space in the relay window or in a monotonic window.
         if self.can_relay_more(cx, from.node) {
             return self.flush(cx, transport, from.node);
@@ -344,18 +363,20 @@ impl Deliveries {
         to: NodeId,
     ) {
         self.drop_monotonic_if_gone(cx, to);
+
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
         if let Some(reason) = outgoing.unreachable {
             // Messages that were never transmitted fail with `Unreachable`, because they
             // certainly did not arrive. For the others the outcome is unknown.
-            let unsent: Vec<u64> = expired
-                .extract_if(.., |it| outgoing.transmitted(*it, *it).next().is_none())
-                .collect();
+            let is_unsent = |sequence| outgoing.transmitted(sequence, sequence).next().is_none();
+            let unsent: Vec<u64> =
+                expired.extract_if(.., |sequence| is_unsent(*sequence)).collect();
             self.complete(cx, to, &unsent, Some(&CommandError::Unreachable { node: to, reason }));
         }
         self.complete(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
+
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
         if self.can_relay_more(cx, to) {

@@ -50,6 +50,7 @@ impl LanePicker {
         let is_small = frame < LOAD_STEP;
         let last = self.0.filter(|last| is_small && (last.to, last.channel) == (to, channel));
         let sticky = last.filter(|last| last.remaining >= frame);
+
         // The closure runs only if `Routes::lane` compares lanes by load.
         let mut has_choice = false;
         let lane = routes.lane(to, channel, key, frame, |lane| {
@@ -62,6 +63,7 @@ impl LanePicker {
                 _ => load(lane) / LOAD_STEP,
             }
         })?;
+
         if is_small && has_choice {
             let remaining = sticky.map_or(STICKY_BYTES, |last| last.remaining - frame);
             self.0 = Some(LastLane { to, channel, lane, remaining });

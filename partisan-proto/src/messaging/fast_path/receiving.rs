@@ -63,6 +63,7 @@ impl ReceiveOrder {
         if self.is_clear() {
             return ReceivePath::Fast;
         }
+
         let Progress { handled, channel } = progress();
         self.is_lane |= channel.is_some_and(|channel| channel != ChannelId::MEMBERSHIP);
         if !self.is_lane {
@@ -71,6 +72,7 @@ impl ReceiveOrder {
             let may_open = channel.is_none() && handled < self.last;
             return if may_open { ReceivePath::Wait(self.last) } else { ReceivePath::Loop };
         }
+
         // The fast path is safe once the loop has handled the barrier frame. Until then, a few
         // frames may follow it through the loop, which keeps them in order, and the rest wait.
         if handled >= self.barrier {

@@ -86,12 +86,14 @@ impl Known {
         if id.incarnation < entry.incarnation && now < entry.last_heard + OLD_INCARNATION_TIMEOUT {
             return Novelty::TooOld;
         }
+
         if id.incarnation != entry.incarnation {
             entry.incarnation = id.incarnation;
             entry.seen = Seen::default();
         }
         entry.last_heard = now;
         let novelty = entry.seen.insert(id.sequence, class, bounds.window);
+
         // Only the newest message may replace the next hop. Each hop on a path has then seen a
         // sequence number at least as high as the hop before it, which rules out loops.
         if novelty == Novelty::New && (id.sequence == entry.seen.newest || entry.via.is_none()) {

@@ -191,6 +191,7 @@ impl Relay {
             self.counters.duplicates += 1;
             return;
         }
+
         let is_for_me = header.target == cx.me.instance.node;
         let class = match header.flooded {
             true if is_for_me => Class::FloodForMe,
@@ -207,6 +208,7 @@ impl Relay {
             }
             Novelty::Seen => return self.on_duplicate(cx, transport, &transit),
         }
+
         if is_for_me {
             return self.deliver(cx, transit);
         }
@@ -216,6 +218,7 @@ impl Relay {
             self.counters.ended += 1;
             return;
         }
+
         if let Err(error) = self.forward(cx, transport, &transit) {
             self.counters.ended += 1;
             let reason = failure(&error, &transit);
@@ -290,6 +293,8 @@ impl Relay {
         if flooded {
             self.known.record_flood(target, id);
         }
+
+        // Try the target itself, then a known next hop, and flood only as a last resort.
         if cx.routes.peer(target).is_some() {
             match self.transmit(cx, transport, transit, target, flooded) {
                 // Other nodes may have an open lane to the target.
@@ -301,6 +306,7 @@ impl Relay {
                 result => return result,
             }
         }
+
         if ttl == 0 {
             return Err(CommandError::UnknownNode(target));
         }
@@ -313,8 +319,8 @@ impl Relay {
                     }
                     // Record the hop, so that `on_duplicate` can tell whether the path has changed.
                     if !flooded && transit.from.is_some() {
-                        self.forwarded
-                            .drain(..self.forwarded.len().saturating_sub(MAX_FORWARDED - 1));
+                        let excess = self.forwarded.len().saturating_sub(MAX_FORWARDED - 1);
+                        self.forwarded.drain(..excess);
                         self.forwarded.push_back((id, hop));
                     }
                     return Ok(());
@@ -324,6 +330,7 @@ impl Relay {
                 Err(_) => self.known.invalidate(target, hop),
             }
         }
+
         self.known.record_flood(target, id);
         self.flood(cx, transport, transit)?;
         // A unicast message had to be flooded, so the earlier hops must drop their path.
@@ -360,9 +367,9 @@ impl Relay {
         transit: &InTransit,
     ) -> Result<(), CommandError> {
         let visited = [transit.from, Some(transit.header.id.origin)];
-        let all = cx.neighbors.iter().map(|neighbor| neighbor.node);
+        let neighbors = cx.neighbors.iter().map(|neighbor| neighbor.node);
         let mut candidates: Vec<NodeId> =
-            all.filter(|node| !visited.contains(&Some(*node))).collect();
+            neighbors.filter(|node| !visited.contains(&Some(*node))).collect();
         if transit.header.flooded && cx.config.manager.is_full_mesh() {
             // Choose this node's successors on the ring of identifiers, so the flood reaches all
             // nodes.
@@ -370,39 +377,43 @@ impl Relay {
             candidates.rotate_left(after_me);
             candidates.truncate(FULL_MESH_FANOUT);
         }
+
         let mut outcome = Err(CommandError::NoRelay(transit.header.target));
-        let mut failed = None;
-        let mut closed = Vec::new();
+        let mut send_error = None;
+        let mut with_closed_lane = Vec::new();
         for node in candidates {
             let flooded = true;
             let sent = self.transmit(cx, transport, transit, node, flooded);
             if let Err(CommandError::LaneDown(_)) = sent {
-                closed.push(node);
+                with_closed_lane.push(node);
             }
             match sent {
                 Ok(()) => outcome = Ok(()),
                 // Prefer an error after which the sender waits and retries. The message is too large
                 // only if it is too large for all neighbors.
-                Err(error) => match (&failed, &error) {
+                Err(error) => match (&send_error, &error) {
                     (Some(CommandError::QueueFull(_) | CommandError::LaneDown(_)), _) => {}
                     (None | Some(CommandError::PayloadTooLarge { .. }), _)
                     | (_, CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
-                        failed = Some(error);
+                        send_error = Some(error);
                     }
                     (Some(_), _) => {}
                 },
             }
         }
+
         // Queue copies for closed lanes, unless this node is the origin and sent none. In that case
         // the caller gets the error and retries.
-        if !closed.is_empty() && (outcome.is_ok() || transit.from.is_some()) {
+        if !with_closed_lane.is_empty() && (outcome.is_ok() || transit.from.is_some()) {
             let unsent = outcome.is_err();
             let flooded = true;
-            let queued = Queued { unsent, ..Queued::new(cx.now, transit, flooded, closed) };
+            let queued =
+                Queued { unsent, ..Queued::new(cx.now, transit, flooded, with_closed_lane) };
             let queue_outcome = self.wait(cx, queued);
             outcome = outcome.or(queue_outcome);
         }
-        match (outcome, failed) {
+
+        match (outcome, send_error) {
             (Err(_), Some(error)) => Err(error),
             (outcome, _) => outcome,
         }
@@ -480,6 +491,7 @@ impl Relay {
     /// Handles a notice about a message.
     pub(crate) fn receive(&mut self, cx: &mut Context<'_>, from: Instance, message: RelayMessage) {
         let notice = *message.notice();
+        // Every node that the notice passes updates its path to the target.
         match &message {
             RelayMessage::Failed { .. }
             | RelayMessage::Astray(_)
@@ -491,33 +503,38 @@ impl Relay {
             }
             RelayMessage::Found(_) => {}
         }
+
         let RelayNotice { id, target, hops } = notice;
         if id.origin == cx.me.instance.node {
             let is_current_incarnation = id.incarnation == cx.me.instance.incarnation;
-            let to = target;
-            let number = id.sequence;
             match message {
                 RelayMessage::Failed { reason, .. } if is_current_incarnation => {
-                    cx.notify(Notification::RelayFailed { to, sequence: number, reason });
+                    cx.notify(Notification::RelayFailed {
+                        to: target,
+                        sequence: id.sequence,
+                        reason,
+                    });
                 }
                 RelayMessage::TooLarge { sequence, .. } if is_current_incarnation => {
-                    cx.change(Change::RelayTooLarge { to, sequence });
+                    cx.change(Change::RelayTooLarge { to: target, sequence });
                 }
                 _ => {}
             }
             return;
         }
+
         // Forward the notice toward the origin while it has hops left.
-        let Some(hops) = hops.checked_sub(1).filter(|left| *left > 0) else {
+        if hops <= 1 {
             return;
-        };
-        let notice = Box::new(RelayNotice { hops, ..notice });
+        }
+        let notice = Box::new(RelayNotice { hops: hops - 1, ..notice });
         let message = match message {
             RelayMessage::Failed { reason, .. } => RelayMessage::Failed { notice, reason },
             RelayMessage::Found(_) => RelayMessage::Found(notice),
             RelayMessage::Astray(_) => RelayMessage::Astray(notice),
             RelayMessage::TooLarge { sequence, .. } => RelayMessage::TooLarge { notice, sequence },
         };
+
         // Drop the notice if the path to the origin has changed and now leads back to its sender.
         if self.known.next_hop(id.origin) != Some(from.node) {
             self.send_notice(cx, id.origin, message);
