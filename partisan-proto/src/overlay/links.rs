@@ -222,9 +222,12 @@ impl Links {
     ) -> Arrival {
         let is_impostor = matches!(&frame, Some(Frame::Hello(hello)) if hello.name != *peer);
         // A connection is identified by its number and by which side dialed it.
-        let mut streams = self.links.get_mut(&peer.id()).into_iter().flat_map(|it| &mut it.streams);
-        let stream =
-            streams.find(|it| it.number == number && it.connection.is_dialled() != is_from_dialer);
+        let mut streams =
+            self.links.get_mut(&peer.id()).into_iter().flat_map(|link| &mut link.streams);
+        let stream = streams.find(|stream| {
+            stream.number == number && stream.connection.is_dialled() != is_from_dialer
+        });
+
         match (stream, frame) {
             (Some(stream), None) => Arrival::Closed(stream.connection),
             (Some(stream), Some(_)) if is_impostor || sequence != stream.received => {

@@ -313,6 +313,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
                 (connection, CloseReason::Broken)
             }
         };
+
         self.step(|parts, cx| parts.connections.on_closed(cx, connection, reason));
         Ok(())
     }

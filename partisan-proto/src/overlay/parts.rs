@@ -63,6 +63,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
     fn perform(&mut self, action: Action) {
         let Self { connections, links, output, environment, .. } = self;
         let cx = &mut environment.context();
+
         match action {
             Action::Open { connection, addresses, .. } => {
                 match addresses.iter().find_map(name_of) {
@@ -74,10 +75,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
                     Some(_) => {
                         let timeout = cx.config.connections.handshake_timeout;
                         cx.set_timer(Timer::EndHandshake(connection), timeout);
-                        cx.set_timer(
-                            probe_timer(connection),
-                            cx.config.connections.dial_timeout.min(timeout / 2),
-                        );
+                        let probe_delay = cx.config.connections.dial_timeout.min(timeout / 2);
+                        cx.set_timer(probe_timer(connection), probe_delay);
                     }
                 }
             }
@@ -104,6 +103,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
         else {
             return;
         };
+
         match frame {
             Frame::Broadcast(message) => self.broadcast.receive_messages(cx, peer, &[message]),
             Frame::Control(ControlMessage::Plumtree(message)) => {
