@@ -349,6 +349,7 @@ impl Report {
                 "{servers} servers of `{kind}` were killed before they had stopped, and may have lost \
                  their final writes; raise `KeyedOptions::grace`, or drain the host before a shutdown"
             ),
+
             Self::KeysOverloaded { kind, waiting, are_threads_busy } => {
                 let cause = match are_threads_busy {
                     true => "they block their threads; add threads, or use `spawn_blocking`",
@@ -377,6 +378,7 @@ impl Report {
                 "`{kind}` runs more than its limit of {limit} handlers for calls from keyed servers, \
                  which are exempt so that they cannot deadlock; give the calling kind a limit too"
             ),
+
             Self::TimersDropped { kind, keys } => write!(
                 f,
                 "no other host took {keys} keys of `{kind}` that had a timer set; they start again \
@@ -400,6 +402,7 @@ impl fmt::Display for Report {
             Some(handling) => write!(f, ", while it handled {handling}"),
             None => Ok(()),
         };
+
         match self {
             Self::Terminating { behaviour, reason, handling, state } => {
                 write!(f, "{behaviour} ended: {reason}")?;
@@ -415,6 +418,7 @@ impl fmt::Display for Report {
                 while_handling(f, handling)?;
                 write!(f, "; its state was {state}")
             }
+
             Self::OutputLimit { effects } => write!(
                 f,
                 "the process exits with {effects} messages queued; send less, or make \
@@ -431,6 +435,7 @@ impl fmt::Display for Report {
                 "the server drops messages, because {held} wait for it to start or resume; do \
                  that sooner, or raise its mailbox limit or `max_held`"
             ),
+
             Self::Unexpected { info } => write!(f, "unhandled input: {info}"),
             Self::IncompatibleCall { server, reason } => write!(
                 f,
@@ -441,6 +446,7 @@ impl fmt::Display for Report {
                 "a call from {caller:?} to {callee:?} timed out or was canceled; check for a cycle \
                  of calls, because a server that awaits a reply handles no other call"
             ),
+
             Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),
             Self::ChildStarted { child, process: None } => {
                 write!(f, "child `{child}` had nothing to do")
@@ -457,6 +463,7 @@ impl fmt::Display for Report {
                 "child `{child}` is not restarted: more than {intensity} restarts within \
                  {period:?}"
             ),
+
             Self::KeyCrashed { .. }
             | Self::KeyHangs { .. }
             | Self::KeysKilled { .. }

@@ -226,16 +226,9 @@ impl<A: Actor> Solo<A> {
             code();
             Ok(())
         };
-        run(
-            &mut self.runner,
-            Step {
-                now: self.now,
-                serials,
-                effects: &mut self.step_effects,
-                mailboxes: None,
-                catch,
-            },
-        );
+        let effects = &mut self.step_effects;
+        run(&mut self.runner, Step { now: self.now, serials, effects, mailboxes: None, catch });
+
         for effect in core::mem::take(&mut self.step_effects) {
             if self.ended.is_none() {
                 self.perform(effect);
@@ -249,6 +242,7 @@ impl<A: Actor> Solo<A> {
         {
             self.mailbox.retain(|input| !input.is_about(number));
         }
+
         match effect {
             Effect::Act(ProcessAct::SendAfter { number, after, target, payload }) => {
                 self.timers.insert((self.now + after, number), (target, payload));

@@ -374,12 +374,14 @@ impl OutgoingStream {
             }
             // Keep the refused pieces sorted by offset, to resend them in order.
             Err(error) if is_retryable(error) => {
-                let place = self.refused.partition_point(|it| offset_of(it) < offset_of(&piece));
+                let place =
+                    self.refused.partition_point(|other| offset_of(other) < offset_of(&piece));
                 self.refused.insert(place, piece);
                 self.is_paused = true;
             }
             Err(error) => return Progress::Failed(error.clone()),
         }
+
         if !self.is_paused {
             self.retransmit(cx);
         } else if self.in_flight.is_empty() {

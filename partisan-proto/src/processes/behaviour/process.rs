@@ -455,6 +455,7 @@ impl<E: Engine> Behaviour<E> {
             }
             // The exit of the process completes this request.
             SystemRequest::Stop(reason) => return self.stop(cx, reason),
+
             SystemRequest::Suspend => {
                 if self.phase == Phase::Running {
                     self.phase = Phase::Suspended;
@@ -467,6 +468,7 @@ impl<E: Engine> Behaviour<E> {
                 }
                 send_reply(cx, reply_to, &());
             }
+
             SystemRequest::Status => send_reply(cx, reply_to, &self.status(cx.now())),
             SystemRequest::GetState => {
                 let state = self.engine.state().and_then(|state| StateBytes::new(&state));
@@ -480,6 +482,7 @@ impl<E: Engine> Behaviour<E> {
                 send_reply(cx, reply_to, &());
             }
         }
+
         if self.phase != Phase::Waiting {
             self.engine.system(cx, self.phase == Phase::Suspended);
         }

@@ -105,7 +105,8 @@ impl Queue {
         let load = &mut self.load;
         let bytes = outgoing.message.bytes();
         let apply = |sum: &mut usize, amount| *sum = change(*sum, amount);
-        let count = match &outgoing.message {
+
+        match &outgoing.message {
             CallMessage::Request(to, _) => {
                 if let (Some(sender), ServerAt::Process(receiver)) =
                     (outgoing.wait.chunk_sender, to)
@@ -116,21 +117,23 @@ impl Queue {
                     apply(&mut load.request_bytes, bytes);
                 }
                 // `for_processes` omits requests to the application's functions.
-                (!matches!(to, ServerAt::Function(name) if !name.is_reserved()))
-                    .then_some(&mut load.for_processes)
+                if !matches!(to, ServerAt::Function(name) if !name.is_reserved()) {
+                    apply(&mut load.for_processes, 1);
+                }
             }
             CallMessage::Reply(_) => {
                 apply(&mut load.replies, 1);
                 apply(&mut load.reply_bytes, bytes);
-                (outgoing.address.request.owner != Serial::NODE).then_some(&mut load.for_processes)
+                if outgoing.address.request.owner != Serial::NODE {
+                    apply(&mut load.for_processes, 1);
+                }
             }
-            CallMessage::Abandon => None,
+            CallMessage::Abandon => {}
             CallMessage::Follower(Follower { frame, share }) => {
                 apply(&mut self.follower_bytes[*share as usize], follower_bytes(frame));
-                Some(&mut load.followers)
+                apply(&mut load.followers, 1);
             }
-        };
-        count.into_iter().for_each(|count| apply(count, 1));
+        }
         apply(&mut load.of_library, outgoing.wait.is_of_library.into());
     }
 }
@@ -190,10 +193,13 @@ impl Outgoing {
             header: Box::new(ReplyHeader { birth, request, failure }),
             payload,
         };
+
         match self.message.clone() {
             CallMessage::Request(to, mut payload) => {
-                let header = RequestHeader { birth, request, to };
-                let mut header = timeout.into_iter().fold(header, RequestHeader::with_timeout);
+                let mut header = RequestHeader { birth, request, to };
+                if let Some(timeout) = timeout {
+                    header = header.with_timeout(timeout);
+                }
                 // The trace context is at the end of the payload. Remove it unless the peer reads
                 // it and the header can flag it.
                 if self.wait.is_traced && !(has_trace && header.mark_trace()) {
@@ -299,15 +305,19 @@ impl Backlog {
         if self.pacers.get(&route).is_some_and(|pacer| pacer.has_expired(now)) {
             self.pacers.remove(&route);
         }
+
         let first =
             self.queues.get(&route).and_then(|queue| queue.messages.get_key_value(&queue.head()?));
         let mut pacer = self.pacers.get_mut(&route);
-        if let Some(pacer) = pacer.as_mut().filter(|pacer| pacer.needs_probe()) {
+        if let Some(pacer) = &mut pacer
+            && pacer.needs_probe()
+        {
             self.last_position += 1;
             pacer.on_probe(now, self.last_position);
             return Some(Next::Probe(self.last_position));
         }
-        let (&position, (since, outgoing)) = first?;
+
+        let (&position, (queued_at, outgoing)) = first?;
         let wait = &outgoing.wait;
         let pacer = pacer.filter(|pacer| !pacer.missed.is_outlasted_by(wait));
         let timeout = pacer.as_ref().and_then(|pacer| pacer.missed.timeout_of(wait, now));
@@ -316,8 +326,9 @@ impl Backlog {
         let timeout = timeout.filter(|_| wait.limit != Limit::Unknown);
         // Stale: the message has been queued for longer than its caller is expected to keep
         // waiting.
-        let is_stale =
-            timeout.is_some_and(|it| now.since(*since) > it.saturating_sub(wait.age(now)));
+        let is_stale = timeout
+            .is_some_and(|timeout| now.since(*queued_at) > timeout.saturating_sub(wait.age(now)));
+
         let address = outgoing.address;
         // The first two arms drop a reply that would arrive too late.
         match (&outgoing.message, pacer) {

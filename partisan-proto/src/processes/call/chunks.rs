@@ -68,6 +68,7 @@ impl QueuedChunks {
     fn must_precede(&self, outgoing: &Outgoing) -> bool {
         let is_receiver = |process| self.receivers.contains_key(process);
         let has_general_sender = self.of_general_senders > 0;
+
         match &outgoing.message {
             CallMessage::Request(ServerAt::Process(to), _) => is_receiver(&to.serial),
             // A process sends one stream at a time to a receiver, so an opening follows no chunk.

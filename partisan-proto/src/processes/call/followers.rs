@@ -84,6 +84,7 @@ impl<D: CallDriver> Calls<D> {
         let now = self.0.now();
         let mut table = self.0.table();
         let load = table.backlog.load(route);
+
         let (share, must_wait) = match &frame {
             Frame::App { destination, payload } if is_between_servers(destination, payload) => {
                 (Share::Library, load.of_library > 0)
@@ -107,6 +108,7 @@ impl<D: CallDriver> Calls<D> {
         if !must_wait {
             return Some(frame);
         }
+
         // A follower belongs to no call, so it gets a placeholder address.
         let request = RequestId { owner: PROBE_OWNER, number: 0 };
         let address = ReplyTo { node: route.peer, birth: Incarnation::NONE, request };

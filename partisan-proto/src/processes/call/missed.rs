@@ -91,13 +91,19 @@ impl Withdrawals {
         // A call that spent most of its time elsewhere, as a long poll does, says nothing about the
         // queue.
         if let Some(timeout) = wait.expiry(now) {
-            return (!timeout.is_zero() && delay > timeout / 4)
-                .then(|| MissedTimeout::expired(timeout));
+            let is_caused_by_queue = !timeout.is_zero() && delay > timeout / 4;
+            return is_caused_by_queue.then(|| MissedTimeout::expired(timeout));
         }
+
         // The caller canceled early, perhaps because of a timeout that it did not declare. Only a
         // series of cancellations at a similar age counts as evidence of that.
         let age = wait.age(now);
-        let declared = wait.timeout_or(age).filter(|_| delay > age / 4)?;
+        if delay <= age / 4 {
+            return None;
+        }
+        let declared = wait.timeout_or(age)?;
+
+        // A clearly older call begins a new series, and a clearly younger one does not count.
         self.0.take_if(|series| series.is_stale(now) || is_clearly_longer(age, series.age));
         let series = self.0.get_or_insert_with(|| {
             Box::new(WithdrawalSeries { age, first_at: now, last_at: now, withdrawn: 0, served: 0 })
@@ -105,6 +111,7 @@ impl Withdrawals {
         if is_clearly_longer(series.age, age) {
             return None;
         }
+
         series.last_at = now;
         series.withdrawn = series.withdrawn.saturating_add(1);
         let series = self.0.take_if(|series| series.is_conclusive())?;

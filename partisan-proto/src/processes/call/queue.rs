@@ -132,7 +132,9 @@ impl ServerQueue {
     ) -> Turn {
         match wait {
             wait if serving.take == Take::Postponed => {
-                wait.into_iter().for_each(|wait| wait.stage = Stage::Postponed);
+                if let Some(wait) = wait {
+                    wait.stage = Stage::Postponed;
+                }
                 Turn::Begin(None)
             }
             // The fast path for most local calls, which avoids reading the clock.
@@ -182,11 +184,13 @@ impl ServerQueue {
             self.overload = None;
             self.withdrawals = Withdrawals::default();
         }
+
         let is_exempt = take == Take::Exempt || begins_all;
         let is_abandoned = self.abandoned.remove(request);
         if is_abandoned && !is_exempt {
             return Turn::Skip;
         }
+
         // Without `wait`, the call is no longer open. If it was abandoned, its handler has no time
         // left.
         let Some(wait) = wait else { return Turn::Begin(is_abandoned.then_some(Duration::ZERO)) };
@@ -197,11 +201,13 @@ impl ServerQueue {
         if is_exempt {
             return Turn::Begin(left);
         }
+
         // The request has expired in the queue.
         if let (Limit::Timeout(timeout), Some(Duration::ZERO)) = (wait.limit, left) {
             self.on_missed(now, MissedTimeout::expired(timeout));
             return Turn::Skip;
         }
+
         self.withdrawals.on_served(now, delay);
         let Some(overload) = self.overload(now) else { return Turn::Begin(left) };
         overload.kind = kind;

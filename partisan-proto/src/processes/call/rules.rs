@@ -69,6 +69,7 @@ impl<D: CallDriver> Calls<D> {
         if request.owner == PROBE_OWNER && to == PROBE_TARGET {
             return self.on_probe(route, reply_to);
         }
+
         let is_for_library = is_of_library(&to);
         let mut wait =
             Wait::new(Some(self.0.now()), if is_built_in(&to) { Limit::Exempt } else { limit });
@@ -76,12 +77,14 @@ impl<D: CallDriver> Calls<D> {
         let servant = self.find(to);
         let server = servant.as_ref().and_then(process_of);
         let fault = servant.is_none().then_some(CallError::Failed(Failure::NoProcess));
+
         let mut table = self.0.table();
         wait.is_of_library = purpose.is_of_library(&table, server);
         wait.may_be_system = may_be_system(&payload);
         let call = OpenCall { caller: None, route: Some(route), server, deadline: None, wait };
         let begun = table.begin(reply_to, call, fault, is_for_library);
         drop(table);
+
         match (begun, servant) {
             (Ok(()), Some(servant)) => {
                 self.store_trace(reply_to, trace);
@@ -118,30 +121,36 @@ impl<D: CallDriver> Calls<D> {
         if reply_to.node == self.0.instance().node {
             return self.finish(reply_to, None, result);
         }
+
         let now = self.0.now();
         let mut table = self.0.table();
         let served = table.end(&reply_to);
-        let is_caller_gone = served
-            .as_ref()
-            .map_or_else(|| table.is_abandoned(&reply_to), |call| call.wait.has_expired(now));
+        let is_caller_gone = match &served {
+            Some(call) => call.wait.has_expired(now),
+            None => table.is_abandoned(&reply_to),
+        };
         if is_caller_gone {
             table.counters.unsent += 1;
             return;
         }
-        let (request_route, wait) =
-            served.map_or((None, Wait::EXEMPT), |call| (call.route, call.wait));
+
+        let request_route = served.as_ref().and_then(|call| call.route);
+        let wait = served.map_or(Wait::EXEMPT, |call| call.wait);
         table.counters.overloaded += u64::from(request_route.is_some() && is_overload(&result));
-        let route = connection.map(|connection| CallRoute { peer: reply_to.node, connection });
-        // The flag says whether the route has a backlog, which the reply must not overtake.
-        let route = route.or(request_route).map(|route| (route, table.backlog.has(route)));
+        let given_route =
+            connection.map(|connection| CallRoute { peer: reply_to.node, connection });
+        let route = given_route.or(request_route);
+        let has_backlog = route.is_some_and(|route| table.backlog.has(route));
         drop(table);
+
         let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
-            Some((route, _)) if self.must_park_reply(route.peer, &reply) => {
+            Some(route) if self.must_park_reply(route.peer, &reply) => {
                 self.park(route.peer, Path::Back(route), reply);
             }
-            Some((route, true)) => self.defer(route, reply),
-            Some((route, false)) => self.send_unblocked(route, reply),
+            // The reply must not overtake the backlog.
+            Some(route) if has_backlog => self.defer(route, reply),
+            Some(route) => self.send_unblocked(route, reply),
             // The request was received by another node, so the reply has no connection yet.
             None => match self.route_or_wait(reply_to.node, Lane::default(), 0) {
                 Ok(route) if self.must_wait(route) => {
@@ -186,9 +195,10 @@ impl<D: CallDriver> Calls<D> {
         let mut table = self.0.table();
         let pacers = table.backlog.pacers.iter_mut();
         let lost: Vec<_> =
-            pacers.filter_map(|(route, it)| it.on_timer(now).then_some(*route)).collect();
+            pacers.filter_map(|(route, pacer)| pacer.on_timer(now).then_some(*route)).collect();
         drop(table);
         lost.into_iter().for_each(|route| self.flush_soon(route));
+
         loop {
             let mut table = self.0.table();
             let due = table.open.first_deadline().filter(|(at, _)| *at <= now);
@@ -198,6 +208,7 @@ impl<D: CallDriver> Calls<D> {
             let is_refused = call.wait.stage == Stage::Refused;
             table.counters.timeouts += u64::from(!is_refused);
             drop(table);
+
             let error = if is_refused {
                 CallError::Failed(Failure::Overloaded)
             } else {
@@ -249,6 +260,7 @@ impl<D: CallDriver> Calls<D> {
         // A message stays in the backlog until it is sent, so that another thread cannot send a
         // later one ahead of it.
         let next = self.0.table().backlog.next(now, route);
+
         match next {
             None => return false,
             Some(Next::Send(position, outgoing)) => {
@@ -278,6 +290,7 @@ impl<D: CallDriver> Calls<D> {
         let address = self.address(request);
         let node = server.node();
         let to = server.address();
+
         if node == address.node {
             let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
             return match self.find(to) {
@@ -292,6 +305,7 @@ impl<D: CallDriver> Calls<D> {
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };
         }
+
         let mut wait = Wait { chunk_sender, ..Wait::new(Some(now), limit) };
         let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
@@ -299,11 +313,13 @@ impl<D: CallDriver> Calls<D> {
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
         let mut outgoing = Outgoing { address, message: CallMessage::Request(to, payload), wait };
         self.add_trace(node, lane, &mut outgoing);
+
         let frame = self.frame(node, &outgoing, || now);
         let route = match self.route_or_wait(node, lane, frame.payload_frame_len()) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
         };
+
         let call =
             OpenCall { caller: Some(caller), route: Some(route), server: None, deadline, wait };
         let Some(is_blocked) = self.begin(address, call, None, is_for_library) else { return };
@@ -313,6 +329,7 @@ impl<D: CallDriver> Calls<D> {
         if is_blocked {
             return self.defer(route, outgoing);
         }
+
         match self.0.send(route, frame) {
             Ok(()) => self.on_request_sent(route, address),
             Err(error) if is_temporary(&error) => self.defer(route, outgoing),
@@ -419,12 +436,16 @@ impl<D: CallDriver> Calls<D> {
             call.wait.since = Some(self.0.now());
             table = self.0.table();
         }
+
         let is_blocked = call.route.is_some_and(|route| table.backlog.has(route));
         let begun = table.begin(address, call, fault, is_for_library);
         drop(table);
+
         match begun {
             Ok(()) => {
-                deadline.into_iter().for_each(|deadline| self.0.on_deadline(deadline));
+                if let Some(deadline) = deadline {
+                    self.0.on_deadline(deadline);
+                }
                 return Some(is_blocked);
             }
             Err(Refused::Failed(Some(caller), error)) => {
@@ -536,6 +557,8 @@ impl<D: CallDriver> Calls<D> {
         let message = &outgoing.message;
         let frame = self.frame(route.peer, outgoing, || self.0.now());
         let mut sent = self.0.send(route, frame);
+
+        // If a reply is too large, the caller gets a failure instead.
         let is_reply = matches!(message, CallMessage::Reply(_));
         if is_reply && matches!(sent, Err(CommandError::PayloadTooLarge { .. })) {
             let failure =
@@ -544,6 +567,7 @@ impl<D: CallDriver> Calls<D> {
             let has_trace = false;
             sent = self.0.send(route, failure.to_frame(timeout, has_trace));
         }
+
         match sent {
             Err(error) if is_temporary(&error) => return false,
             Err(_) if is_reply => self.0.table().counters.unsent += 1,

@@ -78,6 +78,7 @@ impl<C> CallSlot<C> {
         if needs_table || self.call.is_some() || request.owner == server {
             return Err(caller);
         }
+
         let may_be_system = may_be_system(payload);
         self.call = Some(SlottedCall {
             request,

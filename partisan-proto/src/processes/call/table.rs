@@ -276,6 +276,7 @@ impl<C> CallTable<C> {
         if self.open.contains(&address) {
             return Err(Refused::Duplicate);
         }
+
         self.counters.asked += u64::from(has_local_caller);
         if let Some(error) =
             fault.or_else(|| self.limit_error(address.node, has_local_caller, is_remote))
@@ -283,12 +284,14 @@ impl<C> CallTable<C> {
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
         }
+
         // The library's calls are exempt from shedding by the connection, but not by the server.
         let is_admitted = (is_for_library || call.wait.is_of_library || self.route_admits(&call))
             && self.admits(&mut call);
         if !is_admitted {
             return Err(self.refuse(address, call));
         }
+
         self.insert(address, call);
         self.counters.served += u64::from(!has_local_caller || !is_remote);
         Ok(())
@@ -422,6 +425,8 @@ impl<C> CallTable<C> {
         if !self.traces.is_empty() {
             self.traces.remove(address);
         }
+
+        // Tell the server's queue, if the call has one.
         match (&mut self.queues, call.queue()) {
             (Queues::Here(queues), Some(server))
                 if abandoned_at.is_some() || !queues.is_empty() =>
@@ -435,12 +440,15 @@ impl<C> CallTable<C> {
             }
             _ => {}
         }
+
         let OpenCall { caller, mut route, wait, .. } = call;
         if caller.is_some() {
             self.made -= 1;
             self.local -= usize::from(route.is_none());
             // A request that is still in the backlog needs no withdrawal at the peer.
-            route.take_if(|_| self.backlog.withdraw(address));
+            if route.is_some() && self.backlog.withdraw(address) {
+                route = None;
+            }
         } else if let Some(count) = self.incoming.get_mut(&address.node) {
             *count -= 1;
             if *count == 0 {
@@ -481,6 +489,7 @@ impl<C> CallTable<C> {
             }
             _ => {}
         }
+
         // Load shedding is off, so the message must not expire in the backlog.
         if matches!(self.queues, Queues::Off) {
             outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };

@@ -310,6 +310,7 @@ impl<D: EffectDriver> Dispatcher<D> {
                 output.on_refused(error);
                 self.poll();
             }
+
             (Tried::Again(place), Attempt::Done) => self.on_waited(place, Ok(())),
             (Tried::Again(place), Attempt::Refused(error)) => self.on_waited(place, Err(error)),
             (Tried::Again(place), Attempt::Blocked(obstacle)) => {

@@ -150,17 +150,20 @@ impl Output {
         if state.end.is_some() {
             return None;
         }
+
         // The exit is deferred until the queued output has drained.
         if let Effect::End(reason) = effect {
             state.grace_until = (!reason.is_orderly()).then(|| now() + CRASH_GRACE);
             state.end = Some(reason);
             return None;
         }
+
         if let Effect::Act(act) = &effect
             && let Some(number) = act.revokes()
         {
             state.revoke(now(), number);
         }
+
         // A library server's local replies skip the queue. The caller may be a forwarder with a
         // full mailbox that needs this reply to continue.
         if self.is_service
@@ -169,6 +172,7 @@ impl Output {
         {
             return Some(effect);
         }
+
         let queue = QueueId::of(&effect, self.local_node, whereis);
         match queue.and_then(|queue| state.queues.queue_to_join(queue, &effect, self.local_node)) {
             Some(queue) => self.enqueue(now(), queue, effect),
@@ -261,11 +265,13 @@ impl Output {
     /// Returns the next thing that the driver must do.
     pub fn poll(&mut self, now: Instant) -> Option<Due> {
         let state = self.state.as_mut()?;
+
         // The grace period after a crash has expired: drop what is still queued.
         if state.grace_until.take_if(|until| *until <= now).is_some() {
             let lost = state.lost();
             state.drop_all(lost);
         }
+
         // A call has timed out while it was still queued.
         if let Some((at, number, place)) = state.queues.first_deadline()
             && at <= now
@@ -274,6 +280,7 @@ impl Output {
             let result = Err(CallError::Timeout);
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
         }
+
         while let Some(due) = state.due.pop_front() {
             // An actor that has exited receives no more signals.
             if state.end.is_none() || !matches!(due, Due::Signal(_)) {
@@ -283,6 +290,7 @@ impl Output {
         if let Some(place) = state.queues.heads.pop_front() {
             return Some(Due::Head(place));
         }
+
         // The output has drained: free the state, and perform the deferred exit, if any.
         if state.queues.total.count == 0 && (state.self_sends.count == 0 || state.end.is_some()) {
             return self.take_state()?.end.map(Due::End);

@@ -73,19 +73,25 @@ impl QueueId {
         local_node: NodeId,
         whereis: impl Fn(&str) -> Option<Serial>,
     ) -> Option<Self> {
-        let to = |node: NodeId, destination: &Destination| {
-            let named = || whereis(destination.as_name().filter(|_| node == local_node)?);
+        let for_destination = |node: NodeId, destination: &Destination| {
             let receiver = match destination {
                 Destination::Inbox => Receiver::Inbox,
                 Destination::Process(at) => Receiver::Process(at.serial),
-                Destination::Name(_) => named()
-                    .map_or_else(|| Receiver::Name(ReceiverId::of(destination)), Receiver::Process),
+                // A local process has one queue, whether it is addressed by name or by identifier.
+                Destination::Name(_) => {
+                    let local_name = destination.as_name().filter(|_| node == local_node);
+                    match local_name.and_then(&whereis) {
+                        Some(serial) => Receiver::Process(serial),
+                        None => Receiver::Name(ReceiverId::of(destination)),
+                    }
+                }
             };
             Self(node, receiver)
         };
-        let of = |target: &Target| to(target.node(), &Destination::of(target));
+        let for_target = |target: &Target| for_destination(target.node(), &Destination::of(target));
+
         Some(match effect {
-            Effect::Send(send) => to(send.to, &send.destination),
+            Effect::Send(send) => for_destination(send.to, &send.destination),
             Effect::Broadcast(_) => Self(local_node, Receiver::Broadcasts),
             Effect::Act(act) => match act {
                 // A local kill need not wait for earlier messages, because the process would never
@@ -99,7 +105,7 @@ impl QueueId {
                 // alias.
                 ProcessAct::Monitor { target, alias: None, .. }
                 | ProcessAct::Exit { target, .. }
-                | ProcessAct::Call { server: Server::Process(target), .. } => of(target),
+                | ProcessAct::Call { server: Server::Process(target), .. } => for_target(target),
                 ProcessAct::Call { server, .. } => Self(server.node(), Receiver::Functions),
                 ProcessAct::Link(other) | ProcessAct::Unlink(other) => {
                     Self(other.node, Receiver::Process(other.serial))
@@ -149,6 +155,7 @@ impl EffectQueues {
         let first_name = Receiver::Name(ReceiverId(0));
         let has_queue_in =
             |from, to| self.loads.range(QueueId(node, from)..QueueId(node, to)).next().is_some();
+
         // A remote name and a remote process ID may denote the same process. If the other kind
         // has a queue, the effect joins the `All` queue, which waits for the node's other queues.
         let is_ambiguous = match receiver {
@@ -159,6 +166,7 @@ impl EffectQueues {
             Receiver::Name(_) => has_queue_in(first_process, first_name),
             _ => false,
         };
+
         let all = QueueId(node, Receiver::All);
         if is_ambiguous || self.loads.contains_key(&all) {
             return Some(all);
@@ -172,12 +180,15 @@ impl EffectQueues {
 
     pub(super) fn push(&mut self, now: Instant, queue: QueueId, mut effect: Effect) {
         // Copy a small payload, so that it does not keep a larger shared buffer alive.
-        if let Some(payload) = payload_of(&mut effect).filter(|it| it.len() < COPY_THRESHOLD) {
+        if let Some(payload) = payload_of(&mut effect)
+            && payload.len() < COPY_THRESHOLD
+        {
             if self.last_copy != *payload {
                 self.last_copy = Bytes::copy_from_slice(payload);
             }
             payload.clone_from(&self.last_copy);
         }
+
         self.last_position += 1;
         let place = Place { queue, position: self.last_position };
         if let Some(number) = number_of(&effect) {
@@ -190,12 +201,14 @@ impl EffectQueues {
                 self.deadlines.insert((deadline, number), place);
             }
         }
+
         let load = self.loads.entry(queue).or_default();
         let bytes = bytes_of(&effect);
         load.add(bytes);
         self.total.add(bytes);
         // An `All` queue has no head until the node's other queues are empty: see `remove`.
-        if load.count == 1 && queue.1 != Receiver::All {
+        let QueueId(_, receiver) = queue;
+        if load.count == 1 && receiver != Receiver::All {
             self.heads.push_back(place);
         }
         self.effects.insert(place, effect);

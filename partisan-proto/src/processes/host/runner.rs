@@ -343,6 +343,7 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
         self.callers.handlers.resume();
+
         let Step { now, serials, effects, mailboxes, catch } = step;
         let actor = &mut *self.actor;
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
@@ -356,11 +357,14 @@ impl<A: Actor + ?Sized> Runner<A> {
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }
+
         // `catch` takes an `FnMut`, so the `FnOnce` is moved out of an `Option`.
         let mut code = Some(code);
         let mut state = None;
         let outcome = catch(&mut || {
-            code.take().into_iter().for_each(|code| code(actor, &mut cx));
+            if let Some(code) = code.take() {
+                code(actor, &mut cx);
+            }
             // Called only so that a panic in `is_full` is handled like any other.
             _ = actor.is_full();
             state = Some((actor.is_waiting(), actor.backlog(), actor.running_handler()));
@@ -371,6 +375,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
         }
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
+
         // An actor that is finishing exits once no handler is running.
         if cx.is_finishing() && self.running_handler.is_none() {
             cx.end(ExitReason::Shutdown);

@@ -197,21 +197,26 @@ impl Stop {
             self.phase = Phase::Processes;
             self.until = now + self.grace;
         }
+
         while let Some(process) = self.pending_exit_requests.pop_front() {
             if self.running.contains(&process) {
                 return Some(StopStep::Ask(process));
             }
         }
+
         // Kill the processes whose handlers have outlasted the grace period.
         if now >= self.began + self.grace
             && let Some((process, _)) = self.handlers.as_mut().and_then(Vec::pop)
         {
             return Some(StopStep::Kill(process));
         }
+
         let is_late = now >= self.until;
         if let Some(process) = self.running.iter().next() {
             return is_late.then_some(StopStep::Kill(*process));
         }
+
+        // All processes of this phase have exited, so begin the next one.
         let (phase, timeout) = match self.phase {
             Phase::Processes if has_work => return None,
             Phase::InFlight | Phase::Processes => {

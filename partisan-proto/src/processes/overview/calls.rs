@@ -93,12 +93,14 @@ impl<E: Display> CallStats<E> {
         let key = truncated(key);
         self.failed += 1;
         self.failing.retain(|entry| now.since(entry.last_failure) < WINDOW);
+
         if let Some(entry) = self.failing.iter_mut().find(|entry| entry.key == key) {
             entry.failed += 1;
             entry.error = error;
             entry.last_failure = now;
             return;
         }
+
         // At the limit, the new key evicts the entry with the lowest weight and inherits that
         // weight (the Space-Saving algorithm).
         let mut inherited = 0;
@@ -109,6 +111,7 @@ impl<E: Display> CallStats<E> {
             inherited = weight;
             self.failing.remove(index);
         }
+
         self.failing.push(Tracked {
             key: key.into(),
             failed: 1,

@@ -90,22 +90,20 @@ impl Mailboxes {
         let Load { messages, bytes } = admission.load();
         let messages = messages.saturating_add(taken);
         let is_full = !admission.has_room();
+
         total.mailboxes += 1;
         total.full += usize::from(is_full);
         total.messages = total.messages.saturating_add(messages);
         total.bytes = total.bytes.saturating_add(bytes);
+
         if messages > 0 {
-            rank(
-                &mut self.fullest,
-                |row| (row.is_full, row.messages),
-                &(is_full, messages),
-                || {
-                    let name =
-                        name.or_else(|| directory.name_of(process?.serial)).map(String::from);
-                    let label = label.chars().take(MAX_LABEL).collect();
-                    Mailbox { process, name, label, messages, is_full }
-                },
-            );
+            let make_row = || {
+                let name = name.or_else(|| directory.name_of(process?.serial)).map(String::from);
+                let label = label.chars().take(MAX_LABEL).collect();
+                Mailbox { process, name, label, messages, is_full }
+            };
+            let fullness = (is_full, messages);
+            rank(&mut self.fullest, |row| (row.is_full, row.messages), &fullness, make_row);
         }
     }
 }

@@ -279,27 +279,23 @@ impl<'a> ActorContext<'a> {
         serials: &'a mut dyn FnMut() -> Serial,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        let mailboxes = None;
-        let callers = None;
-        let deadline = None;
-        let skipped = Vec::new();
         Self {
             now,
             me,
             numbers,
             serials,
             effects,
-            mailboxes,
+            mailboxes: None,
             runs: None,
-            callers,
+            callers: None,
             clock: None,
             rtt: None,
             names: &None,
             mailbox_limit: Load::default(),
             is_congested: false,
-            deadline,
+            deadline: None,
             call_class: None,
-            skipped,
+            skipped: Vec::new(),
         }
     }
 

@@ -327,12 +327,14 @@ impl Processes {
             Ok(Order::Condition(condition)) => {
                 self.leasing.on_condition(cx, timer.owner, condition)
             }
-            Ok(Order::Addresses(all)) => {
-                all.into_iter()
-                    .for_each(|(instance, spec)| cx.on_demand(Step::Address(instance, spec)));
+            Ok(Order::Addresses(addresses)) => {
+                for (instance, spec) in addresses {
+                    cx.on_demand(Step::Address(instance, spec));
+                }
             }
             Err(_) => {}
         }
+
         // The order was sent as a timer, so acknowledge it by firing that timer.
         if self.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };

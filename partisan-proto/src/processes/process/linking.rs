@@ -19,18 +19,24 @@ impl Processes {
         if other == me || !self.table.contains_key(&serial) {
             return None;
         }
+
         let limit = cx.config.processes.max_links;
         let to = ProcessAt { birth: other.birth, serial: other.serial };
         if other.node == me.node {
             if self.resolve(&TargetAt::Process(to)).is_none() {
                 return Some((other, ExitReason::NoProcess));
             }
-            // Add both directions. If the second exceeds the limit, `remove` rolls back the first
-            // and returns `true`, so that `is_linked` is `false`.
-            let is_linked = self.links.add(serial, other, limit)
-                && (self.links.add(other.serial, me, limit) || !self.links.remove(serial, other));
-            return (!is_linked).then(|| (other, self.limits.on_reached(cx, Limit::Links)));
+
+            // Add both directions, and roll back the first if the second exceeds the limit.
+            if !self.links.add(serial, other, limit) {
+                return Some((other, self.limits.on_reached(cx, Limit::Links)));
+            }
+            let is_rolled_back =
+                !self.links.add(other.serial, me, limit) && self.links.remove(serial, other);
+            return is_rolled_back.then(|| (other, self.limits.on_reached(cx, Limit::Links)));
         }
+
+        // The other node records the opposite direction when the signal arrives.
         if !self.links.add(serial, other, limit) {
             return Some((other, self.limits.on_reached(cx, Limit::Links)));
         }

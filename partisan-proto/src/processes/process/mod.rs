@@ -158,6 +158,7 @@ impl Processes {
         if self.table.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
         }
+
         let is_helper = monitor.is_some_and(|monitor| self.is_library_server(monitor.owner));
         self.table.insert(serial, Process { trap_exit, is_helper, ..Process::default() });
         if let Some(name) = name
@@ -166,10 +167,11 @@ impl Processes {
             self.table.remove(&serial);
             return Err(error);
         }
+
         let process = self.id(cx, serial);
-        if let Some(MonitorId { owner, number }) = monitor {
+        if let Some(monitor) = monitor {
             let tag = 0;
-            self.monitor(cx, MonitorId { owner, number }, process.into(), Lane::default(), tag);
+            self.monitor(cx, monitor, process.into(), Lane::default(), tag);
         }
         if let Some(parent) = link {
             self.link(cx, parent, process);
@@ -188,6 +190,7 @@ impl Processes {
         if !self.table.contains_key(&serial) {
             return;
         }
+
         match act {
             ProcessAct::Ended(reason) => self.end(cx, transport, serial, reason),
             ProcessAct::Monitor { number, target, lane, tag, alias } => {
@@ -215,10 +218,12 @@ impl Processes {
             ProcessAct::AwaitMembers { number, known } => {
                 self.await_members(cx, transport, MonitorId { owner: serial, number }, known);
             }
+
             ProcessAct::MonitorNodes(filter) => self.subscribe(cx, transport, serial, &filter),
             ProcessAct::DemonitorNodes(filter) => self.subscriptions.remove(serial, &filter),
             ProcessAct::Subscribe(handler) => self.listeners.add(handler, serial),
             ProcessAct::Unsubscribe(handler) => self.listeners.remove(handler, serial),
+
             ProcessAct::Link(other) => {
                 if let Some((process, reason)) = self.link(cx, serial, other) {
                     let linked = true;
@@ -230,11 +235,13 @@ impl Processes {
                 self.exit(cx, transport, serial, &target, reason)
             }
             ProcessAct::TrapExit(on) => self.trap_exit(serial, on),
+
             // `Calls` handles these.
             ProcessAct::Call { .. }
             | ProcessAct::Abandon { .. }
             | ProcessAct::Reply { .. }
             | ProcessAct::ReplyBack { .. } => {}
+
             ProcessAct::CancelTimer { number } => {
                 self.timers.cancel(cx, TimerId { owner: serial, number });
             }
@@ -318,6 +325,7 @@ impl Processes {
             self.membership.forget_all(serial);
             self.timers.forget(cx, serial);
             self.leasing.forget(cx, serial);
+
             for (monitor, watched) in self.watches.take_owned(serial) {
                 self.stop_watching(cx, monitor, &watched);
             }
@@ -325,6 +333,7 @@ impl Processes {
             for (watcher, lane) in self.watchers.take_target(serial) {
                 self.send_down(cx, transport, watcher, lane, reason.clone());
             }
+
             let linked = true;
             for other in self.links.take_all(serial) {
                 if other.node != cx.me.instance.node {
@@ -336,6 +345,7 @@ impl Processes {
                     ending.push_back((other.serial, reason));
                 }
             }
+
             cx.change(Change::ProcessEnded { process: serial, reason });
         }
     }
@@ -355,18 +365,21 @@ impl Processes {
             return None;
         }
         let process = self.table.get(&serial)?;
+
         // As in Erlang, only an explicit `Kill` cannot be trapped; one from a link can.
-        let kill = !linked && *reason == ExitReason::Kill;
-        if process.trap_exit && !kill {
+        let is_kill = !linked && *reason == ExitReason::Kill;
+        if process.trap_exit && !is_kill {
             let signal = Signal::Exit { from, reason: reason.clone() };
             cx.act(Action::Signal { process: serial, signal });
             return None;
         }
+
         // A normal exit signal terminates only a process that has sent it to itself.
         if reason.is_normal() && (linked || from != self.id(cx, serial)) {
             return None;
         }
-        let reason = if kill { ExitReason::Killed } else { reason.clone() };
+
+        let reason = if is_kill { ExitReason::Killed } else { reason.clone() };
         cx.act(Action::End { process: serial, reason: reason.clone() });
         Some(reason)
     }
@@ -442,6 +455,7 @@ impl Processes {
         let peer = from.node;
         let remote_id =
             |at: ProcessAt| ProcessId { node: peer, birth: at.birth, serial: at.serial };
+
         match message {
             ProcessMessage::Monitor { monitor, target, channel, key } => {
                 // A channel that this node does not know becomes the default channel, as for
@@ -456,6 +470,7 @@ impl Processes {
                 self.watchers.remove((peer, monitor));
             }
             ProcessMessage::Down { monitor, reason } => self.on_down(cx, peer, monitor, reason),
+
             ProcessMessage::Link { from, to } => self.on_link(cx, remote_id(from), to),
             ProcessMessage::Unlink { from, to } => {
                 if to.birth == self.incarnation {
@@ -472,13 +487,14 @@ impl Processes {
             ProcessMessage::Exit { from, to, reason, linked } => {
                 let Some(serial) = self.resolve(&to) else { return };
                 // Race: the local process unlinked while this exit signal was in flight.
-                let stale = linked
+                let is_stale = linked
                     && (self.links.is_unlinking(serial, remote_id(from))
                         || !self.links.remove(serial, remote_id(from)));
-                if !stale {
+                if !is_stale {
                     self.exit_signal(cx, transport, serial, remote_id(from), reason, linked);
                 }
             }
+
             // `Calls` handles this.
             ProcessMessage::Abandon { .. } => {}
             ordering_message => self.on_ordering_message(cx, peer, &ordering_message),

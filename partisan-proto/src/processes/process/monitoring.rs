@@ -28,16 +28,16 @@ impl Processes {
         {
             return;
         }
-        let refused = if node == cx.me.instance.node {
+
+        let refusal = if node == cx.me.instance.node {
             self.watch(cx, (node, monitor), &at, lane)
         } else {
             let channel = cx.config.channels.name(lane.channel).cloned();
-            let target = at;
-            let key = lane.key;
-            let message = ProcessMessage::Monitor { monitor, target, channel, key };
-            (!self.signal(cx, node, lane, message)).then_some(ExitReason::NoConnection)
+            let message = ProcessMessage::Monitor { monitor, target: at, channel, key: lane.key };
+            let is_sent = self.signal(cx, node, lane, message);
+            if is_sent { None } else { Some(ExitReason::NoConnection) }
         };
-        if let Some(reason) = refused {
+        if let Some(reason) = refusal {
             self.on_down(cx, node, monitor, reason);
         }
     }
@@ -91,6 +91,7 @@ impl Processes {
         if !self.watches.add(monitor, Watched::Node(node)) {
             return;
         }
+
         // A node always counts as connected to itself, so a monitor on the local node never fires.
         if node == cx.me.instance.node {
             return;
@@ -98,6 +99,7 @@ impl Processes {
         if cx.routes.awaits_session(node) {
             cx.on_demand(Step::Wanted(node));
         } else if cx.routes.session(node).is_none() {
+            // No session exists or is expected, so the monitor fires at once.
             self.watches.take(monitor);
             let signal = Signal::NodeLost { number, node, reason: None };
             cx.act(Action::Signal { process: owner, signal });
@@ -162,6 +164,7 @@ impl Processes {
         if node == cx.me.instance.node {
             return self.on_down(cx, node, monitor, reason);
         }
+
         let message = ProcessMessage::Down { monitor, reason };
         match transport.transmit(cx, node, lane, Frame::Signal(Box::new(message.clone()))) {
             // Fault injection for tests: the notice is not kept for retransmission.
@@ -169,8 +172,8 @@ impl Processes {
             // Keep the notice until the peer acknowledges it, because the lane may close.
             Ok(connection) => {
                 let ProcessMessage::Down { reason, .. } = message else { return };
-                self.watchers
-                    .keep((node, monitor), DownNotice { reason, lane, sent: Some(connection) });
+                let notice = DownNotice { reason, lane, sent: Some(connection) };
+                self.watchers.keep((node, monitor), notice);
             }
             // The lane cannot take the notice now, so keep it to send later.
             Err(error)

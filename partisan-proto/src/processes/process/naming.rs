@@ -22,6 +22,7 @@ impl Processes {
         if self.names.len() >= limit {
             return Err(CommandError::TooManyNames { limit });
         }
+
         let process = self.table.get_mut(&serial).ok_or(CommandError::NoSuchProcess(serial))?;
         process.names.insert(name.clone());
         self.names.insert(name, serial);

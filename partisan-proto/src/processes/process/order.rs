@@ -200,6 +200,7 @@ impl Processes {
         if !cx.routes.orders_signals(node) {
             return send(cx, node, message);
         }
+
         // Messages without an ordering key are unordered across lanes. Signals must stay ordered,
         // so they default to key 0.
         let Some(lane) = cx.routes.keyed_lane(node, channel, key.unwrap_or(0)) else {
@@ -208,6 +209,8 @@ impl Processes {
             return self.send_detour(cx, node, (None, message), settle)
                 && send(cx, node, ProcessMessage::Settle { number: settle });
         };
+
+        // Keep a copy until the peer acknowledges it, because the lane may close.
         if !self.order.sent.contains_key(&(node, lane)) {
             self.order.begin_series(cx, node, lane);
         }
@@ -232,15 +235,18 @@ impl Processes {
         if cx.routes.control_connection(node).is_none() {
             return false;
         }
+
         if !self.order.detours.contains_key(&node) {
             let series = (self.order.next(), 0);
             self.order.detours.insert(node, Detour { series, signals: VecDeque::new() });
         }
         let Some(detour) = self.order.detours.get_mut(&node) else { return false };
+
         // A retransmission keeps its number. A new signal takes the next one of the detour's
         // series.
         let (series, place) = sent.unwrap_or_else(|| {
-            detour.series.1 += 1;
+            let (_, last_place) = &mut detour.series;
+            *last_place += 1;
             detour.series
         });
         detour.signals.push_back(Detoured { settle, series, place, message: message.clone() });
@@ -302,6 +308,7 @@ impl Processes {
             }
             _ => {}
         }
+
         // Drop duplicates. A retransmitted signal was numbered by the preceding `Repeat`; any other
         // signal takes the next sequence number of the connection's series.
         if let Some(is_new) = self.order.is_announced_new(node, Some(connection)) {
@@ -319,6 +326,7 @@ impl Processes {
                 return;
             }
         }
+
         self.handle(cx, transport, from, message);
     }
 
@@ -335,8 +343,8 @@ impl Processes {
             }
             // A cumulative acknowledgment: drop the signals up to this sequence number.
             ProcessMessage::Handled { series, place } => {
-                let mut sent = self.order.sent.iter_mut();
-                let found = sent.find(|((to, _), sent)| *to == node && sent.number == series);
+                let mut lanes = self.order.sent.iter_mut();
+                let found = lanes.find(|((to, _), sent)| *to == node && sent.number == series);
                 if let Some((_, sent)) = found {
                     let acked = place.saturating_sub(sent.acked) as usize;
                     let acked = acked.min(sent.unacked.len());
@@ -344,6 +352,7 @@ impl Processes {
                     sent.acked += acked as u64;
                 }
             }
+
             ProcessMessage::Settle { number } => {
                 send(cx, node, ProcessMessage::Settled { number });
             }

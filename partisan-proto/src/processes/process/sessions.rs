@@ -21,6 +21,7 @@ impl Processes {
         if matches!(change, Change::PeerUp { .. } | Change::PeerDown { .. } | Change::Partitioned) {
             self.leasing.on_routes_changed(cx);
         }
+
         match change {
             Change::PeerUp { instance, spec, .. } => self.on_node_up(cx, *instance, spec),
             Change::PeerDown { instance, spec, reason, .. } => {
@@ -28,12 +29,10 @@ impl Processes {
                 self.notify_node_down(cx, *instance, spec, *reason);
             }
             Change::LaneClosed { node, connection } => {
-                for (watcher, notice) in self.watchers.take_sent(*node, *connection) {
+                for ((_, monitor), notice) in self.watchers.take_sent(*node, *connection) {
                     // Retransmit on the membership channel. The `Down` loses its order with the
                     // lane's earlier messages, but those were lost with the lane anyway.
-                    let message =
-                        ProcessMessage::Down { monitor: watcher.1, reason: notice.reason };
-                    send(cx, *node, message);
+                    send(cx, *node, ProcessMessage::Down { monitor, reason: notice.reason });
                 }
                 self.retransmit_signals(cx, *node, *connection);
             }
@@ -120,6 +119,7 @@ impl Processes {
     ) {
         self.watchers.forget(node);
         self.order.forget(node);
+
         for (monitor, watched) in self.watches.take_node(node) {
             let MonitorId { owner: process, number } = monitor;
             let signal = match watched {
@@ -131,6 +131,7 @@ impl Processes {
             };
             cx.act(Action::Signal { process, signal });
         }
+
         let linked = true;
         for (local, other) in self.links.take_node(node) {
             self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
@@ -163,6 +164,7 @@ impl Processes {
             Some(false) => return,
             None => return self.kill_at_limit(cx, transport, serial, Limit::Monitors),
         }
+
         let manager = &cx.config.manager;
         if manager.has_partial_view()
             && !cx.config.on_demand.enabled
@@ -170,6 +172,7 @@ impl Processes {
         {
             self.leasing.warn(cx);
         }
+
         // Tell a library subscriber about the topology.
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let has_changing_neighbors =
@@ -184,6 +187,7 @@ impl Processes {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(update) });
             }
         }
+
         // Record the peers that are already connected, and report them if the filter asks for that.
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {

@@ -49,14 +49,18 @@ impl Watchers {
         if self.monitors.contains_key(&watcher) || self.unacked.contains_key(&watcher) {
             return true;
         }
+
         if let Some(limit) = limit {
-            let count = self.counts.entry(watcher.0).or_default();
+            let (node, _) = watcher;
+            let count = self.counts.entry(node).or_default();
             if *count >= limit {
                 return false;
             }
             *count += 1;
         }
-        self.monitors.insert(watcher, (target, lane, limit.is_some()));
+
+        let is_counted = limit.is_some();
+        self.monitors.insert(watcher, (target, lane, is_counted));
         self.by_target.insert((target, watcher));
         true
     }

@@ -91,12 +91,14 @@ impl<S: AsyncServer> AsyncEngine<S> {
     /// Polls the current handler until it completes or can make no more progress.
     fn poll(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         let Some(shared) = &self.cx else { return ControlFlow::Continue(()) };
+
         let mut yields = 0;
         while let Some(handler) = &mut self.handler {
             // Clear the flag, so that it shows only wakeups from this poll on.
             shared.wake_flag().take();
             let polled = handler.as_mut().poll(&mut Context::from_waker(shared.waker()));
             let has_acted = shared.perform(cx);
+
             match polled {
                 Poll::Ready((server, reply)) => {
                     self.server = Some(server);
@@ -116,11 +118,13 @@ impl<S: AsyncServer> AsyncEngine<S> {
                 Poll::Pending => return ControlFlow::Continue(()),
             }
         }
+
         // Other tasks may have queued actions through a clone of the context.
         shared.perform(cx);
-        let (end, is_kept) = shared.take_outcome().unwrap_or((None, self.is_kept));
+        let (requested_stop, is_kept) = shared.take_outcome().unwrap_or((None, self.is_kept));
         self.is_kept = is_kept;
-        match (self.ending.take(), end) {
+
+        match (self.ending.take(), requested_stop) {
             (Some(reason), _) => ControlFlow::Break(*reason),
             (None, Some(reason)) if self.is_initialized => self.stop(cx, reason),
             (None, Some(reason)) => ControlFlow::Break(reason),

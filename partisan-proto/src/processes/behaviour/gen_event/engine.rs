@@ -239,6 +239,7 @@ impl<B: Bus> EventEngine<B> {
                 }
                 Err(error) => Answer::Answered(Err(error)),
             },
+
             Ask::Add { handler: id, args, supervised } => {
                 Answer::Done(self.make(&id, &args, None).map(|handler| {
                     let owner = Self::monitor_owner(cx, supervised, caller);
@@ -246,9 +247,12 @@ impl<B: Bus> EventEngine<B> {
                 }))
             }
             Ask::Delete { handler, args } => {
-                let key = self.find(&handler);
-                let removed = key.map(|key| self.remove(cx, key, Leaving::Deleted(args)));
-                Answer::Deleted(removed.map(|removed| removed.unwrap_or_default().1))
+                let state = self.find(&handler).map(|key| {
+                    let (_, state) =
+                        self.remove(cx, key, Leaving::Deleted(args)).unwrap_or_default();
+                    state
+                });
+                Answer::Deleted(state)
             }
             Ask::Swap { handler, args, by, by_args, supervised } => {
                 // The new handler is added even if the old one is missing. It then inherits no
@@ -262,6 +266,7 @@ impl<B: Bus> EventEngine<B> {
                 }))
             }
         };
+
         caller.reply(cx, &answer);
     }
 

@@ -101,15 +101,17 @@ impl<S: GenServer> Engine for ServerEngine<S> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let (call, from) = match envelope::read(call) {
-            Ok(call) => (call, Caller::new(reply_to)),
+        let call = match envelope::read(call) {
+            Ok(call) => call,
             // The server may handle a call that does not decode as its call type.
             Err(_) if self.server.handle_other_call(call, reply_to, cx) => {
                 return Ok(ControlFlow::Continue(()));
             }
             Err(error) => return Err(error),
         };
+
         self.cancel_timeout(cx);
+        let from = Caller::new(reply_to);
         let next = match self.server.handle_call(call, from, cx) {
             // This reply is deferred until the server terminates.
             CallResult::Reply(reply, next @ Next::Stop(_)) => {

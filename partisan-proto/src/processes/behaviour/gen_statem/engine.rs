@@ -142,20 +142,26 @@ impl<M: GenStatem> StatemEngine<M> {
         &mut self,
         cx: &mut ActorContext<'_>,
         event: Option<Queued<M>>,
-        changed: bool,
+        has_state_changed: bool,
         plan: Plan<M>,
     ) -> Flow {
-        if let Some(event) = event.filter(|_| plan.postpone) {
+        if let Some(event) = event
+            && plan.postpone
+        {
             self.postponed.push(cx, event, self.max_postponed);
         }
+
         // A state change cancels the state timeout, and retries the postponed events.
-        if changed {
+        if has_state_changed {
             self.timeouts.cancel(cx, &Timeout::State);
             self.postponed.move_before(&mut self.queue);
         }
+
+        // Inserted events come before all others, and keep their order.
         for event in plan.inserted.into_iter().rev() {
             self.queue.push_front(event.into());
         }
+
         for action in plan.timeouts {
             match action {
                 Action::Start(timeout, when, content) => {
@@ -166,6 +172,7 @@ impl<M: GenStatem> StatemEngine<M> {
                 Action::Reply(..) | Action::Postpone(_) | Action::NextEvent(_) => {}
             }
         }
+
         if self.postponed.exceeds(self.max_postponed) {
             return ControlFlow::Break(ExitReason::SystemLimit);
         }

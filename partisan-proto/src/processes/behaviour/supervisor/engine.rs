@@ -101,6 +101,7 @@ impl SupervisorEngine {
             if self.change.is_some() {
                 return ControlFlow::Continue(());
             }
+
             match self.waiting.pop_front() {
                 Some(Waiting::Asked(caller, ask)) => self.on_request(cx, caller, ask),
                 Some(Waiting::Ended { key, process, reason }) => {
@@ -144,6 +145,7 @@ impl SupervisorEngine {
                 return self.start_remote(cx, key, places, no_places);
             }
         };
+
         let options = SpawnOptions {
             link: Some(cx.me().serial),
             monitor: None,
@@ -151,6 +153,7 @@ impl SupervisorEngine {
             trap_exit: spec.trap_exit,
         };
         let process = cx.spawn_with(make(args, ended_at.or(self.predecessor_ended_at)), options);
+
         let request = match owner {
             None => SystemRequest::Start,
             Some(owner) => SystemRequest::StartFor(owner.process),
@@ -193,11 +196,13 @@ impl SupervisorEngine {
         let Some(purpose) = self.change.as_ref().map(|change| change.purpose) else {
             return;
         };
+
         let child = self.id_of(key);
         if let Purpose::Beginning | Purpose::Restart = purpose {
             // For all other purposes the caller gets the error.
             cx.report(Report::ChildNotStarted { child: child.clone(), error: error.clone() });
         }
+
         let retry_after = match self.children.get(key).map(|child| child.spec.lost) {
             Some(Lost::Retry(after)) if matches!(error, ChildError::NoPlace(_)) => Some(after),
             _ => None,
@@ -210,14 +215,13 @@ impl SupervisorEngine {
             self.schedule_retry(cx, key, Some(after));
             return self.set_awaited(Awaited::Nothing);
         }
+
         self.change = None;
         match purpose {
             Purpose::Beginning => {
                 let text = format!("the child `{child}` did not start: {error}");
-                self.shut_down(
-                    cx,
-                    ExitReason::shutdown_with(truncate(&text)).unwrap_or(ExitReason::Shutdown),
-                );
+                let reason = ExitReason::shutdown_with(truncate(&text));
+                self.shut_down(cx, reason.unwrap_or(ExitReason::Shutdown));
             }
             Purpose::Add(to) => {
                 self.children.remove(key);
@@ -241,8 +245,9 @@ impl SupervisorEngine {
     fn stop_children(&mut self, cx: &mut ActorContext<'_>, keys: &[Key]) {
         let mut left = OrderedSet::new();
         let mut timers = OrderedMap::new();
-        let found = keys.iter().filter_map(|key| self.children.get(*key));
-        for (child, process) in found.filter_map(|child| Some((child, child.process?))) {
+        for key in keys {
+            let Some(child) = self.children.get(*key) else { continue };
+            let Some(process) = child.process else { continue };
             let reason = match child.spec.shutdown {
                 Shutdown::Kill => ExitReason::Kill,
                 Shutdown::After(_) | Shutdown::Infinity => ExitReason::Shutdown,
@@ -256,10 +261,11 @@ impl SupervisorEngine {
         for key in keys {
             self.retire(*key);
         }
+
         // Some of these children may have exited already. Report those exits now and dequeue them,
         // so that they do not trigger another restart.
         let mut ended = Vec::new();
-        self.waiting.retain(|it| match it {
+        self.waiting.retain(|waiting| match waiting {
             Waiting::Ended { key, process, reason } if keys.contains(key) => {
                 ended.push((*key, *process, reason.clone()));
                 false
@@ -269,6 +275,7 @@ impl SupervisorEngine {
         for (key, process, reason) in ended {
             self.report_exit(cx, (key, process), &reason);
         }
+
         if !left.is_empty() {
             self.set_awaited(Awaited::Stops { left, timers });
         }
@@ -290,12 +297,13 @@ impl SupervisorEngine {
             }
             self.retire(key);
         }
+
         let Some(Change { awaited: Awaited::Stops { left, timers }, .. }) = &mut self.change else {
             return;
         };
         left.remove(&process);
-        timers.retain(|timer, of| {
-            let keep = *of != process;
+        timers.retain(|timer, child| {
+            let keep = *child != process;
             if !keep {
                 cx.cancel_timer(*timer);
             }
@@ -346,6 +354,7 @@ impl SupervisorEngine {
         else {
             return;
         };
+
         // Unless the policy is `Lost::Restart`, a lost connection does not count toward the
         // restart intensity, which `restart` checks and `begin_restart` does not.
         let is_uncounted = reason == ExitReason::NoConnection && lost != Lost::Restart;
@@ -359,6 +368,7 @@ impl SupervisorEngine {
             Restart::Transient if !self.is_simple() => {}
             Restart::Transient | Restart::Temporary => self.children.remove(key),
         }
+
         let should_shut_down = match self.spec.auto_shutdown {
             AutoShutdown::Never => false,
             AutoShutdown::AnySignificant => significant,
@@ -495,20 +505,22 @@ impl SupervisorEngine {
         else {
             return;
         };
-        if process == refused {
-            cx.abandon(call);
-            let error = match error {
-                CommandError::NameTaken { name, holder } => {
-                    let holder = ProcessId { serial: holder, ..refused };
-                    if self.wait_for_name(cx, key, holder) {
-                        return;
-                    }
-                    ChildError::NameTaken { name, holder }
-                }
-                error => ChildError::NotSpawned(error.to_string()),
-            };
-            self.on_start_failed(cx, key, error);
+        if process != refused {
+            return;
         }
+
+        cx.abandon(call);
+        let error = match error {
+            CommandError::NameTaken { name, holder } => {
+                let holder = ProcessId { serial: holder, ..refused };
+                if self.wait_for_name(cx, key, holder) {
+                    return;
+                }
+                ChildError::NameTaken { name, holder }
+            }
+            error => ChildError::NotSpawned(error.to_string()),
+        };
+        self.on_start_failed(cx, key, error);
     }
 
     fn on_answer(
@@ -528,6 +540,7 @@ impl SupervisorEngine {
             // This is not the awaited reply, so keep waiting.
             other => return change.awaited = other,
         };
+
         let error = match result {
             Ok(payload) => match envelope::read::<Started>(&payload) {
                 Ok(Started::Running) => return self.on_child_started(cx, key, Some(process)),
@@ -538,6 +551,7 @@ impl SupervisorEngine {
             Err(CallError::Failed(failure)) => ChildError::NotStarted(failure),
             Err(_) => ChildError::NotStarted(Failure::Overloaded),
         };
+
         // Kill the process in case it is still running, because its start has failed.
         cx.exit(process, ExitReason::Kill);
         self.on_start_failed(cx, key, error);

@@ -16,30 +16,27 @@ impl SupervisorEngine {
         caller: Caller<Answer>,
         ask: Ask,
     ) {
+        let not_started = |error| Answer::Started(Err(error));
+        let not_done = |error| Answer::Done(Err(error));
+
         // `None` means that the request has begun a change, which replies when it completes.
         let answer = match ask {
             Ask::WhichChildren => Some(Answer::Children(self.children.infos())),
             Ask::CountChildren => Some(Answer::Count(self.count())),
-            Ask::StartChild { id, args } => {
-                self.add(&id, args, caller).err().map(|error| Answer::Started(Err(error)))
-            }
-            Ask::RestartChild(id) => {
-                self.start_stopped(&id, caller).err().map(|error| Answer::Started(Err(error)))
-            }
+            Ask::StartChild { id, args } => self.add(&id, args, caller).err().map(not_started),
+            Ask::RestartChild(id) => self.start_stopped(&id, caller).err().map(not_started),
             Ask::DeleteChild(id) => Some(Answer::Done(self.delete(&id))),
-            Ask::TerminateChild(child) => {
-                self.terminate_child(&child, caller).err().map(|error| Answer::Done(Err(error)))
-            }
+            Ask::TerminateChild(child) => self.terminate_child(&child, caller).err().map(not_done),
             Ask::HostChild { number, id, args } => {
                 let owner = Owner { process: caller.process(), number };
-                let hosted = self.host(cx, owner, (&id, args), caller);
-                hosted.err().map(|error| Answer::Started(Err(error)))
+                self.host(cx, owner, (&id, args), caller).err().map(not_started)
             }
             Ask::ReleaseChild { number } => {
                 let owner = Owner { process: caller.process(), number };
-                self.release(owner, caller).err().map(|error| Answer::Done(Err(error)))
+                self.release(owner, caller).err().map(not_done)
             }
         };
+
         if let Some(answer) = answer {
             caller.reply(cx, &answer);
         }
