@@ -104,9 +104,12 @@ impl Node {
         messages: &[Arc<BroadcastMessage>],
         out: &mut Outbox,
     ) {
-        // Validate only one frame. A connection that allows any other handler allows all of them.
-        let other = messages.iter().find(|message| message.target_handler() != ADDRESS_HANDLER_ID);
-        let Some(sample) = other.or_else(|| messages.first()) else { return };
+        // Validate only one frame, if possible not an address broadcast: a connection that allows
+        // any other handler allows all of them.
+        let non_address =
+            messages.iter().find(|message| message.target_handler() != ADDRESS_HANDLER_ID);
+        let Some(sample) = non_address.or_else(|| messages.first()) else { return };
+
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| {
             let sample = Frame::Broadcast(sample.clone());

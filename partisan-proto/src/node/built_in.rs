@@ -87,12 +87,15 @@ pub fn serve(
     waiting: impl FnOnce(Serial) -> usize,
 ) -> Result<Served, Failure> {
     // Compare the whole identifier, because another incarnation may reuse the serial number.
-    let info = |process: ProcessId| node.process(process.serial).filter(|it| it.process == process);
+    let info_of =
+        |process: ProcessId| node.process(process.serial).filter(|info| info.process == process);
+
     let answer = match name.as_str() {
         WHEREIS => write_whole(&node.whereis(&read(payload)?)),
-        IS_ALIVE => write_whole(&info(read(payload)?).is_some()),
+        IS_ALIVE => write_whole(&info_of(read(payload)?).is_some()),
         PROCESS_INFO => {
-            write_whole(&info(read(payload)?).map(|info| Description::new(info, waiting)))
+            let info = info_of(read(payload)?);
+            write_whole(&info.map(|info| Description::new(info, waiting)))
         }
         PROCESSES => {
             read::<()>(payload)?;

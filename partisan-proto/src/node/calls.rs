@@ -119,6 +119,7 @@ impl OptionalComponents {
                 Change::Partitioned => {}
                 _ => return,
             }
+
             calls.flush();
         });
     }
@@ -151,25 +152,27 @@ impl OptionalComponents {
         &mut self,
         cx: &mut Context<'_>,
         connections: &mut Connections,
-        rule: impl FnOnce(&mut Calls<Step<'_, '_>>),
+        operation: impl FnOnce(&mut Calls<Step<'_, '_>>),
     ) {
         self.keep_order(cx, connections);
+
         let Self { processes, calls, .. } = self;
-        rule(&mut Calls(Step { cx, connections, processes, calls }));
+        operation(&mut Calls(Step { cx, connections, processes, calls }));
         if calls.table.take_needs_flush() {
             Calls(Step { cx, connections, processes, calls }).flush();
         }
         // The frames that the calls have just sent are in order, so `keep_order` can skip them.
         calls.ordered = cx.actions.len();
+
         // Only the earliest deadline has a timer.
-        let first = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
-        if first == calls.timer {
+        let earliest = calls.table.next_deadline(cx.now).map(|(at, call)| (at, call.request));
+        if earliest == calls.timer {
             return;
         }
-        if let Some((_, request)) = core::mem::replace(&mut calls.timer, first) {
+        if let Some((_, request)) = core::mem::replace(&mut calls.timer, earliest) {
             cx.timers.cancel(Timer::Request(request));
         }
-        if let Some((at, request)) = first {
+        if let Some((at, request)) = earliest {
             cx.timers.set(Timer::Request(request), at);
         }
     }

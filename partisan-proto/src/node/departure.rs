@@ -141,8 +141,10 @@ impl Parts<'_> {
         let departure = &mut parts.departure;
         let processes = &parts.processes;
         let Some(phase) = departure.phase else { return };
+
         departure.unconfirmed.retain(|router| processes.is_alive(*router));
         let is_confirmed = departure.unconfirmed.is_empty();
+
         let next = match phase {
             // The deadline is needed because a process that merely has a router's name never
             // confirms. It does not apply while this node still has shards.
@@ -163,7 +165,7 @@ impl Parts<'_> {
                 if is_done || is_late { Phase::Flushing { since: cx.now } } else { phase }
             }
             Phase::Flushing { since } => {
-                let time = if self.optional.has_waiting_casts(cx.routes) {
+                let min_duration = if self.optional.has_waiting_casts(cx.routes) {
                     self.optional.grace.max(UNSENT_TIMEOUT)
                 } else if self.has_unsent(cx) {
                     UNSENT_TIMEOUT
@@ -172,14 +174,14 @@ impl Parts<'_> {
                 };
                 // Check for holders again, because a lease request may have been granted after the
                 // notice was sent.
-                if !self.stop_holders(cx, cx.now >= since + UNSENT_TIMEOUT) || cx.now < since + time
-                {
-                    phase
-                } else {
+                let is_late = cx.now >= since + UNSENT_TIMEOUT;
+                if self.stop_holders(cx, is_late) && cx.now >= since + min_duration {
                     return self.finish_departure(cx);
                 }
+                phase
             }
         };
+
         self.optional.get_or_create(cx).departure.phase = Some(next);
         cx.timers.set(Timer::HandOver, cx.now + POLL_INTERVAL);
     }

@@ -86,11 +86,14 @@ impl Node {
         if *options.spec.channels() != *sorted(config.channels.specs()) {
             return Err(ConfigError::ForeignChannels);
         }
+
         let me = options.me();
         let incarnation = me.instance.incarnation;
-        let previous_run = options.snapshot.as_ref().map_or(Incarnation::NONE, |it| it.incarnation);
+        let previous_run =
+            options.snapshot.as_ref().map_or(Incarnation::NONE, |snapshot| snapshot.incarnation);
         let manager = options.take_manager(&me, &config.manager)?;
         let seed = options.seed;
+
         let mut node = Self {
             now,
             connections: Connections::new(&seed),
@@ -110,6 +113,7 @@ impl Node {
             node.connections.enable_on_demand();
             node.routes.enable_on_demand(node.config.manager.is_full_mesh());
         }
+
         node.run(out, None, |parts, cx| {
             parts.broadcast.start(cx);
             parts.transport.manager.start(cx);
@@ -198,6 +202,7 @@ impl Node {
         let Self { connections, manager, broadcast, optional, names, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
         let mut parts = Parts { transport, broadcast, optional };
+
         let now = *now;
         let actions = &mut out.actions;
         let changes = &mut out.changes;
@@ -215,10 +220,12 @@ impl Node {
             changes,
             receivers,
         };
+
         // Actions of earlier steps have already been checked for ordering.
         if let Some(optional) = parts.optional.get_mut() {
             optional.calls.ordered = cx.actions.len();
         }
+
         let first_action = cx.actions.len();
         step(&mut parts, &mut cx);
         parts.finish(&mut cx);
@@ -226,6 +233,7 @@ impl Node {
         if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first_action) {
             parts.finish(&mut cx);
         }
+
         if is_enabled() {
             parts.log_actions(&cx, first_action);
         }
@@ -488,6 +496,7 @@ impl Node {
         }
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
+
         self.optional.inspect(&self.config, |parts| {
             let OptionalComponents {
                 relay,

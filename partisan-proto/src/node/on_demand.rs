@@ -192,15 +192,15 @@ impl Parts<'_> {
                 let down = peer.down(reason.unwrap_or(CloseReason::NotWanted));
                 broadcast.on_change(cx, &down);
                 let Some(parts) = optional.get_mut() else { return };
+
                 // With a reason, the session was lost. Without one, it was idle and closed by
                 // agreement, so no message was lost.
                 if reason.is_some() {
                     parts.on_change(cx, transport, &down);
                     parts.processes.notify_possible_loss(cx, peer.instance.node);
                     if *reason != Some(CloseReason::NotWanted) {
-                        parts
-                            .processes
-                            .notify_services(cx, ReachNews::Unreachable(peer.instance.node));
+                        let news = ReachNews::Unreachable(peer.instance.node);
+                        parts.processes.notify_services(cx, news);
                     }
                 } else {
                     parts.processes.on_idle_end(cx, peer.instance.node);
@@ -222,6 +222,7 @@ impl Parts<'_> {
                     CloseReason::NotWanted,
                 );
             }
+
             Step::Replaced(node) => transport.connections.release_unless_used(cx, *optional, *node),
             Step::Outdated(known) => transport.connections.notify_outdated(cx, *known),
             Step::Poll(node) => transport.connections.poll(cx, *optional, *node),
@@ -229,6 +230,7 @@ impl Parts<'_> {
             Step::Failed(node, reason) => self.complete_demand(cx, *node, Some(*reason)),
             Step::Wanted(node) => self.demand(cx, *node, Need::Required),
             Step::AtCapacity(node) => self.relay_waiting(cx, *node),
+
             Step::Call(node) => self.wait(cx, *node, Entry::Call, Need::Required),
             Step::Signal(node, lane, signal) => {
                 self.wait(cx, *node, Entry::Signal(*lane, signal.clone()), Need::Required)
@@ -335,16 +337,16 @@ impl Parts<'_> {
         if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
             return parts.deliveries.send(cx, &mut self.transport, ticket, send);
         }
+
         if causal.len() >= config.max_outstanding {
-            return cx.reply(
-                ticket,
-                Err(CommandError::TooManyOutstanding { limit: config.max_outstanding }),
-            );
+            let limit = config.max_outstanding;
+            return cx.reply(ticket, Err(CommandError::TooManyOutstanding { limit }));
         }
         if *causal_bytes + send.payload.len() > config.max_outstanding_bytes {
             let limit = config.max_outstanding_bytes;
             return cx.reply(ticket, Err(CommandError::TooManyOutstandingBytes { limit }));
         }
+
         *causal_bytes += send.payload.len();
         if awaits_session(cx, send.to) {
             cx.on_demand(Step::Wanted(send.to));
@@ -372,7 +374,9 @@ impl Parts<'_> {
         self.release_monotonic(cx, node);
         let is_first_failure = self.transport.connections.complete_demand(cx, node, failure);
         // A failure is void if a session has opened in the meantime.
-        if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
+        if let Some(reason) = failure
+            && cx.routes.session(node).is_none()
+        {
             if is_first_failure && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
                 self.optional.processes(cx).notify_possible_loss(cx, node);
@@ -387,6 +391,7 @@ impl Parts<'_> {
                 parts.deliveries.on_unreachable(node, reason);
             }
         }
+
         if self.optional.get().is_some() {
             self.release(cx, node);
             self.want_sessions_soon(cx);
@@ -415,11 +420,13 @@ impl Parts<'_> {
                 Entry::Superseded(_, count) => dropped += count,
             }
         }
+
         if dropped > 0 {
             self.transport.connections.count_dropped(dropped);
             cx.notify(Notification::MessagesDropped { node, count: dropped });
             self.optional.processes(cx).notify_possible_loss(cx, node);
         }
+
         self.on_drained(cx, node);
         self.release_causal(cx);
     }
@@ -470,16 +477,18 @@ impl Parts<'_> {
         if !cx.actions.get(first..).is_some_and(|actions| actions.iter().any(is_broadcast)) {
             return false;
         }
+
         let is_address = |action: &mut Action| match action {
             Action::DeliverBroadcast(message) => message.handler == ADDRESS_HANDLER_ID,
             _ => false,
         };
-        let all: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
+        let taken: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
         // Removing actions has shifted the indices, so reset the start of the ordering check.
         if let Some(parts) = self.optional.get_mut() {
             parts.calls.ordered = cx.actions.len();
         }
-        for action in &all {
+
+        for action in &taken {
             if let Action::DeliverBroadcast(message) = action
                 && message.id.origin.node != cx.me.instance.node
                 && let Ok(announcement) =
@@ -492,7 +501,7 @@ impl Parts<'_> {
                 );
             }
         }
-        !all.is_empty()
+        !taken.is_empty()
     }
 
     pub(super) fn broadcast_address(&mut self, cx: &mut Context<'_>) {

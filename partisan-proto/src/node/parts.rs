@@ -81,6 +81,7 @@ impl Parts<'_> {
             Event::Secured { connection, binding } => {
                 self.transport.connections.secured(connection, binding);
             }
+
             Event::Received { connection, frame } => {
                 let received = self.transport.connections.on_received(cx, connection, frame);
                 if let Some((source, frame)) = received {
@@ -91,6 +92,7 @@ impl Parts<'_> {
             Event::Closed { connection, reason } => {
                 self.transport.connections.on_closed(cx, connection, reason)
             }
+
             Event::Congested { connection } => self.on_room(cx, connection, Room::NONE),
             Event::Drained { connection } => self.on_room(cx, connection, Room::ALL),
             Event::Room { connection, room } => self.on_room(cx, connection, room),
@@ -98,12 +100,10 @@ impl Parts<'_> {
                 self.transport.connections.send_flow_control(cx, node, FlowMessage::Hold(receiver));
             }
             Event::ReceiverReady { node, receiver } => {
-                self.transport.connections.send_flow_control(
-                    cx,
-                    node,
-                    FlowMessage::Resume(receiver),
-                );
+                let resume = FlowMessage::Resume(receiver);
+                self.transport.connections.send_flow_control(cx, node, resume);
             }
+
             Event::Reseeded { seed } => {
                 self.transport.connections.reseed(&seed);
                 self.optional.reseed(seed);
@@ -165,6 +165,7 @@ impl Parts<'_> {
         let Source { peer, connection, channel } = source;
         let route = CallRoute { peer: peer.node, connection };
         let Self { transport, broadcast, optional } = self;
+
         match frame {
             Frame::Control(message) => self.on_control_message(cx, peer, message),
             Frame::App { destination, payload } => {
@@ -174,8 +175,8 @@ impl Parts<'_> {
             }
             Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
             Frame::Relayed { header, payload } => {
-                let by = (peer.node, channel);
-                optional.relay(cx).on_frame(cx, transport, by, *header, payload);
+                let sender = (peer.node, channel);
+                optional.relay(cx).on_frame(cx, transport, sender, *header, payload);
             }
             Frame::Request { header, payload } => {
                 self.calls(cx, |calls| calls.on_request(route, *header, payload));
@@ -190,6 +191,7 @@ impl Parts<'_> {
                 let is_relayed = false;
                 optional.deliveries(cx).receive(cx, (peer, channel, is_relayed), *header, payload);
             }
+
             Frame::Signal(message) => match *message {
                 ProcessMessage::Down { monitor, reason } => {
                     optional.processes(cx).receive_on_lane(cx, peer, monitor, reason);
@@ -207,8 +209,8 @@ impl Parts<'_> {
                     if cx.routes.orders_signals(peer.node)
                         || cx.routes.session(peer.node).is_none() =>
                 {
-                    let by = (peer, connection);
-                    optional.processes(cx).receive_in_order(cx, transport, by, signal);
+                    let sender = (peer, connection);
+                    optional.processes(cx).receive_in_order(cx, transport, sender, signal);
                 }
                 _ => transport.connections.misbehaved(cx, connection, Misbehaviour::WrongChannel),
             },
@@ -259,10 +261,11 @@ impl Parts<'_> {
             status if Broadcasts::is_status(cx.routes, from.node, &status) => {
                 self.broadcast.receive_status(cx, from.node, status);
             }
+
             // Drop a manager message that the peer sent before it learned that the session had left
             // the overlay.
             _ if transport.connections.is_outside_overlay(from.node) => {}
-            of_manager => match transport.manager.receive(cx, from, of_manager) {
+            manager_message => match transport.manager.receive(cx, from, manager_message) {
                 Ok(()) => transport.connections.on_manager_match(),
                 Err(_) => transport.connections.on_manager_mismatch(cx, from.node),
             },
@@ -273,6 +276,7 @@ impl Parts<'_> {
         if cx.me.stopping {
             return cx.reply(ticket, Err(CommandError::Stopping));
         }
+
         match command {
             Command::Send(send) => {
                 let result = self.send(cx, send);
@@ -287,6 +291,7 @@ impl Parts<'_> {
                 let result = self.optional.deliveries(cx).recall_causal_past(cx, label, &past);
                 cx.reply(ticket, result);
             }
+
             Command::InjectPartition { ttl } => {
                 let result = self.optional.partitions(cx).inject(cx, ttl).map(Answer::Partition);
                 cx.reply(ticket, result);
@@ -299,6 +304,7 @@ impl Parts<'_> {
                 let result = self.transport.connections.disconnect(cx, node).map(|()| Answer::Done);
                 cx.reply(ticket, result);
             }
+
             Command::Broadcast(broadcast) => {
                 let result = self.broadcast.send(cx, broadcast).map(Answer::Broadcast);
                 cx.reply(ticket, result);
@@ -307,6 +313,7 @@ impl Parts<'_> {
                 let cancelled = self.broadcast.cancel_exchanges(cx, which);
                 cx.reply(ticket, Ok(Answer::Cancelled(cancelled)));
             }
+
             Command::Spawn { process, options } => {
                 let result = self.optional.processes(cx).spawn(cx, process, options);
                 cx.reply(ticket, result.map(|()| Answer::Done));
@@ -328,6 +335,7 @@ impl Parts<'_> {
                 let left = due.map(|due| due.since(cx.now));
                 cx.reply(ticket, Ok(Answer::TimeLeft(left)));
             }
+
             membership => self.membership_command(cx, ticket, membership),
         }
     }
@@ -366,14 +374,16 @@ impl Parts<'_> {
                 self.calls(cx, |calls| calls.flush_followers());
             }
         }
+
         let is_own_removal =
             matches!(command, Command::Remove(node) if node == cx.me.instance.node);
         if is_own_removal || matches!(command, Command::Stop | Command::Leave) {
             self.broadcast.send_all_unsent(cx);
         }
+
         match command {
             Command::Stop => cx.stop(ticket),
-            of_members => self.transport.manager.command(cx, ticket, of_members),
+            membership_command => self.transport.manager.command(cx, ticket, membership_command),
         }
     }
 
@@ -386,6 +396,7 @@ impl Parts<'_> {
         send.channel =
             cx.routes.resolve_channel(cx.me.instance.node, to, send.channel, &cx.config.channels);
         let channel = send.channel;
+
         match SendPath::of(cx.me.instance.node, to, channel, &cx.config.channels)? {
             SendPath::Local => {
                 let Send { destination, payload, .. } = send;
@@ -402,6 +413,7 @@ impl Parts<'_> {
                 let may_be_queued = cx.routes.is_paused(to)
                     && self.presumed_monotonic(cx, to, foreign) == Some(channel);
                 let queued = may_be_queued.then(|| Send { channel: foreign, ..send.clone() });
+
                 let answer =
                     self.optional.deliveries(cx).send_newest(cx, &mut self.transport, send)?;
                 if let Some(queued) = queued {
@@ -416,12 +428,14 @@ impl Parts<'_> {
             },
             SendPath::Lane => {}
         }
-        let connected = match send.relay {
+
+        let direct_route = match send.relay {
             // Check for a lane, because a probed peer has only the membership connection.
             true => cx.routes.lane(to, channel, send.key, 0, |_| 0).map(|_| ()),
             false => cx.routes.check(to).map(|_| ()).map_err(|error| cx.routes.explain(error)),
         };
-        match connected {
+
+        match direct_route {
             Err(error @ CommandError::Unreachable { .. }) => {
                 self.transport.connections.count_dropped(1);
                 Err(error)
@@ -475,8 +489,8 @@ impl Parts<'_> {
             }
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             Timer::Process(timer) => {
-                if let Some(late) = self.optional.processes(cx).on_timer(cx, timer) {
-                    self.send_late(cx, late);
+                if let Some(delayed) = self.optional.processes(cx).on_timer(cx, timer) {
+                    self.send_late(cx, delayed);
                 }
             }
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
@@ -510,16 +524,19 @@ impl Parts<'_> {
             ProcessAct::Abandon { number } => {
                 self.calls(cx, |calls| calls.abandon(RequestId { owner: process, number }));
             }
+
             ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let parts = self.optional.get_or_create(cx);
-                if parts.processes.is_alive(process) {
-                    if parts.processes.is_of_library(process) {
-                        parts.calls.table.add_library_process(process);
-                    }
-                    let request = RequestId { owner: process, number };
-                    let call = Call { request, server, payload, timeout, lane };
-                    self.calls(cx, |calls| calls.call(call, ()));
+                if !parts.processes.is_alive(process) {
+                    return;
                 }
+                if parts.processes.is_of_library(process) {
+                    parts.calls.table.add_library_process(process);
+                }
+
+                let request = RequestId { owner: process, number };
+                let call = Call { request, server, payload, timeout, lane };
+                self.calls(cx, |calls| calls.call(call, ()));
             }
             // A subscription has no reply that could report the error, so kill the process.
             ProcessAct::Subscribe(handler) if !Broadcasts::delivers(cx.config, handler) => {
@@ -530,6 +547,7 @@ impl Parts<'_> {
                     processes.kill(cx, &mut self.transport, process, reason);
                 }
             }
+
             // Handover confirmations and death reports are encoded as timers with special targets.
             ProcessAct::SendAfter { number, ref target, .. }
                 if Notice::is_confirmation(target, cx.me.instance.node) =>

@@ -159,10 +159,12 @@ impl Readiness {
         if self.is_stopping {
             return Err(NotReady::Stopping);
         }
+
         let has_met_cluster = self.has_met_peer && can_trust_sessions(node);
         if !has_met_cluster && !self.is_bootstrap_node {
             self.check_company(node)?;
         }
+
         if let Some(status @ (LeaseStatus::OtherOptions(_) | LeaseStatus::MissingVoters(_))) =
             node.lease_status()
         {

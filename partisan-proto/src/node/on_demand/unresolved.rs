@@ -68,7 +68,9 @@ impl Parts<'_> {
                     let send = Send { channel, ..send.clone() };
                     parts.deliveries.send_newest(cx, &mut self.transport, send).is_ok()
                 }
-                _ => monotonic.is_some(),
+                // The channel would have dropped the superseded casts too.
+                (_, Some(_)) => true,
+                (_, None) => false,
             };
             if !is_done {
                 parts.waiting.push(node, entry);

@@ -235,6 +235,7 @@ impl EffectDriver for Port<'_> {
         let host = &mut *self.host;
         let head = (self.process, place);
         let Some(entry) = host.processes.get(&self.process) else { return };
+
         // Park the effect on whatever blocks it: a full local mailbox, a paused remote receiver, or
         // anything else, which is retried periodically.
         match entry.runner.output().get(place) {

@@ -85,6 +85,7 @@ impl ProcessHost {
         if is_unclaimed && self.options.returns_unclaimed {
             return Some(request);
         }
+
         let Request { reply_to, servant, payload } = request;
         let result = match servant {
             Servant::Process(process) => {
@@ -97,7 +98,12 @@ impl ProcessHost {
                 Err(Failure::Overloaded)
             }
             Servant::Function(name) if name.is_reserved() => {
-                self.serve_built_in(node, reply_to, &name, &payload).transpose()?
+                match self.serve_built_in(node, reply_to, &name, &payload) {
+                    Ok(Some(answer)) => Ok(answer),
+                    // The reply is sent later.
+                    Ok(None) => return None,
+                    Err(failure) => Err(failure),
+                }
             }
             Servant::Function(name) => match self.functions.functions.get_mut(&name) {
                 Some(function) => {
@@ -106,6 +112,7 @@ impl ProcessHost {
                 None => Err(Failure::NoFunction),
             },
         };
+
         self.queue_event(built_in::reply(reply_to, result));
         None
     }

@@ -113,6 +113,7 @@ impl ProcessHost {
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
         }
+
         let mut state = State::Spawning;
         let mut supervisor = None;
         let mut limit = None;
@@ -120,10 +121,11 @@ impl ProcessHost {
             Spawner::Application => {}
             Spawner::Attaching => state = State::Attached,
             Spawner::Parent(parent, _) => {
-                supervisor = self.processes.get(parent).and_then(|one| one.runner.supervisor());
+                supervisor = self.processes.get(parent).and_then(|entry| entry.runner.supervisor());
             }
             Spawner::Peer(_, requested_limit) => limit = *requested_limit,
         }
+
         let id = self.id(process);
         let name = options.name.as_ref();
         let limit = limit.unwrap_or(self.options.mailbox);
@@ -133,11 +135,13 @@ impl ProcessHost {
             caught(|| drop(actor));
             return self.refuse(process, spawner, refused.error(name.clone()));
         }
+
         let mut runner = Runner::new(actor, id, name);
         runner.set_time_of_day(self.time_of_day.clone());
         runner.set_rtt_estimator(self.rtt.clone());
         runner.set_names(self.node_names.clone());
         runner.set_mailbox_limit(limit);
+
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };
         self.processes.insert(process, entry);
@@ -239,12 +243,15 @@ impl ProcessHost {
         if let Some(grace) = self.handing_over.take_if(|_| !node.is_handing_over()) {
             self.stop_processes(now, grace);
         }
+
         let Some(stop) = &mut self.stop else { return false };
         // A host's functions are synchronous, so only casts can be in flight here.
         stop.observe(now, node.has_waiting_casts(), |process| {
             self.processes.get(&process)?.runner.running_handler()
         });
-        match stop.poll(now, node.has_unsent_calls() || node.has_unsent_broadcasts()) {
+
+        let has_unsent = node.has_unsent_calls() || node.has_unsent_broadcasts();
+        match stop.poll(now, has_unsent) {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
                 // A process that traps exits gets a signal. Any other is shut down directly.

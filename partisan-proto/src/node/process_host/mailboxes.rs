@@ -166,18 +166,21 @@ impl ProcessHost {
             }
             return is_returned.then_some(delivery);
         };
+
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
         let admission = &mut all.get_mut(&key)?.admission;
         if matches!(key, Key::Process(_)) {
             self.counters.delivered += 1;
             self.counters.overflowed += u64::from(!admission.has_room());
         }
+
         // A driver that cannot pause reading from a connection has skipped admission control. Only
         // a `Hold` message can slow down the peer then, so the mailbox requests one immediately.
         if !admission.admits_local() && *from != self.me.node {
             let sender = Sender::of(node.routes(), *from);
             admission.admits(Arrival::Indirect(destination), sender, flow);
         }
+
         self.put(key, Entry::Message(delivery));
         None
     }

@@ -302,8 +302,9 @@ impl ProcessHost {
             Action::Deliver(delivery) => return self.deliver(node, delivery).map(Action::Deliver),
             Action::DeliverBroadcast(ref message) => {
                 let handler = message.target_handler();
-                node.broadcast_deliveries(message)
-                    .for_each(|one| self.deliver_broadcast(handler, one));
+                for delivery in node.broadcast_deliveries(message) {
+                    self.deliver_broadcast(handler, delivery);
+                }
                 return Some(action);
             }
             Action::Notify(Notification::SubscribersMissed { handler, count }) => {
@@ -316,6 +317,7 @@ impl ProcessHost {
                 self.retry_blocked();
                 return Some(action);
             }
+
             Action::Serve(request) => return self.serve(node, request).map(Action::Serve),
             Action::Signal { process, signal } if self.processes.contains_key(&process) => {
                 // The signal may end an alias of the process, whose name must then be refreshed.
@@ -447,12 +449,16 @@ impl ProcessHost {
         process: Serial,
         code: impl FnOnce(&mut ActorContext<'_>) -> R,
     ) -> Result<R, CommandError> {
-        let entry = self.processes.get_mut(&process);
-        let entry = entry.filter(|one| one.is_attached() && !one.runner.output().is_ending());
-        let runner = &mut entry.ok_or(CommandError::NoSuchProcess(process))?.runner;
+        let runner = match self.processes.get_mut(&process) {
+            Some(entry) if entry.is_attached() && !entry.runner.output().is_ending() => {
+                &mut entry.runner
+            }
+            _ => return Err(CommandError::NoSuchProcess(process)),
+        };
         if runner.output().is_congested() {
             return Err(CommandError::QueueFull(self.me.node));
         }
+
         let step = Step {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
@@ -496,13 +502,17 @@ impl ProcessHost {
         };
         run(runner, step);
         runner.drop_if_ended(&mut self.effect_buffer, self.options.catch);
+
         match runner.is_waiting() {
             true => self.resumable.insert(process),
             false => self.resumable.remove(&process),
         };
+
         // These mailboxes were empty before this step forwarded a message to them.
         let is_first = true;
-        filled.into_iter().for_each(|key| self.on_entry(key, is_first));
+        for key in filled {
+            self.on_entry(key, is_first);
+        }
         self.after_step(process);
     }
 
