@@ -179,27 +179,26 @@ impl GroupServer {
             return;
         };
         *has_begun = true;
+
         let from = cx.me().node;
         let now = cx.now();
-        for (node, peer) in
-            awaited.iter_mut().filter(|(_, it)| it.due.is_some_and(|due| due <= now))
-        {
+        for (node, peer) in awaited.iter_mut() {
+            let Some(due) = peer.due.filter(|due| *due <= now) else { continue };
             // The lanes of a new session may not be open yet, and a relayed request would then
             // flood the cluster. So the first request to a member is sent directly and waits for
             // the lane. A peer that is not a member may never get a lane: it gets a relayed request
             // after a delay.
-            let is_first = !peer.is_asked && self.discovery.is_member(*node);
-            if !is_first
-                && peer.due.is_some_and(|due| !peer.is_asked && now.since(due) < RETRY_INTERVAL)
-            {
+            let is_direct = !peer.is_asked && self.discovery.is_member(*node);
+            if !is_direct && !peer.is_asked && now.since(due) < RETRY_INTERVAL {
                 continue;
             }
+
             if !peer.is_full_request && *full_requests < MAX_RESPONDERS {
                 peer.is_full_request = true;
                 *full_requests += 1;
             }
-            let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
-            let unknown = RecordState { node: *node, server, beat: 0, version: 0 };
+            let no_run = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(0) };
+            let unknown = RecordState { node: *node, server: no_run, beat: 0, version: 0 };
             let known = match peer.is_full_request {
                 true => self.records.states().collect(),
                 false => vec![self.records.state(*node).unwrap_or(unknown)],
@@ -210,16 +209,18 @@ impl GroupServer {
                 all: peer.is_full_request,
                 mutual: peer.is_full_request,
             };
+
             let server = Self::on(*node);
             peer.due = Some(now + cx.rtt().exchange(RETRY_INTERVAL));
             peer.is_asked = true;
-            if is_first {
+            if is_direct {
                 cx.send(server.target(), request.write());
             } else {
                 peer.monitor.get_or_insert_with(|| cx.monitor(server.target().clone()));
                 Self::send(cx, *node, request.write());
             }
         }
+
         self.schedule(cx, TICK, Task::CatchUp);
     }
 

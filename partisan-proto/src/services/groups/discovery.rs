@@ -220,11 +220,11 @@ impl GroupServer {
     ) {
         let now = cx.now();
         let is_solicited = core::mem::take(&mut self.discovery.is_searching);
-        let is_first = self
+        let has_interval_passed = self
             .discovery
             .accepted_at
             .is_none_or(|accepted_at| now.since(accepted_at) >= MIN_INVITATION_INTERVAL);
-        if is_solicited || is_first {
+        if is_solicited || has_interval_passed {
             self.discovery.accepted_at = Some(now);
             self.request_all(cx, from);
             // An unsolicited invitation means that the peer lacks this node's record. The nodes
@@ -233,6 +233,7 @@ impl GroupServer {
                 self.schedule(cx, GREET_DELAY, Task::Greet);
             }
         }
+
         if let [state] = known {
             self.apply(cx, RecordPart::empty(*state));
         }

@@ -104,6 +104,7 @@ impl GroupServer {
             Task::SendHeartbeat(node) => self.send_heartbeat(cx, node),
             Task::InviteUnknown(node) => self.invite_unknown(cx, node),
             Task::RefreshNeighbor => self.refresh_neighbor(cx),
+
             Task::Suspect(node) => {
                 self.suspect_indirectly(cx, node, Cause::Unreachable, Duration::ZERO)
             }
@@ -200,17 +201,16 @@ impl GroupServer {
     /// Broadcasts this node's pending changes, or only its heartbeat if there are none. Does
     /// nothing while a greeting is scheduled, because that will include them.
     fn broadcast_changes(&mut self, cx: &mut ActorContext<'_>, spread: Dissemination) {
-        let me = cx.me().node;
-        let Some(part) = self
-            .records
-            .since(me, self.broadcast_version)
-            .filter(|_| !self.is_scheduled(Task::Greet))
-        else {
+        if self.is_scheduled(Task::Greet) {
             return;
-        };
+        }
+
+        let me = cx.me().node;
+        let Some(part) = self.records.since(me, self.broadcast_version) else { return };
         let state = part.state;
         self.broadcast_version = state.version;
         self.broadcast(cx, &GroupNews::Record(part), spread);
+
         // More changes remain. Values wait for them, so that no value overtakes the join of its
         // member.
         if self.records.state(me) != Some(state) {
@@ -286,24 +286,27 @@ impl GroupServer {
         self.raise_heartbeat(cx);
         let left = self.records.expire(cx.now(), me);
         self.propagate(cx, left);
+
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
         let servers = self.neighbors(cx.now()).filter(|node| self.digests.servers.contains(node));
         let next = next_in_turn(me, self.compared, servers)
-            .or_else(|| next_in_turn(me, self.compared, self.neighbors(cx.now())));
-        let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
+            .or_else(|| next_in_turn(me, self.compared, self.neighbors(cx.now())))
+            .or_else(|| next_in_turn(me, self.compared, others));
+        let Some(next) = next else { return };
         self.compared = Some(next);
+
         if self.has_only_hubs(cx) {
             return self.ask_digest(cx, next);
         }
         self.compare_with(cx, next);
+
         // Gossip between neighbors stops at nodes without a server, so live servers behind them would
         // expire.
         if self.connected_servers().count() < self.connected.len() {
             let overdue: Vec<_> = self.records.overdue(cx.now()).collect();
             let round = self.records.state(me).map_or(0, |own| own.beat);
-            if let Some(index) =
-                rank(me, next).wrapping_add(round).checked_rem(overdue.len() as u64)
-            {
+            if !overdue.is_empty() {
+                let index = rank(me, next).wrapping_add(round) % overdue.len() as u64;
                 self.compare_with(cx, overdue[index as usize]);
             }
         }
@@ -414,15 +417,18 @@ impl GroupServer {
         if let Some(own) = known.iter().find(|state| state.node == me) {
             self.on_own_state(cx, own);
         }
+
         let (parts, more) = self.records.newer(known, all);
         // Answer even if there is nothing new, because a server that is catching up waits for it.
         Self::send(cx, from, GroupNews::Answer { from: me, parts, more }.write());
+
         if let Some(catch_up) = &mut self.catch_up
             && all
             && !self.records.lacks_changes(known)
         {
             catch_up.on_compared(cx, from);
         }
+
         self.send_death_notices(cx, from, known);
         if mutual && self.records.is_behind(known) {
             self.request_all(cx, from);
@@ -450,8 +456,9 @@ impl GroupServer {
         // nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();
         self.send_death_notices(cx, from, &known);
+
         let has_new_changes = self.records.lacks_changes(&known);
-        let has_skipped = parts.extract_if(.., |it| self.is_dying(cx, &it.state)).count() > 0;
+        let has_skipped = parts.extract_if(.., |part| self.is_dying(cx, &part.state)).count() > 0;
         for part in parts {
             let node = part.state.node;
             if self.apply(cx, part) {
@@ -461,6 +468,7 @@ impl GroupServer {
         if has_new_changes {
             self.repair(cx, Some(from));
         }
+
         match &mut self.catch_up {
             Some(catch_up) if !more => catch_up.on_compared(cx, from),
             Some(catch_up) if has_new_changes && !self.records.lacks_changes(&known) => {
@@ -471,6 +479,7 @@ impl GroupServer {
             Some(_) if !has_new_changes => return,
             _ => {}
         }
+
         // Stop at a record that this server rejects or skips, because the peer would send it again
         // at once. The next periodic comparison fetches the rest.
         if more && !has_skipped && known.iter().all(|state| self.records.can_keep(state)) {

@@ -120,12 +120,14 @@ fn flush_one(
             (true, Some(value)) => MemberChange::Changed(process, value),
             (true, None) => MemberChange::Left(process),
         };
+
         let from = cx.me().node;
         let channel = ChannelId::DEFAULT;
         let payload = change.write(group);
         if !cx.offer(Offer::new(*to, from, channel, payload)) {
             return;
         }
+
         // The member left and rejoined without a value. Report both steps, so that the follower
         // drops the old value.
         if is_member && matches!(change, MemberChange::Left(_)) {

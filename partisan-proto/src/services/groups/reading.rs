@@ -41,21 +41,23 @@ impl Sizes {
         if group.as_str() == TOPIC_GROUP {
             return;
         }
-        let step =
+
+        let adjust =
             |size: &mut usize| *size = size.saturating_add_signed(if joined { 1 } else { -1 });
         let new = || (GroupDigest::of(group), OrderedMap::new());
         let (_, nodes) = self.by_group.entry(group.clone()).or_insert_with(new);
         let size = nodes.entry(node).or_default();
-        step(size);
+        adjust(size);
         if *size == 0 {
             nodes.remove(&node);
         }
         if nodes.is_empty() {
             self.by_group.remove(group);
         }
-        step(&mut self.members);
+
+        adjust(&mut self.members);
         if node == me {
-            step(&mut self.local_members);
+            adjust(&mut self.local_members);
         }
     }
 
@@ -116,7 +118,10 @@ impl GroupServer {
             }
             MemberRequest::Reachable { group, is_offer } => {
                 let mut probes = self.sizes.nodes(group).filter_map(|node| self.probe_of(node));
-                probes.all(|it| it == Probe::Silent).then(|| self.reachable(group, *is_offer))?
+                if !probes.all(|probe| probe == Probe::Silent) {
+                    return None;
+                }
+                self.reachable(group, *is_offer)
             }
             MemberRequest::IsMember(group, process) => {
                 let joined = self.records.joined_at(Place::Group(group.clone()), *process);

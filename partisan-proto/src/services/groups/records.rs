@@ -166,16 +166,19 @@ impl Records {
     pub(super) fn apply(&mut self, now: Instant, part: RecordPart) -> Outcome {
         let RecordPart { state, after, anew, changes } = part;
         let mut outcome = Outcome::default();
+
         let known = self.by_node.get(&state.node).map(|record| record.state.server);
         // A message from before a restart may arrive after those of the new server.
         if known.is_some_and(|known| known > state.server) || !self.can_keep(&state) {
             return outcome;
         }
+        // A server that is new or has restarted begins with an empty record.
         if known != Some(state.server) {
             outcome.changes = self.clear(state.node);
             let beginning = RecordState { version: 0, ..state };
             self.by_node.insert(state.node, Record::new(beginning, now));
         }
+
         let Some(record) = self.by_node.get_mut(&state.node) else { return outcome };
         if state.beat > record.state.beat {
             record.state.beat = state.beat;
@@ -187,6 +190,7 @@ impl Records {
         if record.is_dead {
             return outcome;
         }
+
         if anew && state.version > record.state.version {
             outcome.changes.extend(self.clear(state.node));
         }
@@ -196,6 +200,7 @@ impl Records {
             outcome.is_behind = true;
             return outcome;
         }
+
         for (version, change) in changes {
             if version > record.state.version && version <= state.version {
                 record.state.version = version;

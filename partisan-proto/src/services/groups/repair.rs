@@ -116,17 +116,19 @@ impl GroupServer {
         let now = cx.now();
         let due = self.gaps.by_node.iter().filter(|(_, gap)| gap.due <= now).map(|(node, _)| *node);
         let due: Vec<_> = due.collect();
-        let mut all = OrderedMap::<NodeId, Requests>::new();
+        let mut by_responder = OrderedMap::<NodeId, Requests>::new();
         let can_gossip = |node: &NodeId| self.records.can_gossip(*node);
         let source = source.filter(can_gossip);
         // Until its greeting a server may not know which releases its peers run, and would relay
         // needlessly.
         if due.is_empty() || (source.is_none() && self.is_scheduled(Task::Greet)) {
-            return all;
+            return by_responder;
         }
+
         let has_peer_without_gossip = !self.connected.keys().all(can_gossip);
         let neighbor = next_in_turn(me, self.gaps.asked, self.neighbors(now).filter(can_gossip));
         self.gaps.asked = neighbor;
+
         for node in due {
             let Some((lacks_changes, values, attempts)) = self.next_attempt(cx, node) else {
                 continue;
@@ -146,12 +148,14 @@ impl GroupServer {
                 _ => (connected_owner.is_some() || attempts.is_multiple_of(RELAY_EVERY))
                     .then_some(node),
             };
-            if let Some(requests) = to.map(|to| all.entry(to).or_default()) {
+
+            if let Some(to) = to {
+                let requests = by_responder.entry(to).or_default();
                 requests.records.extend(lacks_changes.then_some(node));
                 requests.values.extend(values.map(|asked| (node, asked)));
             }
         }
-        all
+        by_responder
     }
 
     /// Counts an attempt to repair a node's replica. Returns whether changes are missing, the

@@ -151,6 +151,7 @@ impl Forwarders {
             cx.exit(forwarder, ExitReason::Kill);
             return Some(forwarder);
         }
+
         if let Some(forwarder) = self.running(group) {
             cx.send(&forwarder.into(), MEMBER_MARK.write(&(process.serial, joined)));
         } else if count > 1
@@ -265,6 +266,7 @@ impl Actor for Forwarder {
             }
             Input::Request { .. } => {}
         }
+
         if self.is_full() {
             self.retry.set(cx);
         }

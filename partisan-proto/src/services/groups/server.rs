@@ -125,6 +125,7 @@ impl GroupServer {
             {
                 GroupReply::NotHere
             }
+
             GroupCall::Join(group, process) => self.join(cx, Place::Group(group), process),
             GroupCall::Leave(group, process) => {
                 self.leave(cx, Place::Group(group), process);
@@ -135,6 +136,7 @@ impl GroupServer {
                 self.leave(cx, Place::Name(name), process);
                 GroupReply::Done
             }
+
             GroupCall::Whereis(name) => {
                 let holder = self.records.at(&Place::Name(name)).next();
                 holder.map_or(GroupReply::Free, GroupReply::Taken)
@@ -143,6 +145,7 @@ impl GroupServer {
                 GroupReply::Processes(self.records.processes(me.node, group))
             }
             GroupCall::Groups => GroupReply::Groups(self.groups()),
+
             GroupCall::Watch(group, process)
                 if self.watchers.len() >= MAX_JOINED
                     && !self.watchers.contains(&(group.clone(), process.serial)) =>
@@ -241,14 +244,15 @@ impl GroupServer {
                 let values = values.into_iter().map(|value| (0, value)).collect();
                 self.on_values(cx, from, vec![NodeValues { node: from, asked, last, values }]);
             }
-            MemberMessage::AskValuesOf(all) => {
-                let answers = self.values.answers(&self.records, all);
+            MemberMessage::AskValuesOf(requests) => {
+                let answers = self.values.answers(&self.records, requests);
                 if !answers.is_empty() {
                     Self::send(cx, from, MemberMessage::ValuesOf(answers).write());
                 }
             }
-            MemberMessage::ValuesOf(all) => self.on_values(cx, from, all),
+            MemberMessage::ValuesOf(values) => self.on_values(cx, from, values),
             MemberMessage::NewValues(values) => self.on_new_values(cx.now(), values),
+
             MemberMessage::Heartbeats { roster, numbers, is_answer } => {
                 self.on_heartbeats(cx, from, is_answer, roster, numbers);
             }
@@ -256,6 +260,7 @@ impl GroupServer {
             MemberMessage::Digest { state, digest } => self.on_digest(cx, state, digest),
             MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
             MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
+
             MemberMessage::Offer { group, reply_to, payload } => {
                 let message = Offer::new(me.serial, from, channel, payload.into());
                 let group = Place::Group(group);
@@ -270,7 +275,9 @@ impl GroupServer {
                     // A join may have named this identifier before the forwarder was spawned under
                     // it.
                     let joined = self.local.get(&serial).map(|local| local.joined.clone());
-                    joined.into_iter().flatten().for_each(|place| self.leave(cx, place, forwarder));
+                    for place in joined.into_iter().flatten() {
+                        self.leave(cx, place, forwarder);
+                    }
                     self.announce_forwarder(cx, &group, forwarder);
                 }
             }
@@ -550,6 +557,7 @@ impl GenServer for GroupServer {
             self.defer_read(cx, Read::Group(call, caller));
             return CallResult::later();
         }
+
         let must_wait = match &call {
             // During the catch-up, a name that looks free may have a holder on another node.
             GroupCall::Register(name, _) | GroupCall::Whereis(name) => {
@@ -560,17 +568,14 @@ impl GenServer for GroupServer {
             GroupCall::Unregister(..) => true,
             _ => false,
         };
-        match self.catch_up.as_mut().filter(|_| must_wait) {
-            Some(catch_up) => match catch_up.keep(call, caller) {
-                true => CallResult::later(),
-                false => CallResult::reply(GroupReply::Full),
-            },
-            None => {
-                let reply = self.serve(cx, call);
-                self.followers.flush(cx, &self.records, &self.values);
-                CallResult::reply(reply)
-            }
+        if must_wait && let Some(catch_up) = &mut self.catch_up {
+            let is_kept = catch_up.keep(call, caller);
+            return if is_kept { CallResult::later() } else { CallResult::reply(GroupReply::Full) };
         }
+
+        let reply = self.serve(cx, call);
+        self.followers.flush(cx, &self.records, &self.values);
+        CallResult::reply(reply)
     }
 
     fn handle_other_call(&mut self, call: &[u8], from: ReplyTo, cx: &mut ActorContext<'_>) -> bool {
@@ -620,17 +625,22 @@ impl GenServer for GroupServer {
                 }
             }
             Info::Signal(Signal::Down { number, target, .. }) => {
-                self.catch_up.iter_mut().for_each(|it| it.on_down(target.node(), number));
+                if let Some(catch_up) = &mut self.catch_up {
+                    catch_up.on_down(target.node(), number);
+                }
                 self.on_process_end(cx, number);
                 if let Some((group, forwarder)) = self.forwarders.on_down(number) {
                     self.withdraw_forwarder(cx, &group, forwarder);
                 }
             }
             Info::Signal(Signal::Members { version, members, .. }) => {
-                self.catch_up.iter_mut().for_each(|it| it.on_members(members.len()));
+                if let Some(catch_up) = &mut self.catch_up {
+                    catch_up.on_members(members.len());
+                }
                 self.discovery.members = members;
                 cx.await_members(Some(version));
             }
+
             Info::Signal(Signal::Reach(ReachNews::NeighborsChange)) => {
                 self.has_neighbor_churn = true
             }
@@ -645,6 +655,7 @@ impl GenServer for GroupServer {
             Info::Signal(Signal::NodeDown { instance, reason }) => {
                 self.on_node_down(cx, instance.node, reason);
             }
+
             Info::Message { from, channel, payload } => {
                 if let Some(news) = MemberMessage::read(&payload) {
                     self.on_member_message(cx, from, channel, news);
@@ -656,6 +667,7 @@ impl GenServer for GroupServer {
             }
             Info::Signal(_) => {}
         }
+
         self.after_input(cx);
         Next::Wait
     }

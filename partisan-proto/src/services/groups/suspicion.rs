@@ -135,13 +135,17 @@ impl GroupServer {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }
+
         // Another server's death notice may have arrived just before the session ended. It was
         // deferred only because the node was connected, so it takes effect now.
         let death_notices = self.timers.values().filter_map(|task| match task {
             Task::AcceptDeath(lost) if lost.node == node => Some(*lost),
             _ => None,
         });
-        death_notices.collect::<Vec<_>>().iter().for_each(|lost| self.mark_dead(cx, lost));
+        for lost in death_notices.collect::<Vec<_>>() {
+            self.mark_dead(cx, &lost);
+        }
+
         let Some(state) = self.records.state(node) else { return };
         // The overlay has replaced a healthy neighbor. A server before 0.1.3 suspects this node
         // even then, so it takes the path below.
@@ -154,17 +158,16 @@ impl GroupServer {
             }
             return;
         }
+
         debug!(cx, "node suspected", peer = node, reason = reason);
         self.probes.on_node_down(state);
         self.suspicions.by_node.insert(node, Suspicion::new(state, Cause::SessionEnded));
+
         let stagger = stagger(cx, node, self.connected.len());
         self.schedule(cx, RECONNECT_DELAY, Task::Refute);
         self.schedule(cx, RECONNECT_DELAY + BATCH_DELAY + stagger, Task::Challenge(state));
-        self.schedule(
-            cx,
-            cx.rtt().overlay(LAST_CHALLENGE_DELAY) + stagger,
-            Task::LastChallenge(state),
-        );
+        let last_challenge_delay = cx.rtt().overlay(LAST_CHALLENGE_DELAY) + stagger;
+        self.schedule(cx, last_challenge_delay, Task::LastChallenge(state));
         self.schedule(cx, suspicion_timeout(cx) + stagger, Task::SuspicionTimeout(state));
     }
 
@@ -192,15 +195,14 @@ impl GroupServer {
         if node == cx.me().node || is_covered || !can_challenge {
             return;
         }
+
         debug!(cx, "node suspected", peer = node, reason = Variant(&cause));
         self.suspicions.by_node.insert(node, Suspicion::new(state, cause));
+
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
-        self.schedule(
-            cx,
-            delay + stagger + cx.rtt().overlay(REFUTE_TIMEOUT),
-            Task::SuspicionTimeout(state),
-        );
+        let timeout = delay + stagger + cx.rtt().overlay(REFUTE_TIMEOUT);
+        self.schedule(cx, timeout, Task::SuspicionTimeout(state));
     }
 
     /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
@@ -224,22 +226,22 @@ impl GroupServer {
         if !self.suspicions.by_node.iter().any(is_open) {
             return;
         }
+
         let is_indirect = |node| {
             node != me
                 && !self.connected.contains_key(&node)
-                && self
-                    .suspicions
-                    .by_node
-                    .get(&node)
-                    .is_none_or(|suspicion| suspicion.is_indirect())
+                && self.suspicions.by_node.get(&node).is_none_or(|known| known.is_indirect())
         };
         if self.records.states().any(|state| is_indirect(state.node)) {
             return self.broadcast_heartbeat(cx, Dissemination::Thorough);
         }
+
         // All servers are connected to this one. Only those before 0.1.3 believe such a claim at
         // once.
         let old_servers = self.connected_servers().filter(|node| !self.records.can_gossip(*node));
-        old_servers.collect::<Vec<_>>().into_iter().for_each(|node| self.send_heartbeat(cx, node));
+        for node in old_servers.collect::<Vec<_>>() {
+            self.send_heartbeat(cx, node);
+        }
     }
 
     /// Challenges a suspect, unless a challenge or this server's heartbeat is already prompting it
@@ -293,19 +295,19 @@ impl GroupServer {
     /// Declares a suspect dead, unless its heartbeat has grown beyond `state`.
     pub(super) fn on_suspicion_timeout(&mut self, cx: &mut ActorContext<'_>, state: RecordState) {
         self.probes.on_suspicion_ended(&state);
+
         // The node may have reconnected and disconnected again. That newer suspicion has its own
         // timer.
-        let is_current = self
-            .suspicions
-            .by_node
-            .get(&state.node)
-            .is_some_and(|suspicion| suspicion.state == state);
-        let suspicion = is_current.then(|| self.suspicions.by_node.remove(&state.node)).flatten();
+        let suspicion = match self.suspicions.by_node.get(&state.node) {
+            Some(current) if current.state == state => self.suspicions.by_node.remove(&state.node),
+            _ => None,
+        };
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
         let cause = match &suspicion {
             Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
             _ => Cause::LateHeartbeat,
         };
+
         if !self.is_silent(&state) {
             // The higher heartbeat has only come by gossip, so it may be from before the crash.
             if suspicion.is_some_and(|suspicion| !suspicion.is_refuted) {
@@ -313,6 +315,7 @@ impl GroupServer {
             }
             return;
         }
+
         self.mark_dead(cx, &state);
         if cause == Cause::Unreachable {
             self.records.mark_unconfirmed(state.node);
@@ -358,10 +361,10 @@ impl GroupServer {
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT) / 2, Task::ForwardDeathNotice(lost));
             self.schedule(cx, cx.rtt().overlay(REFUTE_TIMEOUT), Task::AcceptDeath(lost));
         }
-        self.suspicions
-            .by_node
-            .entry(node)
-            .and_modify(|suspicion| suspicion.is_declared_dead = true);
+
+        if let Some(suspicion) = self.suspicions.by_node.get_mut(&node) {
+            suspicion.is_declared_dead = true;
+        }
     }
 
     /// Tells a peer that it was declared dead. The notice may have spread by anti-entropy and never

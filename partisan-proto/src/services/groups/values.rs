@@ -152,6 +152,7 @@ impl Values {
         // `last` is the sequence number up to which the answer is complete.
         let is_own = self.own == Some(node);
         let mut last = if is_own { state.version } else { *self.known.get(&node)? };
+
         let first = (node, asked.after.saturating_add(1));
         let mut values = Vec::new();
         for ((_, number), member) in self.by_number.range(first..=(node, u64::MAX)) {
@@ -162,6 +163,7 @@ impl Values {
                 last = number - 1;
                 break;
             }
+
             let value = self.get(member)?.clone();
             *bytes += size_of::<MemberValue>() + group.as_str().len() + value.len();
             values.push((*number, MemberValue { group, process: process.serial, joined, value }));
@@ -176,6 +178,7 @@ impl Values {
         let missing = self.request(records, node)?;
         // Cap the number at the replica's version, so that a corrupt one cannot hide later values.
         let last = last.min(missing.known);
+
         // An update may overlap what has arrived only if its values are numbered. An unnumbered
         // value could overwrite a newer one.
         let has_numbers = values.iter().all(|(number, _)| *number > 0);
@@ -187,6 +190,7 @@ impl Values {
         if !matches_replica || !is_contiguous || is_duplicate {
             return None;
         }
+
         self.known.insert(node, last);
         let mut changed = Vec::new();
         for (number, MemberValue { group, process: serial, joined, value }) in values {
