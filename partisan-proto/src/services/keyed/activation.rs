@@ -149,6 +149,7 @@ impl KeyedProcess {
             }
             return false;
         }
+
         let is_trusted = |reading| tenure.is_trusted(Offset::of(reading));
         // The time of the step saves reading the steady clock. Any delay since the step began looks like
         // a suspend, so this estimate can only prove that there was none.
@@ -162,6 +163,7 @@ impl KeyedProcess {
             self.await_renewal(cx);
             return false;
         }
+
         self.checked_at = reading.map_or(0, |(steady, _)| steady.as_nanos() as u64);
         self.refuse_held(cx);
         true
@@ -260,15 +262,18 @@ impl KeyedProcess {
     fn take(&mut self, cx: &mut ActorContext<'_>, mut input: Input, can_begin: bool) {
         match &mut input {
             Input::Request { reply_to, payload } => {
-                let nested = as_nested(payload).map(|it| payload.slice_ref(it));
+                let nested = as_nested(payload).map(|request| payload.slice_ref(request));
                 // Record the arrival even if the request is refused: its caller locates the key
                 // again, so the shard need not wait for it.
                 self.activity().on_arrival(reply_to.node);
                 if !self.activity().gate().admits(nested.is_some()) {
                     return cx.refuse_request(*reply_to, Failure::NoProcess);
                 }
+
                 self.work.on_request(cx.now(), *reply_to, nested.is_some());
-                nested.into_iter().for_each(|request| *payload = request);
+                if let Some(request) = nested {
+                    *payload = request;
+                }
             }
             Input::Message { payload, .. }
                 if is_check(payload) || STOP.read(payload) == Some(()) =>
@@ -291,6 +296,7 @@ impl KeyedProcess {
                 self.report_nested_calls(cx);
             }
         }
+
         if self.is_paced() {
             self.take_paced(cx, input);
         } else if can_begin {
@@ -324,25 +330,29 @@ impl KeyedProcess {
         let mark = cx.mark();
         let now = cx.now();
         run(&mut **server, cx);
+
         let (handler, held) = server.progress();
         // A timer that `terminate` sets must not cause a restart.
         if !server.is_ending() && (self.phase != Phase::Ending || server.due_input().is_some()) {
             self.activation.activity.set_kept(now, server.is_kept());
         }
+
         let end = self.read_effects(cx.me(), now, cx.effects_since(mark));
         if let Some((place, _)) = end {
             // Effects after the first `Effect::End` are ignored.
             cx.drop_effects_since(mark + place);
         }
         self.report_nested_calls(cx);
+
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
-        let is_new = handler != self.work.handler.map(|handler| handler.number);
+        let is_new_handler = handler != self.work.handler.map(|handler| handler.number);
         let begun = self.work.on_step(now, held, handler);
         self.publish(now);
-        self.track_handler(cx, ticket, is_new, begun);
+        self.track_handler(cx, ticket, is_new_handler, begun);
         if let Some(began) = stopwatch {
             self.stop_stopwatch(cx, began);
         }
+
         let Some((_, reason)) = end else { return };
         // A failed start or a crash must reach the shard, and the links and monitors of the application.
         if self.phase == Phase::Starting {
@@ -382,6 +392,8 @@ impl KeyedProcess {
                         self.work.close(*reply_to);
                         continue;
                     }
+
+                    // A reply to the shard completes the start.
                     *effect = started(me, self.shard);
                     if self.phase == Phase::Starting {
                         self.phase = Phase::Running;
@@ -442,9 +454,12 @@ impl KeyedProcess {
         self.update_wait(cx);
         if self.activity().stop_cause().is_some() && self.activity().is_overdue() {
             // Deferred timers would use up the grace period that the final write needs.
-            self.server.iter_mut().for_each(|server| server.drop_held_timers());
+            if let Some(server) = &mut self.server {
+                server.drop_held_timers();
+            }
         }
         self.take_due_inputs(cx);
+
         let is_aborted = self.activity().is_aborted();
         if self.activity().stop_cause().is_some()
             && matches!(self.phase, Phase::Starting | Phase::Running)
@@ -458,6 +473,7 @@ impl KeyedProcess {
             let exit = Input::Signal(Signal::Exit { from, reason: ExitReason::Shutdown });
             self.step(cx, |server, cx| server.handle(cx, exit));
         }
+
         if self.is_over() {
             return;
         }
@@ -542,10 +558,17 @@ impl Actor for KeyedProcess {
             _ if input.is_about(self.monitor) => return self.end(cx, ExitReason::Killed),
             _ => {}
         }
+
         let input = (!is_timer).then_some(input);
         if !self.check_tenure(cx) {
-            return self.suspended.iter_mut().zip(input).for_each(|(all, it)| all.push_back(it));
+            if let Some(inputs) = &mut self.suspended
+                && let Some(input) = input
+            {
+                inputs.push_back(input);
+            }
+            return;
         }
+
         match (&mut self.suspended, input) {
             (Some(inputs), input) => {
                 inputs.extend(input);

@@ -173,7 +173,10 @@ impl Detours {
                 self.hosts.remove(&host);
                 continue;
             };
-            checked.extend(search.found.map(|_| host));
+
+            if search.found.is_some() {
+                checked.push(host);
+            }
             let relay = Server::Process(relay.into());
             search.call = Some(cx.call(relay, write_probe_of(host), Some(QUESTION_TIMEOUT)));
         }

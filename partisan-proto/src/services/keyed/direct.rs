@@ -110,11 +110,15 @@ impl DirectCalls {
         let Attempt { call, path: Path::Direct { call: direct, .. } } = attempt else {
             return Verdict::Answer(answer);
         };
+
         let key = &call.key;
         let outcome = match answer {
             Ok(reply) => Ok(reply),
             Err(error) => {
-                match self.locations.visit(key, |it| it.on_call_failed(now, key, direct, error)) {
+                let retry = self
+                    .locations
+                    .visit(key, |cache| cache.on_call_failed(now, key, direct, error));
+                match retry {
                     Ok(timeout) => {
                         if let Some(open) = self.keys.get_mut(key) {
                             open.is_returning = open.last_direct.is_some();
@@ -125,6 +129,7 @@ impl DirectCalls {
                 }
             }
         };
+
         match &outcome {
             Ok(_) => self.stats.lock().on_successes(1),
             Err(error) => self.stats.lock().on_failure(now, key, error.clone()),

@@ -223,14 +223,18 @@ impl HostList {
         me: &mut Presence,
         payload: &[u8],
     ) -> Vec<NodeId> {
-        let news = MARK.split::<HostNews>(payload).map(|(news, _)| news);
-        let Some(news) = news.filter(|news| news.router == self.name) else { return Vec::new() };
+        let news = match MARK.split::<HostNews>(payload) {
+            Some((news, _)) if news.router == self.name => news,
+            _ => return Vec::new(),
+        };
+
         let is_list = news.kind == NewsKind::List;
         if is_list {
             self.ask_at = None;
             self.on_list(now);
         }
         self.refute(now, me, &news);
+
         let mut changed = Vec::new();
         let mut needs_list = news.kind == NewsKind::Question;
         for &Listing { presence, is_dead } in news.listings.iter() {
@@ -238,6 +242,7 @@ impl HostList {
             if router.node == me.router.node {
                 continue;
             }
+
             // One router's failed probe does not outweigh the directory: its own link may be cut.
             let listing =
                 Listing { presence, is_dead: is_dead && !self.directory.contains(router) };
@@ -247,6 +252,7 @@ impl HostList {
             // The sender has no directory, or has missed this death. Another list corrects it.
             needs_list |= is_list && !is_dead && listing.is_host() && self.is_dead(router);
         }
+
         if needs_list {
             self.asked_at.get_or_insert(now);
         }
@@ -264,6 +270,7 @@ impl HostList {
                 self.on_own_change(now, *me);
             }
         }
+
         let is_asking = self.ask_at.take_if(|at| self.alarm.is_due(cx, *at)).is_some();
         if is_asking {
             self.news.extend(self.listing(me.router.node));
@@ -273,9 +280,11 @@ impl HostList {
             let news = mem::take(&mut self.news);
             self.broadcast(cx, kind, news);
         }
+
         if self.list_due(me.router.node).is_some_and(|at| self.alarm.is_due(cx, at)) {
             self.on_list(now);
             self.broadcast(cx, NewsKind::List, self.listings().collect());
+            // Called only to set the alarm.
             self.alarm.is_due(cx, now + LIST_INTERVAL);
         }
     }
@@ -310,6 +319,7 @@ impl HostList {
             Some(claim) => is_list && claim.rank() < own.rank() && claim.is_host() != own.is_host(),
             None => is_list && own.is_host(),
         };
+
         if is_wrong {
             self.note(now, *me);
             self.news.push(Listing::alive(*me));
@@ -355,6 +365,7 @@ impl HostList {
         if self.non_hosts.get(&router).is_some_and(|(former, _)| is_newer(former)) {
             return false;
         }
+
         let has_room = self.non_hosts.len() < MAX_LISTED || self.non_hosts.contains_key(&router);
         if !listing.is_host() && has_room {
             self.non_hosts.insert(router, (listing, now));
@@ -362,6 +373,7 @@ impl HostList {
         if self.listed.len() >= MAX_LISTED {
             self.listed.retain(|_, (listing, _)| listing.is_host());
         }
+
         let is_new = match self.listing(node) {
             // If the clock went back, a restarted router ranks below its dead predecessor.
             Some(known) if known.presence.router != listing.presence.router => {

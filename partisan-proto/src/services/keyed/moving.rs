@@ -70,6 +70,7 @@ impl Move {
             // Between pauses, only work that would outlast the next pause blocks the move.
             busy.retain(|(_, since)| self.is_old(now, *since));
         }
+
         let blockers: Vec<Serial> = busy.into_iter().map(|(serial, _)| serial).collect();
         let sole_blocker = match blockers[..] {
             [serial] if servers[&serial].activity.has_handler() => Some(serial),

@@ -267,11 +267,14 @@ impl Peers {
         // Only a host that lists itself can be reached on demand.
         let list = self.host_list.as_mut().filter(|list| list.get(router.node).is_some());
         let mut is_new = list.is_some_and(|list| list.note(cx.now(), presence));
+
         match self.neighbors.get_mut(&router.node) {
             Some(Some(peer)) if peer.presence.router == router => {
                 // An answer may arrive after a later announcement.
                 let is_later = presence.version > peer.presence.version;
-                peer.presence = if is_later { presence } else { peer.presence };
+                if is_later {
+                    peer.presence = presence;
+                }
                 // The list may have had it already.
                 is_new |= is_later;
             }
@@ -299,14 +302,19 @@ impl Peers {
                 self.neighbors.entry(instance.node).or_default();
                 self.probes.add(now, instance.node);
                 self.detours.on_connected(instance.node);
-                self.host_list.iter_mut().for_each(|list| list.on_node_up(now));
+                if let Some(list) = &mut self.host_list {
+                    list.on_node_up(now);
+                }
             }
             Signal::NodeDown { instance, reason } => {
-                let can_host = |it: &Presence| !it.is_pure_client() && it.role != Role::Leaving;
-                let lost = self.presence_of(instance.node).filter(can_host);
+                let can_host =
+                    |peer: &Presence| !peer.is_pure_client() && peer.role != Role::Leaving;
+                let lost_host = self.presence_of(instance.node).filter(can_host);
                 self.forget_neighbor(cx, instance.node);
                 self.neighbors.remove(&instance.node);
-                if let Some(host) = lost.filter(|_| !reason.is_on_purpose()) {
+                if let Some(host) = lost_host
+                    && !reason.is_on_purpose()
+                {
                     self.seek_detour(cx, host.router);
                 }
                 if *reason != CloseReason::NotWanted {
@@ -318,6 +326,7 @@ impl Peers {
                 self.seek_unconnected_members(now + CONNECT_TIME);
                 cx.await_members(Some(*version));
             }
+
             Signal::Reach(ReachNews::OnDemand) => {
                 self.members = Arc::default();
                 let list = self.host_list.insert(HostList::start(cx, self.name.clone()));
@@ -327,9 +336,12 @@ impl Peers {
                 self.callers.push(*node);
             }
             Signal::Reach(ReachNews::Lost(node)) => self.suspect(now, *node),
+
             Signal::Down { number, target, .. } => {
                 let node = target.node();
-                self.host_list.iter_mut().for_each(|list| list.on_down(now, cx.me(), *number));
+                if let Some(list) = &mut self.host_list {
+                    list.on_down(now, cx.me(), *number);
+                }
                 if matches!(self.neighbors.get(&node), Some(Some(peer)) if peer.monitor == *number)
                 {
                     self.forget_neighbor(cx, node);

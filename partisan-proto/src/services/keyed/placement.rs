@@ -174,6 +174,7 @@ impl Placement {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }
+
         let me = cx.me();
         let owner = self.shares.owner(shard);
         let (kind, owner) = match (self.peers.me.role, self.kind.clone().zip(owner)) {
@@ -183,8 +184,9 @@ impl Placement {
         };
         if owner != me && !self.is_asked_for_long(cx.now(), shard) {
             let is_lower = score(owner, shard) < score(me, shard);
-            return is_lower.then_some(owner).ok_or(KeyedError::NotRunning);
+            return if is_lower { Ok(owner) } else { Err(KeyedError::NotRunning) };
         }
+
         let lease = kind.options.lease_name(shard).map_err(|_| KeyedError::NotRunning)?;
         debug!(
             cx,
@@ -197,6 +199,7 @@ impl Placement {
                 "lookups keep arriving here"
             }
         );
+
         let actor = Box::new(Shard::new(cx.now(), kind, lease, me));
         let options = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
         let (process, _) = cx.spawn_monitor_with(actor, options);
@@ -207,6 +210,7 @@ impl Placement {
     /// Handles the signals that concern nodes, routers and the shards of this node. Ignores all others.
     pub(super) fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         self.peers.on_signal(cx, signal);
+
         let had_quorum = self.standing.is_good();
         match self.standing.on_signal(signal) {
             Some(false) if had_quorum => self.on_quorum_lost(cx.now()),
@@ -214,6 +218,7 @@ impl Placement {
             Some(true) if self.standing.has_failed() => self.standby.on_check_failed(cx.now()),
             _ => {}
         }
+
         match signal {
             Signal::NodeUp { .. } => self.standby.on_node_up(cx.now()),
             Signal::NotSpawned { error: CommandError::Stopping, .. } => self.leave(cx),
@@ -254,11 +259,14 @@ impl Placement {
     /// the hosts have changed. Returns whether the hosts have.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>) -> bool {
         self.peers.run(cx);
-        if let Some(kind) = self.kind.as_ref().filter(|_| !self.is_leaving) {
+        if let Some(kind) = &self.kind
+            && !self.is_leaving
+        {
             self.standing.run(cx, kind.options.router_name());
         }
         self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.is_due(cx, *at));
-        let before = self.peers.me.role;
+
+        let previous_role = self.peers.me.role;
         let role = self.role(cx);
         let is_ready = match role {
             Role::Host => self.standby.is_ready(cx.now()),
@@ -266,19 +274,24 @@ impl Placement {
             _ if self.kind.is_none() || self.is_drained => true,
             _ => !self.standby.is_on_probation(cx.now()),
         };
-        if let Some(kind) = self.kind.as_ref().filter(|_| role != before) {
+        let has_new_role = role != previous_role;
+        if has_new_role && let Some(kind) = &self.kind {
             debug!(cx, "role changed", kind = Text(&kind.options.kind()), role = Variant(&role));
         }
         self.peers.set_role(cx, role, is_ready);
         self.peers.broadcast(cx);
-        let is_new = mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
-        if is_new {
+
+        let has_new_hosts =
+            mem::take(&mut self.peers.has_changed) && self.shares.update(self.peers.all());
+        if has_new_hosts {
             self.asked.clear();
         }
-        if let Some(kind) = self.kind.as_ref().filter(|_| is_new || role != before) {
+        let has_changed = has_new_hosts || has_new_role;
+        if has_changed && let Some(kind) = &self.kind {
             kind.counts.set_alone(self.peers.other_hosts().next().is_none());
         }
-        if (is_new || role != before) && !self.is_leaving {
+
+        if has_changed && !self.is_leaving {
             for (shard, process) in &self.shards {
                 // Without any host, a shard stays here until it loses its lease.
                 let is_elsewhere = self.shares.owner(*shard).is_some_and(|owner| owner != cx.me());
@@ -289,7 +302,7 @@ impl Placement {
                 set_moving(cx, *process, is_moving);
             }
         }
-        is_new
+        has_new_hosts
     }
 
     fn log_move(&self, cx: &ActorContext<'_>, shard: ShardId) {

@@ -199,6 +199,7 @@ impl Requests {
         if cx.is_abandoned(&reply_to) {
             return self.count_cancel(is_counted);
         }
+
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
         match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
@@ -300,6 +301,7 @@ impl Requests {
         let Some(open) = signal.number().and_then(|number| self.open.remove(&number)) else {
             return;
         };
+
         if let (Open::Find(_, asked), Signal::Answer { result: Err(_), .. }) = (&open, &signal) {
             placement.peers.suspect(cx.now(), asked.node);
         }
@@ -420,6 +422,7 @@ impl Requests {
             self.routes.remove(&shard);
             return;
         }
+
         route.proposed = placement.shares.owner(shard);
         match placement.find(cx, shard) {
             Ok(process) => self.ask_for_shard(cx, &placement.peers, shard, process, cx.me().node),
@@ -427,16 +430,24 @@ impl Requests {
                 if error == KeyedError::NoHost {
                     placement.peers.seek_unconnected_members(cx.now());
                 }
+
                 // No host is left. Fail nested calls now, or their handlers would wait until they
                 // are killed.
-                let is_hopeless = error == KeyedError::NoHost && placement.is_leaving();
-                let waiting = route.keys.values_mut().filter(|_| is_hopeless);
-                let nested: Vec<_> = waiting.flat_map(|it| it.take_nested(&self.entries)).collect();
-                route.keys.retain(|_, it| !it.entries.is_empty() || it.question.is_some());
-                self.wait =
-                    self.wait.or_else(|| (error == KeyedError::NoMajority).then_some(shard));
+                let mut nested = Vec::new();
+                if error == KeyedError::NoHost && placement.is_leaving() {
+                    for waiting in route.keys.values_mut() {
+                        nested.extend(waiting.take_nested(&self.entries));
+                    }
+                }
+                route.keys.retain(|_, key| !key.entries.is_empty() || key.question.is_some());
+
+                if error == KeyedError::NoMajority {
+                    self.wait.get_or_insert(shard);
+                }
                 route.search_later(cx.now(), &mut self.agenda, shard, error);
-                nested.into_iter().for_each(|id| self.finish(cx, id, Err(KeyedError::NoHost)));
+                for id in nested {
+                    self.finish(cx, id, Err(KeyedError::NoHost));
+                }
             }
         }
     }
@@ -487,19 +498,23 @@ impl Requests {
             // The shard has refused a pipelined question, so it is reachable and waits for votes.
             find.cause = KeyedError::NoMajority;
         }
+
         let Some(mut waiting) = route.keys.remove(key) else { return };
         if let Err(error) = &found
             && is_transient(error)
         {
-            let is_of_key = matches!(error, KeyedError::Starting | KeyedError::Stopping);
-            route.process.take_if(|process| !is_of_key && *process == asked);
+            let concerns_only_key = matches!(error, KeyedError::Starting | KeyedError::Stopping);
+            if !concerns_only_key && route.process == Some(asked) {
+                route.process = None;
+            }
             // `forget_node` may also have dropped the route while this question was in flight.
             if route.process.is_none() && !route.is_searching {
                 route.search_later(cx.now(), &mut self.agenda, shard, error.clone());
             }
+
             if !waiting.entries.is_empty() {
                 waiting.question = None;
-                waiting.error = is_of_key.then(|| error.clone());
+                waiting.error = concerns_only_key.then(|| error.clone());
                 if let Some(process) = route.process {
                     waiting.ask(cx, peers, &mut self.open, key, process);
                 }
@@ -507,6 +522,7 @@ impl Requests {
             }
             return;
         }
+
         route.tries = 0;
         if let Ok(server) = found {
             self.locations.at(key, |locations| {

@@ -169,6 +169,7 @@ impl KeyRouter {
         let nested = as_nested(payload);
         let Some(placement) = &mut self.placement else { return };
         let source = Source { is_nested: nested.is_some(), is_relayed: false };
+
         match Request::read(nested.unwrap_or(payload)) {
             Some(Request::Call(call)) => self.requests.on_call(cx, reply_to, call, source),
             Some(Request::Relayed(call)) => {
@@ -180,6 +181,7 @@ impl KeyRouter {
             Some(Request::HasCall(server)) => {
                 answer(cx, reply_to, &self.requests.has_call_to(server));
             }
+
             Some(Request::ProbeOf(node)) => placement.peers.probe_for(cx, reply_to, node),
             Some(Request::Probe) => answer(cx, reply_to, &placement.peers.me),
             Some(Request::Question(Question::Tell(presence))) => {
@@ -190,13 +192,16 @@ impl KeyRouter {
                 let found = placement.on_find(cx, shard);
                 answer(cx, reply_to, &found);
             }
+
             Some(Request::Host(request)) => {
                 placement.set_drained(request == HostRequest::Drain);
                 self.drains.push_back(reply_to);
                 match request {
                     HostRequest::Drain => {}
                     HostRequest::Undrain => {
-                        self.drains.drain(..).for_each(|it| answer(cx, it, &false))
+                        for waiter in self.drains.drain(..) {
+                            answer(cx, waiter, &false);
+                        }
                     }
                 }
                 if self.drains.len() > MAX_DRAINS
@@ -257,6 +262,7 @@ impl KeyRouter {
         self.restarts.run(cx, placement, &mut self.requests);
         self.requests.run(cx, placement);
         self.requests.report_wait(cx, &self.options, &self.counts);
+
         let has_shards = placement.has_shards();
         if !has_shards || (!placement.is_leaving() && self.counts.moving() == 0) {
             self.report_kills(cx);
@@ -265,6 +271,7 @@ impl KeyRouter {
         if has_shards {
             return;
         }
+
         self.drains.drain(..).for_each(|reply_to| answer(cx, reply_to, &true));
         if let Some((notice, since)) = self.notice
             && (notice == Notice::HandOver || self.can_go(cx, since))
@@ -272,6 +279,7 @@ impl KeyRouter {
             self.notice = None;
             Notice::confirm(cx);
         }
+
         if self.ending_since.is_some_and(|since| self.can_go(cx, since)) {
             let keys = self.restarts.count() + self.requests.restarts();
             if keys > 0 {

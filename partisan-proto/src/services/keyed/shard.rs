@@ -231,13 +231,13 @@ impl Shard {
     /// Handles a granted or refreshed lease, which lets the shard work until `until`.
     fn on_held(&mut self, cx: &mut ActorContext<'_>, until: Instant) {
         let now = cx.now();
-        let me = cx.me();
         if self.phase == Phase::Acquiring {
             // The votes were requested after this process began, so this is an upper bound.
             self.working_time = until.since(self.began);
         } else if self.is_paused(now) {
             self.resumed_at = Some(now);
         }
+
         let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
         let mut offset = None;
         if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {
@@ -250,10 +250,12 @@ impl Shard {
             }
         }
         self.set_lease_timer(now + delay);
+
         if !self.tenure.renew(offset, until) {
             // The shared deadline has overflowed, which takes 49 days on a 32-bit target. Start afresh.
             self.drain(cx);
         } else if self.phase == Phase::Acquiring {
+            let me = cx.me();
             let request = FenceRequest { name: self.lease.clone(), holder: me, reply_to: me };
             cx.send(LeaseServer::on(me.node).target(), request.write());
             self.phase = Phase::Fencing;
@@ -308,11 +310,13 @@ impl Shard {
         let Some(Request::Question(question)) = Request::read(nested.unwrap_or(payload)) else {
             return cx.reply(from, Err(Failure::NotUnderstood));
         };
+
         let can_serve = match self.phase {
             Phase::Acquiring | Phase::Fencing => false,
             Phase::Serving => true,
             Phase::Draining => nested.is_some() && self.serves_nested(cx, from.node),
         };
+
         // `None` means that the router was queued, and is answered later.
         let found = match (question, &self.phase) {
             (Question::Find(_), Phase::Acquiring | Phase::Fencing) => {
@@ -333,6 +337,7 @@ impl Shard {
             self.lease_call = None;
             return self.on_lease_reply(cx, reply.ok());
         }
+
         match signal {
             Signal::Answer { number, result } => self.on_idle_check(cx, number, result.ok()),
             Signal::Down { target, .. } if target == self.router.into() => {

@@ -115,6 +115,7 @@ impl KeyedProcess {
             self.end_wait(cx);
             return true;
         }
+
         let request = match self.server.as_ref().and_then(|server| server.due_input()) {
             Some(Input::Request { reply_to, .. }) => Some(*reply_to),
             // The shard is about to stop the server as idle.
@@ -126,12 +127,14 @@ impl KeyedProcess {
             }
             _ => None,
         };
+
         let now = cx.now();
         let held_back = now.since(self.pacing.wait(now).since);
         let arrived = self.work.queued_since().filter(|_| request.is_some()).unwrap_or(now);
         let waited = now.since(arrived);
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
+
         if time_left == Some(Duration::ZERO) {
             let wait = self.pacing.wait(now);
             // A caller that hangs up before its turn wastes nothing of a limit. The margin is for
@@ -143,15 +146,21 @@ impl KeyedProcess {
                     true => self.kind.admission.limit_in_overload(wait.stage()),
                     false => Some(self.kind.admission.on_expired(wait.stage(), waited)),
                 };
-                limit.into_iter().for_each(|limit| self.kind.counts.note_shed(limit));
+                if let Some(limit) = limit {
+                    self.kind.counts.note_shed(limit);
+                }
             }
             // The behavior skips the request.
             self.end_wait(cx);
             return true;
         }
+
         if self.is_admitted(cx, request.is_some(), arrived) {
             return true;
         }
+
+        // The input has to wait. Shed it if it has waited too long, and otherwise check again
+        // later.
         if request.is_some() {
             self.activity().set_used(now);
         }
@@ -182,11 +191,14 @@ impl KeyedProcess {
     ) -> bool {
         let admission = &self.kind.admission;
         let wait = self.pacing.wait(cx.now());
+
         // A nested request passes its exemption on to the inputs that are ahead of it.
         let is_nested = self.work.has_nested();
         let mut priority = if is_request { Priority::Normal } else { Priority::High };
-        wait.ticket
-            .take_if(|ticket| is_nested && !ticket.stage.is_nested() && !ticket.is_admitted());
+        if is_nested {
+            wait.ticket.take_if(|ticket| !ticket.stage.is_nested() && !ticket.is_admitted());
+        }
+
         if wait.ticket.is_none()
             && admission.is_limited()
             && let Some(class) = self.server.as_ref().and_then(|server| server.class_of_due_input())
@@ -198,6 +210,7 @@ impl KeyedProcess {
         if wait.ticket.as_ref().is_some_and(|ticket| !ticket.is_admitted()) {
             return false;
         }
+
         // A ticket, or that of a caller, must not sit unused behind requests that have none.
         if wait.ticket.is_some() || is_nested {
             priority = Priority::High;
@@ -305,23 +318,29 @@ impl KeyedProcess {
     ) {
         let handler = self.work.handler.map(|handler| handler.number);
         let call_class = cx.call_class.take();
+
         if let Some(job) = self.pacing.job.take_if(|job| Some(job.handler) != handler) {
             let is_late = job.request.is_some_and(|request| cx.is_abandoned(&request));
             let outcome =
                 if is_late { Outcome::Late { timeout: job.timeout } } else { Outcome::InTime };
             job.ticket.finish(cx, outcome);
         }
+
         let is_job = is_new && self.phase == Phase::Running;
-        ticket.iter().for_each(|ticket| ticket.on_first_step(is_job && handler.is_some()));
-        if let Some(handler) = handler.filter(|_| is_job) {
+        if let Some(ticket) = &ticket {
+            ticket.on_first_step(is_job && handler.is_some());
+        }
+        if is_job && let Some(handler) = handler {
             let class = call_class.unwrap_or(CallClass::NO_CALL);
             let is_nested = begun.is_some_and(|begun| begun.is_nested) || self.work.has_nested();
             let stage = Stage::Handler { class, is_nested };
             let since = begun.map_or_else(|| cx.now(), |begun| begun.arrived);
             let ticket =
                 ticket.unwrap_or_else(|| self.kind.admission.register_handler(cx, stage, since));
+
             let request = begun.map(|begun| begun.request);
-            let time_left = request.and_then(|it| cx.time_left_of(&it)).unwrap_or(Duration::MAX);
+            let time_left =
+                request.and_then(|request| cx.time_left_of(&request)).unwrap_or(Duration::MAX);
             let timeout = time_left.saturating_add(cx.now().since(since));
             self.pacing.job = Some(Box::new(Job { ticket, handler, request, timeout }));
         } else if let Some(ticket) = ticket {

@@ -136,6 +136,7 @@ impl AutomaticLimit {
         if let Some(limit) = &mut self.limit {
             limit.hanging.take_if(|(hanging, _)| *hanging == id);
         }
+
         let latency = now.since(job.began);
         // A job that is late because a limit has delayed it is no evidence, or the limit would justify itself.
         let was_delayed = job.was_queued && (self.limit.is_none() || job.waited > latency / 4);
@@ -148,13 +149,20 @@ impl AutomaticLimit {
             Outcome::Late { .. } => {}
             Outcome::Unknown => return,
         }
-        let Some(limit) = self.limit.as_mut().filter(|_| is_counted) else { return };
+
+        // Adjust the limit toward the concurrency at which a job takes a sixth of the timeout.
+        if !is_counted {
+            return;
+        }
+        let Some(limit) = &mut self.limit else { return };
         let before = limit.jobs;
         let scale = |factor: f64| (job.concurrency as f64 * factor) as usize;
         let fitting = (limit.timeout / 6).div_duration_f64(latency);
         if latency > limit.timeout / 3 || outcome != Outcome::InTime {
             limit.jobs = limit.jobs.min(scale(fitting)).max(1);
-            limit.cut_at = if limit.jobs < before { now } else { limit.cut_at };
+            if limit.jobs < before {
+                limit.cut_at = now;
+            }
         } else {
             if job.began >= limit.cut_at {
                 // The additive part evens out the shares of hosts that use the same database.
@@ -195,14 +203,18 @@ impl AutomaticLimit {
         if job.began >= self.success_began {
             // A queue grows gradually, so a jump shows another cause.
             let is_gradual = latency <= 2 * self.successes[MIN_MISSES - 1];
-            let min = self.min_latency.filter(|_| is_gradual);
-            self.min_latency = Some(min.map_or(latency, |min| min.min(latency)));
+            self.min_latency = match self.min_latency {
+                Some(min) if is_gradual => Some(min.min(latency)),
+                _ => Some(latency),
+            };
             self.success_began = job.began;
             self.successes.rotate_left(1);
             self.successes[MIN_MISSES - 1] = latency;
         }
+
         let evidence = self.busy_keys.zip(self.min_latency);
         self.busy_keys = evidence.and_then(|(busy, min)| busy.with_success(job, latency, min));
+
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = latency / 4;
         let before = self.counted.len();
@@ -212,8 +224,11 @@ impl AutomaticLimit {
             && began + margin < job.began
         {
             self.counted.pop_first();
-            old_job = if now.since(began) > min_age { Some(id) } else { old_job };
+            if now.since(began) > min_age {
+                old_job = Some(id);
+            }
         }
+
         // Either an outage has ended and its jobs still hang, or a backlog has drained and its last jobs
         // run side by side. In the latter case they all end soon.
         if let Some(limit) = &mut self.limit
@@ -240,6 +255,7 @@ impl AutomaticLimit {
         misses.max_declared = misses.max_declared.max(declared);
         misses.began = misses.began.max(job.began);
         let Misses { timeout, max_declared, .. } = *misses;
+
         // A job that outlasts any caller may just be unhealthy, and slow healthy jobs cannot
         // overtake it.
         let may_be_unhealthy = latency >= declared;
@@ -250,12 +266,14 @@ impl AutomaticLimit {
                 return;
             }
             // A pool with a timeout of its own fails all jobs after the same time, also in an overload.
+            let near_timeout = max_declared - max_declared / 10;
             let has_risen = self.min_latency.is_some_and(|min| min < max_declared / 2)
-                && self.successes.iter().all(|it| *it >= max_declared - max_declared / 10);
+                && self.successes.iter().all(|success| *success >= near_timeout);
             if !has_risen && latency.abs_diff(misses.latency) < latency / 256 {
                 return;
             }
         }
+
         misses.count += 1;
         misses.latency = latency;
         let min_outage = if may_be_unhealthy { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };

@@ -347,14 +347,18 @@ impl Admission {
         let mut state = self.state.lock();
         let mut pool = self.pool.lock();
         let result = change(now, &mut state, &mut pool);
+
         let mut admitted = mem::take(&mut state.admitted);
         pool.admit(now, &mut admitted);
         state.stops.stated = pool.share_with_stops(self.kind, state.stops.in_flight());
         state.stops.admit(now, &mut admitted);
         state.stops.stated = pool.share_with_stops(self.kind, state.stops.in_flight());
+
         let wanted = state.poll_interval(&pool).map(|interval| now + interval);
-        let earlier = wanted.filter(|wanted| state.poll_at.is_none_or(|at| *wanted < at));
-        state.poll_at = earlier.or(state.poll_at);
+        let earlier_poll = wanted.filter(|wanted| state.poll_at.is_none_or(|at| *wanted < at));
+        state.poll_at = earlier_poll.or(state.poll_at);
+
+        // These flags are read without the locks.
         self.is_limited.store(pool.max_jobs.is_some() || pool.has_automatic_limit(), Relaxed);
         self.is_slice_in_use.store(state.slice.is_in_use(), Relaxed);
         self.is_polled.store(state.poll_at.is_some(), Relaxed);
@@ -368,8 +372,9 @@ impl Admission {
                 Advice::LimitCallers { limit } => Report::LimitBypassed { kind, limit },
             });
         }
+
         let me = cx.me();
-        if earlier.is_some() {
+        if earlier_poll.is_some() {
             // Any message makes the router poll, and set its timer.
             cx.send(&Target::Name(me.node, self.router.clone()), ADMITTED.write(&0_u64));
         }

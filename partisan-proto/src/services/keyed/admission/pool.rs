@@ -227,16 +227,21 @@ impl Pool {
             method.queue.remove(place);
             return;
         };
+
         let (now, outcome) = end.unwrap_or((self.changed_at, Outcome::Unknown));
         if id.stage.is_nested() {
             self.nested -= 1;
         } else {
             self.in_flight -= 1;
-            self.changed_at = if job.is_extra { self.changed_at } else { now };
+            if !job.is_extra {
+                self.changed_at = now;
+            }
         }
-        let is_automatic = self.kinds.get(id.kind).is_some_and(|it| it.has_automatic_limits);
+
+        let is_automatic = self.kinds.get(id.kind).is_some_and(|kind| kind.has_automatic_limits);
         let evidence = if is_automatic { outcome } else { Outcome::Unknown };
         method.automatic.end(now, place.id, &job, evidence);
+
         let elapsed = now.since(place.since);
         match outcome {
             Outcome::InTime => method.queue.on_success(self.max_jobs.unwrap_or(0)),
@@ -246,6 +251,7 @@ impl Pool {
             }
             Outcome::Late { .. } | Outcome::Unknown => {}
         }
+
         let has_timed_out = matches!(outcome, Outcome::Late { timeout } if elapsed >= timeout);
         if has_timed_out && self.max_jobs.is_none() && !method.automatic.is_set() {
             self.advisor.on_timeout(now);

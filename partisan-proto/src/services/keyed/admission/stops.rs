@@ -163,6 +163,7 @@ impl Stops {
             self.reservations.remove(&place.id);
             return;
         };
+
         let is_oldest = self.in_flight.keys().next() == Some(&number);
         let Some(stop) = self.in_flight.remove(&number) else { return };
         self.writes.lock().advanced_at.remove(&stop.write);
@@ -171,6 +172,7 @@ impl Stops {
             self.next_number -= u64::from(number + 1 == self.next_number);
             return;
         };
+
         let latency = now.since(stop.began);
         if outcome != Outcome::InTime {
             self.estimate.are_writes_hung = true;
@@ -181,6 +183,7 @@ impl Stops {
             }
             return;
         }
+
         let is_behind = self.is_behind(now);
         if let Some(shutdown) = &mut self.shutdown {
             shutdown.stopped += 1;
@@ -188,6 +191,7 @@ impl Stops {
         } else if latency > self.grace / WRITES_PER_GRACE {
             self.writes.lock().advanced_at.range_mut(stop.write..).for_each(|(_, at)| *at = now);
         }
+
         // A stop that hangs must not hide that the others queue.
         let has_queued = latency > self.estimate.cut_latency();
         self.estimate.are_writes_hung &= !has_queued;

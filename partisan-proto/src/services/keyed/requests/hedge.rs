@@ -54,6 +54,7 @@ impl Requests {
                     // The shard delays a move for the lookups that it knows of.
                     Question::Find(shard).ask(cx, process);
                 }
+
                 let answer = Hedge::Found { from: cx.me(), shard, found };
                 cx.relay(&from.into(), HEDGE.write(&answer));
             }
@@ -62,6 +63,7 @@ impl Requests {
                 if self.open.get(&number) != Some(&Open::Find(shard, from)) {
                     return;
                 }
+
                 self.open.remove(&number);
                 cx.abandon(number);
                 let next = found.as_ref().map_or(from.node, |process| process.node);

@@ -83,6 +83,7 @@ impl Requests {
             let error = KeyedError::Unreachable(process.node);
             return route.search_later(cx.now(), &mut self.agenda, shard, error);
         }
+
         let route = self.routes.entry(shard).or_default();
         // Choose the error to report if no answer comes. `named_by` has just answered, so a silent
         // process there must be a shard that is waiting for votes.
@@ -90,6 +91,7 @@ impl Requests {
             true => KeyedError::NoMajority,
             false => KeyedError::Unreachable(process.node),
         };
+
         let is_nested = route.keys.values().any(|waiting| waiting.is_nested);
         let is_distant = is_distant(cx, peers, process.node);
         let is_router = peers.is_router(process);
@@ -99,9 +101,11 @@ impl Requests {
             && process.node != named_by
             && route.tries < MAX_HANDOVER_POLLS;
         let timeout = question_timeout(cx, is_moving || peers.is_dead(process));
+
         let number = ask(cx, peers, process, &Question::Find(shard), is_nested, timeout);
         route.question = Some(PendingFind { number, sent_at: cx.now(), cause });
         self.open.insert(number, Open::Find(shard, process));
+
         if is_distant && is_router {
             relay_find(cx, process, shard);
         } else if is_distant && process.node == named_by {
@@ -126,8 +130,9 @@ impl Requests {
             if route.proposed.replace(owner) == Some(owner) {
                 continue;
             }
-            if route.process.take_if(|old| old.node != owner.node && needs_dial(old.node)).is_some()
-            {
+
+            let is_stale = |old: &mut ProcessId| old.node != owner.node && needs_dial(old.node);
+            if route.process.take_if(is_stale).is_some() {
                 stale.insert(shard);
             }
             if !route.keys.is_empty() && needs_dial(owner.node) {
@@ -138,12 +143,13 @@ impl Requests {
                 }
             }
         }
+
         if stale.is_empty() {
             return;
         }
         for part in 0..Locations::PARTS {
             self.locations
-                .with(part, &mut |it| it.forget_keys(|key| stale.contains(&shard_of(key))));
+                .with(part, &mut |cache| cache.forget_keys(|key| stale.contains(&shard_of(key))));
         }
     }
 }

@@ -87,6 +87,7 @@ impl Shard {
         {
             return;
         }
+
         // A shard that gave up its turn for a slow handler rejoins at the front of the queue. Otherwise it could
         // miss the idle moment after that handler.
         let has_had_turn = self.moving.as_ref().is_some_and(|moving| moving.has_planned);
@@ -96,6 +97,7 @@ impl Shard {
         if !self.queued.admit_or_queue(turn, || Queued::Turn) {
             return;
         }
+
         let now = cx.now();
         let plan = self.moving.as_mut().and_then(|moving| moving.plan(now, &self.servers));
         let Some(Plan { gate, sole_blocker, to_stop }) = plan else { return self.drain(cx) };
@@ -108,6 +110,7 @@ impl Shard {
             }
         }
         self.set_gates(cx, gate, sole_blocker);
+
         if gate == Gate::Open {
             // A slow handler blocks this shard's move. Yield the turn, so that others can move.
             self.queued.cancel(&mut self.turn);

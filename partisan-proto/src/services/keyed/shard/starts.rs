@@ -45,10 +45,13 @@ impl Shard {
                 Err(error) => Some(Err(error)),
             };
         };
+
         let slot = self.servers.get_mut(&serial)?;
         if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
             return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, router));
         }
+
+        // The server is starting or its gate is closed, so the router has to wait.
         if slot.state == State::Starting {
             slot.located_at = cx.now();
         }
@@ -76,6 +79,7 @@ impl Shard {
         if let Some(error) = self.failures.get(&key) {
             return Err(error.clone());
         }
+
         let now = cx.now();
         let fresh =
             PendingStart { since: now, ticket: None, waiters: Waiters::default(), due: now };
@@ -87,6 +91,7 @@ impl Shard {
         if !pending.waiters.add(router) {
             return Err(KeyedError::NotRunning);
         }
+
         if is_nested {
             // Its caller holds a ticket, perhaps the last one, and a handover may be waiting for it.
             self.queued.cancel(&mut pending.ticket);
@@ -96,10 +101,8 @@ impl Shard {
             let is_kept = self.kind.options.kept.contains(&key);
             let priority = if is_kept { Priority::High } else { Priority::Normal };
             let ticket = self.kind.admission.request(cx, Stage::Start, priority, pending.since);
-            if self
-                .queued
-                .admit_or_queue(pending.ticket.insert(ticket), || Queued::Start(key.clone()))
-            {
+            let ticket = pending.ticket.insert(ticket);
+            if self.queued.admit_or_queue(ticket, || Queued::Start(key.clone())) {
                 self.start_pending(cx, key);
             }
         }
@@ -184,6 +187,7 @@ impl Shard {
         }
         let fence = (self.fence << ACTIVATION_BITS) + self.activations;
         self.activations += 1;
+
         let now = cx.now();
         let started_during_drain = self.phase != Phase::Serving;
         let timeout = if started_during_drain { options.grace } else { START_TIMEOUT };
@@ -192,6 +196,7 @@ impl Shard {
         let activation = Activation { key: key.clone(), fence, activity: Arc::clone(&activity) };
         let process = KeyedProcess::new(Arc::clone(&self.kind), activation, cx.me(), permit);
         let (ProcessId { serial, .. }, _) = cx.spawn_monitor(Box::new(process.traced(trace)));
+
         self.keys.insert(key.clone(), serial);
         self.servers.insert(serial, Slot::new(now, key, activity, started_during_drain));
         self.set_server_timer(serial, now + timeout);

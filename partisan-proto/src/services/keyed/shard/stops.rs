@@ -52,18 +52,22 @@ impl Shard {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         let options = &self.kind.options;
         let server = ProcessId { serial, ..cx.me() };
+
         let can_wait = self.shutdown_deadline.is_none_or(|deadline| now < deadline);
         let last_used = slot.activity.last_used();
         let idle_at = last_used.unwrap_or(now) + options.idle;
         // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
-        let grace_end = slot.extended_grace_end().map_or(grace_end, |it| it.max(grace_end));
+        let grace_end =
+            slot.extended_grace_end().map_or(grace_end, |extended| extended.max(grace_end));
         // A server can neither start nor stop while it waits for a renewal, so it gets a new grace period.
-        let extension = resumed_at.map_or(now, |at| at + options.grace);
+        let renewed_grace_end = resumed_at.map_or(now, |at| at + options.grace);
+
         match slot.state {
-            State::Starting | State::Stopping if can_wait && now < extension => {
-                self.set_server_timer(serial, extension);
+            State::Starting | State::Stopping if can_wait && now < renewed_grace_end => {
+                self.set_server_timer(serial, renewed_grace_end);
             }
+
             State::Running if !can_wait => self.stop_now(cx, serial, StopCause::Shutdown),
             // A stop is already queued, and `on_stop_admitted` takes over from here.
             State::Running if slot.ticket.is_some() => {}
@@ -95,6 +99,7 @@ impl Shard {
                     None => self.request_stop(cx, serial, Purpose::Idle),
                 }
             }
+
             State::Stopping if can_wait && now < grace_end => {
                 // An extension shrinks as the other stops end, so check it again.
                 self.set_server_timer(serial, grace_end.min(now + options.grace));
@@ -228,6 +233,7 @@ impl Shard {
         } else {
             slot.finish_job(cx);
         }
+
         if let Some(reason) = slot.crash_reason(&error) {
             self.kind.counts.note_crash(slot.state == State::Aborted);
             let kind = self.kind.options.kind().into();
@@ -238,10 +244,12 @@ impl Shard {
             self.agenda.reschedule(&mut self.move_due, cx.now(), || Task::CheckMove);
         }
         self.restart_for_timers(cx, &slot);
+
         if slot.state != State::Starting || error == KeyedError::NotRunning {
             // The routers ask again, which starts the next server.
             return slot.waiters.answer(cx, &Err(KeyedError::NotRunning));
         }
+
         // The start has failed. Cache the error for a while, to prevent a crash loop.
         slot.waiters.answer(cx, &Err(error.clone()));
         if self.failures.len() < MAX_FAILURES {
