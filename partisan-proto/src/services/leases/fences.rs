@@ -215,16 +215,18 @@ impl Fences {
             let LeaseMessage { round, is_answer, content } = message;
             if is_answer {
                 let answer = read_whole(&content).unwrap_or(Answer::Unavailable);
-                if let Some(round) = self.rounds().find(|open| open.number == round) {
-                    round.on_answer(from, answer);
+                if let Some(open) = self.rounds().find(|open| open.number == round) {
+                    open.on_answer(from, answer);
                 }
                 continue;
             }
+
             let question = content.strip_prefix(&[QUESTION]).and_then(|body| read_whole(body).ok());
             let answer = question.map(|question| self.answer(cx, rounds, &question));
             let content = write_whole(&answer.unwrap_or(Answer::Unavailable)).unwrap_or_default();
             send_answer(cx, from, round, content);
         }
+
         let peers = &rounds.peers;
         if mail.routes.iter().any(|(node, _)| peers.quorum.nodes().contains(node)) {
             // A disconnected voter will never answer, and a new one may complete a quorum.
@@ -341,9 +343,11 @@ impl Fences {
                 self.results.push((pending.request, None));
             }
         }
+
         if ballot.fence != READ_ONLY {
-            self.results
-                .extend(confirmed.into_iter().map(|pending| (pending.request, Some(ballot.fence))));
+            for pending in confirmed {
+                self.results.push((pending.request, Some(ballot.fence)));
+            }
         } else if !confirmed.is_empty() {
             self.ballot = Some(self.begin_ballot(cx, rounds, ballot.next_fence(), confirmed));
         }

@@ -116,6 +116,7 @@ impl HighestToken {
                 }
             }
         }
+
         // If the voters that reported no token are not a majority, every past quorum overlaps
         // `with_token`. Then `highest` covers every token that was ever confirmed.
         let is_covered =
@@ -124,6 +125,7 @@ impl HighestToken {
             lost.iter().any(|server| server.node == voter) || peers.is_tokenless_voter(voter)
         };
         let sets = || peers.options.voter_sets().map(|set| &set.voters[..]);
+
         if sets().all(is_covered) {
             self.token = Some(highest);
         } else if sets().all(|voters| is_covered(voters) || is_majority(voters, is_lost)) {

@@ -120,7 +120,10 @@ impl Peers {
 
     /// Applies the session changes in `mail`, and consumes its introductions.
     pub(super) fn on_mail(&mut self, cx: &mut ActorContext<'_>, mail: &mut Mail) {
-        self.name = mail.name.take().or_else(|| self.name.take());
+        if let Some(name) = mail.name.take() {
+            self.name = Some(name);
+        }
+
         for &(node, route) in &mail.routes {
             // The peer may have restarted with other options between two sessions.
             self.set(node, None);
@@ -137,6 +140,7 @@ impl Peers {
                 _ => self.compare.begin(cx.now()),
             }
         }
+
         for (from, message) in
             mail.messages.extract_if(.., |(_, message)| message.round == INTRODUCTION)
         {

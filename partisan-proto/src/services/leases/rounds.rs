@@ -169,19 +169,20 @@ impl Rounds {
         mut next: impl FnMut() -> Option<Item>,
     ) -> bool {
         let mut items = Vec::new();
-        let mut bytes = 0;
-        let max = self.max_subjects();
-        while items.len() < max
-            && bytes < MAX_NAME_BYTES
+        let mut name_bytes = 0;
+        let max_subjects = self.max_subjects();
+        while items.len() < max_subjects
+            && name_bytes < MAX_NAME_BYTES
             && let Some(item) = next()
         {
             let (subject, ..) = &item;
-            bytes += subject.name.as_str().len();
+            name_bytes += subject.name.as_str().len();
             items.push(item);
         }
         if items.is_empty() {
             return false;
         }
+
         self.last += 1;
         let number = self.last;
         let me = cx.me();
@@ -197,12 +198,14 @@ impl Rounds {
             asked: Vec::new(),
             awaited: Vec::new(),
         };
+
         let voters = self.peers.quorum.nodes().to_vec();
         for &voter in &voters {
             self.ask(cx, voter, number, &mut round, &question);
         }
         self.open.insert(number, round);
         self.undecided[kind as usize] += 1;
+
         let own_verdicts = if voters.contains(&me.node) {
             self.answer(cx.now(), me.node, number, &question)
         } else {
@@ -213,6 +216,7 @@ impl Rounds {
             let until = cx.now() + self.options().max_length();
             self.unconfirmed.add(number, until, others, question.subjects);
         }
+
         for voter in voters {
             // Count a known conflict here, because a voter before 0.1.3 does not check the options of a `Find`.
             if self.peers.differs(voter) {
@@ -245,6 +249,7 @@ impl Rounds {
         if voter == self.peers.me {
             return round.asked.push(voter);
         }
+
         let owed = self.unanswered.get(&voter).copied().unwrap_or(0);
         let legacy_question =
             || Question { options: self.peers.legacy_options(), ..question.clone() };
@@ -283,6 +288,7 @@ impl Rounds {
                 1
             }
         };
+
         if expected_answers > 0 {
             self.unanswered.insert(voter, owed + expected_answers);
             round.asked.push(voter);
@@ -311,6 +317,7 @@ impl Rounds {
         if *kind != Kind::Release && !self.allows(from, options) {
             return vec![Verdict::OtherOptions; subjects.len().min(MAX_SUBJECTS)];
         }
+
         // During a reconfiguration, a voter in its startup wait must not report a lease as free. The requester
         // would take shards from other hosts before it can get the votes for them.
         let is_early = options.previous.is_some() && now < self.votes.starts_at();
@@ -385,12 +392,15 @@ impl Rounds {
                 }
                 self.on_answer(round, from, &verdicts);
             } else {
-                let verdicts = read_whole(&content)
-                    .map(|question| self.answer(cx.now(), from, round, &question));
-                let content = write_whole(&verdicts.unwrap_or_default()).unwrap_or_default();
+                let verdicts = match read_whole(&content) {
+                    Ok(question) => self.answer(cx.now(), from, round, &question),
+                    Err(_) => Vec::new(),
+                };
+                let content = write_whole(&verdicts).unwrap_or_default();
                 send_answer(cx, from, round, content);
             }
         }
+
         // A voter that has reconnected may have missed releases. One that has disconnected will never answer.
         let mut to_resend = Vec::new();
         for (voter, route) in routes {

@@ -168,6 +168,7 @@ impl LeaseServer {
                 Some(owner.map_or(LeaseReply::Free, |owner| LeaseReply::Taken(owner.process)))
             }
         };
+
         self.run(cx);
         if let Some(reply) = reply {
             caller.reply(cx, &reply);
@@ -250,6 +251,7 @@ impl LeaseServer {
         if let Some(node) = self.contradicted_by() {
             return Some(LeaseReply::OtherOptions(node));
         }
+
         let now = cx.now();
         let is_full = self.claims.len() >= MAX_LEASES;
         match self.claims.get_mut(&name) {
@@ -281,10 +283,11 @@ impl LeaseServer {
                 let bids = Bids::new(bid);
                 self.monitors.insert(monitor, name.clone());
                 self.to_acquire.insert((now, name.clone()));
-                self.claims
-                    .insert(name, Claim { process, bids, monitor, stale_round, due: now, state });
+                let claim = Claim { process, bids, monitor, stale_round, due: now, state };
+                self.claims.insert(name, claim);
             }
         }
+
         self.callers += 1;
         None
     }
@@ -480,6 +483,7 @@ impl LeaseServer {
         // The retry of a renewal is scheduled up front, so that a slow round cannot delay it.
         let retry_at = options.batch_time(now + options.min_length() / 8);
         let kill_after = options.kill_after();
+
         let Self { rounds, claims, to_release, to_renew, to_acquire, to_find, .. } = self;
         let item = |name, process: ProcessId| {
             (Subject { name, process: process.serial, attempt: 0 }, None)

@@ -77,11 +77,13 @@ impl Votes {
         if now < self.starts_at {
             return Verdict::Unavailable;
         }
+
         if now >= self.next_sweep {
             self.next_sweep = now + self.length;
             self.given.retain(|_, vote| now < vote.until);
             self.next.retain(|_, vote| now < vote.until);
         }
+
         let until = now + self.length;
         match self.owner(now, name) {
             Some(other) if other.process != owner.process => {
@@ -98,6 +100,7 @@ impl Votes {
             }
             _ => {}
         }
+
         self.given.insert(name.clone(), Vote { owner, until });
         Verdict::Yes
     }

@@ -30,6 +30,7 @@ impl LeaseServer {
             let outcome = self.contradicted_by().map_or(outcome, Outcome::OtherOptions);
             let is_current =
                 |claim: &Claim| claim.process.serial == process && round > claim.stale_round;
+
             match (kind, caller) {
                 (Kind::Find, Some(caller)) => caller.reply(cx, &reply_of(outcome)),
                 // The claim was withdrawn or replaced while the round was in flight.
@@ -43,6 +44,7 @@ impl LeaseServer {
                 (Kind::Release | Kind::Find, _) => {}
             }
         }
+
         for (began, leases) in renewed {
             Order::KillAt(self.rounds.options().kill_at(began), leases).give(cx);
         }
@@ -58,6 +60,7 @@ impl LeaseServer {
     ) -> bool {
         let Some(claim) = self.claims.get_mut(name) else { return false };
         let State::Holder { renewed } = claim.state else { return false };
+
         // Votes that arrive after the deadline leave a gap, in which another process may have held the lease.
         let is_in_time =
             self.rounds.clock.now(cx).since(renewed) < self.rounds.options().kill_after();
@@ -106,11 +109,13 @@ impl LeaseServer {
         let process = claim.process;
         let monitor = claim.monitor;
         let kill_at = self.rounds.options().kill_at(began.monotonic);
+
         // The machine may have been suspended while the votes were in flight.
         let is_in_time =
             self.rounds.clock.now(cx).since(began) < self.rounds.options().kill_after();
         let is_local =
             |other: ProcessId| (other.node, other.birth) == (process.node, process.birth);
+
         // `Some` if a retry may succeed. It says whether the candidate first releases its votes for a rival.
         let yields = match outcome {
             Outcome::Won if is_in_time => {
@@ -129,19 +134,23 @@ impl LeaseServer {
             Outcome::Taken(other) if is_local(other) => Some(false),
             _ => None,
         };
+
         let round_trip = now.since(began.monotonic);
         if let Some(yields) = yields
             && self.schedule_retry(now, name, round_trip, yields)
         {
             return;
         }
+
         let reply = match outcome {
             Outcome::Taken(other) if !is_local(other) => LeaseReply::Taken(other),
             Outcome::OtherOptions(voter) => LeaseReply::OtherOptions(voter),
             _ => LeaseReply::Unavailable,
         };
         cx.demonitor(monitor);
-        self.remove(now, name).into_iter().for_each(|waiter| waiter.caller.reply(cx, &reply));
+        for waiter in self.remove(now, name) {
+            waiter.caller.reply(cx, &reply);
+        }
     }
 
     /// Schedules a retry after a split vote. Returns `false` if the candidate has tried for too long.

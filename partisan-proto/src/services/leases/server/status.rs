@@ -72,6 +72,7 @@ impl LeaseServer {
         let is_starting = now < self.rounds.votes.starts_at();
         // A peer with other options is harmless while a quorum agrees with this node.
         let blocking_difference = difference.as_ref().filter(|_| !has_quorum);
+
         if let Some(conflict) = contradiction.as_ref().or(blocking_difference) {
             LeaseStatus::OtherOptions(conflict.text.clone())
         } else if let Some(error) = highest.store_error() {
