@@ -122,6 +122,7 @@ impl Absent {
             }
             (Some(_), _) => Loss::Gap,
         };
+
         self.nodes.remove(&node);
         if server.is_none() {
             if self.returned.len() >= MAX_ABSENT {

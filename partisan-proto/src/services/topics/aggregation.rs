@@ -77,26 +77,32 @@ impl Aggregation {
         arrival: Arrival,
     ) -> Option<Report> {
         let Arrival { from, mut report, bytes, may_begin } = arrival;
-        let key = (report.to, report.round);
+        let requester = report.to;
+        let key = (requester, report.round);
         if !self.rounds.contains_key(&key) && (!may_begin || self.rounds.len() >= MAX_ROUNDS) {
             return (!report.answers.is_empty()).then_some(report);
         }
+
         let answers = mem::take(&mut report.answers);
         let waiting = self.rounds.entry(key).or_insert_with(|| {
-            let children = self.children.iter().copied().filter(|child| *child != key.0.node);
+            let children = self.children.iter().copied().filter(|child| *child != requester.node);
             let awaited = children.chain([me]).collect();
             Waiting { report, bytes: 0, awaited, until: now + rtt.scale(CHILD_TIMEOUT) }
         });
         waiting.awaited.remove(&from);
         waiting.report.answers.extend(answers);
         waiting.bytes += bytes;
+
         if waiting.awaited.is_empty() {
             return self.rounds.remove(&key).map(|waiting| waiting.report);
         }
-        (waiting.bytes >= MAX_REPORT_BYTES).then(|| {
-            waiting.bytes = 0;
-            Report { answers: mem::take(&mut waiting.report.answers), ..waiting.report }
-        })
+        if waiting.bytes < MAX_REPORT_BYTES {
+            return None;
+        }
+
+        // The aggregate is full. Send it now, and keep waiting for the other reports.
+        waiting.bytes = 0;
+        Some(Report { answers: mem::take(&mut waiting.report.answers), ..waiting.report })
     }
 
     /// Returns the reports whose wait has timed out, and forgets the children that did not answer.

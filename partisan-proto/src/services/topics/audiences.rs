@@ -228,17 +228,18 @@ impl Audiences {
             self.active.insert(topic.clone());
             self.history.insert(audience.key);
         }
+
         let lane = Lane { channel: path.channel, key: Some(audience.key) };
         for receiver in &mut audience.forwarders {
-            let index = receiver.feeds.iter().position(|feed| feed.next.path == path);
-            let index = index.unwrap_or_else(|| {
+            let feed_index = receiver.feeds.iter().position(|feed| feed.next.path == path);
+            let feed_index = feed_index.unwrap_or_else(|| {
                 self.feeds += 1;
                 let next = Stamp { run: self.run, path, feed: self.feeds, number: 0 };
                 receiver.feeds.reserve_exact(1);
                 receiver.feeds.push(Feed::new(next));
                 receiver.feeds.len() - 1
             });
-            each(receiver, index, lane);
+            each(receiver, feed_index, lane);
         }
         lane
     }
@@ -275,12 +276,13 @@ impl Audiences {
     ) {
         let Publication { topic, channel, event } = publication;
         let path = FeedPath { channel: *channel, is_direct: false };
-        self.stamp(topic, &mut 0, path, |to, feed, lane| {
+        self.stamp(topic, &mut 0, path, |to, feed_index, lane| {
             let (way, can_dial) = way_to(to);
             let forwarder = to.process();
-            let feed = &mut to.feeds[feed];
+            let feed = &mut to.feeds[feed_index];
             // A skipped copy uses up its number too, so that the subscribers learn of the loss.
             let stamp = feed.next_stamp();
+
             // The second window may still be queued when the session ends. Relaying it then would
             // flood the cluster with copies for a node that is probably dead.
             let relay = match way {
@@ -289,6 +291,7 @@ impl Audiences {
                 CopyWay::Later | CopyWay::PassedOver => return,
             };
             send(cx, forwarder, lane, relay, record::write(stamp, event));
+
             feed.bytes = feed.bytes.saturating_add(event.len() + OVERHEAD);
             feed.longest = feed.longest.max(event.len());
             if feed.bytes >= WINDOW && feed.confirmed >= feed.awaited {
@@ -346,6 +349,7 @@ impl Audiences {
             let Some(audience) = self.by_topic.get_mut(&topic) else { continue };
             forwarders += audience.forwarders.len();
             audience.is_active = false;
+
             let is_sending = self.sending.contains(&topic);
             for receiver in &mut audience.forwarders {
                 let server = receiver.server;
@@ -363,7 +367,10 @@ impl Audiences {
                     }
                 }
             }
-            self.active.extend(audience.is_active.then_some(topic));
+
+            if audience.is_active {
+                self.active.insert(topic);
+            }
         }
     }
 

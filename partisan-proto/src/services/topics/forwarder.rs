@@ -170,12 +170,13 @@ impl Forwarder {
         from: (NodeId, ChannelId),
         payload: &Bytes,
     ) {
+        let (node, _) = from;
         let mut rest = &payload[..];
         while let Some((stamp, event)) = record::take(&mut rest) {
             if is_early(&self.feeds, stamp) {
                 let event = Some(Bytes::copy_from_slice(event));
                 self.reorder.insert(cx, Early { from, stamp, event });
-            } else if self.advance_feed(cx, from.0, stamp, Some(event.len())) {
+            } else if self.advance_feed(cx, node, stamp, Some(event.len())) {
                 self.deliver(cx, from, payload, event);
             }
             if self.is_full() {
@@ -183,11 +184,12 @@ impl Forwarder {
                 return;
             }
         }
+
         // A payload that holds no publication is a control message.
         if rest.len() == payload.len()
             && let Ok(message) = read_flat(payload)
         {
-            self.on_control_message(cx, from.0, message);
+            self.on_control_message(cx, node, message);
         }
     }
 
@@ -214,8 +216,8 @@ impl Forwarder {
     ) {
         match message {
             ForwarderMessage::Watermark(stamp) if is_early(&self.feeds, stamp) => {
-                self.reorder
-                    .insert(cx, Early { from: (from, ChannelId::DEFAULT), stamp, event: None });
+                let early = Early { from: (from, ChannelId::DEFAULT), stamp, event: None };
+                self.reorder.insert(cx, early);
             }
             ForwarderMessage::Watermark(stamp) => _ = self.advance_feed(cx, from, stamp, None),
             ForwarderMessage::NeverSent(Stamp { run, path, feed, number }) => {
@@ -225,6 +227,7 @@ impl Forwarder {
                     self.on_loss(cx, None);
                 }
             }
+
             // The remaining messages are only valid from the local server.
             _ if from != cx.me().node => {}
             ForwarderMessage::Add(process, when_full) => {
@@ -282,17 +285,21 @@ impl Forwarder {
                 (self.feeds.entry((run, path)).or_insert(new), missed)
             }
         };
+
+        let is_watermark = length.is_none();
         let is_late = (feed, number) < known.next;
         if !is_late {
-            known.next = (feed, number.saturating_add(length.is_some().into()));
+            // A watermark takes no number of its own.
+            known.next = (feed, number.saturating_add(u64::from(!is_watermark)));
         }
         known.bytes = known.bytes.saturating_add(record::HEAD + length.unwrap_or(0));
+
         // A late stamp is confirmed too, so that the publisher can check that the newer one was not
         // corrupt.
-        if length.is_none() || known.must_confirm(cx.now(), 0) || (is_late && cx.now() >= known.due)
-        {
+        if is_watermark || known.must_confirm(cx.now(), 0) || (is_late && cx.now() >= known.due) {
             known.confirm(cx, from, &self.topic, (run, path));
         }
+
         if !is_late && missed != Some(0) {
             self.on_loss(cx, missed);
         }
@@ -326,10 +333,12 @@ impl Forwarder {
                 let payload = detach(message.slice_ref(event), pinned_bytes);
                 Offer { wake, ..Offer::new(*to, node, channel, payload) }
             };
+
             // A publication must not overtake the notice of an earlier loss.
             if subscriber.report_losses(cx, &self.topic, *to) && cx.offer(copy()) {
                 continue;
             }
+
             match subscriber.when_full {
                 WhenFull::Miss => {
                     subscriber.missed = subscriber.missed.saturating_add(1);

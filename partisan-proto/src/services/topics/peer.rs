@@ -162,12 +162,14 @@ impl Peer {
             self.on_outdated(now);
             return outcome;
         }
+
         // If the new epoch is corrupt, the peer does not know that its interests are void. An answer shows it.
         let is_relinked = self.is_linked() && link.epoch > self.peer_epoch;
         if link.epoch > self.peer_epoch {
             self.on_peer_epoch(link.epoch);
             outcome.is_reset = true;
         }
+
         self.is_silent = false;
         self.round_state.held_until = None;
         self.round_state.on_heard();
@@ -177,14 +179,16 @@ impl Peer {
             self.round_state.end_wait();
             return outcome;
         }
+
+        // The peer cannot know a version that does not exist yet.
         self.is_corrupt |= link.known > Some(version);
-        let known = link.known.map(|known| known.min(version));
-        if known < self.confirmed {
+        let peer_knows = link.known.map(|known| known.min(version));
+        if peer_knows < self.confirmed {
             self.on_outdated(now);
         } else {
-            if known > self.confirmed {
-                outcome.learned = known.map(|known| (self.confirmed.unwrap_or(0), known));
-                self.confirmed = known;
+            if peer_knows > self.confirmed {
+                outcome.learned = peer_knows.map(|last| (self.confirmed.unwrap_or(0), last));
+                self.confirmed = peer_knows;
                 self.retransmission = None;
                 self.behind_since = None;
             }
@@ -192,9 +196,10 @@ impl Peer {
             self.progress.on_heard();
             self.cancel_retransmission(version);
         }
-        let known = self.known.unwrap_or(0);
+
+        let applied = self.known.unwrap_or(0);
         // A retransmitted batch may arrive after it was applied.
-        outcome.batch = batch.filter(|batch| batch.after == known && batch.last >= known);
+        outcome.batch = batch.filter(|batch| batch.after == applied && batch.last >= applied);
         if let Some(batch) = &outcome.batch {
             self.on_batch(batch);
         }

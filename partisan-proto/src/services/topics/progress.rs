@@ -189,6 +189,7 @@ impl Progress {
         if when_full != Some(WhenFull::Miss) {
             return false;
         }
+
         if self.stalls.len() > MAX_LANES {
             self.stalls.clear();
         }
@@ -198,6 +199,7 @@ impl Progress {
         if stall.idle_since != idle_since {
             *stall = Stall { idle_since, polls: 0, polled_at: Some(now) };
         }
+
         if obstacle.has_waited && stall.polled_at.is_none_or(|at| now.since(at) >= POLL_INTERVAL) {
             stall.polls = stall.polls.saturating_add(1);
             stall.polled_at = Some(now);

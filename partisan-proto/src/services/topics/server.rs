@@ -137,6 +137,8 @@ impl TopicServer {
                 self.publish(cx, &publication);
                 return Ok(Some(TopicReply::Done));
             }
+
+            // The remaining calls have to wait.
             _ if self.is_busy(&call) => return Err(TopicRefusal::Busy),
             TopicCall::Subscribe(topic, process, when_full) => {
                 let request = (topic, process, when_full);
@@ -189,6 +191,7 @@ impl TopicServer {
             Some(ServerMessage::Goodbye(link, watermarks)) if link.from.node == from => {
                 self.on_goodbye(cx, &link, watermarks);
             }
+
             Some(ServerMessage::Round(round)) if round.from.node == from => {
                 self.on_round(cx, round)
             }
@@ -200,6 +203,7 @@ impl TopicServer {
             {
                 self.on_goodbye_to_all(cx, server, has_published, &links);
             }
+
             Some(ServerMessage::AskPreviousRun) => self.restarts.on_request(cx, from),
             Some(ServerMessage::PreviousRun(run)) => {
                 self.subscriptions.report_gap_if(cx, self.restarts.on_previous(from, Some(run)));
@@ -207,6 +211,7 @@ impl TopicServer {
             Some(ServerMessage::Confirmed(topic, stamp)) => {
                 self.on_confirmed(cx, from, &topic, stamp)
             }
+
             Some(ServerMessage::Added(topic, forwarder)) if is_local => {
                 self.subscriptions.on_added(cx, &topic, forwarder);
             }
@@ -225,18 +230,24 @@ impl TopicServer {
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         let now = cx.now();
         match signal {
-            Signal::Timer { number, .. } if self.tick.take_if(|it| it == number).is_some() => {
+            Signal::Timer { number, .. }
+                if self.tick.take_if(|timer| timer == number).is_some() =>
+            {
                 self.on_tick(cx);
             }
-            Signal::Timer { number, .. } if self.fast_tick.take_if(|it| it == number).is_some() => {
+            Signal::Timer { number, .. }
+                if self.fast_tick.take_if(|timer| timer == number).is_some() =>
+            {
                 self.on_fast_tick(cx);
             }
+
             Signal::Down { number, .. } => {
                 self.discovery.directory.on_down(*number);
                 self.subscriptions.on_down(cx, &mut self.audiences, *number);
                 self.sync_all(cx);
             }
             Signal::Answer { .. } => self.on_reply(cx, signal),
+
             Signal::Members { version, members, .. } => {
                 // This signal queues behind the `NodeUp` of each initial peer, so all of those are
                 // known now.
@@ -246,8 +257,8 @@ impl TopicServer {
                 cx.await_members(Some(*version));
             }
             Signal::NodeUp { instance, .. } => {
-                if self.discovery.is_alone() {
-                    self.catch_up_since = self.catch_up_since.map(|_| now);
+                if self.discovery.is_alone() && self.catch_up_since.is_some() {
+                    self.catch_up_since = Some(now);
                 }
                 self.joined_at.get_or_insert(now);
                 self.on_node_up(cx, *instance);
@@ -260,6 +271,7 @@ impl TopicServer {
                 }
                 self.on_node_down(cx, *instance, *reason);
             }
+
             Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
             Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,
             Signal::Reach(ReachNews::Lost(node)) => {
@@ -315,12 +327,15 @@ impl TopicServer {
         self.remove_unlisted(cx.now());
         self.report_departed(cx, cx.now());
         self.publish_all_queued(cx);
+
         let interests = &mut self.subscriptions.interests;
         // Reset the link to a server that lags this far, so that tombstones do not pile up for it.
         let excess = interests.excess_tombstone(MAX_TOPICS);
-        for peer in self.peers.values_mut().filter(|it| it.confirmed < excess || it.is_corrupt) {
+        let needs_reset = |peer: &Peer| peer.confirmed < excess || peer.is_corrupt;
+        for peer in self.peers.values_mut().filter(|peer| needs_reset(peer)) {
             peer.reset(self.epochs.advance());
         }
+
         // A server without a link has received no batch, so it needs no tombstones.
         let linked =
             self.peers.values().filter(|peer| peer.is_linked() || peer.round_state.is_asked());
@@ -330,6 +345,7 @@ impl TopicServer {
             // it start over.
             self.epochs.advance();
         }
+
         self.release_held(cx.now());
         self.sync_all(cx);
     }
@@ -339,6 +355,7 @@ impl TopicServer {
         self.dialing.note_addresses(cx);
         self.rtt = cx.rtt();
         let Some(elapsed) = self.catch_up_since.map(|since| cx.now().since(since)) else { return };
+
         // A node is ready with its first session. It may still be dialing the rest of a full mesh, or
         // be replacing a first neighbor that has dropped it.
         let is_joining = elapsed < cx.rtt().scale(NODE_PATIENCE)
@@ -351,13 +368,16 @@ impl TopicServer {
         let may_find_more = is_joining
             || discovery.is_awaited(cx.now(), cx.rtt())
             || (self.search.is_awaited(cx.now(), cx.rtt()) && !discovery.is_alone());
+
+        // A subscription is confirmed once the slowest of the awaited peers knows of it.
         if self.subscriptions.has_unconfirmed() && !may_find_more {
             let awaited = self.peers.iter().filter(|(_, peer)| !peer.is_late(cx.now(), cx.rtt()));
-            let awaited =
-                awaited.filter(|(it, peer)| discovery.is_connected(it.node) || !peer.is_silent);
+            let awaited = awaited
+                .filter(|(server, peer)| discovery.is_connected(server.node) || !peer.is_silent);
             let confirmed = awaited.map(|(_, peer)| peer.confirmed.unwrap_or(0)).min();
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
+
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
             // Unless the peer is on hold, an exchange with it is in flight or about to begin.
             let is_next = !peer.is_held();
@@ -368,7 +388,9 @@ impl TopicServer {
         };
         let is_ready = elapsed >= cx.rtt().scale(CATCH_UP_TIMEOUT)
             || !(may_find_more || self.peers.iter().any(is_awaited));
-        if !core::mem::replace(&mut self.is_ready, is_ready) && is_ready {
+
+        let was_ready = core::mem::replace(&mut self.is_ready, is_ready);
+        if is_ready && !was_ready {
             // Send the receipt before the first publication. Otherwise its receivers would report a
             // needless gap.
             if self.rounds.pending_receipt.is_some() {
@@ -379,11 +401,15 @@ impl TopicServer {
         if is_ready {
             self.awaiting_ready.drain(..).for_each(|caller| caller.reply(cx, &TopicReply::Done));
         }
+
         self.set_timers(cx);
     }
 
     /// Sets each timer only if something depends on it, so that an idle server never wakes.
     fn set_timers(&mut self, cx: &mut ActorContext<'_>) {
+        let needs_fast_tick = |peer: &Peer| {
+            peer.is_awaited() || peer.round_state.is_asked() || peer.progress.is_relaying(cx.now())
+        };
         if self.fast_tick.is_none()
             && (!self.is_ready
                 || (self.search.is_awaited(cx.now(), cx.rtt()) && !self.discovery.is_alone())
@@ -394,14 +420,11 @@ impl TopicServer {
                 || self.rounds.has_newcomers
                 || self.rounds.pending_receipt.is_some()
                 || self.aggregation.is_waiting()
-                || self.peers.values().any(|it| {
-                    it.is_awaited()
-                        || it.round_state.is_asked()
-                        || it.progress.is_relaying(cx.now())
-                }))
+                || self.peers.values().any(needs_fast_tick))
         {
             self.fast_tick = Some(cx.send_after(FAST_TICK, cx.me(), Bytes::new()));
         }
+
         // The driver publishes without waking the server, so the tick must run while any topic
         // exists.
         let is_idle = self.audiences.len() == 0

@@ -115,10 +115,13 @@ impl Subscriptions {
         if is_new && self.count >= MAX_SUBSCRIPTIONS {
             return Err(TopicRefusal::TooManySubscriptions);
         }
-        let is_unknown = !audiences.contains(&name) && audiences.len() >= MAX_TOPICS;
-        if is_unknown || (self.topics.len() >= MAX_TOPICS && !self.topics.contains_key(&name)) {
+        let exceeds_audiences = !audiences.contains(&name) && audiences.len() >= MAX_TOPICS;
+        let exceeds_topics = self.topics.len() >= MAX_TOPICS && !self.topics.contains_key(&name);
+        if exceeds_audiences || exceeds_topics {
             return Err(TopicRefusal::TooManyTopics);
         }
+
+        // The first subscriber of a topic starts its forwarder.
         let topic = self.topics.entry(name.clone()).or_insert_with(|| {
             let forwarder = Box::new(SharedForwarder::new(cx.me(), name.clone()));
             let (forwarder, monitor) = cx.spawn_monitor(forwarder);
@@ -130,11 +133,14 @@ impl Subscriptions {
         if let Some(policy) = topic.set(serial, Some(when_full)) {
             topic.set_policy(cx, &mut self.interests, audiences, &name, policy);
         }
+
         topic.waiting += 1;
         // Backpressure holds only once the publishers know the policy, so `Wait` needs that
         // confirmed too.
-        let needed =
-            topic.policy_version.filter(|_| when_full == WhenFull::Wait).unwrap_or(topic.added);
+        let needed = match topic.policy_version {
+            Some(version) if when_full == WhenFull::Wait => version,
+            _ => topic.added,
+        };
         if needed > self.confirmed {
             let (change, callers) = topic.unconfirmed.entry(serial).or_default();
             *change = needed.max(*change);
@@ -144,6 +150,7 @@ impl Subscriptions {
             topic.confirmed.entry(serial).or_default().push(caller);
             topic.add_confirmed(cx);
         }
+
         let (_, topics) = self.subscribers.entry(serial).or_insert_with(|| {
             let monitor = cx.monitor(process);
             self.monitors.insert(monitor, Monitored::Subscriber(serial));
@@ -241,16 +248,21 @@ impl Subscriptions {
         self.interests.forget_policy(topic.policy_version);
         self.interests.remove(topic.added);
         self.unconfirmed.remove(&topic.added);
-        topic.policy_version.and_then(|change| self.unconfirmed.remove(&change));
+        if let Some(version) = topic.policy_version {
+            self.unconfirmed.remove(&version);
+        }
         audiences.set(cx.me(), name.clone(), None);
+
         // Let the monitor fire, because canceling it would scan the mailbox for its signal.
         self.monitors.remove(&topic.monitor);
         cx.exit(topic.forwarder, ExitReason::Kill);
+
         let unconfirmed = topic.unconfirmed.into_values().map(|(_, callers)| callers);
         let adding = topic.adding.into_iter().map(|(_, callers)| callers);
         let callers = adding.chain(topic.confirmed.into_values()).chain(unconfirmed).flatten();
         callers.for_each(|caller| caller.reply(cx, reply));
         self.waiting -= topic.waiting;
+
         for serial in topic.subscribers.into_keys() {
             if topic.is_open {
                 cx.send(&ProcessId { serial, ..cx.me() }.into(), name.notice(&TopicEvent::Ended));

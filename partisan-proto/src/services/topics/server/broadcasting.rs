@@ -74,12 +74,14 @@ impl TopicServer {
             missed.into_iter().for_each(|(_, server)| self.sync(cx, server));
             due = others;
         }
+
         due.sort_unstable();
         // A round carries all changes since `after`, the oldest version among its receivers. To keep
         // it small, the few servers that lag most get pairwise syncs instead.
         let after = due.get(MIN_ROUND_SIZE - 1).map(|(confirmed, _)| *confirmed);
-        let (pairwise, asked) =
-            due.split_at(due.partition_point(|it| after.is_none_or(|at| it.0 < at)));
+        let lagging =
+            due.partition_point(|(confirmed, _)| after.is_none_or(|after| *confirmed < after));
+        let (pairwise, asked) = due.split_at(lagging);
         for (_, server) in pairwise {
             let opening = self.discovery.opening_since(server.node);
             let is_new = self.peers.get(server).is_some_and(|peer| peer.confirmed.is_none());
@@ -90,6 +92,7 @@ impl TopicServer {
                 self.sync(cx, *server);
             }
         }
+
         let Some(after) = after else { return };
         let mut is_repeat = true;
         for (_, server) in asked {
@@ -97,8 +100,13 @@ impl TopicServer {
             is_repeat &= peer.round_state.attempts() > 0;
             peer.round_state.on_asked(cx.now(), cx.rtt());
         }
+
         let is_selective = is_repeat || SELECTIVE_ROUND_RATIO * asked.len() <= self.peers.len();
-        let only = asked.iter().filter(|_| is_selective).map(|(_, server)| server.node).collect();
+        let only = if is_selective {
+            asked.iter().map(|(_, server)| server.node).collect()
+        } else {
+            Vec::new()
+        };
         self.send_round(cx, Some(self.subscriptions.interests.changes(after)), only);
         if !is_selective {
             self.rounds.last_for_all = self.rounds.last;
@@ -140,33 +148,32 @@ impl TopicServer {
         changes: Option<Changes>,
         only: Vec<NodeId>,
     ) {
-        let round = self.rounds.last_for_all;
+        let last_for_all = self.rounds.last_for_all;
         let receipt = self.rounds.pending_receipt.take().map(|_| {
             // Servers that are still unknown will wrongly accept this receipt. A new epoch resets
             // their links later.
             self.epochs.advance();
             let excepted = self.peers.iter().filter(|(server, peer)| {
                 peer.may_read_rounds()
-                    && (peer.round_state.answered < round
+                    && (peer.round_state.answered < last_for_all
                         || self.audiences.may_have_missed(**server))
             });
             let except = excepted.map(|(server, _)| server.node).collect();
-            Receipt { round, except, has_published: false }
+            Receipt { round: last_for_all, except, has_published: false }
         });
+
         self.rounds.last += 1;
         // Flooding costs four times as much as the broadcast tree, but reaches the nodes that the
         // tree has missed.
-        let is_second =
+        let is_asked_again =
             |peer: &Peer| peer.round_state.is_asked() && peer.round_state.attempts() > 1;
         let has_missed =
-            self.peers.values().filter(|peer| is_second(peer)).count() >= MIN_ROUND_SIZE;
+            self.peers.values().filter(|peer| is_asked_again(peer)).count() >= MIN_ROUND_SIZE;
         let is_thorough = has_missed || self.search.is_round(self.rounds.last);
         let spread = if is_thorough { Dissemination::Thorough } else { Dissemination::Unannounced };
-        let address = self
-            .dialing
-            .address
-            .clone()
-            .filter(|_| changes.as_ref().is_some_and(|it| it.can_apply_to(0)));
+
+        let has_all_changes = changes.as_ref().is_some_and(|changes| changes.can_apply_to(0));
+        let address = if has_all_changes { self.dialing.address.clone() } else { None };
         let from = cx.me();
         let number = self.rounds.last;
         let link = self.epochs.current();
@@ -201,6 +208,7 @@ impl TopicServer {
                 departed.on_receipt(me.node, receipt);
             }
         }
+
         if from.node != me.node && changes.is_some() && !self.peers.contains_key(&from) {
             self.on_unknown_server(cx, from);
         }
@@ -211,7 +219,9 @@ impl TopicServer {
         });
         let Some(peer) = peer else { return };
         let is_addressed = only.is_empty() || only.contains(&me.node);
-        let changes = changes.filter(|it| is_addressed && it.can_apply_to(peer.known.unwrap_or(0)));
+        let known = peer.known.unwrap_or(0);
+        let changes = changes.filter(|changes| is_addressed && changes.can_apply_to(known));
+
         if changes.is_some() && !peer.is_linked() {
             // Two rounds may have crossed, so the sender may already hold this server's current
             // epoch.
@@ -219,6 +229,7 @@ impl TopicServer {
             peer.on_peer_epoch(link);
             self.audiences.forget(from);
         }
+
         peer.round_state.heard = (number, cx.now());
         if let Some(receipt) = receipt
             && let Some(last) = receipt.confirms(me.node, peer.round_state.offered)
@@ -236,18 +247,22 @@ impl TopicServer {
             self.apply_sync(cx, &link, None, None);
             self.sync_all(cx);
         }
+
         let Some(changes) = changes else { return };
         self.apply_changes(from, changes);
         self.on_address(from, address);
+
         let mut answers = Vec::from_iter(self.answer(cx, from, number));
-        let is_first = answers.iter().any(|it| it.offer.is_some());
+        let is_first = answers.iter().any(|answer| answer.offer.is_some());
         // Bypass the aggregation if few servers answer, or if the sender may not know this server
         // yet and so would not retry after a lost answer.
         if !only.is_empty() || (is_first && self.search.may_be_unlisted(cx.now(), cx.rtt())) {
             let report = Report { to: from, round: number, answers: mem::take(&mut answers) };
             cx.relay(&from.into(), ServerMessage::Report(report).write());
         }
-        let bytes = answers.iter().flat_map(|it| &it.offer).map(|it| it.changes.bytes()).sum();
+
+        let offers = answers.iter().flat_map(|answer| &answer.offer);
+        let bytes = offers.map(|offer| offer.changes.bytes()).sum();
         let report = Report { to: from, round: number, answers };
         if only.is_empty() {
             self.aggregate(cx, Arrival { from: me.node, report, bytes, may_begin: true });
@@ -318,19 +333,22 @@ impl TopicServer {
         let Answer { link, digest, offer } = answer;
         let server = link.from;
         let details = Details { policies: Vec::new(), digest };
-        let is_found = self.search.is_round(round) && server.node != cx.me().node;
-        if is_found && !self.peers.contains_key(&server) {
+
+        let is_found_by_search = self.search.is_round(round) && server.node != cx.me().node;
+        if is_found_by_search && !self.peers.contains_key(&server) {
             self.on_unknown_server(cx, server);
         }
         let is_expected = |peer: &Peer| {
             peer.round_state.expects_answer(round)
-                || (is_found && !peer.is_linked())
+                || (is_found_by_search && !peer.is_linked())
                 || peer.uses_later_epoch(&link, self.epochs.current())
         };
         if !self.peers.get(&server).is_some_and(is_expected) || round > self.rounds.last {
             return;
         }
-        if self.apply_sync(cx, &link, None, Some(details)) {
+
+        let needs_answer = self.apply_sync(cx, &link, None, Some(details));
+        if needs_answer {
             return self.sync(cx, server);
         }
         // The link may have been reset while the answer was in flight.
@@ -338,6 +356,7 @@ impl TopicServer {
         if !self.peers.get(&server).is_some_and(is_current) {
             return;
         }
+
         let has_offer = offer.is_some();
         if let Some(offer) = offer {
             self.apply_offer(server, offer);
@@ -347,6 +366,7 @@ impl TopicServer {
         if round >= self.rounds.last_for_all {
             peer.round_state.end_wait();
         }
+
         // A receipt would have to list every server that a selective round did not ask. It also
         // cannot tell a single server that it may have missed publications.
         let needs_sync = round > self.rounds.last_for_all || self.audiences.may_have_missed(server);

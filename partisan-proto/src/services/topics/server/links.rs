@@ -228,6 +228,7 @@ impl TopicServer {
             if peer.progress.is_probing() {
                 self.dialing.redial(cx, *server, &mut peer.progress.dial);
             }
+
             peer.note_if_behind(now, interests);
             peer.round_state.end_wait_if_due(now);
             is_delayed |= peer.round_state.delays_next();
@@ -238,6 +239,7 @@ impl TopicServer {
                 }
             }
         }
+
         pairwise.into_iter().for_each(|server| self.sync(cx, server));
         if !is_delayed && !self.search.is_due() {
             self.sync_indirect(cx, indirect);
@@ -299,11 +301,13 @@ impl TopicServer {
         {
             departed.on_confirmed(link.known, link.has_published);
         }
+
         if !self.peers.contains_key(&server) {
             self.on_unknown_server(cx, server);
         }
         let Some(peer) = self.peers.get_mut(&server) else { return false };
         self.discovery.on_heard(server);
+
         if peer.uses_later_epoch(link, self.epochs.current()) {
             peer.reset(link.peer_epoch);
         }
@@ -311,15 +315,19 @@ impl TopicServer {
         if outcome.is_reset {
             self.audiences.forget(server);
         }
+
         // At the same epochs and version, both sides must have the same digest.
         peer.is_corrupt |= (link.peer_epoch, link.epoch) == peer.epochs()
             && link.known == Some(version)
-            && details.as_ref().is_some_and(|it| it.digest != self.audiences.digest(cx.me()));
+            && details.as_ref().is_some_and(|sent| sent.digest != self.audiences.digest(cx.me()));
         if let Some(batch) = outcome.batch {
             self.audiences.apply(server, batch, details.unwrap_or_default().policies);
         }
+
         // The peer may have published to these topics before it learned of their subscribers.
-        if let Some(learned) = outcome.learned.filter(|_| link.has_published) {
+        if let Some(learned) = outcome.learned
+            && link.has_published
+        {
             self.subscriptions.notify(cx, learned, &ForwarderMessage::Gap);
         }
         outcome.needs_answer
@@ -373,11 +381,12 @@ impl TopicServer {
         let mut unconfirmed = self.audiences.unconfirmed();
         unconfirmed.retain(|_, watermarks| !watermarks.is_empty());
         let (mut indirect, mut pairwise): (Vec<_>, Vec<_>) =
-            self.peers.iter().partition(|(it, peer)| {
+            self.peers.iter().partition(|(server, peer)| {
                 peer.has_details()
-                    && !self.discovery.is_connected(it.node)
-                    && !unconfirmed.contains_key(*it)
+                    && !self.discovery.is_connected(server.node)
+                    && !unconfirmed.contains_key(*server)
             });
+
         // Servers that this one does not know may have seen its search. Only a broadcast reaches
         // those.
         let may_have_unknown_peers =
@@ -388,14 +397,14 @@ impl TopicServer {
         if indirect.len() < MIN_ROUND_SIZE && !may_have_unknown_peers {
             pairwise.append(&mut indirect);
         } else {
-            let links =
-                indirect.iter().map(|(it, peer)| LinkDigest::of(**it, peer.epochs())).collect();
-            broadcasting::broadcast(
-                cx,
-                &ServerMessage::GoodbyeToAll { from, has_published, links },
-                Dissemination::Usual,
-            );
+            let links = indirect
+                .iter()
+                .map(|(server, peer)| LinkDigest::of(**server, peer.epochs()))
+                .collect();
+            let goodbye = ServerMessage::GoodbyeToAll { from, has_published, links };
+            broadcasting::broadcast(cx, &goodbye, Dissemination::Usual);
         }
+
         for (server, peer) in pairwise {
             let watermarks = unconfirmed.remove(server).unwrap_or_default();
             if watermarks.len() <= MAX_WATERMARKS {
@@ -417,6 +426,7 @@ impl TopicServer {
         watermarks.shrink_to_fit();
         self.discovery.on_goodbye(link.from.node);
         self.remove_peers(cx.now(), |server, _| server == link.from);
+
         // The goodbye counts only if both epochs match. Otherwise the link was reset, and the gap
         // stands.
         if let Some(departed) = self.departed.get_mut(&(link.from, link.peer_epoch))
@@ -428,6 +438,7 @@ impl TopicServer {
             departed.gaps_after = if link.has_published { departed.confirmed } else { u64::MAX };
             departed.gaps_up_to = self.subscriptions.confirmed;
             departed.watermarks = Some(watermarks);
+
             // The server's last syncs may have arrived after the group reported its end, and opened
             // new links. It never knew of those links, so they must not cause a gap. No link
             // does if it has never published.
@@ -436,6 +447,7 @@ impl TopicServer {
                     || *epoch == link.peer_epoch
                     || (link.has_published && *epoch < link.peer_epoch)
             });
+
             let ProcessId { node, birth, .. } = link.from;
             let run = self.discovery.incarnation_of(node).unwrap_or(birth);
             let has_gap = self.absent.add(node, Absence::Stopped(link.from, run));
@@ -533,6 +545,7 @@ impl TopicServer {
             let has_gap = self.absent.add(node, absence);
             self.subscriptions.report_gap_if(cx, has_gap);
         }
+
         self.discovery.on_node_down(node);
         // The search or its answers may have been lost with the session.
         if self.search.is_awaited(cx.now(), cx.rtt())
@@ -540,14 +553,18 @@ impl TopicServer {
         {
             self.search = Search::Due;
         }
+
         self.aggregation.remove_child(node);
-        self.remove_peers(cx.now(), |it, discovery| it.node == node && !discovery.is_listed(it));
+        self.remove_peers(cx.now(), |server, discovery| {
+            server.node == node && !discovery.is_listed(server)
+        });
         for (server, peer) in self.peers.range_mut(processes_of(node)) {
             if self.audiences.digest(*server) != 0 {
                 peer.progress.on_disconnected(cx.now());
                 peer.on_route_changed();
             }
         }
+
         self.publish_all_queued(cx);
         self.sync_all(cx);
     }

@@ -100,15 +100,18 @@ impl TopicServer {
         let WaitingCopy { topic, forwarder, lane, since } = *copy;
         let node = copy.forwarder.node;
         let rtt = self.rtt;
+
         // The forwarder may have stopped while the copy waited.
-        let receiver = self.audiences.receivers(topic).iter().find(|it| it.process() == forwarder);
+        let receiver =
+            self.audiences.receivers(topic).iter().find(|receiver| receiver.process() == forwarder);
         let Some(receiver) = receiver else { return CopyWay::PassedOver };
         // A forwarder without a link is on this node.
         let Some(peer) = self.peers.get_mut(&receiver.server) else { return CopyWay::Direct };
         let when_full = policy(receiver, peer);
+
         let bytes = 0;
         let no_load = |_| 0;
-        let (way, lane) = match routes.lane(node, lane.channel, lane.key, bytes, no_load) {
+        let (way, watched_lane) = match routes.lane(node, lane.channel, lane.key, bytes, no_load) {
             Ok(lane) => {
                 // While the forwarder applies backpressure, other traffic on the lane is not
                 // progress.
@@ -121,10 +124,10 @@ impl TopicServer {
             }
             Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
                 // A dial shows no progress, so its time must not count as a stall.
-                if when_full != Some(WhenFull::Miss)
-                    || !(routes.is_at_session_limit(node)
-                        || peer.progress.is_dial_slow(now, rtt, since))
-                {
+                let can_relay = when_full == Some(WhenFull::Miss)
+                    && (routes.is_at_session_limit(node)
+                        || peer.progress.is_dial_slow(now, rtt, since));
+                if !can_relay {
                     return CopyWay::Direct;
                 }
                 (peer.progress.relay(now, rtt, when_full), None)
@@ -140,8 +143,9 @@ impl TopicServer {
             }
             Err(_) => (peer.progress.relay(now, rtt, when_full), None),
         };
-        let obstacle =
-            Obstacle { lane, unseen_bytes: 0, has_waited: now.since(since) >= POLL_INTERVAL };
+
+        let has_waited = now.since(since) >= POLL_INTERVAL;
+        let obstacle = Obstacle { lane: watched_lane, unseen_bytes: 0, has_waited };
         peer.progress.on_copy(way);
         match way {
             CopyWay::Direct | CopyWay::Relayed
