@@ -206,6 +206,7 @@ impl<T> Request<T> {
             }
             (_, reply) => reply,
         };
+
         let outcome = match call.refusal(&reply, is_down) {
             Some(error) => Some(Err(error)),
             None => (self.read)(call, reply),
