@@ -118,6 +118,7 @@ impl Connection {
     ) -> Result<Option<Frame>, CloseReason> {
         let limit = if self.has_handshake { max_frame } else { MIN_FRAME_LIMIT };
         self.input_size = self.input_size.max(self.input.capacity());
+
         let frame = loop {
             // After the handshake, split off all complete frames at once.
             if self.has_handshake && self.frames.is_empty() {
@@ -135,6 +136,7 @@ impl Connection {
                 }
             }
         };
+
         self.is_busy = frame.has_payload() || !self.frames.is_empty() || !self.input.is_empty();
         match frame {
             // This hello starts TLS. Withhold it from the node until TLS is established.
@@ -175,19 +177,23 @@ impl Connection {
         encryptor: Option<&Encryptor>,
     ) -> Result<bool, CloseReason> {
         // Only a plaintext connection in its handshake can upgrade, and only if this node has TLS.
-        let Some(encryptor) = encryptor.filter(|_| !self.has_handshake && self.tls.is_none())
-        else {
+        let Some(encryptor) = encryptor else { return Ok(false) };
+        if self.has_handshake || self.tls.is_some() {
             return Ok(false);
-        };
+        }
+
         if !hello.begins_tls() {
             // Store a connector's TLS offer, because the upgrade needs both hellos.
             self.connector_hello =
                 (hello.features & FEATURE_TLS != 0).then(|| hello.clone().into());
             return Ok(false);
         }
+
         // Reject plaintext that follows the hello, because it would be mistaken for TLS data.
-        let connector_hello = self.connector_hello.take().filter(|_| self.input.is_empty());
-        let connector_hello = connector_hello.ok_or(CloseReason::Tls(TlsError::Corrupt))?;
+        let connector_hello = match self.connector_hello.take() {
+            Some(offer) if self.input.is_empty() => offer,
+            _ => return Err(CloseReason::Tls(TlsError::Corrupt)),
+        };
         let (ours, theirs) = match role {
             Role::Connector => (&*connector_hello, hello),
             Role::Acceptor => (hello, &*connector_hello),

@@ -88,6 +88,7 @@ impl Endpoint {
                 steps.extend(due.into_iter().map(|step| (*id, step)));
             }
         }
+
         for (discovery, step) in steps {
             match step {
                 Step::LookUp { timeout } => {

@@ -45,8 +45,8 @@ impl Endpoint {
     pub(super) fn process_frames(&mut self, id: ConnectionId) {
         self.blocked.remove(&id);
         let mut broadcasts = Vec::new();
-        while let Some(connection) =
-            self.connections.get_mut(&id).filter(|connection| connection.is_open())
+        while let Some(connection) = self.connections.get_mut(&id)
+            && connection.is_open()
         {
             // Deliver the decoded frames first. Decode another only when none is waiting.
             if !connection.arrived.is_empty() {
@@ -57,6 +57,7 @@ impl Endpoint {
                 self.receive_frame(id, frame, &mut broadcasts);
                 continue;
             }
+
             let max_frame = self.node.config().connections.max_frame;
             match connection.decode(max_frame, self.encryptor.as_ref()) {
                 Ok(Some(frame)) => self.interpose(id, Side::Receiving, frame),
@@ -71,6 +72,7 @@ impl Endpoint {
                 }
             }
         }
+
         self.receive_broadcasts(id, &mut broadcasts);
     }
 
@@ -109,10 +111,12 @@ impl Endpoint {
     fn admit(&mut self, id: ConnectionId) -> Option<Frame> {
         let connection = self.connections.get_mut(&id)?;
         let arrival = Arrival::of(connection.arrived.front()?, self.node.instance().node);
+
         // Backpressure applies only to application lanes. The node validates all other frames.
         let lane = self.node.connections.lane_of(id);
         let lane = lane.filter(|(_, channel)| *channel != ChannelId::MEMBERSHIP);
         let sender = lane.map(|(peer, _)| Sender::of(self.node.routes(), peer));
+
         match arrival.zip(sender) {
             Some((Arrival::Broadcast(handler), sender)) => {
                 if let Some(queue) = self.subscriptions.get(&handler)
@@ -138,6 +142,7 @@ impl Endpoint {
             }
             None => {}
         }
+
         connection.admission_deadline = None;
         connection.arrived.pop_front()
     }
@@ -145,16 +150,20 @@ impl Endpoint {
     /// Runs the interposers on a frame, and applies their verdict.
     pub(super) fn interpose(&mut self, id: ConnectionId, side: Side, frame: Frame) {
         let Interposition { interposers, delayed, delays, refused } = &mut self.interposition;
+
         // Bypass the interposers if there are none, or if this is not a message on an open lane.
-        let parts = Kind::of(&frame).filter(|_| !interposers.is_empty());
-        let parts = parts.and_then(|parts| Some((parts, self.node.connections.lane_of(id)?)));
-        let Some(((kind, payload), (peer, channel))) = parts else {
+        let message = if interposers.is_empty() { None } else { Kind::of(&frame) };
+        let Some((kind, payload)) = message else { return self.enqueue_frame(id, side, frame) };
+        let Some((peer, channel)) = self.node.connections.lane_of(id) else {
             return self.enqueue_frame(id, side, frame);
         };
+
         let passing = Passing { at: self.now, side, peer, channel, kind, payload };
         let mut fate = Fate::UNTOUCHED;
         // A panic in an interposer leaves the frame untouched, and counts as a refused verdict.
-        *refused += u64::from((self.catch)(&mut || fate = interposers.judge(&passing)).is_err());
+        let judged = (self.catch)(&mut || fate = interposers.judge(&passing));
+        *refused += u64::from(judged.is_err());
+
         let max_frame = match side {
             Side::Sending => self.node.routes().session(peer).map_or(0, |to| to.max_frame as usize),
             Side::Receiving => usize::MAX,
@@ -163,6 +172,7 @@ impl Endpoint {
         // `None` means that the interposers have dropped the frame.
         let Some(passage) = fate.apply(frame, max_frame, may_delay) else { return };
         *refused += u64::from(passage.refused);
+
         if passage.delay.is_zero() {
             return passage.into_frames().for_each(|frame| self.enqueue_frame(id, side, frame));
         }
@@ -192,6 +202,7 @@ impl Endpoint {
         if side == Side::Receiving {
             return connection.arrived.push_back(frame);
         }
+
         let lane = self.node.connections.lane_of(id);
         let may_compress = lane.is_some_and(|(peer, channel)| {
             let routes = self.node.routes().session(peer);
@@ -201,6 +212,7 @@ impl Endpoint {
         // interposers, because the receiver could not find the end of a rewritten record.
         let may_join = !may_compress && self.interposition.interposers.is_empty();
         let is_record = lane.is_some_and(|(peer, _)| self.host.is_publication(peer, &frame));
+
         let queued = match frame {
             Frame::App { destination, payload } if may_join && is_record => {
                 connection.queue.enqueue_record(&AppHeader { destination }, &payload);
@@ -211,6 +223,7 @@ impl Endpoint {
         if let Err(reason) = queued {
             return self.fail(id, reason);
         }
+
         self.report_congestion(id);
         self.request_write(id);
     }

@@ -116,6 +116,7 @@ impl Endpoint {
             }
             return None;
         }
+
         let Some(send) = self.group_sends.all.get_mut(&ticket) else { return Some(outcome) };
         let recipients = outcome.and_then(|reply| {
             let reply = reply.downcast::<MemberReply>().ok();
@@ -126,6 +127,7 @@ impl Endpoint {
             Ok(recipients) => recipients,
             Err(error) => return self.remove_send(ticket).map(|_| Err(error)),
         };
+
         send.unsent = Some(recipients.len());
         for recipient in recipients {
             // A copy must not overtake earlier ones that wait for the same recipient.
@@ -149,12 +151,16 @@ impl Endpoint {
                 copies.pop_front();
                 self.complete_send_if_done(ticket);
             }
-            self.group_sends.waiting.extend((!copies.is_empty()).then_some((process, copies)));
+            if !copies.is_empty() {
+                self.group_sends.waiting.insert(process, copies);
+            }
         }
+
         // Collect the acknowledgments of offers.
         while let Some(ticket) = self.group_sends.readable.pop() {
             while let Some(send) = self.group_sends.all.get_mut(&ticket)
-                && let Some(input) = send.receipts.and_then(|it| self.host.receive(it.serial))
+                && let Some(receipts) = send.receipts
+                && let Some(input) = self.host.receive(receipts.serial)
             {
                 if let Input::Message { from, payload, .. } = input {
                     send.fanout.on_message(from, &payload);
@@ -162,12 +168,14 @@ impl Endpoint {
             }
             self.complete_send_if_done(ticket);
         }
+
         // Sends are ordered by deadline, so only the first needs checking.
         while let Some((&ticket, send)) = self.group_sends.all.first_key_value()
             && (send.deadline <= self.now || self.node.is_stopping())
         {
             self.complete_send(ticket);
         }
+
         self.recheck();
     }
 
@@ -232,20 +240,24 @@ impl Endpoint {
         if count >= MAX_SENDS || load >= MAX_SEND_BYTES {
             return Err(ServiceError::Full);
         }
+
         // An offer needs a process that receives the recipients' acknowledgments.
-        let receipts = is_offer.then(|| self.attach(self.now, SpawnOptions::default()));
-        let receipts = receipts.transpose()?;
+        let receipts =
+            if is_offer { Some(self.attach(self.now, SpawnOptions::default())?) } else { None };
         let bytes = payload.len();
         let fanout = match receipts {
             Some(receipts) => Fanout::offer(group.name(), receipts, payload),
             None => Fanout::send(group.name(), payload),
         };
         let request = fanout.request().into();
+
         let group = group.clone();
         let sends = &mut self.group_sends;
         let deadline = self.now + OFFER_PATIENCE;
         sends.loads.insert(group.clone(), (count + 1, load + bytes));
-        sends.offers.extend(receipts.map(|it| (it.serial, ticket)));
+        if let Some(receipts) = receipts {
+            sends.offers.insert(receipts.serial, ticket);
+        }
         let send = GroupSend { group, fanout, bytes, deadline, unsent: None, receipts };
         sends.all.insert(ticket, send);
         Ok(request)
@@ -258,21 +270,24 @@ impl Endpoint {
         else {
             return true;
         };
+
         let to = recipient.process.node;
         let destination = Destination::of(&recipient.process.into());
         let channel = group.channel();
         let payload = fanout.copy(recipient).clone();
         let copy = Send { to, channel, key: None, destination, relay: true, payload };
+
         let routes = self.node.routes();
         let lacks_session = to != self.node.instance().node && routes.awaits_session(to);
         let waited = OFFER_PATIENCE.saturating_sub(deadline.since(self.now));
-        let wait = fanout.wait_for_session(to, routes, Some(OFFER_PATIENCE));
-        let must_wait = is_behind || lacks_session && wait.is_some_and(|wait| waited < wait);
+        let max_wait = fanout.wait_for_session(to, routes, Some(OFFER_PATIENCE));
+        let must_wait = is_behind || (lacks_session && max_wait.is_some_and(|max| waited < max));
         if lacks_session {
             self.feedback.push_back(Event::SessionPreferred { node: to });
         }
         let sent =
             if must_wait { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };
+
         let Some(send) = self.group_sends.all.get_mut(&ticket) else { return true };
         // After a retryable error the copy waits, except that an offer skips a recipient that is
         // itself a member.

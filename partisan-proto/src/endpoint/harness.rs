@@ -296,7 +296,9 @@ impl Run<'_> {
     fn inject_fault(&mut self, fault: Fault) -> Result<(), HarnessError> {
         let now = self.network.now();
         let network = &mut self.network;
+        // A fault names one of the two nodes by a `bool`.
         let other = |node: bool| usize::from(!node);
+
         match fault {
             Fault::Exit(request, reason) => self.request(request, Operation::Exit(reason)),
             Fault::Clog(node, socket, on) => network.set_paused(node.into(), socket, on),
@@ -310,6 +312,7 @@ impl Run<'_> {
                     network.forge_control(node.into(), message);
                 }
             }
+
             Fault::Restart(node) => {
                 let node = usize::from(node);
                 let harness = self.harness;

@@ -226,25 +226,30 @@ impl Endpoint {
     ) -> Result<Self, StartError> {
         let EndpointOptions { config, encryption, mut stored, limits, mut entropy, .. } = options;
         limits.validate()?;
+
         let encrypts = config.secret.is_some() && encryption != EncryptionMode::Off;
         let encryptor = if encrypts { Encryptor::new()? } else { None };
         if encryptor.is_none() && encryption == EncryptionMode::Required {
             return Err(StartError::CannotEncrypt);
         }
-        let last = stored.as_ref().map_or(Incarnation::NONE, |stored| stored.incarnation);
+
+        let last_incarnation =
+            stored.as_ref().map_or(Incarnation::NONE, |stored| stored.incarnation);
         let store = Store::open(&mut stored, &config.manager);
         let mut start = NodeOptions {
             spec: NodeSpec::new(options.name, options.addresses, &config.channels, options.tags)?,
-            incarnation: last.at_restart(options.since_1970),
+            incarnation: last_incarnation.at_restart(options.since_1970),
             seed: (entropy.0)(),
             snapshot: stored,
             manager: None,
         };
         start.manager = manager(&start)?;
+
         let readiness = Readiness::new(&start);
         let mut out = Outbox::default();
         let mut node = Node::start(now, start, Arc::new(config), &mut out)?;
         node.set_process_grace(limits.process_grace);
+
         let time_of_day = options::time_of_day(options.clocks.as_ref(), now, options.since_1970);
         let mut endpoint = Self {
             now,
@@ -283,6 +288,7 @@ impl Endpoint {
             subscriptions: OrderedMap::new(),
             senders: Senders::default(),
         };
+
         endpoint.use_secrets();
         endpoint.run_to_completion();
         Ok(endpoint)
@@ -347,6 +353,7 @@ impl Endpoint {
     /// Send commands and [`Command::Stop`] behave like the methods of the same names.
     pub fn command(&mut self, now: Instant, command: Command) -> Ticket {
         self.set_time(now);
+
         let result = match command {
             Command::Send(send) => self.send(now, send),
             Command::Broadcast(broadcast) => self.broadcast(now, broadcast).map(Answer::Broadcast),
@@ -371,6 +378,8 @@ impl Endpoint {
                 return ticket;
             }
         };
+
+        // The result is already known, but the caller expects it as an event.
         let ticket = self.ticket();
         self.events.push(EndpointEvent::Reply { ticket, result });
         ticket
@@ -509,6 +518,7 @@ impl Endpoint {
         if Downs::concerns(self.id(), &action) {
             self.requests.downs.on_action(self.now, &action);
         }
+
         // Intercept the lease server's store call, because the host has no such function.
         let action = match action {
             Action::Serve(request) if self.is_for_store(&request) => {
@@ -517,6 +527,7 @@ impl Endpoint {
             action => action,
         };
         let Some(action) = self.host.on_action(&self.node, action) else { return };
+
         match action {
             Action::Open { connection, addresses, timeout } => {
                 self.dial(connection, addresses, timeout);

@@ -183,7 +183,8 @@ impl Endpoint {
             }
             HostEvent::Ready(process) => {
                 // The lease server goes first, so that busy lease holders cannot delay a renewal.
-                let is_urgent = self.lease_server.as_ref().is_some_and(|(it, _)| *it == process);
+                let is_urgent =
+                    self.lease_server.as_ref().is_some_and(|(server, _)| *server == process);
                 self.turns.on_ready(process, is_urgent);
             }
             HostEvent::Readable(Destination::Process(ProcessAt { serial, .. })) => {
@@ -204,6 +205,7 @@ impl Endpoint {
             HostEvent::Stopped => {
                 let stop = Event::Command { ticket: STOP_TICKET, command: Command::Stop };
                 self.host.handle(&mut self.node, self.now, stop, &mut self.out);
+
                 // Close everything here, because the node keeps the connections of a leaving peer.
                 let reason = CloseReason::Stopped;
                 let close = |&connection| Action::Close { connection, reason, flush: true };

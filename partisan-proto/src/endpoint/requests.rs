@@ -166,7 +166,11 @@ impl Endpoint {
     /// other error is final: the listener could not subscribe or join, or its process has exited.
     /// [`EndpointEvent::Ended`] announces that exit.
     pub fn take_event<E>(&mut self, listener: &mut Listener<E>) -> Option<Result<E, ServiceError>> {
-        let process = Some(listener.process).filter(|_| !listener.has_ended)?;
+        if listener.has_ended {
+            return None;
+        }
+
+        let process = listener.process;
         while let Some(input) = self.receive(process) {
             match input {
                 Input::Message { payload, .. } => {
@@ -181,6 +185,7 @@ impl Endpoint {
                 Input::Signal(_) => {}
             }
         }
+
         // The mailbox is empty. Report a failed subscription or the listener's exit, but only once.
         let error = match self.requests.handles.outcome(&listener.feed.owner) {
             Some(Err(error)) => error.clone(),

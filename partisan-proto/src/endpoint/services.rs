@@ -31,8 +31,10 @@ impl Endpoint {
         {
             return Ok(server);
         }
+
         let (mut actor, spawn) = service.clone().program();
         let Service::Leases(options) = service else { return self.spawn_boxed(now, actor, spawn) };
+
         // A voter gets a server that persists its highest fencing token.
         if options.is_voter(self.id()) {
             let store = ProcessName::new(FENCE_STORE).expect("the constant name is valid");

@@ -59,6 +59,7 @@ impl Encryptor {
         let mut tls = tls.map_err(|error| tls::cause(&error))?;
         // rustls needs no buffer limit, because `front` feeds it one chunk at a time.
         tls.set_buffer_limit(None);
+
         let output = queue.front().to_vec();
         queue.consume(output.len());
         Ok(Box::new(Session { tls, output, written: 0, state: State::Handshaking }))

@@ -131,6 +131,7 @@ impl Endpoint {
         self.poll_group_sends();
         self.resume_paused_calls();
         self.resume_actors();
+
         self.feedback.extend(self.store.confirmations());
         self.clean_up_dropped();
         self.fire_timers();
@@ -138,11 +139,13 @@ impl Endpoint {
         self.release_delayed_frames();
         self.poll_discoveries();
         self.run_to_completion();
+
         // Start a new round of polling the waiting actors, unless one is still in progress.
         if self.turns.resumes == 0 {
             self.turns.request_poll();
         }
         self.run_steps(Turn { began: self.now, steps: 0, stepped_at: self.now });
+
         // The steps may have freed capacity at the receivers that blocked these connections.
         for id in self.blocked.clone() {
             self.process_frames(id);
@@ -154,42 +157,50 @@ impl Endpoint {
     /// Runs steps until none is runnable or the turn reaches a limit. The caller guarantees that
     /// `self.now` is fresh.
     fn run_steps(&mut self, mut turn: Turn) {
-        let mut is_stale = false;
+        let mut is_time_stale = false;
         let mut has_polled = false;
         loop {
             if self.clocks.is_some() {
                 self.read_clock();
-                is_stale = false;
+                is_time_stale = false;
             }
+
             // The time budget never prevents the first step, so that every turn makes progress.
             let is_late = turn.steps > 0 && self.now.since(turn.began) >= self.limits.turn_time;
             if is_late || turn.steps >= self.limits.turn_steps {
                 break;
             }
-            let deferred = if is_stale { None } else { self.turns.deferred.pop_front() };
+
+            let deferred = if is_time_stale { None } else { self.turns.deferred.pop_front() };
             let Some(step) = deferred.or_else(|| self.turns.ready.pop_front()) else {
                 // Nothing is runnable. Poll the waiting actors once before giving up.
-                if mem::replace(&mut has_polled, true) {
+                if has_polled {
                     break;
                 }
+                has_polled = true;
                 self.poll_waiting_actors();
                 continue;
             };
+
             let (Step::Run(process) | Step::Resume(process)) = step;
             // The last step may have outlasted a lease, so these actors wait for a fresh time.
-            if is_stale && (self.host.is_keyed_server(process) || self.node.is_holder(process)) {
+            if is_time_stale && (self.host.is_keyed_server(process) || self.node.is_holder(process))
+            {
                 self.turns.deferred.push_back(step);
                 continue;
             }
+
             // Time has advanced, so a timer may have to kill a holder before its step.
             if self.now > turn.stepped_at {
                 self.fire_timers();
             }
+
             turn.steps += 1;
             turn.stepped_at = self.now;
-            is_stale = true;
+            is_time_stale = true;
             self.take_step(step);
         }
+
         self.poll_waiting_actors();
         self.process_replies();
         self.turns.current = Some(turn);
