@@ -212,6 +212,7 @@ impl Step {
             [length_prefixed(party.name.as_str().as_bytes()), length_prefixed(&party.nonce)]
                 .concat()
         };
+
         let mut bytes = MAGIC.to_vec();
         match self {
             Self::Challenge(Challenge { methods, acceptor }) => {
@@ -222,19 +223,18 @@ impl Step {
             }
             Self::Response { method, connector, proof } => {
                 bytes.push(2);
-                bytes.extend(
-                    [
-                        length_prefixed(method.as_bytes()),
-                        identity(connector),
-                        length_prefixed(proof),
-                    ]
-                    .concat(),
-                );
+                bytes.extend(length_prefixed(method.as_bytes()));
+                bytes.extend(identity(connector));
+                bytes.extend(length_prefixed(proof));
                 bytes.push(connector.requires_binding.into());
             }
-            Self::Accepted { proof } => bytes.extend([3].into_iter().chain(length_prefixed(proof))),
+            Self::Accepted { proof } => {
+                bytes.push(3);
+                bytes.extend(length_prefixed(proof));
+            }
             Self::Rejected => bytes.push(4),
         }
+
         [&(bytes.len() as u32).to_be_bytes(), &bytes[..]].concat().into()
     }
 }

@@ -98,21 +98,21 @@ impl MemberSet {
         if self == other {
             return Ok(false);
         }
-        let count_new = |(spec, tokens): (&Arc<NodeSpec>, &OrderedMap<Token, bool>)| {
+
+        // Check the limits first, so that an error leaves this replica unchanged.
+        let mut new_specs = 0;
+        let mut new_tokens = 0;
+        for (spec, tokens) in &other.0 {
             let known = self.0.get(spec);
-            let unknown = |token: &&Token| known.is_none_or(|known| !known.contains_key(*token));
-            (usize::from(known.is_none()), tokens.keys().filter(unknown).count())
-        };
-        let (new_specs, new_tokens) = other
-            .0
-            .iter()
-            .map(count_new)
-            .fold((0, 0), |(specs, tokens), (more_specs, more_tokens)| {
-                (specs + more_specs, tokens + more_tokens)
-            });
+            let is_new = |token: &&Token| known.is_none_or(|known| !known.contains_key(*token));
+            new_specs += usize::from(known.is_none());
+            new_tokens += tokens.keys().filter(is_new).count();
+        }
         if self.0.len() + new_specs > MAX_SPECS || self.tokens() + new_tokens > MAX_TOKENS {
             return Err(MembershipError::TooMany);
         }
+
+        // A token stays active only if neither replica has removed it.
         let mut changed = (new_specs, new_tokens) != (0, 0);
         for (spec, tokens) in &other.0 {
             let known = self.0.entry(Arc::clone(spec)).or_default();
@@ -158,27 +158,29 @@ impl MemberSet {
 
     /// Decodes a set. Also returns whether the sender is a Rust node.
     pub(super) fn from_term(term: &Term) -> Result<(Self, bool), MembershipError> {
-        let other = MembershipError::OtherStrategy;
-        let Some([kind, Term::Binary(actor), set]) = term.as_tuple() else {
+        let other_strategy = MembershipError::OtherStrategy;
+        let Some([strategy, Term::Binary(actor), set]) = term.as_tuple() else {
             return Err(MembershipError::of(term));
         };
         let entries = match set.as_tuple() {
             Some([kind, entries]) if kind.as_atom() == Some("state_orset") => entries.as_list(),
             _ => None,
         };
-        let Some(entries) = entries.filter(|_| kind.as_atom() == Some("full_v1")) else {
-            return Err(other);
+        let Some(entries) = entries.filter(|_| strategy.as_atom() == Some("full_v1")) else {
+            return Err(other_strategy);
         };
+
         let mut set = Self::default();
         for entry in entries {
             let Some([spec, tokens]) = entry.as_tuple() else {
-                return Err(other);
+                return Err(other_strategy);
             };
             let tokens: Option<OrderedMap<_, _>> =
                 tokens.as_list().and_then(|tokens| tokens.iter().map(token).collect());
             let spec = Arc::new(NodeSpec::from_term(spec.clone())?);
-            set.0.insert(spec, tokens.ok_or_else(|| other.clone())?);
+            set.0.insert(spec, tokens.ok_or_else(|| other_strategy.clone())?);
         }
+
         if set.0.len() > MAX_SPECS || set.tokens() > MAX_TOKENS {
             return Err(MembershipError::TooMany);
         }

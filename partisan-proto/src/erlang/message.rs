@@ -102,6 +102,7 @@ impl Incoming {
         let Some((kind, rest)) = term.as_tuple().and_then(<[Term]>::split_first) else {
             return Err(term);
         };
+
         let known = match (kind.as_atom().unwrap_or_default(), rest) {
             ("hello", [name]) => node_name(name).map(Self::Greeting),
             ("hello", [name, channel]) => {
@@ -116,12 +117,10 @@ impl Incoming {
                 Some(Self::Ping { sender, id, time })
             }
             ("pong", [_, _] | [_, _, _]) => Some(Self::Pong),
-            ("forward_message", [to, _]) => match destination(to) {
-                Some(to) => {
-                    return Ok(Self::Forward { to, acknowledge: None, message: last(term) });
-                }
-                None => None,
-            },
+            ("forward_message", [to, _]) => {
+                let Some(to) = destination(to) else { return Err(term) };
+                return Ok(Self::Forward { to, acknowledge: None, message: last(term) });
+            }
             ("forward_message", [sender, clock, to, _]) => {
                 let Some((sender, to)) = node_name(sender).zip(destination(to)) else {
                     return Err(term);

@@ -131,6 +131,7 @@ impl fmt::Display for Notification {
             Self::Removed => f.write_str(
                 "another node removed this one from the cluster; join again if that was a mistake",
             ),
+
             Self::NodeUp(name) => write!(f, "{name} is up"),
             Self::NodeDown(name) => write!(f, "{name} is down"),
             Self::DialFailed { address, reason } => {
@@ -139,6 +140,7 @@ impl fmt::Display for Notification {
             Self::Unreachable { address, error } => {
                 write!(f, "{address} cannot be reached: {error}")
             }
+
             Self::MembershipRefused { node, error } => {
                 write!(f, "the membership of {} is ignored: {error}", called(node.as_ref()))
             }
@@ -155,6 +157,7 @@ impl fmt::Display for Notification {
                  `--channels {}` (`Settings::channels`)",
                 channels.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
             ),
+
             Self::NotUnderstood { node, to, form } => write!(
                 f,
                 "{} sends {form} to {to}, which this node does not understand; it drops all of them",
@@ -176,6 +179,7 @@ impl fmt::Display for Notification {
                 "{name} has too many monitors on this node, and old ones end with `system_limit`; \
                  end them there, or raise `Config::max_monitors`"
             ),
+
             Self::AuthenticationFailed { address: Some(address), error } => {
                 write!(f, "the authentication with {address} failed: {error}")
             }

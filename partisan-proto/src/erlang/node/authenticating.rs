@@ -66,6 +66,7 @@ impl Node {
             Some(AuthPhase::Done | AuthPhase::AwaitingHello(_)) | None => return false,
             Some(phase) => phase.clone(),
         };
+
         let accepted = Authentication::methods(self.config.authentication.as_ref());
         let result = match (phase, Step::decode(frame)) {
             (AuthPhase::Start, Some(Step::Challenge(challenge))) => {
@@ -89,6 +90,7 @@ impl Node {
             }
             _ => Err(AuthenticationError::Missing),
         };
+
         if let Err(error) = result {
             self.refuse(connection, error);
         }
@@ -109,9 +111,11 @@ impl Node {
             self.close(connection, refusal.into(), Flush::No);
             return Ok(());
         }
+
         let method = challenge.methods.iter().find(|method| accepted.contains(method)).cloned();
         let method =
             method.ok_or_else(|| AuthenticationError::Method(challenge.methods.clone()))?;
+
         let connector = self.local_party(connection);
         let [ours, theirs] = self.transcripts(connection, &challenge, &method, &connector);
         let proof = self.prove(ours.as_deref());

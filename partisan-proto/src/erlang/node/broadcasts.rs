@@ -180,11 +180,12 @@ impl Node {
         payload: Term,
     ) -> Result<Answer, CommandError> {
         let me = name_term(self.spec.name());
-        let name = Term::Atom(Atom::new(handler)?);
+        let module = Term::Atom(Atom::new(handler)?);
         let kind = Term::atom("broadcast");
         let round = Term::Integer(0);
-        let broadcast = Term::tuple([kind, id.clone(), payload, name, round, me.clone(), me]);
+        let broadcast = Term::tuple([kind, id.clone(), payload, module, round, me.clone(), me]);
         let frame = self.push(broadcast)?;
+
         let mut receivers = Vec::new();
         for (name, peer) in self.peers.iter().filter(|(_, peer)| !peer.addresses.is_empty()) {
             // Send to all members or to none, so that the application can retry.
@@ -193,6 +194,7 @@ impl Node {
             }
             receivers.push(name.clone());
         }
+
         // Mark the broadcast as seen, because peers may echo it back.
         self.broadcasts.insert(handler, &id);
         for receiver in receivers {

@@ -129,6 +129,7 @@ impl Node {
     ) -> Option<Target> {
         let conn = self.connections.remove(&connection)?;
         self.timers.cancel(conn.timer_at, Timer::Connection(connection));
+
         // These reasons mean that this node canceled the dial itself, so they are not failures.
         let is_canceled = matches!(
             reason,
@@ -145,6 +146,7 @@ impl Node {
         {
             self.notify(Notification::DialFailed { address: target.address, reason });
         }
+
         match &conn.target {
             Some(target) => self.on_dialed_connection_lost(connection, target, conn.stage),
             None => self.on_accepted_connection_lost(connection, conn.peer),
@@ -164,19 +166,23 @@ impl Node {
         if self.authenticate(connection, frame) {
             return;
         }
+
         let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
         conn.last_received_at = self.now;
         let is_ready = conn.stage == Stage::Ready;
         let node = conn.peer.clone();
+
         let incoming = Term::decode(frame, self.config.max_frame).map(Incoming::from_term);
+        // The hello must carry the name that the peer has authenticated with.
         if let AuthPhase::AwaitingHello(name) = &conn.phase {
             if !matches!(&incoming, Ok(Ok(Incoming::Hello(claimed, _))) if claimed == name) {
                 return self.refuse(connection, AuthenticationError::Malformed);
             }
             conn.phase = AuthPhase::Done;
         }
+
         let not_partisan = DecodeError::NotPartisan.into();
         match incoming {
             Ok(Ok(incoming)) => self.on_incoming(connection, incoming),
@@ -213,6 +219,7 @@ impl Node {
         if let Some(refusal) = target.refusal(self.spec.name(), &name) {
             return self.close(connection, refusal.into(), Flush::No);
         }
+
         let is_contact = target.name.is_none();
         conn.stage = Stage::AwaitingState;
         conn.peer = Some(name.clone());
@@ -221,11 +228,10 @@ impl Node {
             self.on_contact_connected(connection, &name);
             return self.close(connection, CloseReason::Surplus, Flush::No);
         }
+
         let me = name_term(self.spec.name());
-        self.send_on(
-            connection,
-            &Term::tuple([Term::atom("hello"), me, Term::atom(DEFAULT_CHANNEL)]),
-        );
+        let hello = Term::tuple([Term::atom("hello"), me, Term::atom(DEFAULT_CHANNEL)]);
+        self.send_on(connection, &hello);
     }
 
     /// Handles the connector's hello on an inbound connection.
@@ -323,19 +329,26 @@ impl Node {
         if conn.stage != Stage::Ready {
             return self.close(connection, CloseReason::HandshakeTimeout, Flush::No);
         }
+
         let silence = self.now.since(conn.last_received_at);
         let peer = conn.peer.as_ref().and_then(|name| self.peers.get(name));
         let pings = peer.and_then(|peer| peer.pings);
         if pings.is_some() && silence >= self.config.max_silence {
             return self.close(connection, CloseReason::PingTimeout, Flush::No);
         }
-        let due = silence >= self.config.ping_after;
+
+        let is_due = silence >= self.config.ping_after;
         // Once a ping is due, repeat it until the peer replies or `max_silence` is reached.
-        let wait = if due { self.config.ping_after / 2 } else { self.config.ping_after - silence };
+        let wait =
+            if is_due { self.config.ping_after / 2 } else { self.config.ping_after - silence };
         conn.timer_at = self.now + wait;
         self.timers.set(conn.timer_at, Timer::Connection(connection));
+
         // Only the connector pings, because some Partisan versions reject pings from the acceptor.
-        if let Some(form) = pings.filter(|_| due && connection.is_dialled()) {
+        if let Some(form) = pings
+            && is_due
+            && connection.is_dialled()
+        {
             let number = self.next_id();
             let id = self.reference(number).to_term();
             let mut ping = alloc::vec![Term::atom("ping"), name_term(self.spec.name()), id];

@@ -95,6 +95,7 @@ impl Node {
         {
             self.on_contact_failed(join);
         }
+
         let uses_connection = |outgoing| {
             outgoing == Outgoing::Ready(connection) || outgoing == Outgoing::Dialing(connection)
         };
@@ -105,9 +106,11 @@ impl Node {
         peer.failures = if stage == Stage::Ready { 1 } else { peer.failures.saturating_add(1) };
         peer.waiting.clear();
         let failures = peer.failures;
+
         self.update_up(&name);
         let is_dialed = true;
         self.with_membership(|membership, cx| membership.on_connection_lost(cx, &name, is_dialed));
+
         let is_wanted_peer = self.peers.get(&name).is_some_and(|peer| !peer.addresses.is_empty());
         if is_wanted_peer && !self.stopped {
             let at = self.now + self.redial_delay(failures);

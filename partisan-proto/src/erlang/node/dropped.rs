@@ -69,6 +69,7 @@ impl Node {
         };
         let is_ready = conn.stage == Stage::Ready;
         let from = conn.peer.clone();
+
         let front = Term::decode_prefix(bytes).filter(|_| !connection.is_dialled());
         let forward = match front.and_then(|front| Incoming::from_term(front).ok()) {
             Some(Incoming::Forward { to, acknowledge, message }) => {
@@ -77,8 +78,10 @@ impl Node {
             _ if is_ready => None,
             _ => return self.close(connection, reason, Flush::No),
         };
+
         self.counters.refused += 1;
         self.notify(Notification::FrameRefused { node: from.clone(), error: error.clone() });
+
         let Some((to, acknowledge, message)) = forward else {
             return;
         };
@@ -120,6 +123,7 @@ impl Node {
                 return;
             }
         };
+
         if let Some(reply_to) = reply_to {
             let reason = Term::tuple([Term::atom("badarg"), Term::text(&error.to_string())]);
             let _ = self.reject(reply_to, reason);

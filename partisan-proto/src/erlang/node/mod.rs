@@ -127,6 +127,7 @@ impl Node {
             Manager::Pluggable => Box::new(FullMesh::new(me, &mut random)),
             Manager::HyParView => Box::new(HyParView::new(me, incarnation)),
         };
+
         let mut node = Self {
             incarnation,
             membership,
@@ -158,6 +159,7 @@ impl Node {
             counters: Counters::default(),
             stopped: false,
         };
+
         node.on_membership_interval();
         outbox.wake_at = node.timers.next();
         node
@@ -170,6 +172,7 @@ impl Node {
         // `set_mailbox_load` may have left a notification.
         outbox.actions.append(&mut self.actions);
         mem::swap(&mut self.actions, &mut outbox.actions);
+
         match event {
             Event::Accepted { connection } => self.on_accepted(connection),
             Event::Opened { connection } => self.on_opened(connection),
@@ -185,6 +188,7 @@ impl Node {
             Event::Command { ticket, command } => self.on_command(ticket, command),
             Event::Wake => {}
         }
+
         while let Some(timer) = self.timers.take_due(self.now) {
             self.on_timer(timer);
         }
@@ -192,6 +196,7 @@ impl Node {
             let me = self.spec.name().clone();
             self.on_message(Some(me), to, message);
         }
+
         mem::swap(&mut self.actions, &mut outbox.actions);
         outbox.wake_at = self.timers.next();
     }
@@ -239,6 +244,7 @@ impl Node {
         if self.stopped {
             return self.reply(ticket, Err(CommandError::Left));
         }
+
         let result = match command {
             Command::Join(address) => self.join(address, None),
             Command::SyncJoin { address, deadline } => {

@@ -108,6 +108,7 @@ impl Node {
         }
         peer.failures = 0;
         peer.congested = false;
+
         let previous = mem::replace(&mut peer.outgoing, Outgoing::Ready(connection));
         for frame in mem::take(&mut peer.waiting) {
             self.actions.push(Action::Send { connection, frame });
@@ -117,6 +118,7 @@ impl Node {
         {
             self.close(previous, crate::types::CloseReason::Surplus, Flush::Yes);
         }
+
         self.on_contact_connected(connection, name);
         self.apply_changes(changes);
         self.update_up(name);
@@ -131,20 +133,20 @@ impl Node {
         connection: ConnectionId,
         name: Option<NodeName>,
     ) {
-        let Some((name, peer)) = name.and_then(|name| {
-            let peer = self.peers.get_mut(&name)?;
-            Some((name, peer))
-        }) else {
-            return;
-        };
+        let Some(name) = name else { return };
+        let Some(peer) = self.peers.get_mut(&name) else { return };
+
         let channel = peer.incoming.remove(&connection);
         let was_last = peer.incoming.is_empty();
         if was_last {
             self.drop_all_monitors(&name);
-        } else if let Some(channel) = channel.filter(|_| !peer.is_rust_peer) {
+        } else if let Some(channel) = channel
+            && !peer.is_rust_peer
+        {
             // Rust peers are exempt: their second connection is only a short-lived duplicate.
             self.on_channel_lost(&name, &channel);
         }
+
         self.update_up(&name);
         if was_last {
             let is_dialed = false;
@@ -227,6 +229,7 @@ impl Node {
         let busy = || CommandError::Busy(node.clone());
         let peer = self.peers.get_mut(node);
         let peer = peer.ok_or_else(|| CommandError::NotConnected(node.clone()))?;
+
         match peer.outgoing {
             Outgoing::Ready(_) if peer.congested && origin == Origin::Application => Err(busy()),
             Outgoing::Ready(connection) => {

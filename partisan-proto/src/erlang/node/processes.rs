@@ -84,11 +84,15 @@ impl Node {
             self.counters.duplicates += 1;
             return self.acknowledge(sender, clock.clone());
         }
+
         self.pause = self.pause_for(&to, &message, MAX_BATCH);
         if self.pause.is_some() {
             return;
         }
-        if let Some((scope, sender, clock)) = receipt.filter(|_| !self.is_full(&to, &message)) {
+
+        if let Some((scope, sender, clock)) = receipt
+            && !self.is_full(&to, &message)
+        {
             self.seen.insert(&scope, &clock);
             self.acknowledge(&sender, clock);
         }
@@ -116,6 +120,7 @@ impl Node {
                 return;
             }
         };
+
         match name.as_str() {
             MANAGER => self.on_manager_message(from, &message),
             MONITOR => self.on_monitor_message(from, message),
@@ -211,13 +216,13 @@ impl Node {
     ) -> Result<Answer, CommandError> {
         let is_reply = result.is_ok();
         let Some(answer) = to.form.clone().answer(result) else { return Ok(Answer::Done) };
+
         match self.send_to(&to.caller.node, to.caller.kind.clone(), answer, Origin::Protocol) {
             Err(CommandError::Term(error)) => {
                 if is_reply {
-                    self.reject(
-                        to,
-                        Term::tuple([Term::atom("badarg"), Term::text(&error.to_string())]),
-                    )?;
+                    let reason =
+                        Term::tuple([Term::atom("badarg"), Term::text(&error.to_string())]);
+                    self.reject(to, reason)?;
                 }
                 Err(error.into())
             }

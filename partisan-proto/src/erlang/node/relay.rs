@@ -40,16 +40,15 @@ impl Node {
         let Ok(Incoming::Forward { to, acknowledge: None, message }) = frame else {
             return self.on_unknown(from, "the relay", &relayed.frame);
         };
+
         if relayed.node == *self.spec.name() {
             // `from` is only the last hop. The frame does not name the original sender.
-            return self.on_forwarded(
-                connection,
-                None,
-                to,
-                None,
-                message::unwrap_envelopes(message),
-            );
+            let sender = None;
+            let acknowledge = None;
+            let message = message::unwrap_envelopes(message);
+            return self.on_forwarded(connection, sender, to, acknowledge, message);
         }
+
         let limit = self.config.max_frame;
         if self.peers.get(&relayed.node).is_some_and(|peer| peer.up) {
             if let Ok(frame) = message::frame(&relayed.frame, limit) {
@@ -57,6 +56,8 @@ impl Node {
             }
             return;
         }
+
+        // The target is not connected, so try a random neighbor.
         let others = self.connected().filter(|name| Some(*name) != from.as_ref());
         let others: Vec<NodeName> = others.cloned().collect();
         if relayed.hops > 0 && !others.is_empty() {

@@ -67,15 +67,17 @@ impl Node {
         if self.requests.len() - self.checks >= self.config.max_requests {
             return Err(CommandError::TooMany);
         }
+
         let number = self.next_id();
         match command {
             Command::Call { to, request, timeout } => {
                 self.ensure_can_reply(&to)?;
                 if self.config.monitor_calls && self.supports_monitors(&to.node) {
                     // Pipeline the monitor request with the call, to avoid an extra round trip.
-                    let (monitor, request) = self.monitor_request(number, &to);
-                    self.send_to(&monitor.node, monitor.kind, request, Origin::Application)?;
+                    let (server, monitor) = self.monitor_request(number, &to);
+                    self.send_to(&server.node, server.kind, monitor, Origin::Application)?;
                 }
+
                 let content = gen_call(&self.pid(number), self.alias(number), request);
                 let kind = Kind::Call(to.clone(), None);
                 self.send_request(ticket, number, to, content, kind, timeout)
@@ -85,6 +87,7 @@ impl Node {
                 if !self.supports_monitors(&target.node) {
                     return Err(CommandError::NotInHyParView("monitor processes of Erlang nodes"));
                 }
+
                 let (to, request) = self.monitor_request(number, &target);
                 let kind = Kind::Monitor(Owner::Application(MonitorId(number)));
                 self.send_request(ticket, number, to, request, kind, timeout)
@@ -93,14 +96,8 @@ impl Node {
                 let call = FunctionCall { module, function, arguments };
                 let milliseconds = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
                 let content = call.into_request(&self.pid(number), milliseconds)?;
-                self.send_request(
-                    ticket,
-                    number,
-                    RemoteRef::name(node, RPC_NAME),
-                    content,
-                    Kind::Rpc,
-                    timeout,
-                )
+                let to = RemoteRef::name(node, RPC_NAME);
+                self.send_request(ticket, number, to, content, Kind::Rpc, timeout)
             }
             Command::SendAcknowledged { to, message, timeout } => {
                 self.send_acknowledged(ticket, number, to, message, timeout)
@@ -210,6 +207,7 @@ impl Node {
             let text = "have messages acknowledged; send a call, and wait for its answer";
             return Err(CommandError::NotInHyParView(text));
         }
+
         if to.node == *self.spec.name() {
             if self.is_full(&to.kind, &content) {
                 return Err(CommandError::Busy(to.node));
@@ -218,22 +216,18 @@ impl Node {
             self.reply(ticket, Ok(Answer::Done));
             return Ok(());
         }
+
         let me = self.spec.name();
         let frame = forward_acknowledged(me, self.clock(number), &to.kind, content)?;
         let frame = message::frame(&frame, self.config.max_frame)?;
+
         let retransmit_at = self.now + self.config.retransmit_interval;
         let kind = Kind::Acknowledged(frame.clone(), retransmit_at);
         self.timers.set(retransmit_at, Timer::Retransmit(number));
         self.send_if_ready(&to.node, frame);
-        self.add_pending(
-            number,
-            PendingRequest {
-                ticket: Some(ticket),
-                node: to.node,
-                deadline: self.now + timeout,
-                kind,
-            },
-        );
+        let deadline = self.now + timeout;
+        let request = PendingRequest { ticket: Some(ticket), node: to.node, deadline, kind };
+        self.add_pending(number, request);
         Ok(())
     }
 
@@ -280,6 +274,7 @@ impl Node {
         let Some(request) = self.requests.remove(&number) else {
             return;
         };
+
         self.timers.cancel(request.deadline, Timer::Request(number));
         if let Kind::Acknowledged(_, retransmit_at) = request.kind {
             self.timers.cancel(retransmit_at, Timer::Retransmit(number));
@@ -290,6 +285,7 @@ impl Node {
                 self.watchers.set_check(watcher, Check::Due);
             }
         }
+
         if let Some(ticket) = request.ticket {
             self.reply(ticket, result);
         }
@@ -297,6 +293,7 @@ impl Node {
             self.calls.remove(&monitor);
             self.send_demonitor(&request.node, &monitor);
         }
+
         // The request's pid exits now, and the server may be monitoring it.
         let pid = self.pid(number).kind;
         self.on_process_exit(&pid, &Term::atom("normal"));
@@ -318,6 +315,7 @@ impl Node {
         let Some([tag, value]) = elements(response) else {
             return;
         };
+
         let is_monitor = tag == self.monitor_alias(number);
         let Some(request) = self.requests.get(&number) else {
             return match monitor_in(&value) {
@@ -329,6 +327,7 @@ impl Node {
                 _ => self.counters.ignored += 1,
             };
         };
+
         let node = request.node.clone();
         let is_expected_sender = from.is_none_or(|from| from == node);
         match request.kind {
@@ -446,16 +445,16 @@ impl Node {
             self.calls.remove(&monitor);
             return self.end_call(number, reason);
         }
+
+        let awaits_monitor = |request: &PendingRequest| {
+            matches!(request.kind, Kind::Monitor(_) | Kind::Call(_, None)) && is_from(&request.node)
+        };
         match self.monitors.get(&monitor) {
             Some(&(owner, ref node)) if is_from(node) => {
                 self.monitors.remove(&monitor);
                 self.on_monitor_down(owner, reason);
             }
-            None if self.requests.values().any(|request| {
-                let awaits = matches!(request.kind, Kind::Monitor(_) | Kind::Call(_, None));
-                awaits && is_from(&request.node)
-            }) =>
-            {
+            None if self.requests.values().any(awaits_monitor) => {
                 self.early_downs.push_back((monitor, reason));
                 if self.early_downs.len() > MAX_EARLY_DOWNS {
                     self.early_downs.pop_front();

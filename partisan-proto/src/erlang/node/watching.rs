@@ -66,11 +66,14 @@ impl Node {
             since: self.now,
             check: Check::Due,
         };
+
+        // As in Erlang, monitoring a dead process succeeds, and the monitor fires at once.
         let monitor = self.reference(number).to_term();
         self.answer(reply_to, Term::tuple([Term::atom("ok"), monitor]));
         if !is_alive {
             return self.send_down(number, watcher, Term::atom("noproc"));
         }
+
         self.watchers.insert(number, watcher);
         if self.watchers.len() > self.config.max_monitors
             && let Some((node, eviction_candidate)) = self.watchers.eviction_candidate()

@@ -123,6 +123,7 @@ impl<'a> Reader<'a> {
         self.charge_budget(1)?;
         let start = self.rest;
         let [tag] = self.array()?;
+
         Ok(match tag {
             tags::SMALL_INTEGER_EXT => Term::Integer(self.u8()? as i64),
             tags::INTEGER_EXT => Term::Integer(i64::from(i32::from_be_bytes(self.array()?))),
@@ -255,6 +256,8 @@ impl<'a> Reader<'a> {
                     self.append(&mut elements, count, depth)?;
                 }
             }
+
+            // Peek at the tag of the tail. The three tags of lists are consecutive.
             tag = *self.rest.first().ok_or(TermError::Truncated)?;
             if !(tags::NIL_EXT..=tags::LIST_EXT).contains(&tag) {
                 let tail = self.term(depth.saturating_sub(1))?;

@@ -19,6 +19,7 @@ impl Display for Term {
             Self::Float(value) => float(f, *value),
             Self::Atom(atom) => write!(f, "{atom}"),
             Self::Opaque(opaque) => write!(f, "{opaque}"),
+
             Self::Tuple(elements) => {
                 f.write_char('{')?;
                 separated(f, elements)?;
@@ -31,6 +32,7 @@ impl Display for Term {
                 }
                 f.write_char('}')
             }
+
             Self::List(elements) if elements.is_empty() => f.write_str("[]"),
             Self::List(elements) if elements.iter().all(|code| printable(code).is_some()) => {
                 quoted(f, '"', elements.iter().filter_map(printable))
@@ -48,9 +50,11 @@ impl Display for Term {
                 }
                 f.write_char(']')
             }
+
             Self::Binary(bytes) => binary(f, bytes),
             Self::BitString(bytes, used) => {
                 f.write_str("<<")?;
+                // Only the `used` high bits of the last byte belong to the string.
                 for (number, byte) in bytes.iter().enumerate() {
                     match bytes.len() - number {
                         1 => write!(f, "{}:{used}", byte >> (8 - (*used).clamp(1, 8)))?,

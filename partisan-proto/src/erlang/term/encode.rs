@@ -58,6 +58,7 @@ impl Writer<'_> {
             }
             Term::Atom(atom) => self.atom(atom),
             Term::Opaque(opaque) => self.bytes.extend_from_slice(opaque.as_bytes()),
+
             Term::Tuple(elements) => {
                 match u8::try_from(elements.len()) {
                     Ok(length) => self.bytes.extend_from_slice(&[tags::SMALL_TUPLE_EXT, length]),
@@ -75,6 +76,7 @@ impl Writer<'_> {
             }
             Term::List(elements) => return self.list(elements, depth),
             Term::ImproperList(elements) => return self.improper_list(elements, depth),
+
             Term::Binary(bytes) => {
                 self.header(tags::BINARY_EXT, bytes.len())?;
                 self.bytes.extend_from_slice(bytes);

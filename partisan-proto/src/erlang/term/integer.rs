@@ -94,19 +94,23 @@ impl fmt::Display for BigInteger {
         const CHUNK: u64 = 1_000_000_000;
         let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |word, b| word << 8 | u32::from(*b));
         let mut words: Vec<u32> = self.magnitude.chunks(4).map(word).collect();
+
+        // Each long division yields nine decimal digits, the least significant ones first.
         let mut chunks = Vec::new();
         while !words.is_empty() {
-            let mut rest = 0;
+            let mut remainder = 0;
             for word in words.iter_mut().rev() {
-                let value = rest << 32 | u64::from(*word);
+                let value = remainder << 32 | u64::from(*word);
                 *word = (value / CHUNK) as u32;
-                rest = value % CHUNK;
+                remainder = value % CHUNK;
             }
-            chunks.push(rest);
+            chunks.push(remainder);
             while words.last() == Some(&0) {
                 words.pop();
             }
         }
+
+        // All chunks but the leading one are padded with zeros.
         let mut text = String::new();
         let mut chunks = chunks.iter().rev();
         if let Some(first) = chunks.next() {

@@ -114,10 +114,12 @@ impl FullMesh {
         if self.members == *theirs || self.is_former_member(cx.now, sender) {
             return Ok(());
         }
+
         let changed = self.members.merge(theirs)?;
         // Remove the spec of an earlier incarnation at another address, as no other node will.
         let me = Arc::clone(&self.me);
         let had_stale_spec = self.members.remove(|spec| spec.name() == me.name() && *spec != *me);
+
         if !self.members.is_member(&me) {
             if let Some(advice) = self.other_channels(sender) {
                 cx.notify(advice);

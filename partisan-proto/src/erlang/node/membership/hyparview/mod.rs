@@ -312,6 +312,7 @@ impl HyParView {
                 cx.change(Change::Disconnect(name, CloseReason::NotWanted));
             }
         }
+
         let is_late = |(name, since): (&NodeName, &u64)| {
             (self.intervals - since > REQUEST_TIMEOUT_INTERVALS).then(|| name.clone())
         };
@@ -321,6 +322,7 @@ impl HyParView {
             self.views.remove_passive(&name);
             cx.change(Change::Release(name));
         }
+
         let is_half = |name: &NodeName| cx.peers.get(name).is_none_or(|peer| !peer.up);
         let names = self.views.active.iter().map(|spec| spec.name()).cloned();
         let half: OrderedSet<NodeName> = names.filter(is_half).collect();
@@ -388,6 +390,7 @@ impl Membership for HyParView {
                 return Ok(());
             }
         };
+
         match message {
             Message::Join(joiner) => self.on_join(cx, &joiner),
             _ if self.has_left => self.on_message_after_leave(cx, message.sender()),
