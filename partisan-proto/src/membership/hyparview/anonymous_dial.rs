@@ -9,12 +9,15 @@
 //! the node that responds a merge request, as it would after a network partition.
 //!
 //! This causes no traffic in a healthy cluster, where no dial fails.
+//!
+//! - **State:** the pending dials.
+//! - **Inputs:** rejected dials, this node's previous addresses, and the result of each dial.
+//! - **Outputs:** dials by address, and which node was expected there.
+//! - **Invariant:** at most four dials are pending, and at most one for each expected node.
 
 use alloc::vec::Vec;
 
-use super::HyParView;
 use super::passive::KnownNode;
-use super::peers::{Purpose, State};
 use crate::interface::{Change, Contact, ContactId, Context, DialError};
 use crate::types::{Address, CloseReason, NodeId, Refusal};
 
@@ -46,16 +49,15 @@ impl AnonymousDials {
     }
 
     /// Ends a dial, and returns the node that was expected.
-    fn end(&mut self, contact: ContactId) -> Option<NodeId> {
+    pub(super) fn end(&mut self, contact: ContactId) -> Option<NodeId> {
         let index = self.0.iter().position(|(number, _)| *number == contact)?;
-        Some(self.0.swap_remove(index).1)
+        let (_, expected) = self.0.swap_remove(index);
+        Some(expected)
     }
-}
 
-impl HyParView {
     /// Follows up a failed dial with an anonymous one, if the rejection shows that another node of
     /// the cluster or another incarnation listens at the address.
-    pub(super) fn redial_anonymously(
+    pub(super) fn on_probe_failed(
         &mut self,
         cx: &mut Context<'_>,
         known: &KnownNode,
@@ -64,6 +66,7 @@ impl HyParView {
         let DialError::Closed(CloseReason::Refused(refusal)) = error else {
             return;
         };
+
         let is_other_node_listening = match refusal {
             Refusal::UnexpectedPeer => true,
             // Match only a rejection of the incarnation that this node expected of the peer. A
@@ -72,49 +75,42 @@ impl HyParView {
             _ => false,
         };
         if is_other_node_listening {
-            self.dial_any_node(cx, known.node, known.spec.addresses().to_vec());
+            self.dial(cx, known.node, known.spec.addresses());
         }
     }
 
-    /// Dials this node's previous address anonymously, if it has moved and has no neighbor yet.
-    pub(super) fn dial_former_address(&mut self, cx: &mut Context<'_>) {
-        if let Some(addresses) = self.former.addresses() {
-            self.dial_any_node(cx, self.me, addresses.to_vec());
-        }
-    }
-
-    fn dial_any_node(&mut self, cx: &mut Context<'_>, expected: NodeId, addresses: Vec<Address>) {
+    /// Dials any node at the addresses that `expected` used to have.
+    pub(super) fn dial(&mut self, cx: &mut Context<'_>, expected: NodeId, addresses: &[Address]) {
         if !cx.me.stopping
-            && let Some(contact) = self.anonymous_dials.begin(expected)
+            && let Some(contact) = self.begin(expected)
         {
-            let target = Contact { name: None, addresses };
-            let lanes = false;
-            let failures = 0;
-            cx.change(Change::DialContact { contact, target, lanes, failures });
-        }
-    }
-
-    /// Handles an anonymous dial that has established a session with `node`.
-    pub(super) fn on_anonymous_dial_connected(
-        &mut self,
-        cx: &mut Context<'_>,
-        contact: ContactId,
-        node: NodeId,
-    ) {
-        let expected = self.anonymous_dials.end(contact);
-        if let Some(expected) = expected.filter(|expected| *expected != node) {
-            // The expected node's address is stale, because another node listens there.
-            self.address_book.remove(expected);
-        }
-        if let Some(State::Idle | State::Draining) = self.peers.state(node) {
-            self.on_session_ready(cx, node, Purpose::Merge);
+            let target = Contact { name: None, addresses: addresses.to_vec() };
+            cx.change(Change::DialContact { contact, target, lanes: false, failures: 0 });
         }
     }
 
     /// Handles a failed anonymous dial, which is not retried.
-    pub(super) fn on_anonymous_dial_failed(&mut self, cx: &mut Context<'_>, contact: ContactId) {
-        if self.anonymous_dials.end(contact).is_some() {
+    pub(super) fn on_failed(&mut self, cx: &mut Context<'_>, contact: ContactId) {
+        if self.end(contact).is_some() {
             cx.change(Change::DropContact { contact });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{environment, id, known};
+    use super::*;
+
+    #[test]
+    fn an_address_with_an_unexpected_node_has_one_dial_at_a_time() {
+        let mut env = environment();
+        let mut dials = AnonymousDials::default();
+        let error = DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer));
+        dials.on_probe_failed(&mut env.context(), &known(7), error);
+        dials.on_probe_failed(&mut env.context(), &known(7), error);
+
+        assert_eq!(env.changes.len(), 1);
+        assert_eq!(dials.end(ContactId(AnonymousDials::FIRST)), Some(id(7)));
     }
 }

@@ -23,94 +23,96 @@
 //!
 //! A blocklist of dead nodes would save dials, but it would delay recovery from a network
 //! partition, in which each side considers the other dead.
+//!
+//! # The machine
+//!
+//! - **State:** whether checks are scheduled, and which nodes they have found alive.
+//! - **Inputs:** failures, and successful checks.
+//! - **Outputs:** which node to check next, and which nodes may be advertised.
+//! - **Invariant:** at most `parallel_requests` checks are in progress.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::hash::Hash;
 
-use super::HyParView;
-use super::passive::KnownNode;
-use super::peers::Purpose;
-use crate::interface::{Context, DialError};
-use crate::types::{CloseReason, NodeId, OpenError, Refusal};
-use crate::wire::Introduction;
+use super::passive::{KnownNode, PassiveView};
+use super::peers::{Peers, Purpose};
+use crate::config::HyParViewConfig;
+use crate::interface::DialError;
+use crate::types::{CloseReason, NodeId, OpenError, Random, Refusal};
 
-/// How many checks each shuffle starts. With only one, small clusters would take twice as long to
-/// remove dead nodes, for the same total number of checks.
-const CHECKS_PER_SHUFFLE: usize = 2;
-
-/// The progress of the scheduled liveness checks.
-#[derive(Clone, Debug, Default, Hash)]
+/// The liveness checks of the passive view.
+#[derive(Debug, Default, Hash)]
 pub(super) struct Checks {
+    /// `None` while no checks are scheduled.
+    progress: Option<Box<Progress>>,
+}
+
+#[derive(Debug, Default, Hash)]
+struct Progress {
     /// How many consecutive checks have succeeded.
     consecutive_alive: usize,
     /// The nodes found alive, oldest first. Bounded by the size of the passive view.
     alive: Vec<NodeId>,
 }
 
-impl HyParView {
+impl Checks {
     /// Schedules checks after a node was lost or unreachable, because others may be dead too.
-    pub(super) fn schedule_checks(&mut self) {
-        if self.config.checks > 0 {
-            self.checks.get_or_insert_with(Box::default).consecutive_alive = 0;
+    pub(super) fn schedule(&mut self, config: &HyParViewConfig) {
+        if config.checks > 0 {
+            self.progress.get_or_insert_with(Box::default).consecutive_alive = 0;
         }
     }
 
-    /// Starts the checks that accompany one shuffle.
-    pub(super) fn start_checks(&mut self, cx: &mut Context<'_>) {
-        (0..CHECKS_PER_SHUFFLE).for_each(|_| self.check(cx));
+    #[cfg(test)]
+    pub(super) const fn is_scheduled(&self) -> bool {
+        self.progress.is_some()
     }
 
-    /// Starts one check, if checks are scheduled and fewer than `parallel_requests` are in
-    /// progress. Suspected nodes are checked first.
-    pub(super) fn check(&mut self, cx: &mut Context<'_>) {
-        let in_progress = self.peers.count_pending(Purpose::Check);
-        let busy = in_progress >= self.config.parallel_requests;
-        let Some(checks) = self.checks.as_ref().filter(|_| !busy && !cx.me.stopping) else {
-            return;
-        };
+    /// Picks the node to check now, if a check is due. Suspected nodes come first.
+    pub(super) fn pick(
+        &mut self,
+        config: &HyParViewConfig,
+        peers: &Peers,
+        passive: &PassiveView,
+        random: &mut Random,
+    ) -> Option<KnownNode> {
+        let progress = self.progress.as_ref()?;
+        let pending = peers.count_pending(Purpose::Check);
+        if pending >= config.parallel_requests {
+            return None;
+        }
+
         let eligible = |known: &KnownNode| {
-            self.peers.get(known.node).is_none() && !checks.alive.contains(&known.node)
+            peers.get(known.node).is_none() && !progress.alive.contains(&known.node)
         };
-        let suspect = self.passive.suspects().find(|known| eligible(known));
-        let picked = suspect.or_else(|| self.passive.pick(&mut self.random, eligible)).cloned();
-        match picked {
-            Some(known) => self.connect_for(cx, known, Purpose::Check),
+        let suspect = passive.suspects().find(|known| eligible(known));
+        let picked = suspect.or_else(|| passive.pick(random, eligible)).cloned();
+
+        if picked.is_none() && pending == 0 {
             // Every node has been checked.
-            None if in_progress == 0 => self.checks = None,
-            None => {}
+            self.progress = None;
+        }
+        picked
+    }
+
+    /// Records a successful check.
+    pub(super) fn on_alive(&mut self, config: &HyParViewConfig, node: NodeId) {
+        let Some(progress) = &mut self.progress else { return };
+        if progress.alive.len() >= config.passive_size {
+            progress.alive.remove(0);
+        }
+        progress.alive.push(node);
+
+        progress.consecutive_alive += 1;
+        if progress.consecutive_alive >= config.checks {
+            self.progress = None;
         }
     }
 
-    /// Samples the passive view for other nodes. While checks are scheduled, the sample has only
-    /// nodes found alive, because dead nodes would otherwise spread faster than checks remove them.
-    pub(super) fn sample_passive(&mut self, count: usize) -> Vec<Introduction> {
-        let checks = self.checks.as_ref();
-        let is_verified =
-            |known: &KnownNode| checks.is_none_or(|checks| checks.alive.contains(&known.node));
-        let some = self.passive.sample(&mut self.random, count, is_verified);
-        some.into_iter().map(KnownNode::introduction).collect()
-    }
-
-    /// Completes a check: a session was established, so the node is alive. No request is sent.
-    pub(super) fn on_found_alive(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        if let Some(peer) = self.peers.get(node) {
-            let known = peer.introduction().into();
-            self.add_to_passive(known);
-            self.passive.clear_suspicion(node);
-        }
-        self.drain(cx, node);
-        let Some(checks) = &mut self.checks else {
-            return;
-        };
-        checks.consecutive_alive += 1;
-        if checks.alive.len() >= self.config.passive_size {
-            checks.alive.remove(0);
-        }
-        checks.alive.push(node);
-        if checks.consecutive_alive >= self.config.checks {
-            self.checks = None;
-        }
+    /// Whether a passive node may be advertised. While checks are scheduled, it must have been found
+    /// alive, because dead nodes would otherwise spread faster than checks remove them.
+    pub(super) fn can_advertise(&self, node: NodeId) -> bool {
+        self.progress.as_ref().is_none_or(|progress| progress.alive.contains(&node))
     }
 }
 
@@ -124,5 +126,28 @@ pub(super) const fn is_inconclusive(error: DialError) -> bool {
         )) => false,
         DialError::Closed(CloseReason::Refused(_)) | DialError::Open(OpenError::System) => true,
         DialError::Open(_) | DialError::Closed(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::id;
+    use super::*;
+
+    #[test]
+    fn unchecked_nodes_are_advertised_only_after_enough_consecutive_successes() {
+        let config = HyParViewConfig { checks: 2, ..HyParViewConfig::default() };
+        let mut checks = Checks::default();
+        checks.schedule(&config);
+        checks.on_alive(&config, id(1));
+
+        // Another failure restarts the count.
+        checks.schedule(&config);
+        checks.on_alive(&config, id(2));
+        assert!(checks.can_advertise(id(1)));
+        assert!(!checks.can_advertise(id(9)));
+
+        checks.on_alive(&config, id(3));
+        assert!(checks.can_advertise(id(9)));
     }
 }

@@ -24,7 +24,7 @@ impl MembershipCommands for HyParView {
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
         let peers = &self.peers;
         self.joining.join(cx, contact.clone(), |node| peers.is_active(node))?;
-        self.remember_contact(contact);
+        self.contacts.remember(contact);
         Ok(())
     }
 
@@ -44,7 +44,7 @@ impl MembershipCommands for HyParView {
         }
         // Keep the contact as a fallback, except for `TryJoin`, which gives up at its deadline.
         if outlives_deadline && !self.joining.is_empty() {
-            self.remember_contact(target);
+            self.contacts.remember(target);
         }
     }
 
@@ -53,6 +53,7 @@ impl MembershipCommands for HyParView {
         if self.is_alone(cx) {
             return;
         }
+
         let local = cx.me.instance;
         let neighbors: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for neighbor in neighbors {
@@ -63,6 +64,7 @@ impl MembershipCommands for HyParView {
             let message = HyParViewMessage::Disconnect(end.into());
             cx.send(neighbor, ControlMessage::HyParView(message));
         }
+
         self.start_alone(cx, local.incarnation, CloseReason::Left);
     }
 
@@ -70,17 +72,20 @@ impl MembershipCommands for HyParView {
         if node == self.me {
             return self.leave(cx);
         }
+
         self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
-        self.contacts.retain(|contact| contact.name.as_ref().is_none_or(|name| name.id() != node));
+        self.contacts.remove_named(node);
+
         let was_neighbor = self.peers.is_active(node);
         if !self.is_alone(cx) {
             // `NONE` makes this a wildcard removal, which covers the node's current incarnation.
             self.record_removal(cx, node, Incarnation::NONE, None);
         }
+
         // If that was the only other node, the contacts of earlier joins would lead back to it.
-        if was_neighbor && self.is_isolated() && self.passive.is_empty() {
+        if was_neighbor && self.peers.is_isolated() && self.passive.is_empty() {
             self.contacts.clear();
-            self.stop_dialing_fallback_contacts(cx);
+            self.contacts.stop_dialing(cx);
         }
     }
 
@@ -95,6 +100,7 @@ impl MembershipCommands for HyParView {
         if specs.is_empty() {
             return Ok(());
         }
+
         let mut wanted: OrderedMap<NodeId, NodeSpec> =
             specs.into_iter().map(|spec| (spec.id(), spec)).collect();
         wanted.remove(&self.me);
@@ -103,10 +109,11 @@ impl MembershipCommands for HyParView {
             active.chain(self.passive.iter().map(|known| known.node)).collect();
         let mut listed: Vec<NodeSpec> = wanted.into_values().collect();
         self.random.shuffle(&mut listed);
-        let isolated = self.peers.active().next().is_none();
+
+        let is_isolated = self.peers.is_isolated();
         let mut first_error = Ok(());
         for (index, spec) in listed.into_iter().enumerate() {
-            if isolated && index < MAX_LISTED_JOINS {
+            if is_isolated && index < MAX_LISTED_JOINS {
                 let result = self.join(cx, Contact::from(&spec));
                 first_error = first_error.and(result);
             } else if !known.contains(&spec.id()) && !spec.addresses().is_empty() {

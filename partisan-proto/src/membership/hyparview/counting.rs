@@ -1,6 +1,5 @@
 //! Statistics about changes of the active view.
 
-use super::HyParView;
 use crate::membership::ViewCounters;
 use crate::types::Instant;
 
@@ -13,31 +12,25 @@ pub(super) struct ViewStats {
     deficit_since: Option<(Instant, usize)>,
 }
 
-impl HyParView {
-    /// Counts a lost neighbor. Call this before removing it from the active view.
-    pub(super) fn count_loss(&mut self, now: Instant) {
-        self.stats.counters.lost += 1;
-        let before = self.peers.active().count();
-        self.stats.deficit_since.get_or_insert((now, before));
+impl ViewStats {
+    /// Counts a lost neighbor. `view_size` still includes it.
+    pub(super) fn count_loss(&mut self, now: Instant, view_size: usize) {
+        self.counters.lost += 1;
+        self.deficit_since.get_or_insert((now, view_size));
     }
 
-    /// Counts a new neighbor.
-    pub(super) fn count_gain(&mut self, now: Instant) {
-        let ViewStats { counters, deficit_since } = &mut self.stats;
-        counters.gained += 1;
-        if let Some((since, before)) = *deficit_since
-            && self.peers.active().count() >= before
-        {
-            counters.refills += 1;
-            counters.refill_time += now.since(since);
-            *deficit_since = None;
+    /// Counts a new neighbor. `view_size` already includes it.
+    pub(super) fn count_gain(&mut self, now: Instant, view_size: usize) {
+        self.counters.gained += 1;
+        if let Some((since, _)) = self.deficit_since.take_if(|(_, before)| view_size >= *before) {
+            self.counters.refills += 1;
+            self.counters.refill_time += now.since(since);
         }
     }
 
-    /// Counts a walk that ended at this node with a remaining TTL of `left`.
-    pub(super) fn count_walk(&mut self, left: u8) {
-        let made = (2 * self.config.active_walk).saturating_sub(left) + 1;
-        self.stats.counters.walks += 1;
-        self.stats.counters.walk_hops += u64::from(made);
+    /// Counts a walk that ended at this node.
+    pub(super) fn count_walk(&mut self, hops: u8) {
+        self.counters.walks += 1;
+        self.counters.walk_hops += u64::from(hops);
     }
 }

@@ -12,13 +12,35 @@
 //! - A joining node gets its neighbors through random walks that split existing links (`join`).
 //! - A node replaces a lost neighbor immediately, from its passive view (`repair`).
 //! - Periodic shuffles exchange samples of the views to keep the passive view fresh (`shuffle`).
-//!   After a failure, liveness checks remove dead nodes from it (`check`).
+//!
+//! These four modules are the paper's algorithm. The following ones extend it:
+//!
+//! - Liveness checks remove dead nodes from the passive view, and merges reconnect the overlay after
+//!   a network partition (`healing`).
 //! - Leaves and removals are flooded and kept as tombstones, so that stale views cannot
 //!   reintroduce the node (`removal`).
-//! - With X-BOT, nodes swap expensive links for cheaper ones (`xbot`).
+//! - With X-BOT, nodes swap expensive links for cheaper ones (`optimization`).
+//! - A restarted node finds its cluster in its persisted views (`store`).
 //!
 //! No node knows the whole cluster. [`Manager::members`] and the membership notifications cover
 //! only this node and its neighbors. [`Manager::views`] also returns the passive view.
+//!
+//! # The machines
+//!
+//! The modules above are the handlers of [`HyParView`]. They connect these machines, none of which
+//! knows the manager:
+//!
+//! | Module | Owns |
+//! |---|---|
+//! | `peers` | The active view with its slots, and the state of each other session |
+//! | `passive`, `address_book` | The passive view, and the nodes that have dropped out of it |
+//! | `search` | The budget and the backoff of the search for missing neighbors |
+//! | `join_burst` | The rate limit of join walks, and a sample of the joining nodes |
+//! | `check` | The progress of the liveness checks |
+//! | `contacts`, `anonymous_dial` | The dials by address with which a node finds its cluster again |
+//! | `tombstones` | The removals of other nodes |
+//! | `period` | Which of this node's incarnations are members |
+//! | `xbot` | The costs of links, and the exchange in progress |
 //!
 //! # Differences from the paper
 //!
@@ -38,18 +60,27 @@ mod address_book;
 mod anonymous_dial;
 mod check;
 mod commands;
+mod contacts;
 mod counting;
+mod healing;
 mod join;
+mod join_burst;
 mod neighbor;
+mod optimization;
 mod passive;
 mod peers;
+mod period;
 mod reasons;
 mod removal;
 mod repair;
+mod search;
 mod shuffle;
 mod store;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
+mod tombstones;
 mod xbot;
 
 use alloc::boxed::Box;
@@ -63,8 +94,8 @@ use super::joining::{Joining, is_self_connection};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::HyParViewConfig;
 use crate::interface::{
-    Change, Command, Contact, ContactId, Context, Me, Notification, QuestionId, Response, Snapshot,
-    Timer,
+    Change, Command, ContactId, Context, DialError, Me, Notification, QuestionId, Response,
+    Snapshot, Timer,
 };
 use crate::types::log::debug;
 use crate::types::{
@@ -75,13 +106,15 @@ use crate::wire::{ControlMessage, HyParViewMessage, StableHasher};
 use address_book::AddressBook;
 use anonymous_dial::AnonymousDials;
 use check::Checks;
+use contacts::FallbackContacts;
 use counting::ViewStats;
-use join::JoinBurst;
-use passive::{KnownNode, PassiveView};
+use join_burst::JoinBurst;
+use passive::PassiveView;
 use peers::{Peer, Peers, State};
-use removal::Removals;
-use repair::Search;
-use xbot::Exchanges;
+use period::Period;
+use search::Search;
+use tombstones::Tombstones;
+use xbot::XBot;
 
 /// With fewer neighbors, parts of the overlay can close into cycles, which no repair detects.
 const MIN_SAFE_ACTIVE_SIZE: usize = 4;
@@ -92,49 +125,44 @@ pub struct HyParView {
     me: NodeId,
     local_member: Member,
     config: Arc<HyParViewConfig>,
+    random: Random,
+
+    // The views.
     peers: Peers,
     passive: PassiveView,
     address_book: AddressBook,
-    /// The liveness checks of the passive view; `None` while none are scheduled.
-    checks: Option<Box<Checks>>,
-    removals: Removals,
-    search: Search,
     /// The sequence number of the last shuffle that this node sent.
     last_shuffle_number: u32,
     /// The nodes in the sample of that shuffle.
     last_shuffle_sample: Vec<NodeId>,
+
+    // Finding neighbors.
     joining: Joining,
-    /// The contacts of earlier joins, dialed as a fallback when no other node is reachable.
-    contacts: Vec<Contact>,
-    /// Whether these contacts are being dialed.
-    is_dialing_fallback_contacts: bool,
-    anonymous_dials: AnonymousDials,
-    former: PreviousAddresses,
-    /// The nodes that recently joined through this node, if there are any.
-    join_burst: Option<Box<JoinBurst>>,
+    join_burst: JoinBurst,
+    search: Search,
     /// The neighbor that this node offered to give up in its last `Neighbor` request.
     offered: Option<NodeId>,
     last_eviction: Option<Instant>,
+    xbot: XBot,
+
+    // Recovery from failures and network partitions.
+    checks: Checks,
+    contacts: FallbackContacts,
+    anonymous_dials: AnonymousDials,
+    former: PreviousAddresses,
     last_merge: Option<Instant>,
     /// When a shuffle last arrived whose origin is not a neighbor.
     last_non_neighbor_shuffle: Instant,
-    exchanges: Exchanges,
-    random: Random,
-    /// The incarnation in which the current membership period began: see `removal`.
-    joined: Incarnation,
-    /// The last incarnation of the earlier membership periods, which ended because this node left
-    /// or was removed. `NONE` if this node knows of no such period.
-    ended: Incarnation,
-    /// The incarnation in the snapshot that the node started with.
-    stored: Incarnation,
+
+    // Leaves and removals.
+    period: Period,
+    tombstones: Tombstones,
+
     /// Whether the state has changed since it was last persisted.
     unsaved: bool,
     /// Whether the persisted state lists no other node, so that this node could not find its
     /// cluster after a crash.
     stored_alone: bool,
-    /// When this node last learned of another live node with its name. `Some` also means that the
-    /// application has been notified.
-    duplicate: Option<Instant>,
     refused: u64,
     stats: ViewStats,
 }
@@ -156,36 +184,33 @@ impl HyParView {
         let mut manager = Self {
             me: me.instance.node,
             local_member: Member { incarnation, spec: me.spec.clone() },
-            peers: Peers::default(),
+            random: Random::fork(seed, "hyparview manager"),
+            peers: Peers::new(config.clone()),
             passive: PassiveView::new(config.passive_size),
             address_book: AddressBook::new(config.remembered),
-            checks: None,
-            removals: Removals::new(config.max_removals, config.removal_memory),
-            search: Search::default(),
             last_shuffle_number: 0,
             last_shuffle_sample: Vec::new(),
             joining: Joining::new(config.max_joins, opens_all_lanes),
-            contacts: Vec::new(),
-            is_dialing_fallback_contacts: false,
-            anonymous_dials: AnonymousDials::default(),
-            former: PreviousAddresses::default(),
-            join_burst: None,
+            join_burst: JoinBurst::default(),
+            search: Search::default(),
             offered: None,
             last_eviction: None,
+            xbot: XBot::new(config.clone()),
+            checks: Checks::default(),
+            contacts: FallbackContacts::default(),
+            anonymous_dials: AnonymousDials::default(),
+            former: PreviousAddresses::default(),
             last_merge: None,
             last_non_neighbor_shuffle: Instant::ZERO,
-            exchanges: Exchanges::default(),
-            random: Random::fork(seed, "hyparview manager"),
-            joined: incarnation,
-            ended: Incarnation::NONE,
-            stored: Incarnation::NONE,
+            period: Period::new(incarnation),
+            tombstones: Tombstones::new(config.max_removals, config.removal_memory),
             unsaved: true,
             stored_alone: true,
-            duplicate: None,
             refused: 0,
             stats: ViewStats::default(),
             config,
         };
+
         if let Some(snapshot) = snapshot {
             manager.restore(me, snapshot)?;
         }
@@ -202,10 +227,11 @@ impl HyParView {
         let too_many_non_neighbors = self.peers.get(instance.node).is_none()
             && self.peers.count_non_neighbors() >= self.config.max_strangers;
         let incarnation = cx.me.instance.incarnation;
+        let ended = self.period.ended();
         // The peer came across this node after it had left, and wrongly considers it a member.
-        let peer_missed_leave = known
-            .is_some_and(|known| known > self.ended && known <= incarnation)
-            && self.has_left();
+        let peer_missed_leave =
+            known.is_some_and(|known| known > ended && known <= incarnation) && self.has_left();
+
         let verdict = if cx.me.stopping {
             Err(Refusal::Stopping)
         } else if instance.node == self.me {
@@ -213,13 +239,13 @@ impl HyParView {
                 true => Refusal::DuplicateName,
                 false => Refusal::IdentifierCollision,
             })
-        } else if self.removals.covers(instance) {
-            Err(Refusal::Removed(self.removals.upto(instance.node).unwrap_or_default()))
-        } else if known.is_some_and(|known| known != Incarnation::NONE && known <= self.ended) {
+        } else if self.tombstones.covers(instance) {
+            Err(Refusal::Removed(self.tombstones.upto(instance.node).unwrap_or_default()))
+        } else if known.is_some_and(|known| known != Incarnation::NONE && known <= ended) {
             // The peer refers to a membership period that has ended. An earlier incarnation alone
             // is no reason to reject it, because peers must be able to reconnect to a node that
             // restarted without persisted state.
-            Err(Refusal::NotMember(self.ended))
+            Err(Refusal::NotMember(ended))
         } else if peer_missed_leave {
             Err(Refusal::NotMember(incarnation))
         } else if too_many_non_neighbors {
@@ -232,6 +258,7 @@ impl HyParView {
             Ok(()) => Change::Admit { connection },
             Err(refusal) => Change::TurnAway { connection, refusal },
         });
+
         if verdict == Err(Refusal::NotMember(incarnation)) && peer_missed_leave {
             // The peer now treats this incarnation as removed. Start a new one, so that this node
             // can join again later.
@@ -247,22 +274,25 @@ impl HyParView {
         contact: Option<ContactId>,
     ) {
         let node = instance.node;
-        let before = self.peers.get(node).map(|peer| (peer.state, peer.epoch));
+        let previous_state = self.peers.state(node);
+
         // A new epoch is a new session. It starts idle, and closes if no request follows in time.
-        if before.is_none_or(|(_, old)| old != epoch) {
+        if self.peers.get(node).is_none_or(|peer| peer.epoch != epoch) {
             self.peers.insert(Peer::new(instance, spec.clone(), epoch, State::Idle));
             cx.set_timer(Timer::Peer(node), self.config.answer_timeout);
-            self.notify_removed_peer(cx, node);
+            self.tombstones.notify_removed_peer(cx, node);
         }
+
         if let Some(contact) = contact {
             self.on_contact_reached(cx, contact, node);
         } else if self.joining.is_through(node) {
             // A pending join has reached this node before, so send the join request again.
             self.join_at(cx, node);
         }
+
         // If this node was dialing the peer and the session is still unused, resume that purpose.
         if self.peers.state(node) == Some(State::Idle)
-            && let Some((State::Dialing(purpose), _)) = before
+            && let Some(State::Dialing(purpose)) = previous_state
         {
             self.on_session_ready(cx, node, purpose);
         }
@@ -282,13 +312,15 @@ impl HyParView {
         }) else {
             return self.joining.lost(cx, node, reason);
         };
-        let (state, known): (_, KnownNode) = (peer.state, peer.introduction().into());
-        let released = self.has_released(node);
+        let state = peer.state;
+        let known = peer.to_known();
+        let was_exchanged = self.xbot.has_released(node);
         let has_lasted = self.has_lasted(cx.now, peer);
         if state == State::Active {
             debug!(cx, "neighbor lost", peer = node, reason = reason);
-            self.count_loss(cx.now);
+            self.stats.count_loss(cx.now, self.peers.active().count());
         }
+
         self.deactivate(cx, node);
         self.peers.remove(node);
         cx.timers.cancel(Timer::Peer(node));
@@ -298,22 +330,22 @@ impl HyParView {
         }
         self.joining.lost(cx, node, reason);
         self.on_exchange_peer_lost(cx, node);
+
         let is_manager_mismatch = reason == CloseReason::OTHER_MANAGER;
         if is_manager_mismatch {
             self.passive.remove(node);
             self.address_book.remove(node);
         }
+
         match state {
             State::Active => {
                 if !is_manager_mismatch {
                     self.add_to_passive(known);
                 }
                 // Suspect a failure, unless the peer dropped this node in an X-BOT exchange.
-                if !released {
+                if !was_exchanged {
                     self.passive.suspect(node);
                     self.on_link_failed(cx.now, has_lasted);
-                    // The lost node's other neighbors now have free slots too.
-                    self.search.joined_in_burst = false;
                 }
                 self.search_after_loss(cx, node, reason);
             }
@@ -329,10 +361,15 @@ impl HyParView {
         }
     }
 
-    fn notify_duplicate(&mut self, cx: &mut Context<'_>, spec: Option<&NodeSpec>) {
-        if self.duplicate.replace(cx.now).is_none() {
-            let at = spec.map(|spec| Box::new(spec.clone()));
-            cx.notify(Notification::DuplicateName { at });
+    /// Handles a failed dial by address.
+    fn on_contact_failed(&mut self, cx: &mut Context<'_>, contact: ContactId, error: DialError) {
+        if AnonymousDials::is_anonymous(contact) {
+            self.anonymous_dials.on_failed(cx, contact);
+        } else if !FallbackContacts::is_fallback(contact) {
+            self.joining.failed(cx, contact, error);
+            if is_self_connection(error) {
+                self.on_own_contact(cx, contact);
+            }
         }
     }
 
@@ -349,12 +386,15 @@ impl HyParView {
         ] {
             cx.timers.cancel(timer);
         }
+
         self.joining.cancel_all(cx, &CommandError::Stopping);
-        self.reset_exchanges(cx);
+        self.xbot.reset(cx);
+
         // A connected peer is removed by its `PeerDown` event. A peer that is still being dialed
         // produces no such event, so remove it here.
-        let dialed = |peer: &&Peer| matches!(peer.state, State::Dialing(_));
-        let dialed: Vec<NodeId> = self.peers.iter().filter(dialed).map(|peer| peer.node).collect();
+        let is_dialing = |peer: &&Peer| matches!(peer.state, State::Dialing(_));
+        let dialed: Vec<NodeId> =
+            self.peers.iter().filter(is_dialing).map(|peer| peer.node).collect();
         for node in dialed {
             self.peers.remove(node);
             cx.timers.cancel(Timer::Peer(node));
@@ -364,9 +404,10 @@ impl HyParView {
     /// Updates the timers and persists changes. Runs after each event.
     fn after_event(&mut self, cx: &mut Context<'_>) {
         self.local_member.incarnation = cx.me.instance.incarnation;
-        self.unsaved |= !self.is_isolated() && self.former.forget();
+        self.unsaved |= !self.peers.is_isolated() && self.former.forget();
         if !cx.me.stopping {
-            self.set_timers(cx);
+            self.update_search_timer(cx);
+            self.update_healing_timer(cx);
             self.save_later(cx);
         }
     }
@@ -381,30 +422,28 @@ impl HyParView {
             HyParViewMessage::Shuffle(shuffle) => self.on_shuffle(cx, from, shuffle),
             HyParViewMessage::ShuffleReply(reply) => self.on_shuffle_reply(cx, reply),
             HyParViewMessage::Removal { node, upto } => self.on_removal(cx, from, node, upto),
-            message => self.on_exchange(cx, from, message),
+            message => {
+                let step =
+                    self.xbot.on_message(cx, &mut self.peers, &self.tombstones, from, message);
+                self.apply_xbot_step(cx, step);
+            }
         }
     }
 }
 
 impl Manager for HyParView {
     fn start(&mut self, cx: &mut Context<'_>) {
-        // The incarnation must exceed the one in the snapshot, even if the clock went backward.
-        if cx.me.instance.incarnation <= self.stored {
-            cx.reincarnate(self.stored);
-        }
-        self.removals.restart_expiry(cx.now);
+        self.period.start(cx);
+        self.tombstones.restart_expiry(cx.now);
         self.last_non_neighbor_shuffle = cx.now;
-        // Without a snapshot, this start begins a new membership period.
-        if self.stored == Incarnation::NONE {
-            self.joined = cx.me.instance.incarnation;
-        }
         if self.config.active_size < MIN_SAFE_ACTIVE_SIZE {
             cx.notify(Notification::SmallActiveView);
         }
 
         let first = self.random.up_to(self.config.shuffle_interval);
         cx.set_timer(Timer::Shuffle, first);
-        self.start_exchanges(cx);
+        self.xbot.set_timer(cx, &mut self.random);
+
         self.restart_search(cx);
         self.dial_former_address(cx);
         self.save(cx);
@@ -423,7 +462,12 @@ impl Manager for HyParView {
 
     fn cancel_join(&mut self, cx: &mut Context<'_>, address: &Address) -> bool {
         let was_joining = self.joining.cancel_at(cx, address);
-        let was_fallback = self.forget_contact(cx, address);
+        let was_fallback = self.contacts.remove_address(cx, address);
+        if was_fallback {
+            self.unsaved = true;
+            self.save(cx);
+        }
+
         self.after_event(cx);
         was_joining || was_fallback
     }
@@ -441,14 +485,7 @@ impl Manager for HyParView {
             }
             Change::FullyConnected { node } => return self.joining.fully_connected(cx, *node),
             Change::ContactFailed { contact, error } => {
-                if AnonymousDials::is_anonymous(*contact) {
-                    self.on_anonymous_dial_failed(cx, *contact);
-                } else if !Self::is_fallback_contact(*contact) {
-                    self.joining.failed(cx, *contact, *error);
-                    if is_self_connection(*error) {
-                        self.on_own_contact(cx, *contact);
-                    }
-                }
+                self.on_contact_failed(cx, *contact, *error);
             }
             Change::ContactReached { contact, node } => {
                 self.on_contact_reached(cx, *contact, *node)
@@ -456,11 +493,15 @@ impl Manager for HyParView {
             Change::ProbeFailed { node, error } => self.on_probe_failed(cx, *node, *error),
             Change::NotMember { node, upto } => self.on_not_member(cx, *node, *upto),
             Change::Outdated { refusal } => self.on_outdated(cx, *refusal),
-            Change::RoundTrip { node, span } => return self.on_measured(cx, *node, *span),
+            Change::RoundTrip { node, span } => {
+                let step = self.xbot.on_round_trip(cx, &mut self.peers, *node, *span);
+                return self.apply_xbot_step(cx, step);
+            }
             Change::Stopping => return self.stop(cx),
             // Other changes do not concern this manager.
             _ => return,
         }
+
         self.after_event(cx);
     }
 
@@ -484,7 +525,8 @@ impl Manager for HyParView {
     }
 
     fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: &Response) {
-        self.on_cost_answered(cx, id, response);
+        let step = self.xbot.on_response(cx, &self.peers, &self.passive, id, response);
+        self.apply_xbot_step(cx, step);
         self.after_event(cx);
     }
 
@@ -496,7 +538,10 @@ impl Manager for HyParView {
             Timer::Store => self.save(cx),
             Timer::Peer(node) => self.on_peer_timeout(cx, node),
             Timer::Optimize => self.optimize(cx),
-            Timer::EndRound => self.on_exchange_timeout(cx),
+            Timer::EndRound => {
+                let step = self.xbot.abort(cx, &self.peers);
+                self.apply_xbot_step(cx, step);
+            }
             Timer::EndJoin(ticket) => self.joining.expire(cx, ticket),
             _ => {}
         }
@@ -534,7 +579,7 @@ impl Manager for HyParView {
     fn counters(&self) -> MembershipCounters {
         MembershipCounters {
             refused: self.refused,
-            crowded_out: self.removals.crowded_out,
+            crowded_out: self.tombstones.crowded_out(),
             views: self.stats.counters,
             ..MembershipCounters::default()
         }
@@ -542,21 +587,21 @@ impl Manager for HyParView {
 
     fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
-        (self.local_member.incarnation, self.joined, self.ended).hash(&mut hasher);
-        (self.is_dialing_fallback_contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
+        (self.local_member.incarnation, &self.period).hash(&mut hasher);
+        (&self.contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
         (self.unsaved, self.stored_alone).hash(&mut hasher);
         (self.last_eviction, self.last_merge, self.last_non_neighbor_shuffle).hash(&mut hasher);
         self.peers.hash(&mut hasher);
         self.passive.hash(&mut hasher);
         self.address_book.hash(&mut hasher);
         self.checks.hash(&mut hasher);
-        self.removals.hash(&mut hasher);
+        self.tombstones.hash(&mut hasher);
         self.search.hash(&mut hasher);
         (self.last_shuffle_number, &self.last_shuffle_sample).hash(&mut hasher);
         self.join_burst.hash(&mut hasher);
-        self.exchanges.hash(&mut hasher);
+        self.xbot.hash(&mut hasher);
         self.stats.hash(&mut hasher);
-        (self.joining.len(), self.joining.waiting(), self.contacts.len()).hash(&mut hasher);
+        (self.joining.len(), self.joining.waiting()).hash(&mut hasher);
         hasher.finish()
     }
 }

@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 use super::check::is_inconclusive;
 use super::passive::KnownNode;
 use super::peers::{Peer, Purpose, State};
+use super::shuffle::introductions;
 use super::{HyParView, reasons};
 use crate::interface::{Change, Context, DialError, Notification, Timer};
 use crate::types::log::{Variant, debug};
@@ -30,40 +31,20 @@ impl HyParView {
     /// Whether the active view has a free slot for a peer with this spec. Slots that are held for
     /// pending requests or reserved for other tags are not free.
     pub(super) fn has_free_slot(&self, spec: &NodeSpec) -> bool {
-        self.fits(spec, self.held_slots())
+        self.peers.fits(spec, self.held_slots())
     }
 
     /// How many slots are held for pending requests and for an X-BOT candidate.
     pub(super) fn held_slots(&self) -> usize {
-        self.peers.pending_fills().count() + self.slots_for_candidate()
-    }
-
-    /// Like [`HyParView::has_free_slot`], but assumes that `held` slots are held.
-    pub(super) fn fits(&self, spec: &NodeSpec, held: usize) -> bool {
-        let occupied = self.peers.active().count() + held;
-        if occupied >= self.config.active_size || self.config.reservations.is_empty() {
-            return occupied < self.config.active_size;
-        }
-        // Unfilled reserved slots are unavailable, unless the peer has their tag.
-        let reserved_for_others = self.config.reservations.iter().map(|(tag, slots)| {
-            let holders = self.peers.active().filter(|peer| peer.has(tag)).count();
-            let free_reserved = slots.saturating_sub(holders);
-            if spec.tags().contains(tag) { 0 } else { free_reserved }
-        });
-        occupied + reserved_for_others.sum::<usize>() < self.config.active_size
-    }
-
-    /// Whether a neighbor occupies a slot that is reserved for its tag.
-    pub(super) fn is_reserved(&self, peer: &Peer) -> bool {
-        self.config.reservations.iter().any(|(tag, slots)| {
-            peer.has(tag) && self.peers.active().filter(|other| other.has(tag)).count() <= *slots
-        })
+        self.peers.pending_fills().count() + self.xbot.slots_for_candidate()
     }
 
     /// Picks a random neighbor to evict. Skips reserved slots and partners in an X-BOT exchange.
     pub(super) fn pick_victim(&mut self, except: NodeId) -> Option<NodeId> {
         let free = |peer: &&Peer| {
-            peer.node != except && !self.is_reserved(peer) && !self.is_committed(peer.node)
+            peer.node != except
+                && !self.peers.is_reserved(peer)
+                && !self.xbot.is_committed(peer.node)
         };
         let victims: Vec<NodeId> = self.peers.active().filter(free).map(|peer| peer.node).collect();
         victims.get(self.random.below(victims.len())).copied()
@@ -73,6 +54,7 @@ impl HyParView {
     pub(super) fn connect_for(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
         let instance = known.instance();
         let node = instance.node;
+
         match self.peers.state(node) {
             Some(State::Idle | State::Draining) => self.on_session_ready(cx, node, purpose),
             // Reuse the dial of a liveness check, because any other purpose takes precedence.
@@ -105,23 +87,27 @@ impl HyParView {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
+
         match purpose {
             // The slot was filled while the dial was in progress.
-            Purpose::Fill if !self.has_free_slot(&peer.spec) => self.drain(cx, node),
+            Purpose::Fill if !self.has_free_slot(&peer.spec) => self.peers.drain(cx, node),
             // With a free slot, a merge needs no eviction and is an ordinary request.
             Purpose::Merge if self.has_free_slot(&peer.spec) => {
                 self.request(cx, node, Purpose::Fill)
             }
             // Merges that evict a neighbor are rate-limited.
             Purpose::Merge if !self.can_merge(cx.now) => {
-                let known = peer.introduction().into();
+                let known = peer.to_known();
                 self.address_book.insert(known);
-                self.drain(cx, node);
+                self.peers.drain(cx, node);
             }
             Purpose::Fill | Purpose::Join | Purpose::SplitLink | Purpose::Merge => {
                 self.request(cx, node, purpose);
             }
-            Purpose::Candidate | Purpose::Exchange => self.measure(cx, node, purpose),
+            Purpose::Candidate | Purpose::Exchange => {
+                let step = self.xbot.on_connected(cx, &mut self.peers, node, purpose);
+                self.apply_xbot_step(cx, step);
+            }
             Purpose::Check => self.on_found_alive(cx, node),
         }
     }
@@ -133,12 +119,14 @@ impl HyParView {
             _ if self.can_split_link(cx) => Priority::High,
             _ => Priority::Low,
         };
+
         // If a join or merge finds this node without a free slot, it offers the peer a neighbor
         // that it will give up.
         let may_swap = matches!(wish, Priority::Join | Priority::Merge);
         let lacks_slot = self.peers.get(node).is_some_and(|peer| !self.has_free_slot(&peer.spec));
         self.offered = if may_swap && lacks_slot { self.pick_victim(node) } else { None };
         let offer = self.offered.and_then(|node| self.peers.get(node)).map(Peer::introduction);
+
         let exchange = self.sample(node);
         let Some(peer) = self.peers.get_mut(node) else {
             return;
@@ -163,19 +151,17 @@ impl HyParView {
         if wish != Priority::Join && self.has_left() {
             return self.leave_again(cx, node);
         }
+
         self.learn(cx, node, exchange);
-        if let Some(State::Requested(Purpose::Candidate | Purpose::Exchange)) =
-            self.peers.state(node)
-        {
-            // The peer's request crossed this node's X-BOT request, which the peer will reject.
-            self.end_exchange_with(cx, node);
-        }
+        self.abort_crossed_exchange(cx, node);
+
         // Ignore a request that crossed a `Disconnect` from this node.
         let Some(peer) = self.peers.get(node).filter(|peer| peer.sent == seen) else {
             return;
         };
         let has_slot = self.has_free_slot(&peer.spec);
         let requester = peer.introduction();
+
         match (peer.state, wish) {
             (State::Dialing(_), _) => {}
             (State::Active, _) => self.send_accept(cx, node),
@@ -235,7 +221,7 @@ impl HyParView {
 
     pub(super) fn send_decline(&mut self, cx: &mut Context<'_>, node: NodeId, why: Declined) {
         let exchange = match why {
-            Declined::Crowded => self.sample_join_burst(node),
+            Declined::Crowded => introductions(self.join_burst.sample(node, &mut self.random)),
             Declined::Full | Declined::Placed => self.sample_of_both(node),
         };
         debug!(cx, "neighbor request declined", peer = node, reason = Variant(&why));
@@ -247,42 +233,58 @@ impl HyParView {
     /// Handles a peer's `Accept` of a request from this node.
     pub(super) fn on_accept(&mut self, cx: &mut Context<'_>, node: NodeId, accept: NeighborAccept) {
         self.learn(cx, node, accept.exchange);
+
         // Ignore an `Accept` that crossed a `Disconnect` from this node.
-        let peer = self.peers.get(node).filter(|peer| peer.sent == accept.seen);
-        let Some(State::Requested(purpose)) = peer.map(|peer| peer.state) else {
+        let Some(peer) = self.peers.get(node).filter(|peer| peer.sent == accept.seen) else {
             return;
         };
+        let State::Requested(purpose) = peer.state else { return };
         let offered = self.offered.take();
-        let is_evictable = |node: &NodeId| self.peers.is_active(*node) && !self.is_committed(*node);
-        let offered = offered.filter(is_evictable);
-        // The slot that was held for this peer is available to it.
+
+        // The slot that was held for this peer is available to it. Without a slot, this node
+        // evicts a neighbor or withdraws its request.
         let held = self.peers.pending_fills().filter(|peer| peer.node != node).count();
-        let held = held + self.slots_for_candidate();
-        let has_slot = peer.is_some_and(|peer| self.fits(&peer.spec, held));
-        if !has_slot && !Bug::FullViewAccepts.is_planted() {
-            // Depending on the purpose, evict a neighbor for the peer, or withdraw the request.
-            let (victim, why, hints) = match purpose {
-                Purpose::SplitLink => {
-                    let requester = peer.map(Peer::introduction).into_iter().collect();
-                    (self.pick_victim(node), DisconnectReason::Evicted, requester)
-                }
-                Purpose::Join | Purpose::Merge => {
-                    let victim = offered.or_else(|| self.pick_victim(node));
-                    (victim, DisconnectReason::Replaced, Vec::new())
-                }
-                Purpose::Fill | Purpose::Candidate | Purpose::Exchange | Purpose::Check => {
-                    (None, DisconnectReason::Evicted, Vec::new())
-                }
-            };
-            let Some(victim) = victim else {
-                return self.drop_neighbor(cx, node, DisconnectReason::Withdrawn, Vec::new());
-            };
-            self.drop_neighbor(cx, victim, why, hints);
+        let held = held + self.xbot.slots_for_candidate();
+        let has_slot = self.peers.fits(&peer.spec, held);
+        if !has_slot
+            && !Bug::FullViewAccepts.is_planted()
+            && !self.try_evict_for(cx, node, purpose, offered)
+        {
+            return self.drop_neighbor(cx, node, DisconnectReason::Withdrawn, Vec::new());
         }
+
         if purpose == Purpose::Merge {
             self.last_merge = Some(cx.now);
         }
         self.activate(cx, node);
+    }
+
+    /// Evicts a neighbor for a peer that has accepted a request, if the request's purpose justifies
+    /// that. `offered` is the neighbor that this node offered to give up. Returns whether it evicted.
+    fn try_evict_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        purpose: Purpose,
+        offered: Option<NodeId>,
+    ) -> bool {
+        match purpose {
+            Purpose::SplitLink => {
+                let Some(victim) = self.pick_victim(node) else { return false };
+                let hints = self.peers.get(node).map(Peer::introduction).into_iter().collect();
+                self.drop_neighbor(cx, victim, DisconnectReason::Evicted, hints);
+                true
+            }
+            Purpose::Join | Purpose::Merge => {
+                let is_evictable =
+                    |node: &NodeId| self.peers.is_active(*node) && !self.xbot.is_committed(*node);
+                let offered = offered.filter(is_evictable);
+                let Some(victim) = offered.or_else(|| self.pick_victim(node)) else { return false };
+                self.drop_neighbor(cx, victim, DisconnectReason::Replaced, Vec::new());
+                true
+            }
+            Purpose::Fill | Purpose::Candidate | Purpose::Exchange | Purpose::Check => false,
+        }
     }
 
     /// Handles a peer's `Decline` of a request from this node.
@@ -302,14 +304,16 @@ impl HyParView {
     fn on_declined(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose, why: Declined) {
         debug!(cx, "declined by the peer", peer = node, reason = Variant(&why));
         self.stats.counters.declined_by_peer += 1;
+
         if purpose == Purpose::Join {
             self.on_join_declined(cx, node, why);
         } else if self.joining.is_through(node) {
             // A pending join has reached this peer and was waiting for the other request to end.
             return self.request(cx, node, Purpose::Join);
         }
+
         if let Some(peer) = self.peers.get(node) {
-            let known = peer.introduction().into();
+            let known = peer.to_known();
             self.add_to_passive(known);
         }
         self.release_or_drain(cx, node);
@@ -332,7 +336,7 @@ impl HyParView {
         node: NodeId,
         drain_timeout: Duration,
     ) {
-        let known = self.peers.get(replaced).map(|peer| peer.introduction().into());
+        let known = self.peers.get(replaced).map(Peer::to_known);
         debug!(cx, "neighbor dropped", peer = replaced, reason = reasons::EXCHANGED);
         self.leave_active_view(cx, replaced);
         cx.set_timer(Timer::Peer(replaced), drain_timeout);
@@ -343,19 +347,21 @@ impl HyParView {
     }
 
     fn activate_for(&mut self, cx: &mut Context<'_>, node: NodeId, replaced: Option<NodeId>) {
-        let was_isolated = self.is_isolated();
+        let was_isolated = self.peers.is_isolated();
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
+
         debug!(cx, "neighbor added", peer = node, reason = reasons::of_activation(peer.state));
         peer.state = State::Active;
         peer.linked_at = cx.now;
         let instance = peer.instance();
         let spec = peer.spec.clone();
-        self.count_gain(cx.now);
+        self.stats.count_gain(cx.now, self.peers.active().count());
         cx.timers.cancel(Timer::Peer(node));
         self.passive.remove(node);
         self.address_book.remove(node);
+
         cx.change(Change::Keep { instance, spec: spec.clone(), patient: false });
         let incarnation = instance.incarnation;
         cx.notify(Notification::MemberJoined { spec, incarnation });
@@ -364,16 +370,18 @@ impl HyParView {
             None => cx.neighbor_up(instance),
         }
         cx.change(Change::MembersChanged);
+
         self.unsaved = true;
-        self.search.failed_searches = 0;
-        self.send_recent_removals(cx, node);
+        self.search.reset_backoff();
+        self.tombstones.send_recent(cx, node);
+
         // After a join burst no shuffle is needed, because the contact has just sent a sample.
-        if was_isolated && !self.search.joined_in_burst {
+        if was_isolated && !self.search.has_joined_in_burst() {
             self.send_shuffle(cx);
         }
-        self.stop_dialing_fallback_contacts(cx);
+        self.contacts.stop_dialing(cx);
         if was_isolated {
-            self.start_fast_search(cx);
+            self.search.start_fast(cx, &self.config);
         }
         self.finish_joins(cx, node);
     }
@@ -406,13 +414,13 @@ impl HyParView {
         why: DisconnectReason,
         hints: Vec<Introduction>,
     ) {
-        let Some(known) = self.peers.get(node).map(|peer| peer.introduction().into()) else {
+        let Some(known) = self.peers.get(node).map(Peer::to_known) else {
             return;
         };
         debug!(cx, "neighbor dropped", peer = node, reason = reasons::of_disconnect(why));
         self.send_disconnect(cx, node, why, hints);
         self.deactivate(cx, node);
-        self.drain(cx, node);
+        self.peers.drain(cx, node);
         self.add_to_passive(known);
     }
 
@@ -433,21 +441,6 @@ impl HyParView {
         }
     }
 
-    /// Aborts the X-BOT exchange with a peer whose `Neighbor` request crossed this node's X-BOT
-    /// request. The `Neighbor` request takes precedence.
-    fn end_exchange_with(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.drain(cx, node);
-        self.on_exchange_peer_lost(cx, node);
-    }
-
-    /// Closes the session after the `draining` period, so that messages in flight still arrive.
-    pub(super) fn drain(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.state = State::Draining;
-            cx.set_timer(Timer::Peer(node), self.config.draining);
-        }
-    }
-
     /// Handles a `Disconnect`: the peer evicts this node, leaves, or withdraws a request.
     pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>, node: NodeId, end: NeighborEnd) {
         let Some(peer) = self.peers.get_mut(node) else {
@@ -456,42 +449,44 @@ impl HyParView {
         peer.seen = peer.seen.wrapping_add(1);
         let state = peer.state;
         let instance = peer.instance();
-        let known: KnownNode = peer.introduction().into();
+        let known = peer.to_known();
+
         if end.why == DisconnectReason::Leaving {
             return self.on_removal(cx, node, instance.node, instance.incarnation);
         }
-        let hints: Vec<Introduction> = end.hints.into();
+
         self.stats.counters.parted_by_peer += u64::from(state == State::Active);
         match state {
-            State::Active => {
-                debug!(
-                    cx,
-                    "dropped by a neighbor",
-                    peer = node,
-                    reason = reasons::of_disconnect(end.why)
-                );
-                let exchanged = match end.why {
-                    DisconnectReason::Exchanged(round) => self.on_exchanged(cx, node, round),
-                    _ => false,
-                };
-                if exchanged {
-                    return self.add_to_passive(known);
-                }
-                self.deactivate(cx, node);
-                // The peer normally closes the session. This timer is a fallback in case it fails.
-                cx.set_timer(Timer::Peer(node), self.config.draining.saturating_mul(2));
-                self.add_to_passive(known);
-                self.learn_hints(cx, node, hints);
-                match end.why {
-                    // Another node is about to send this one a neighbor request.
-                    DisconnectReason::Replaced => self.postpone_search(cx),
-                    _ => self.search_after_disconnect(cx, node),
-                }
-            }
+            State::Active => self.on_dropped(cx, known, end),
             State::Requested(purpose) => self.on_declined(cx, node, purpose, Declined::Full),
             // The peer may have aborted an X-BOT exchange.
             State::Idle | State::Draining => self.on_exchange_peer_lost(cx, node),
             State::Dialing(_) => {}
+        }
+    }
+
+    /// Handles the `Disconnect` of a neighbor that stays in the cluster.
+    fn on_dropped(&mut self, cx: &mut Context<'_>, known: KnownNode, end: NeighborEnd) {
+        let node = known.node;
+        debug!(cx, "dropped by a neighbor", peer = node, reason = reasons::of_disconnect(end.why));
+        if let DisconnectReason::Exchanged(round) = end.why
+            && self.xbot.expects_disconnect(&self.peers, node, round)
+        {
+            let step = self.xbot.on_expected_disconnect(cx, &self.peers);
+            self.apply_xbot_step(cx, step);
+            return self.add_to_passive(known);
+        }
+
+        self.deactivate(cx, node);
+        // The peer normally closes the session. This timer is a fallback in case it fails.
+        cx.set_timer(Timer::Peer(node), self.config.draining.saturating_mul(2));
+        self.add_to_passive(known);
+
+        self.learn_hints(cx, node, end.hints.into());
+        match end.why {
+            // Another node is about to send this one a neighbor request.
+            DisconnectReason::Replaced => self.search.postpone(cx, &self.config),
+            _ => self.search_after_disconnect(cx, node),
         }
     }
 
@@ -500,7 +495,7 @@ impl HyParView {
         if !cx.neighbors.draining.contains(&node) {
             return self.release(cx, node);
         }
-        self.drain(cx, node);
+        self.peers.drain(cx, node);
         self.joining.retry(cx, node);
         self.on_exchange_peer_lost(cx, node);
     }
@@ -520,7 +515,9 @@ impl HyParView {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
-        let (state, known): (_, KnownNode) = (peer.state, peer.introduction().into());
+        let state = peer.state;
+        let known = peer.to_known();
+
         match state {
             State::Dialing(purpose) => {
                 cx.change(Change::Release { node, reason: CloseReason::NotWanted });
@@ -544,6 +541,7 @@ impl HyParView {
         let Some(State::Dialing(purpose)) = self.peers.state(node) else {
             return;
         };
+
         // Both nodes dialed at the same time. The peer's connection will establish the session.
         if let DialError::Closed(CloseReason::Refused(
             Refusal::SimultaneousDial | Refusal::AlreadyConnected,
@@ -551,12 +549,14 @@ impl HyParView {
         {
             return;
         }
+
         cx.timers.cancel(Timer::Peer(node));
         let Some(peer) = self.peers.remove(node) else {
             return;
         };
-        let known = peer.introduction().into();
-        self.redial_anonymously(cx, &known, error);
+        let known = peer.to_known();
+        self.anonymous_dials.on_probe_failed(cx, &known, error);
+
         // A liveness check keeps the node if the error does not show that it is dead.
         if !(purpose == Purpose::Check && is_inconclusive(error)) {
             self.on_unreachable(cx, known, purpose);
@@ -568,14 +568,14 @@ impl HyParView {
         let node = known.node;
         debug!(cx, "kept out of the passive view", peer = node, reason = "unreachable");
         self.passive.remove(node);
-        if !self.removals.covers(known.instance()) {
+        if !self.tombstones.covers(known.instance()) {
             self.address_book.mark_unreachable(known);
         }
         self.joining.retry(cx, node);
         // `Merge` keeps redialing nodes that are known to be unreachable, so its failures do not
         // suggest that more nodes have died.
         if purpose != Purpose::Merge {
-            self.schedule_checks();
+            self.checks.schedule(&self.config);
         }
         self.on_attempt_failed(cx, purpose, node);
     }

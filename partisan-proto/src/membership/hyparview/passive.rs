@@ -151,11 +151,13 @@ impl PassiveView {
             }
             return None;
         }
+
         if !self.is_full() {
             make_room(&mut self.known);
             self.known.push(known);
             return None;
         }
+
         let suspect = self.suspects.pop().and_then(|node| self.index(node));
         let exchanged = || sent.first_in(&self.known);
         let index = suspect.or_else(exchanged).unwrap_or_else(|| random.below(self.known.len()));

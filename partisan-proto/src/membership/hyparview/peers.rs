@@ -5,6 +5,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::passive::KnownNode;
+use crate::config::HyParViewConfig;
+use crate::interface::{Context, Timer};
 use crate::types::compact::{give_back, make_room};
 use crate::types::{Epoch, Incarnation, Instance, Instant, NodeId, NodeSpec, Tag};
 use crate::wire::Introduction;
@@ -75,6 +78,16 @@ impl Peer {
         Introduction { incarnation: self.incarnation, spec: self.spec.clone() }
     }
 
+    /// The entry of this peer for the passive view or the address book.
+    pub(super) fn to_known(&self) -> KnownNode {
+        self.introduction().into()
+    }
+
+    /// Whether the peer is connected, is not a neighbor, and has no pending request.
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle | State::Draining)
+    }
+
     pub(super) fn has(&self, tag: &Tag) -> bool {
         self.spec.tags().contains(tag)
     }
@@ -86,65 +99,131 @@ impl Hash for Peer {
     }
 }
 
-/// All peers, sorted by identifier.
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Peers(Vec<Peer>);
+/// All peers, and the rules for the slots of the active view.
+#[derive(Debug)]
+pub(super) struct Peers {
+    /// Sorted by identifier.
+    all: Vec<Peer>,
+    config: Arc<HyParViewConfig>,
+}
 
 impl Peers {
+    pub(super) const fn new(config: Arc<HyParViewConfig>) -> Self {
+        Self { all: Vec::new(), config }
+    }
+
     fn index(&self, node: NodeId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&node, |peer| peer.node)
+        self.all.binary_search_by_key(&node, |peer| peer.node)
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&Peer> {
-        self.index(node).ok().map(|index| &self.0[index])
+        self.index(node).ok().map(|index| &self.all[index])
     }
 
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        self.index(node).ok().map(|index| &mut self.0[index])
+        self.index(node).ok().map(|index| &mut self.all[index])
     }
 
     /// Adds a peer, or replaces the entry with its identifier.
     pub(super) fn insert(&mut self, peer: Peer) {
         match self.index(peer.node) {
-            Ok(index) => self.0[index] = peer,
+            Ok(index) => self.all[index] = peer,
             Err(index) => {
-                make_room(&mut self.0);
-                self.0.insert(index, peer);
+                make_room(&mut self.all);
+                self.all.insert(index, peer);
             }
         }
     }
 
     pub(super) fn remove(&mut self, node: NodeId) -> Option<Peer> {
         let index = self.index(node).ok()?;
-        let peer = self.0.remove(index);
-        give_back(&mut self.0);
+        let peer = self.all.remove(index);
+        give_back(&mut self.all);
         Some(peer)
     }
 
     pub(super) fn clear(&mut self) -> Vec<Peer> {
-        core::mem::take(&mut self.0)
+        core::mem::take(&mut self.all)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Peer> {
-        self.0.iter()
+        self.all.iter()
     }
 
     pub(super) fn state(&self, node: NodeId) -> Option<State> {
         self.get(node).map(|peer| peer.state)
     }
 
+    pub(super) fn is_idle(&self, node: NodeId) -> bool {
+        self.get(node).is_some_and(Peer::is_idle)
+    }
+
+    /// Whether a node is not a neighbor, and no dial or request to it is pending.
+    pub(super) fn is_available(&self, node: NodeId) -> bool {
+        self.get(node).is_none_or(Peer::is_idle)
+    }
+
+    /// Whether a request may be sent to `node`: it is not a neighbor, and no dial or request is
+    /// pending, except for a liveness check.
+    pub(super) fn can_request(&self, node: NodeId) -> bool {
+        matches!(
+            self.state(node),
+            None | Some(State::Idle | State::Draining | State::Dialing(Purpose::Check))
+        )
+    }
+
+    /// Closes the session after the `draining` period, so that messages in flight still arrive.
+    pub(super) fn drain(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if let Some(peer) = self.get_mut(node) {
+            peer.state = State::Draining;
+            cx.set_timer(Timer::Peer(node), self.config.draining);
+        }
+    }
+
     /// The active view.
     pub(super) fn active(&self) -> impl Iterator<Item = &Peer> + Clone {
-        self.0.iter().filter(|peer| peer.state == State::Active)
+        self.all.iter().filter(|peer| peer.state == State::Active)
     }
 
     pub(super) fn is_active(&self, node: NodeId) -> bool {
         self.state(node) == Some(State::Active)
     }
 
+    /// Whether this node has no neighbor.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.active().next().is_none()
+    }
+
+    pub(super) fn is_view_full(&self) -> bool {
+        self.active().count() >= self.config.active_size
+    }
+
+    /// Whether the active view has a slot for a peer with this spec, if `held` slots are held.
+    pub(super) fn fits(&self, spec: &NodeSpec, held: usize) -> bool {
+        let occupied = self.active().count() + held;
+        if occupied >= self.config.active_size || self.config.reservations.is_empty() {
+            return occupied < self.config.active_size;
+        }
+
+        // Unfilled reserved slots are unavailable, unless the peer has their tag.
+        let reserved_for_others = self.config.reservations.iter().map(|(tag, slots)| {
+            let holders = self.active().filter(|peer| peer.has(tag)).count();
+            let free_reserved = slots.saturating_sub(holders);
+            if spec.tags().contains(tag) { 0 } else { free_reserved }
+        });
+        occupied + reserved_for_others.sum::<usize>() < self.config.active_size
+    }
+
+    /// Whether a neighbor occupies a slot that is reserved for its tag.
+    pub(super) fn is_reserved(&self, peer: &Peer) -> bool {
+        self.config.reservations.iter().any(|(tag, slots)| {
+            peer.has(tag) && self.active().filter(|other| other.has(tag)).count() <= *slots
+        })
+    }
+
     /// The peers with a pending `Fill` request. Each holds a slot in the active view.
     pub(super) fn pending_fills(&self) -> impl Iterator<Item = &Peer> {
-        self.0.iter().filter(|peer| matches!(peer.state, State::Requested(Purpose::Fill)))
+        self.all.iter().filter(|peer| matches!(peer.state, State::Requested(Purpose::Fill)))
     }
 
     /// How many dials and requests are pending for this purpose.
@@ -153,11 +232,17 @@ impl Peers {
             State::Dialing(other) | State::Requested(other) => other == purpose,
             State::Idle | State::Active | State::Draining => false,
         };
-        self.0.iter().filter(sought).count()
+        self.all.iter().filter(sought).count()
     }
 
     /// How many peers are not neighbors.
     pub(super) fn count_non_neighbors(&self) -> usize {
-        self.0.iter().filter(|peer| peer.state != State::Active).count()
+        self.all.iter().filter(|peer| peer.state != State::Active).count()
+    }
+}
+
+impl Hash for Peers {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.all.hash(hasher);
     }
 }

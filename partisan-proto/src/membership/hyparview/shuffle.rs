@@ -34,8 +34,8 @@ impl HyParView {
     /// Handles [`Timer::Shuffle`]: sends a shuffle and runs the other periodic tasks.
     pub(super) fn shuffle(&mut self, cx: &mut Context<'_>) {
         cx.set_timer(Timer::Shuffle, self.config.shuffle_interval);
-        self.expire_join_burst(cx.now);
-        self.removals.expire(cx.now);
+        self.join_burst.expire(cx.now);
+        self.tombstones.expire(cx.now);
         self.merge_if_in_clique(cx);
         self.send_shuffle(cx);
         self.start_checks(cx);
@@ -48,10 +48,12 @@ impl HyParView {
         };
         let local = introduction_of_self(cx);
         let sample = self.sample_views(hop);
+
         self.last_shuffle_number = self.last_shuffle_number.wrapping_add(1);
         self.last_shuffle_sample.clear();
         self.last_shuffle_sample.reserve_exact(sample.len());
         self.last_shuffle_sample.extend(sample.iter().map(|node| node.spec.id()));
+
         let shuffle = Shuffle {
             number: self.last_shuffle_number,
             hops: self.config.active_walk,
@@ -72,6 +74,13 @@ impl HyParView {
         let mut sample: Vec<Introduction> = active.into_iter().map(Peer::introduction).collect();
         sample.extend(self.sample_passive(self.config.shuffle_passive));
         sample
+    }
+
+    /// Samples the nodes of the passive view that this node may advertise.
+    pub(super) fn sample_passive(&mut self, count: usize) -> Vec<Introduction> {
+        let can_advertise = |known: &KnownNode| self.checks.can_advertise(known.node);
+        let sample = self.passive.sample(&mut self.random, count, can_advertise);
+        sample.into_iter().map(KnownNode::introduction).collect()
     }
 
     /// Samples the passive view for a peer that may become a neighbor. Neighbors are left out,
@@ -109,6 +118,7 @@ impl HyParView {
         if shuffle.path.first().is_some_and(is_non_neighbor) {
             self.last_non_neighbor_shuffle = cx.now;
         }
+
         // Clamp the TTL, because only a faulty peer sends a higher one.
         let hops = shuffle.hops.min(self.config.active_walk).saturating_sub(1);
         let has_visited = |node: &NodeId| shuffle.path.contains(node);
@@ -122,8 +132,11 @@ impl HyParView {
                 next = self.next_hop_of_walk(|hop| hop != from && hop != origin);
             }
         }
+
         // A walk that has looped back to this node ends here.
-        if let Some(next) = next.filter(|_| !has_visited(&me)) {
+        if let Some(next) = next
+            && !has_visited(&me)
+        {
             shuffle.hops = hops;
             // This cannot fail, because `is_full` was checked above.
             let _ = shuffle.path.push(me);
@@ -131,6 +144,7 @@ impl HyParView {
             cx.send(next, ControlMessage::HyParView(message));
             return;
         }
+
         // A node does not reply to its own shuffle.
         if shuffle.path.first() != Some(&me) {
             self.reply_to_shuffle(cx, from, *shuffle);
@@ -149,6 +163,7 @@ impl HyParView {
         self.random.shuffle_front(&mut active, shortfall);
         reply.extend(active.into_iter().take(shortfall).map(Peer::introduction));
         reply.retain(|node| node.spec.id() != origin);
+
         let sent: Vec<NodeId> = reply.iter().map(|node| node.spec.id()).collect();
         let reply = ShuffleReply { number, path, nodes: introductions(reply) };
         self.send_back(cx, Box::new(reply));
@@ -192,7 +207,8 @@ impl HyParView {
     pub(super) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, nodes: Introductions) {
         for node in nodes {
             let known = KnownNode::from(node);
-            if !self.report_if_removed(cx, from, &known) && self.can_add_advertised(cx, known.node)
+            if !self.tombstones.report_if_removed(cx, from, &known)
+                && self.can_add_advertised(cx, known.node)
             {
                 self.add_to_passive(known);
             }
@@ -208,12 +224,13 @@ impl HyParView {
     ) {
         for (index, node) in nodes.into_iter().enumerate() {
             let known = KnownNode::from(node);
-            if self.report_if_removed(cx, from, &known) || !self.can_add_advertised(cx, known.node)
+            if self.tombstones.report_if_removed(cx, from, &known)
+                || !self.can_add_advertised(cx, known.node)
             {
                 continue;
             }
             match index {
-                0 => self.prefer(known),
+                0 => self.search.prefer(&self.config, known),
                 _ => self.add_to_passive(known),
             }
         }
@@ -222,7 +239,7 @@ impl HyParView {
     /// Whether a node advertised by a peer may enter the passive view. A recently removed node may
     /// not, because messages that were sent before the removal can still be in flight.
     fn can_add_advertised(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        node != self.me && !self.removals.is_recent(node, cx.now)
+        node != self.me && !self.tombstones.is_recent(node, cx.now)
     }
 
     /// Adds a node to the passive view, unless it is a neighbor or was removed. If that evicts
@@ -234,9 +251,11 @@ impl HyParView {
     /// Like [`HyParView::add_to_passive`], but prefers to evict the nodes in `sent`.
     fn add_to_passive_evicting(&mut self, known: KnownNode, sent: &Sent) {
         let node = known.node;
-        if self.peers.is_active(node) || node == self.me || self.removals.covers(known.instance()) {
+        if self.peers.is_active(node) || node == self.me || self.tombstones.covers(known.instance())
+        {
             return;
         }
+
         if self.address_book.unreachable_count() > 0 {
             self.address_book.on_advertised(node, known.incarnation);
         }

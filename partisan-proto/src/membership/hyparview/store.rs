@@ -23,22 +23,25 @@ impl HyParView {
             let found = snapshot.name.as_str().into();
             return Err(SnapshotError::OtherNode { found }.into());
         }
+
         self.former = PreviousAddresses::restore(me, &mut snapshot);
-        self.stored = snapshot.incarnation;
-        self.joined = snapshot.joined;
+        self.period.restore(&snapshot);
+
         for Entry { node, removed, presence } in snapshot.entries {
             // Entries for the local node hold its own tombstone and its fallback contacts.
             if node == self.me {
-                self.ended = self.ended.max(removed);
+                self.period.restore_ended(removed);
                 if let Some(contact) = presence.and_then(contact_from) {
-                    self.remember_contact(contact);
+                    self.contacts.remember(contact);
                 }
                 continue;
             }
+
             if removed != Incarnation::NONE {
                 // The timestamp is a placeholder, which `restart_expiry` replaces at the start.
-                self.removals.record(node, removed, Default::default());
+                self.tombstones.record(node, removed, Default::default());
             }
+
             let Some(Presence { incarnation, spec, .. }) = presence else {
                 continue;
             };
@@ -47,10 +50,11 @@ impl HyParView {
             if known.spec.id() != node {
                 continue;
             }
+
             self.stored_alone = false;
             if self.passive.len() < self.config.passive_size {
                 self.add_to_passive(known);
-            } else if !self.removals.covers(known.instance()) {
+            } else if !self.tombstones.covers(known.instance()) {
                 self.address_book.insert(known);
             }
         }
@@ -68,13 +72,14 @@ impl HyParView {
 
     /// Persists the state if it has changed, unless `store_interval` is zero.
     pub(super) fn save(&mut self, cx: &mut Context<'_>) {
-        let never = self.config.store_interval.is_zero();
-        if !core::mem::take(&mut self.unsaved) || never {
+        let is_disabled = self.config.store_interval.is_zero();
+        if !core::mem::take(&mut self.unsaved) || is_disabled {
             return;
         }
-        let removals = self.removals.iter().filter(|(_, upto)| *upto != Incarnation::NONE);
+
+        let removals = self.tombstones.iter().filter(|(_, upto)| *upto != Incarnation::NONE);
         let removals = removals.map(|(node, removed)| Entry { node, removed, presence: None });
-        let active = self.peers.active().map(|peer: &Peer| KnownNode::from(peer.introduction()));
+        let active = self.peers.active().map(Peer::to_known);
         let others = self.passive.iter().chain(self.address_book.iter()).cloned();
         let present = |known: KnownNode| {
             let KnownNode { node, incarnation, spec } = known;
@@ -83,15 +88,18 @@ impl HyParView {
         };
         let mut entries: Vec<Entry> = removals.chain(active.chain(others).map(present)).collect();
         self.stored_alone = entries.iter().all(|entry| entry.presence.is_none());
-        if self.ended != Incarnation::NONE {
-            entries.push(Entry { node: self.me, removed: self.ended, presence: None });
+
+        // The remaining entries are stored under this node's own ID.
+        if self.period.ended() != Incarnation::NONE {
+            entries.push(Entry { node: self.me, removed: self.period.ended(), presence: None });
         }
         entries.extend(self.contacts.iter().filter_map(|contact| contact_entry(cx, contact)));
         self.former.store(cx.me, &mut entries);
+
         let snapshot = Snapshot {
             name: cx.me.spec.name().clone(),
             incarnation: cx.me.instance.incarnation,
-            joined: self.joined.min(cx.me.instance.incarnation),
+            joined: self.period.joined().min(cx.me.instance.incarnation),
             entries,
         };
         cx.act(Action::Persist(snapshot.encode()));

@@ -76,7 +76,7 @@ fn concurrent_anonymous_dials_are_bounded() {
     let mut dials = 0;
     for number in 10..30 {
         let output = machine.run(|manager, cx| {
-            manager.redial_anonymously(cx, &intro(number, INCARNATION).into(), error);
+            manager.anonymous_dials.on_probe_failed(cx, &intro(number, INCARNATION).into(), error);
         });
         let dial = |change: &&Change| matches!(change, Change::DialContact { .. });
         dials += output.changes.iter().filter(dial).count();

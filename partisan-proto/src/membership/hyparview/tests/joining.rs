@@ -164,7 +164,7 @@ fn a_contact_refers_the_joiners_of_a_burst_to_each_other() {
     }
     assert!(referred > 150, "all but the first 16: {referred}");
     machine.pass(Duration::from_secs(25));
-    assert!(machine.manager.join_burst.is_none(), "the join burst expires");
+    assert!(machine.manager.join_burst.is_over(), "the join burst expires");
 }
 
 /// A node that joined in a burst, and whose contact referred it to the nodes 1 to `others`.

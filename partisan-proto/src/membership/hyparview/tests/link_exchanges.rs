@@ -162,7 +162,8 @@ fn run_with_fault(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
     assert_stable(&mesh);
     let live = |node: &usize| !mesh.cut.contains(node);
     for node in (0..6).filter(live) {
-        let committed = (0..6).any(|other| mesh.machines[node].manager.is_committed(id(other)));
+        let committed =
+            (0..6).any(|other| mesh.machines[node].manager.xbot.is_committed(id(other)));
         assert!(!committed, "{after}: an exchange never ended at {node}");
     }
     let alone = (0..6).filter(live).find(|node| neighbors_of(&mesh, *node).is_empty());

@@ -92,7 +92,7 @@ fn each_shuffle_checks_two_nodes_until_enough_in_a_row_were_alive() {
             checked.push(node);
         }
     }
-    assert!(shuffle(&mut machine).is_empty() && machine.manager.checks.is_none());
+    assert!(shuffle(&mut machine).is_empty() && !machine.manager.checks.is_scheduled());
     checked.sort_unstable();
     checked.dedup();
     assert_eq!(checked.len(), 4, "no node is checked twice");
@@ -112,10 +112,10 @@ fn after_an_unreachable_node_the_next_is_checked_at_once() {
         node = next;
     }
     connect_and_drain(&mut machine, node);
-    assert!(machine.manager.checks.is_some(), "the count starts again");
+    assert!(machine.manager.checks.is_scheduled(), "the count starts again");
     let [last] = shuffle(&mut machine)[..] else { panic!() };
     connect_and_drain(&mut machine, last);
-    assert!(machine.manager.checks.is_none());
+    assert!(!machine.manager.checks.is_scheduled());
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_refusal_by_the_checked_node_shows_that_it_is_alive() {
         let output = fail(&mut machine, node, error);
         assert_eq!(machine.manager.views().passive.contains(&node), kept, "{error}");
         assert_eq!(dialed(&output).is_empty(), kept, "{error}: the next check waits for a shuffle");
-        assert!(machine.manager.checks.is_some(), "{error}: checks are still due");
+        assert!(machine.manager.checks.is_scheduled(), "{error}: checks are still due");
     }
 }
 
@@ -177,8 +177,8 @@ fn checks_end_when_every_node_was_checked() {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
         connect_and_drain(&mut machine, node);
     }
-    assert!(machine.manager.checks.is_some());
-    assert!(shuffle(&mut machine).is_empty() && machine.manager.checks.is_none());
+    assert!(machine.manager.checks.is_scheduled());
+    assert!(shuffle(&mut machine).is_empty() && !machine.manager.checks.is_scheduled());
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_peer_that_connected_briefly_does_not_enter_a_full_passive_view() {
 #[test]
 fn zero_checks_disables_checks() {
     let mut machine = after_loss(checking(0));
-    assert!(shuffle(&mut machine).is_empty() && machine.manager.checks.is_none());
+    assert!(shuffle(&mut machine).is_empty() && !machine.manager.checks.is_scheduled());
 }
 
 #[test]

@@ -20,7 +20,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::*;
-use crate::interface::Action;
+use crate::interface::{Action, Contact};
 use crate::membership::testing::{Machine, Mesh, Output, instance, me, spec_at};
 use crate::types::{Bounded, Duration};
 use crate::wire::{
@@ -71,7 +71,7 @@ fn with_neighbors(config: HyParViewConfig, count: usize) -> Machine<HyParView> {
     (1..=count).for_each(|number| add_neighbor(&mut machine, number));
     assert_eq!(machine.manager.views().active.len(), count);
     // Skip the fast search phase that follows a join.
-    machine.manager.search.fast_search_until = Instant::ZERO;
+    machine.manager.search.skip_fast();
     machine
 }
 
@@ -180,7 +180,9 @@ fn assert_invariants(mesh: &Mesh<HyParView>) {
         let manager = &machine.manager;
         assert!(!views.active.contains(&manager.me) && !views.passive.contains(&manager.me));
         assert!(views.active.iter().all(|node| !views.passive.contains(node)));
-        assert!(views.active.len() + manager.slots_for_candidate() <= manager.config.active_size);
+        assert!(
+            views.active.len() + manager.xbot.slots_for_candidate() <= manager.config.active_size
+        );
         assert!(views.passive.len() <= manager.config.passive_size);
         assert!(manager.address_book.len() <= manager.config.remembered);
         let followed: Vec<NodeId> = machine.neighbors.iter().map(|other| other.node).collect();
@@ -215,7 +217,11 @@ fn assert_stable(mesh: &Mesh<HyParView>) {
             neighbors.len(),
             "{node} is connected to nodes that are not neighbors"
         );
-        assert_eq!(machine.manager.slots_for_candidate(), 0, "{node} holds a slot for no exchange");
+        assert_eq!(
+            machine.manager.xbot.slots_for_candidate(),
+            0,
+            "{node} holds a slot for no exchange"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Leaving, removals, later incarnations, and which peers a node admits.
 
 use super::*;
-use crate::membership::hyparview::removal::WILDCARD_DEDUP_WINDOW;
+use crate::membership::hyparview::tombstones::WILDCARD_DEDUP_WINDOW;
 use crate::wire::Shuffle;
 
 fn removal(number: usize, upto: u64) -> HyParViewMessage {
@@ -140,7 +140,7 @@ fn stale_shuffles_cannot_reintroduce_a_removed_node_but_a_later_incarnation_is_a
     assert!(is_in_passive_view(&machine, 7));
     machine.pass(config().removal_memory + config().shuffle_interval);
     assert!(
-        !machine.manager.removals.covers(instance(&spec(7), INCARNATION)),
+        !machine.manager.tombstones.covers(instance(&spec(7), INCARNATION)),
         "the tombstone expires"
     );
 }
@@ -230,7 +230,7 @@ fn a_wildcard_removal_is_forwarded_even_if_the_known_incarnation_is_already_remo
         let mut machine = with_neighbors(config(), 3);
         machine.run(|manager, cx| {
             manager.add_to_passive(intro(7, INCARNATION).into());
-            manager.removals.record(id(7), Incarnation(INCARNATION), cx.now);
+            manager.tombstones.record(id(7), Incarnation(INCARNATION), cx.now);
         });
         assert!(is_in_passive_view(&machine, 7));
         let (output, notified) = match is_remover {
@@ -261,7 +261,7 @@ fn the_number_of_tombstones_is_bounded() {
         machine.now += Duration::from_secs(1);
     }
     let covered =
-        |number: &usize| machine.manager.removals.covers(instance(&spec(*number), INCARNATION));
+        |number: &usize| machine.manager.tombstones.covers(instance(&spec(*number), INCARNATION));
     let remembered: Vec<usize> = (20..26).filter(covered).collect();
     assert_eq!(remembered, [23, 24, 25], "the oldest tombstone is evicted first");
     assert_eq!(machine.manager.counters().crowded_out, 3);

@@ -10,7 +10,7 @@ fn add_to_passive(machine: &mut Machine<HyParView>, numbers: impl IntoIterator<I
 }
 
 fn unreachable(machine: &mut Machine<HyParView>, node: NodeId) -> Output {
-    let error = crate::interface::DialError::Open(crate::types::OpenError::Unreachable);
+    let error = DialError::Open(crate::types::OpenError::Unreachable);
     machine.change(Change::ProbeFailed { node, error })
 }
 

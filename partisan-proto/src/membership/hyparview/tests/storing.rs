@@ -53,7 +53,7 @@ fn removals_are_restored_after_a_restart() {
     receive(&mut machine, 1, HyParViewMessage::Removal { node: id(7), upto });
     let stored = snapshot(&machine.fire(Timer::Store)).unwrap();
     let (machine, _) = restart(stored);
-    assert!(machine.manager.removals.covers(instance(&spec(7), INCARNATION)));
+    assert!(machine.manager.tombstones.covers(instance(&spec(7), INCARNATION)));
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn membership_continues_after_a_restart_even_if_the_clock_went_back() {
     stored.incarnation = Incarnation(INCARNATION + 50);
     let (machine, _) = restart(stored);
     assert_eq!(machine.me.instance.incarnation, Incarnation(INCARNATION + 51));
-    assert_eq!(machine.manager.joined, Incarnation(INCARNATION));
+    assert_eq!(machine.manager.period.joined(), Incarnation(INCARNATION));
 }
 
 #[test]
@@ -74,7 +74,10 @@ fn a_node_that_left_is_not_brought_back_after_a_restart() {
     let stored = snapshot(&machine.command(1, Command::Leave)).expect("stored at once");
     let me = me(&spec(0), INCARNATION + 9);
     let manager = HyParView::new(&me, config(), &[7; 32], Some(stored)).unwrap();
-    assert_eq!((manager.ended, manager.contacts.len()), (Incarnation(INCARNATION), 0));
+    assert_eq!(
+        (manager.period.ended(), manager.contacts.iter().count()),
+        (Incarnation(INCARNATION), 0)
+    );
 }
 
 #[test]
@@ -87,7 +90,7 @@ fn contacts_of_joins_are_dialed_again_after_a_restart_when_all_others_have_moved
     let stored = snapshot(&receive(&mut machine, 50, accept(0))).expect("stored at once");
     let (mut machine, output) = restart(stored);
     assert_eq!(dialed(&output), [id(50)]);
-    let error = crate::interface::DialError::Open(crate::types::OpenError::Unreachable);
+    let error = DialError::Open(crate::types::OpenError::Unreachable);
     machine.change(Change::ProbeFailed { node: id(50), error });
     let mut targets = Vec::new();
     for _ in 0..6 {

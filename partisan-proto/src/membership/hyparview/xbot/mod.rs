@@ -1,5 +1,11 @@
 //! X-BOT: overlay optimization that swaps expensive links for cheaper ones.
 //!
+//! - **State:** the costs of links (`oracle.rs`), and this node's role in an exchange (`rounds.rs`).
+//! - **Inputs:** two timers, costs, X-BOT's messages, and new and lost sessions.
+//! - **Outputs:** measurements, messages, and at most one [`Step`] for each input.
+//! - **Invariant:** the machine changes no view. It only marks peers that are not neighbors as
+//!   requested or draining, and counts the disconnects that it sends.
+//!
 //! An *exchange* involves four nodes. The *initiator* wants to replace its *old* neighbor with a
 //! *candidate* from its passive view. If the candidate's active view is full, it gives up one of
 //! its own neighbors, the *fourth* node, which links to the old neighbor instead. The links
@@ -31,240 +37,203 @@
 //! There is no mode that swaps links at random to mix a poorly formed overlay, because the handling
 //! of join bursts prevents such overlays (see `join`). An application can get that behavior by
 //! responding to [`Question::Cost`] with random numbers ([`Oracle::Application`]).
+//!
+//! [`Question::Cost`]: crate::interface::Question::Cost
+//! [`Oracle::Application`]: crate::config::Oracle::Application
 
 mod costs;
+mod oracle;
 mod rounds;
+#[cfg(test)]
+mod tests;
 
-use alloc::vec::Vec;
-use core::hash::Hash;
-
-use super::HyParView;
-use super::passive::KnownNode;
-use super::peers::{Purpose, State};
-use crate::config::{Criterion, Oracle, XBotConfig};
-use crate::interface::{Change, Context, Question, QuestionId, Response, Timer};
-use crate::types::{Duration, NodeId, NodeSpec};
+use alloc::boxed::Box;
 use alloc::sync::Arc;
-use costs::{Bounds, Costs};
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use super::passive::{KnownNode, PassiveView};
+use super::peers::{Peers, Purpose};
+use crate::config::HyParViewConfig;
+use crate::interface::{Context, QuestionId, Response, Timer};
+use crate::types::{Duration, NodeId, NodeSpec, Random};
+use oracle::CostOracle;
 use rounds::Exchange;
 
+/// What the manager must do for X-BOT, before it handles any other event.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// Get a session with this node, and then call [`XBot::on_connected`].
+    Connect(KnownNode, Purpose),
+    /// Give this peer a free slot.
+    Add(NodeId),
+    /// Give `new` the slot of `old`, to which this node has sent `Disconnect`.
+    SwapDropped { old: NodeId, new: NodeId },
+    /// Give `new` the slot of `old`, which has sent `Disconnect`. That may still be in flight.
+    SwapDeparted { old: NodeId, new: NodeId },
+    /// Evict `old`, which knows nothing of the exchange, and give `new` its slot.
+    EvictAndSwap { old: NodeId, new: NodeId },
+    /// Cancel the dial or request to this node.
+    Withdraw(NodeId),
+    /// Withdraw from the candidate and search for a neighbor, because the exchange failed after the
+    /// old neighbor had dropped this node. `departed` is that neighbor, if it is still in the view.
+    Repair { candidate: NodeId, departed: Option<NodeId> },
+}
+
 /// The state of X-BOT at a node.
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Exchanges {
-    costs: Costs,
+#[derive(Debug)]
+pub(super) struct XBot {
+    config: Arc<HyParViewConfig>,
+    /// `None` if X-BOT is disabled. The machine then only rejects the requests of other nodes.
+    oracle: Option<Box<CostOracle>>,
     /// The exchange that this node takes part in.
     current: Option<Exchange>,
     /// The sequence number of the last exchange that this node initiated.
     number: u32,
-    /// The peers whose round-trip time is being measured, and for which purpose.
-    measuring: Vec<(NodeId, Purpose)>,
-    /// The pending cost queries to the application. Queries about neighbors have no purpose.
-    cost_queries: Vec<(QuestionId, NodeId, Option<Purpose>)>,
 }
 
-impl HyParView {
-    fn xbot(&self) -> Option<&XBotConfig> {
-        self.config.xbot.as_ref()
-    }
-
-    fn bounds(&self) -> Bounds {
-        let ttl = self.xbot().map_or(Duration::ZERO, |xbot| xbot.cost_memory);
+impl XBot {
+    pub(super) fn new(config: Arc<HyParViewConfig>) -> Self {
         // Twice the size of the views, because evicted nodes tend to return to them.
-        Bounds { ttl, max_len: 2 * (self.config.active_size + self.config.passive_size) }
+        let max_costs = || 2 * (config.active_size + config.passive_size);
+        let oracle = config.xbot.clone().map(|xbot| Box::new(CostOracle::new(xbot, max_costs())));
+        Self { config, oracle, current: None, number: 0 }
     }
 
-    /// The cost of the link to a node, if it is known.
-    fn cost(&self, cx: &Context<'_>, node: NodeId) -> Option<u32> {
-        self.exchanges.costs.get(node, cx.now, self.bounds().ttl)
-    }
-
-    /// Whether reducing a cost from `old` to `new` meets both configured thresholds.
-    fn is_worth_exchange(&self, old: u64, new: u64) -> bool {
-        let gain = old.saturating_sub(new);
-        self.xbot().is_some_and(|xbot| {
-            let relative = u128::from(gain) * 100 >= u128::from(old) * u128::from(xbot.least_gain);
-            gain > 0 && relative && gain >= u64::from(xbot.least_saving)
-        })
-    }
-
-    /// Whether this node would replace a link of cost `old` with one of cost `new`.
-    fn would_gain(&self, old: u32, new: u32) -> bool {
-        match self.xbot().map(|xbot| xbot.criterion) {
-            Some(Criterion::Each) => self.is_worth_exchange(old.into(), new.into()),
-            // The fourth node applies the thresholds later, when all four costs are known.
-            Some(Criterion::Sum) => new < old,
-            None => false,
+    /// Discards all pending exchange state, because this node is changing incarnation or stopping.
+    pub(super) fn reset(&mut self, cx: &mut Context<'_>) {
+        self.take_exchange(cx);
+        if let Some(oracle) = &mut self.oracle {
+            oracle.abandon_pending();
         }
     }
 
-    pub(super) fn start_exchanges(&mut self, cx: &mut Context<'_>) {
-        if let Some(interval) = self.xbot().map(|xbot| xbot.interval) {
-            let first = interval / 2 + self.random.up_to(interval);
-            cx.set_timer(Timer::Optimize, first);
+    /// Sets the timer for the next round.
+    pub(super) fn set_timer(&self, cx: &mut Context<'_>, random: &mut Random) {
+        if let Some(xbot) = &self.config.xbot {
+            cx.set_timer(Timer::Optimize, xbot.interval / 2 + random.up_to(xbot.interval));
         }
     }
 
-    /// Handles [`Timer::Optimize`]: evaluates a few passive nodes as cheaper neighbors.
-    pub(super) fn optimize(&mut self, cx: &mut Context<'_>) {
-        // Set the timer for the next round.
-        self.start_exchanges(cx);
-        let Some(count) = self.xbot().map(|xbot| xbot.candidates) else {
-            return;
-        };
-        let ttl = self.bounds().ttl;
-        self.exchanges.costs.expire(cx.now, ttl);
-        // Abandon the measurements and queries that the last round left unanswered.
-        self.exchanges.measuring.clear();
-        self.exchanges.cost_queries.clear();
-        self.refresh_neighbor_costs(cx);
-        if self.exchanges.current.is_some() {
-            return;
-        }
-        let Some(highest) = self.most_expensive(cx, &[]).and_then(|node| self.cost(cx, node))
-        else {
-            return;
-        };
-        // Skip nodes that are busy, fit without an exchange, or are known not to be cheaper.
-        let is_promising = |known: &&KnownNode| {
-            let free =
-                matches!(self.peers.state(known.node), None | Some(State::Idle | State::Draining));
-            let cost = self.cost(cx, known.node);
-            free && !self.has_free_slot(&known.spec)
-                && cost.is_none_or(|cost| self.would_gain(highest, cost))
-        };
-        let mut candidates: Vec<KnownNode> =
-            self.passive.iter().filter(is_promising).cloned().collect();
-        self.random.shuffle_front(&mut candidates, count);
-        candidates.truncate(count);
-        for known in candidates {
-            self.evaluate(cx, known, Purpose::Candidate);
-        }
-    }
-
-    /// Refreshes the stale costs of the links to neighbors.
-    fn refresh_neighbor_costs(&mut self, cx: &mut Context<'_>) {
-        let ttl = self.bounds().ttl;
-        let stale = |node: &NodeId| self.exchanges.costs.is_stale(*node, cx.now, ttl);
-        let active: Vec<(NodeId, Arc<NodeSpec>)> = self
-            .peers
-            .active()
-            .map(|peer| (peer.node, peer.spec.clone()))
-            .filter(|(node, _)| stale(node))
-            .collect();
-        for (node, spec) in active {
-            match self.xbot().map(|xbot| xbot.oracle) {
-                Some(Oracle::Application) => self.ask_cost(cx, (node, spec), None),
-                _ => cx.change(Change::Measure { node }),
-            }
-        }
-    }
-
-    /// Queries the application for the cost of the link to a node.
-    fn ask_cost(
+    /// Refreshes the costs of the neighbors, and picks the passive nodes to evaluate in this round.
+    pub(super) fn begin_round(
         &mut self,
         cx: &mut Context<'_>,
-        (node, spec): (NodeId, Arc<NodeSpec>),
-        purpose: Option<Purpose>,
-    ) {
-        let id = cx.ask(Question::Cost { node, spec });
-        self.exchanges.cost_queries.push((id, node, purpose));
+        peers: &Peers,
+        passive: &PassiveView,
+        random: &mut Random,
+    ) -> Vec<KnownNode> {
+        let (Some(xbot), Some(oracle)) = (&self.config.xbot, &mut self.oracle) else {
+            return Vec::new();
+        };
+        oracle.refresh(cx, peers);
+        if self.current.is_some() {
+            return Vec::new();
+        }
+        let Some(worst) = oracle.most_expensive(cx.now, peers, None) else { return Vec::new() };
+
+        // Skip nodes that are busy, fit without an exchange, or are known not to be cheaper.
+        let is_promising = |known: &&KnownNode| {
+            let cost = oracle.cost(cx.now, known.node);
+            peers.is_available(known.node)
+                && !has_free_slot(peers, &known.spec)
+                && cost.is_none_or(|cost| oracle.would_gain(worst.cost, cost))
+        };
+        let mut candidates: Vec<KnownNode> = passive.iter().filter(is_promising).cloned().collect();
+
+        random.shuffle_front(&mut candidates, xbot.candidates);
+        candidates.truncate(xbot.candidates);
+        candidates
     }
 
     /// Starts to evaluate the link to a node. If the application is the oracle and the cost is
     /// unknown, queries it first. Otherwise connects to the node.
-    fn evaluate(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
-        let by_application =
-            self.xbot().is_some_and(|xbot| matches!(xbot.oracle, Oracle::Application));
-        if by_application && self.cost(cx, known.node).is_none() {
-            return self.ask_cost(cx, (known.node, known.spec), Some(purpose));
+    pub(super) fn evaluate(
+        &mut self,
+        cx: &mut Context<'_>,
+        known: KnownNode,
+        purpose: Purpose,
+    ) -> Option<Step> {
+        let oracle = self.oracle.as_mut()?;
+        if oracle.is_application() && oracle.cost(cx.now, known.node).is_none() {
+            oracle.ask(cx, known.node, known.spec, Some(purpose));
+            return None;
         }
-        self.connect_for(cx, known, purpose);
+        Some(Step::Connect(known, purpose))
+    }
+
+    /// Handles the application's response to a cost query. Connects if the cost is low enough.
+    pub(super) fn on_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &Peers,
+        passive: &PassiveView,
+        id: QuestionId,
+        response: &Response,
+    ) -> Option<Step> {
+        let oracle = self.oracle.as_mut()?;
+        let (node, purpose) = oracle.on_response(cx.now, id, response)?;
+        if purpose == Purpose::Exchange {
+            return self.connect_old(cx, peers, node);
+        }
+
+        let worst = oracle.most_expensive(cx.now, peers, None)?;
+        let cost = oracle.cost(cx.now, node)?;
+        let known = passive.get(node)?;
+        oracle.would_gain(worst.cost, cost).then(|| Step::Connect(known.clone(), purpose))
     }
 
     /// Measures the round-trip time to a connected node, unless the link's cost is cached.
-    pub(super) fn measure(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose) {
-        if self.cost(cx, node).is_some() {
-            return self.on_evaluated(cx, node, purpose);
+    pub(super) fn on_connected(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &mut Peers,
+        node: NodeId,
+        purpose: Purpose,
+    ) -> Option<Step> {
+        let oracle = self.oracle.as_mut()?;
+        if oracle.cost(cx.now, node).is_none() {
+            oracle.measure(cx, node, purpose);
+            return None;
         }
-        self.exchanges.measuring.push((node, purpose));
-        cx.change(Change::Measure { node });
+        self.on_evaluated(cx, peers, node, purpose)
     }
 
     /// Records a measured round-trip time, and resumes the exchange step that waited for it.
-    pub(super) fn on_measured(&mut self, cx: &mut Context<'_>, node: NodeId, span: Duration) {
-        if !self.xbot().is_some_and(|xbot| matches!(xbot.oracle, Oracle::RoundTrip)) {
-            return;
-        }
-        let bounds = self.bounds();
-        self.exchanges.costs.add(node, span, cx.now, bounds);
-        let measuring = |(other, _): &(NodeId, Purpose)| *other == node;
-        if let Some(index) = self.exchanges.measuring.iter().position(measuring) {
-            let (_, purpose) = self.exchanges.measuring.swap_remove(index);
-            self.on_evaluated(cx, node, purpose);
-        }
-    }
-
-    /// Handles the application's response to a cost query.
-    pub(super) fn on_cost_answered(
+    pub(super) fn on_round_trip(
         &mut self,
         cx: &mut Context<'_>,
-        id: QuestionId,
-        response: &Response,
-    ) {
-        let asked = self.exchanges.cost_queries.iter().position(|(other, ..)| *other == id);
-        let (Some(index), Response::Cost(cost)) = (asked, response) else {
-            return;
-        };
-        let (_, node, purpose) = self.exchanges.cost_queries.swap_remove(index);
-        match cost {
-            Some(cost) => {
-                let max_len = self.bounds().max_len;
-                self.exchanges.costs.set(node, *cost, cx.now, max_len);
-            }
-            None => self.exchanges.costs.remove(node),
-        }
-        match purpose {
-            Some(Purpose::Candidate) => self.connect_candidate(cx, node),
-            Some(Purpose::Exchange) => self.connect_old(cx, node),
-            _ => {}
-        }
-    }
-
-    /// Connects to a candidate if the cost that the application reported is low enough.
-    fn connect_candidate(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let highest = self.most_expensive(cx, &[]).and_then(|node| self.cost(cx, node));
-        let cost = self.cost(cx, node);
-        if let Some((highest, cost)) = highest.zip(cost)
-            && self.would_gain(highest, cost)
-            && let Some(known) = self.passive.get(node).cloned()
-        {
-            self.connect_for(cx, known, Purpose::Candidate);
-        }
+        peers: &mut Peers,
+        node: NodeId,
+        span: Duration,
+    ) -> Option<Step> {
+        let purpose = self.oracle.as_mut()?.on_round_trip(cx.now, node, span)?;
+        self.on_evaluated(cx, peers, node, purpose)
     }
 
     /// Continues the exchange, now that the node is connected and the link's cost is known.
-    fn on_evaluated(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose) {
-        match purpose {
-            Purpose::Candidate => self.propose(cx, node),
-            _ => self.switch(cx, node),
+    fn on_evaluated(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &mut Peers,
+        node: NodeId,
+        purpose: Purpose,
+    ) -> Option<Step> {
+        if purpose == Purpose::Exchange {
+            return self.switch(cx, peers, node);
         }
+        self.propose(cx, peers, node);
+        None
     }
+}
 
-    /// The most expensive neighbor that may be swapped: one with a known cost that is neither
-    /// protected nor in a reserved slot. Unknown costs rank highest, as they might be the highest.
-    fn most_expensive(&self, cx: &Context<'_>, except: &[NodeId]) -> Option<NodeId> {
-        let protected = self.xbot()?.protected;
-        let mut ranked: Vec<(Option<u32>, NodeId)> =
-            self.peers.active().map(|peer| (self.cost(cx, peer.node), peer.node)).collect();
-        // Unknown costs first, then the highest.
-        ranked.sort_by_key(|(cost, node)| {
-            (core::cmp::Reverse(cost.map_or(u64::MAX, u64::from)), *node)
-        });
-        let is_swappable = |node: NodeId| {
-            !except.contains(&node)
-                && self.peers.get(node).is_some_and(|peer| !self.is_reserved(peer))
-        };
-        let mut unprotected = ranked.into_iter().skip(protected);
-        unprotected.find(|(cost, node)| cost.is_some() && is_swappable(*node)).map(|(_, node)| node)
+impl Hash for XBot {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (&self.oracle, &self.current, self.number).hash(hasher);
     }
+}
+
+/// Whether a peer with this spec fits into the active view, provided that no exchange holds a slot.
+fn has_free_slot(peers: &Peers, spec: &NodeSpec) -> bool {
+    peers.fits(spec, peers.pending_fills().count())
 }

@@ -1,14 +1,12 @@
-//! The state machine of one X-BOT exchange, for each of the four roles.
+//! One X-BOT exchange, for each of the four roles. The handlers are in the order of the messages.
 
-use alloc::vec::Vec;
-use core::hash::Hash;
-
-use crate::config::Criterion;
-use crate::interface::{Change, Context, Timer};
-use crate::membership::hyparview::HyParView;
+use super::oracle::ReportedCosts;
+use super::{Step, XBot, has_free_slot};
+use crate::interface::{Context, Timer};
 use crate::membership::hyparview::passive::KnownNode;
-use crate::membership::hyparview::peers::{Peer, Purpose, State};
-use crate::types::{Bounded, CloseReason, NodeId};
+use crate::membership::hyparview::peers::{Peer, Peers, Purpose, State};
+use crate::membership::hyparview::tombstones::Tombstones;
+use crate::types::{Bounded, NodeId};
 use crate::wire::{
     ControlMessage, Costs, DisconnectReason, HyParViewMessage, NeighborEnd, Optimize, Replace,
     Round, Switch, Verdict,
@@ -27,7 +25,7 @@ pub(super) struct Exchange {
 enum Role {
     Initiator { old: NodeId, candidate: NodeId, phase: Phase },
     Candidate { initiator: NodeId, fourth: NodeId },
-    Fourth { candidate: NodeId, old: KnownNode, costs: (Costs, u32), switch_sent: bool },
+    Fourth { candidate: NodeId, old: KnownNode, costs: ReportedCosts, switch_sent: bool },
 }
 
 /// The progress of the initiator.
@@ -52,10 +50,10 @@ enum OptimizeReply {
     AcceptedBySwap,
 }
 
-impl HyParView {
+impl XBot {
     /// Whether a neighbor is part of the current exchange, and therefore must not be evicted.
-    pub(in crate::membership::hyparview) fn is_committed(&self, node: NodeId) -> bool {
-        self.exchanges.current.as_ref().is_some_and(|exchange| match exchange.role {
+    pub(crate) fn is_committed(&self, node: NodeId) -> bool {
+        self.current.as_ref().is_some_and(|exchange| match exchange.role {
             Role::Initiator { old, .. } => old == node,
             Role::Candidate { fourth, .. } => fourth == node,
             Role::Fourth { candidate, .. } => candidate == node,
@@ -63,22 +61,15 @@ impl HyParView {
     }
 
     /// How many slots of the active view are held for the candidate of an exchange: 0 or 1.
-    pub(in crate::membership::hyparview) fn slots_for_candidate(&self) -> usize {
-        let role = self.exchanges.current.as_ref().map(|exchange| &exchange.role);
+    pub(crate) fn slots_for_candidate(&self) -> usize {
+        let role = self.current.as_ref().map(|exchange| &exchange.role);
         usize::from(matches!(role, Some(Role::Initiator { phase: Phase::Vacant, .. })))
     }
 
     /// Whether a neighbor has dropped this node as part of an exchange.
-    pub(in crate::membership::hyparview) fn has_released(&self, node: NodeId) -> bool {
-        let role = self.exchanges.current.as_ref().map(|exchange| &exchange.role);
+    pub(crate) fn has_released(&self, node: NodeId) -> bool {
+        let role = self.current.as_ref().map(|exchange| &exchange.role);
         matches!(role, Some(Role::Initiator { old, phase: Phase::Released, .. }) if *old == node)
-    }
-
-    /// Discards all pending exchange state, because this node is changing incarnation or stopping.
-    pub(in crate::membership::hyparview) fn reset_exchanges(&mut self, cx: &mut Context<'_>) {
-        self.take_exchange(cx);
-        self.exchanges.measuring.clear();
-        self.exchanges.cost_queries.clear();
     }
 
     fn begin_exchange(&mut self, cx: &mut Context<'_>, round: Round, role: Role) {
@@ -91,427 +82,389 @@ impl HyParView {
             }
         });
         cx.set_timer(Timer::EndRound, timeout);
-        self.exchanges.current = Some(Exchange { round, role });
+        self.current = Some(Exchange { round, role });
     }
 
-    fn take_exchange(&mut self, cx: &mut Context<'_>) -> Option<Exchange> {
+    pub(super) fn take_exchange(&mut self, cx: &mut Context<'_>) -> Option<Exchange> {
         cx.timers.cancel(Timer::EndRound);
-        self.exchanges.current.take()
+        self.current.take()
     }
 
     /// Whether this node can take part in an exchange now.
     fn can_start_exchange(&self, cx: &Context<'_>) -> bool {
-        self.config.xbot.is_some() && self.exchanges.current.is_none() && !cx.me.stopping
+        self.config.xbot.is_some() && self.current.is_none() && !cx.me.stopping
     }
 
-    /// Whether a peer is connected, is not a neighbor, and has no pending request.
-    fn is_idle(&self, node: NodeId) -> bool {
-        matches!(self.peers.state(node), Some(State::Idle | State::Draining))
-    }
-
-    pub(in crate::membership::hyparview) fn on_exchange(
+    pub(crate) fn on_message(
         &mut self,
         cx: &mut Context<'_>,
+        peers: &mut Peers,
+        tombstones: &Tombstones,
         from: NodeId,
         message: HyParViewMessage,
-    ) {
+    ) -> Option<Step> {
         match message {
-            HyParViewMessage::Optimize(optimize) => self.on_optimize(cx, from, *optimize),
-            HyParViewMessage::Optimized(verdict) => self.on_optimized(cx, from, *verdict),
-            HyParViewMessage::Replace(replace) => self.on_replace(cx, from, *replace),
-            HyParViewMessage::NotReplaced { round } => self.on_not_replaced(cx, from, round),
-            HyParViewMessage::Switch(switch) => self.on_switch(cx, from, *switch),
-            HyParViewMessage::Switched(verdict) => self.on_switched(cx, from, *verdict),
+            HyParViewMessage::Optimize(optimize) => {
+                self.on_optimize(cx, peers, tombstones, from, *optimize)
+            }
+            HyParViewMessage::Replace(replace) => {
+                self.on_replace(cx, peers, tombstones, from, *replace)
+            }
+            HyParViewMessage::Switch(switch) => self.on_switch(cx, peers, from, *switch),
+            HyParViewMessage::Switched(verdict) => self.on_switched(cx, peers, from, *verdict),
+            HyParViewMessage::NotReplaced { round } => self.on_not_replaced(cx, peers, from, round),
+            HyParViewMessage::Optimized(verdict) => self.on_optimized(cx, peers, from, *verdict),
             // Not part of an exchange.
-            _ => {}
+            _ => None,
         }
     }
 
     /// As the initiator, sends `Optimize` to a connected candidate if its link is cheap enough.
-    pub(super) fn propose(&mut self, cx: &mut Context<'_>, candidate: NodeId) {
-        if !self.is_idle(candidate) {
-            return;
-        }
+    pub(super) fn propose(&mut self, cx: &mut Context<'_>, peers: &mut Peers, candidate: NodeId) {
+        let Some(peer) = peers.get(candidate).filter(|peer| peer.is_idle()) else { return };
+
         // An exchange is needed only if there is no free slot. It replaces the costliest neighbor.
-        let lacks_slot =
-            self.peers.get(candidate).is_some_and(|peer| !self.has_free_slot(&peer.spec));
-        let old =
-            self.most_expensive(cx, &[]).filter(|_| lacks_slot && self.can_start_exchange(cx));
-        let introduction = old.and_then(|old| self.peers.get(old)).map(Peer::introduction);
-        let costs = old.and_then(|old| self.cost(cx, old)).zip(self.cost(cx, candidate));
-        let gain = costs.filter(|(old, new)| self.would_gain(*old, *new));
-        let (Some((old_cost, new_cost)), Some(old), Some(peer)) =
-            (gain, introduction, self.peers.get_mut(candidate))
-        else {
-            return self.drain(cx, candidate);
-        };
-        peer.state = State::Requested(Purpose::Candidate);
-        let seen = peer.seen;
-        self.exchanges.number = self.exchanges.number.wrapping_add(1);
-        let round = Round { initiator: cx.me.instance, number: self.exchanges.number };
-        let role = Role::Initiator { old: old.spec.id(), candidate, phase: Phase::Requested };
-        let costs = Some(Costs { old: old_cost, new: new_cost });
-        let optimize = Optimize { round, seen, old, costs };
-        send(cx, candidate, HyParViewMessage::Optimize(optimize.into()));
-        self.begin_exchange(cx, round, role);
-        // The exchange's timeout replaces the per-peer timeout.
-        cx.timers.cancel(Timer::Peer(candidate));
+        if self.can_start_exchange(cx)
+            && !has_free_slot(peers, &peer.spec)
+            && let Some(oracle) = &self.oracle
+            && let Some(worst) = oracle.most_expensive(cx.now, peers, None)
+            && let Some(cost) = oracle.cost(cx.now, candidate)
+            && oracle.would_gain(worst.cost, cost)
+        {
+            self.number = self.number.wrapping_add(1);
+            let round = Round { initiator: cx.me.instance, number: self.number };
+            let old = worst.peer.introduction();
+            let role = Role::Initiator { old: old.spec.id(), candidate, phase: Phase::Requested };
+            let costs = Some(Costs { old: worst.cost, new: cost });
+            let optimize = Optimize { round, seen: peer.seen, old, costs };
+
+            send(cx, candidate, HyParViewMessage::Optimize(optimize.into()));
+            self.begin_exchange(cx, round, role);
+            await_verdict(cx, peers, candidate, Purpose::Candidate);
+        } else {
+            peers.drain(cx, candidate);
+        }
     }
 
     /// As the candidate, handles the initiator's `Optimize` request.
-    fn on_optimize(&mut self, cx: &mut Context<'_>, initiator: NodeId, optimize: Optimize) {
-        let Optimize { round, seen, old, costs } = optimize;
-        let old = KnownNode::from(old);
-        // The request is stale if it crossed a `Disconnect`, or names another incarnation.
-        let is_current = self
-            .peers
-            .get(initiator)
-            .is_some_and(|peer| peer.sent == seen && peer.instance() == round.initiator);
-        // The old neighbor must be a third node, and not a removed one.
-        let is_invalid_request =
-            [self.me, initiator].contains(&old.node) || self.report_if_removed(cx, initiator, &old);
-        let costs =
-            costs.filter(|_| is_current && !is_invalid_request && self.can_start_exchange(cx));
-        let costs = costs.filter(|_| self.is_idle(initiator));
-        let Some(costs) = costs else {
-            return self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
-        };
-        if self.peers.get(initiator).is_some_and(|peer| self.has_free_slot(&peer.spec)) {
-            self.answer_initiator(cx, initiator, round, OptimizeReply::AcceptedIntoFreeSlot);
-            return self.activate(cx, initiator);
-        }
-        // There is no free slot, so ask the most expensive neighbor to act as the fourth node.
-        let fourth = self.most_expensive(cx, &[old.node]);
-        let Some((fourth, cost)) = fourth.and_then(|node| Some((node, self.cost(cx, node)?)))
-        else {
-            return self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
-        };
-        let replace = Replace { round, old: old.introduction(), costs: Some((costs, cost)) };
-        send(cx, fourth, HyParViewMessage::Replace(replace.into()));
-        self.begin_exchange(cx, round, Role::Candidate { initiator, fourth });
-        // Keep the session with the initiator open until the exchange ends.
-        cx.timers.cancel(Timer::Peer(initiator));
-    }
-
-    fn answer_initiator(
+    fn on_optimize(
         &mut self,
         cx: &mut Context<'_>,
+        peers: &Peers,
+        tombstones: &Tombstones,
         initiator: NodeId,
-        round: Round,
-        reply: OptimizeReply,
-    ) {
-        let accepted = reply != OptimizeReply::Rejected;
-        let had_room = reply == OptimizeReply::AcceptedIntoFreeSlot;
-        let seen = self.peers.get(initiator).map_or(0, |peer| peer.seen);
-        let verdict = Verdict { round, seen, accepted, had_room };
-        send(cx, initiator, HyParViewMessage::Optimized(verdict.into()));
-    }
+        optimize: Optimize,
+    ) -> Option<Step> {
+        let Optimize { round, seen, old, costs } = optimize;
+        let old = KnownNode::from(old);
+        let reject = |cx: &mut Context<'_>| {
+            answer_initiator(cx, peers, initiator, round, OptimizeReply::Rejected);
+            None
+        };
 
-    /// As the candidate, rejects the initiator after `Replace` has been sent to the fourth node.
-    fn refuse_initiator(&mut self, cx: &mut Context<'_>, initiator: NodeId, round: Round) {
-        self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
-        if self.is_idle(initiator) {
-            cx.set_timer(Timer::Peer(initiator), self.config.answer_timeout);
+        // The old neighbor must be a third node, and not a removed one.
+        if [cx.me.instance.node, initiator].contains(&old.node)
+            || tombstones.report_if_removed(cx, initiator, &old)
+        {
+            return reject(cx);
         }
+        let Some(costs) = costs else { return reject(cx) };
+        let Some(peer) = peers.get(initiator) else { return reject(cx) };
+
+        // The request is stale if it crossed a `Disconnect`, or names another incarnation.
+        let is_stale = peer.sent != seen || peer.instance() != round.initiator;
+        if is_stale || !peer.is_idle() || !self.can_start_exchange(cx) {
+            return reject(cx);
+        }
+
+        if has_free_slot(peers, &peer.spec) {
+            answer_initiator(cx, peers, initiator, round, OptimizeReply::AcceptedIntoFreeSlot);
+            return Some(Step::Add(initiator));
+        }
+
+        // There is no free slot, so ask the most expensive neighbor to act as the fourth node.
+        let Some(worst) = self.oracle.as_ref()?.most_expensive(cx.now, peers, Some(old.node))
+        else {
+            return reject(cx);
+        };
+        let fourth = worst.peer.node;
+        let replace = Replace { round, old: old.introduction(), costs: Some((costs, worst.cost)) };
+        send(cx, fourth, HyParViewMessage::Replace(replace.into()));
+        self.begin_exchange(cx, round, Role::Candidate { initiator, fourth });
+
+        // Keep the session with the initiator open until the exchange ends.
+        cx.timers.cancel(Timer::Peer(initiator));
+        None
     }
 
     /// As the fourth node, handles the candidate's request to link to the old neighbor instead.
-    fn on_replace(&mut self, cx: &mut Context<'_>, candidate: NodeId, replace: Replace) {
+    fn on_replace(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &Peers,
+        tombstones: &Tombstones,
+        candidate: NodeId,
+        replace: Replace,
+    ) -> Option<Step> {
         let Replace { round, old, costs } = replace;
         let old = KnownNode::from(old);
+        let reject = |cx: &mut Context<'_>| {
+            send(cx, candidate, HyParViewMessage::NotReplaced { round });
+            None
+        };
+
         // The four roles must be four different nodes, and the old neighbor not a removed one.
-        let link_ends = [self.me, candidate];
+        let link_ends = [cx.me.instance.node, candidate];
         let is_invalid_request = link_ends.contains(&old.node)
             || link_ends.contains(&round.initiator.node)
             || round.initiator.node == old.node
-            || self.report_if_removed(cx, candidate, &old);
-        let is_old_available =
-            matches!(self.peers.state(old.node), None | Some(State::Idle | State::Draining));
-        let costs = costs
-            .filter(|_| is_old_available && !is_invalid_request && self.can_start_exchange(cx));
-        let costs = costs.filter(|_| {
-            let active = |peer: &Peer| peer.state == State::Active && !self.is_reserved(peer);
-            self.peers.get(candidate).is_some_and(active)
-        });
-        let Some(costs) = costs else {
-            return send(cx, candidate, HyParViewMessage::NotReplaced { round });
-        };
-        // A cached cost allows a rejection without dialing the old neighbor.
-        let is_cost_known = self.cost(cx, old.node).is_some();
-        if is_cost_known && !self.is_saving_sufficient(cx, candidate, old.node, costs) {
-            return send(cx, candidate, HyParViewMessage::NotReplaced { round });
+            || tombstones.report_if_removed(cx, candidate, &old);
+        let can_swap = peers.is_available(old.node) && can_give_up(peers, candidate);
+        if is_invalid_request || !can_swap || !self.can_start_exchange(cx) {
+            return reject(cx);
         }
-        let target = old.clone();
-        self.begin_exchange(cx, round, Role::Fourth { candidate, old, costs, switch_sent: false });
-        self.evaluate(cx, target, Purpose::Exchange);
-    }
+        let Some((of_initiator, of_candidate)) = costs else { return reject(cx) };
+        let costs = ReportedCosts { of_initiator, of_candidate };
 
-    /// As the fourth node, decides whether the exchange saves enough: on its own link or on both
-    /// links together, depending on the [`Criterion`].
-    fn is_saving_sufficient(
-        &self,
-        cx: &Context<'_>,
-        candidate: NodeId,
-        old: NodeId,
-        (costs, reported_cost): (Costs, u32),
-    ) -> bool {
-        let current = self.cost(cx, candidate);
-        let new = self.cost(cx, old);
-        let Some(new) = new else {
-            return false;
-        };
-        match self.config.xbot.as_ref().map(|xbot| xbot.criterion) {
-            Some(Criterion::Each) => {
-                current.is_some_and(|current| self.is_worth_exchange(current.into(), new.into()))
-            }
-            Some(Criterion::Sum) => {
-                let before = u64::from(costs.old) + u64::from(current.unwrap_or(reported_cost));
-                self.is_worth_exchange(before, u64::from(costs.new) + u64::from(new))
-            }
-            None => false,
+        // A cached cost allows a rejection without dialing the old neighbor.
+        let oracle = self.oracle.as_ref()?;
+        let is_cost_known = oracle.cost(cx.now, old.node).is_some();
+        if is_cost_known && !oracle.is_saving_sufficient(cx.now, candidate, old.node, costs) {
+            return reject(cx);
         }
+
+        let role = Role::Fourth { candidate, old: old.clone(), costs, switch_sent: false };
+        self.begin_exchange(cx, round, role);
+        self.evaluate(cx, old, Purpose::Exchange)
     }
 
     /// As the fourth node, dials the old neighbor or aborts, based on the application's cost.
-    pub(super) fn connect_old(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(Exchange { role: Role::Fourth { candidate, old, costs, .. }, .. }) =
-            &self.exchanges.current
-        else {
-            return;
+    pub(super) fn connect_old(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &Peers,
+        node: NodeId,
+    ) -> Option<Step> {
+        let Role::Fourth { candidate, old, costs, .. } = &self.current.as_ref()?.role else {
+            return None;
         };
-        let candidate = *candidate;
-        let old = old.clone();
-        let costs = *costs;
-        if old.node == node {
-            match self.is_saving_sufficient(cx, candidate, node, costs) {
-                true => self.connect_for(cx, old, Purpose::Exchange),
-                false => self.abort_exchange(cx),
-            }
+        if old.node != node {
+            return None;
+        }
+
+        match self.oracle.as_ref()?.is_saving_sufficient(cx.now, *candidate, node, *costs) {
+            true => Some(Step::Connect(old.clone(), Purpose::Exchange)),
+            false => self.abort(cx, peers),
         }
     }
 
     /// As the fourth node, sends `Switch` to the connected old neighbor if the saving suffices.
-    pub(super) fn switch(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let is_idle = self.is_idle(node);
-        let (candidate, round, costs) = match &self.exchanges.current {
-            Some(Exchange {
-                round,
-                role: Role::Fourth { candidate, old, costs, switch_sent: false },
-            }) if old.node == node => (*candidate, *round, *costs),
-            // No exchange is waiting for this node anymore, so close an unused session.
-            _ if is_idle => return self.drain(cx, node),
-            _ => return,
-        };
-        let introduction = self.peers.get(candidate).map(Peer::introduction);
-        let agreed = is_idle && self.is_saving_sufficient(cx, candidate, node, costs);
-        let (Some(introduction), Some(peer)) =
-            (introduction.filter(|_| agreed), self.peers.get_mut(node))
-        else {
-            return self.abort_exchange(cx);
-        };
-        peer.state = State::Requested(Purpose::Exchange);
-        let switch = Switch { round, seen: peer.seen, candidate: introduction };
-        send(cx, node, HyParViewMessage::Switch(switch.into()));
-        // The exchange's timeout replaces the per-peer timeout.
-        cx.timers.cancel(Timer::Peer(node));
-        if let Some(Exchange { role: Role::Fourth { switch_sent, .. }, .. }) =
-            &mut self.exchanges.current
+    pub(super) fn switch(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &mut Peers,
+        node: NodeId,
+    ) -> Option<Step> {
+        if let Some(Exchange { round, role }) = &mut self.current
+            && let Role::Fourth { candidate, old, costs, switch_sent } = role
+            && old.node == node
+            && !*switch_sent
         {
+            let (Some(candidate), Some(old)) = (peers.get(*candidate), peers.get(node)) else {
+                return self.abort(cx, peers);
+            };
+            let oracle = self.oracle.as_ref()?;
+            if !old.is_idle() || !oracle.is_saving_sufficient(cx.now, candidate.node, node, *costs)
+            {
+                return self.abort(cx, peers);
+            }
+
+            let switch =
+                Switch { round: *round, seen: old.seen, candidate: candidate.introduction() };
+            send(cx, node, HyParViewMessage::Switch(switch.into()));
             *switch_sent = true;
+            await_verdict(cx, peers, node, Purpose::Exchange);
+        } else if peers.is_idle(node) {
+            // No exchange is waiting for this node anymore, so close the unused session.
+            peers.drain(cx, node);
         }
+        None
     }
 
     /// As the old neighbor, handles the fourth node's request to replace the initiator with it.
-    fn on_switch(&mut self, cx: &mut Context<'_>, fourth: NodeId, switch: Switch) {
-        let Switch { round, seen, .. } = switch;
+    fn on_switch(
+        &self,
+        cx: &mut Context<'_>,
+        peers: &mut Peers,
+        fourth: NodeId,
+        switch: Switch,
+    ) -> Option<Step> {
+        let round = switch.round;
         let initiator = round.initiator.node;
-        let initiator_peer = self.peers.get(initiator);
-        let requester = self.peers.get(fourth);
+        let requester = peers.get(fourth);
+
         // Accept only if the request crossed no `Disconnect`, and the initiator is still a neighbor
         // outside the reserved slots.
         let accepted = self.can_start_exchange(cx)
-            && self.is_idle(fourth)
-            && requester.is_some_and(|peer| peer.sent == seen)
-            && initiator_peer.is_some_and(|peer| {
-                let active = peer.state == State::Active && !self.is_reserved(peer);
-                active && peer.instance() == round.initiator
-            });
+            && requester.is_some_and(|peer| peer.is_idle() && peer.sent == switch.seen)
+            && peers.get(initiator).is_some_and(|peer| peer.instance() == round.initiator)
+            && can_give_up(peers, initiator);
         let seen = requester.map_or(0, |peer| peer.seen);
         let verdict = Verdict { round, seen, accepted, had_room: false };
+
         if accepted {
-            self.send_exchanged(cx, initiator, round);
+            send_exchanged(cx, peers, initiator, round);
         }
         send(cx, fourth, HyParViewMessage::Switched(verdict.into()));
-        if accepted {
-            self.swap(cx, initiator, fourth, self.config.draining);
-        }
+        accepted.then_some(Step::SwapDropped { old: initiator, new: fourth })
     }
 
     /// As the fourth node, handles the old neighbor's reply to `Switch`.
-    fn on_switched(&mut self, cx: &mut Context<'_>, node: NodeId, verdict: Verdict) {
-        let candidate = match &self.exchanges.current {
-            Some(Exchange {
-                round,
-                role: Role::Fourth { candidate, old, switch_sent: true, .. },
-            }) if *round == verdict.round && old.node == node => *candidate,
-            _ => return,
-        };
-        if self.on_verdict(cx, node, verdict, Purpose::Exchange) {
-            self.send_exchanged(cx, candidate, verdict.round);
-            self.swap(cx, candidate, node, self.config.draining);
-        }
-    }
-
-    /// Applies the reply to a request sent for `purpose`, and returns whether it is an acceptance.
-    /// An acceptance completes this node's part, and a rejection aborts the exchange. A reply that
-    /// crossed a `Disconnect` from this node is ignored.
-    fn on_verdict(
+    fn on_switched(
         &mut self,
         cx: &mut Context<'_>,
-        node: NodeId,
+        peers: &mut Peers,
+        from: NodeId,
         verdict: Verdict,
-        purpose: Purpose,
-    ) -> bool {
-        let valid =
-            |peer: &Peer| peer.sent == verdict.seen && peer.state == State::Requested(purpose);
-        if !self.peers.get(node).is_some_and(valid) {
-            return false;
+    ) -> Option<Step> {
+        let Role::Fourth { candidate, ref old, switch_sent, .. } = *self.role_in(verdict.round)?
+        else {
+            return None;
+        };
+        if !switch_sent || old.node != from || !is_awaited(peers, from, verdict, Purpose::Exchange)
+        {
+            return None;
         }
-        if verdict.accepted {
-            self.take_exchange(cx);
-        } else {
-            self.drain(cx, node);
-            self.abort_exchange(cx);
+
+        if !verdict.accepted {
+            peers.drain(cx, from);
+            return self.abort(cx, peers);
         }
-        verdict.accepted
+
+        self.take_exchange(cx);
+        send_exchanged(cx, peers, candidate, verdict.round);
+        Some(Step::SwapDropped { old: candidate, new: from })
     }
 
     /// As the candidate, handles the fourth node's rejection of `Replace`.
-    fn on_not_replaced(&mut self, cx: &mut Context<'_>, node: NodeId, received_round: Round) {
-        if let Some(Exchange { round, role: Role::Candidate { fourth, .. } }) =
-            self.exchanges.current
-            && round == received_round
-            && fourth == node
-        {
-            self.abort_exchange(cx);
+    fn on_not_replaced(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &Peers,
+        from: NodeId,
+        round: Round,
+    ) -> Option<Step> {
+        match *self.role_in(round)? {
+            Role::Candidate { fourth, .. } if fourth == from => self.abort(cx, peers),
+            _ => None,
         }
     }
 
-    /// Handles a `Disconnect` that a neighbor sent as a step of an exchange. Returns whether it
-    /// advanced the current exchange; if not, the caller treats it as an ordinary disconnect.
-    pub(in crate::membership::hyparview) fn on_exchanged(
+    /// Whether a neighbor's `Disconnect` advances the current exchange. If not, it is an ordinary one.
+    pub(crate) fn expects_disconnect(&self, peers: &Peers, from: NodeId, round: Round) -> bool {
+        match self.role_in(round) {
+            Some(&Role::Initiator { old, .. }) => old == from,
+            Some(&Role::Candidate { initiator, fourth }) => {
+                fourth == from && peers.is_idle(initiator)
+            }
+            Some(Role::Fourth { .. }) | None => false,
+        }
+    }
+
+    /// Handles a `Disconnect` for which [`XBot::expects_disconnect`] holds.
+    pub(crate) fn on_expected_disconnect(
         &mut self,
         cx: &mut Context<'_>,
-        from: NodeId,
-        received_round: Round,
-    ) -> bool {
-        let Some(exchange) =
-            self.exchanges.current.as_mut().filter(|known| known.round == received_round)
-        else {
-            return false;
-        };
-        match &mut exchange.role {
-            Role::Initiator { old, phase, .. } if *old == from => {
+        peers: &Peers,
+    ) -> Option<Step> {
+        let exchange = self.current.as_mut()?;
+        let round = exchange.round;
+
+        match exchange.role {
+            Role::Initiator { ref mut phase, .. } => {
                 *phase = Phase::Released;
-                true
+                None
             }
-            Role::Candidate { initiator, fourth } if *fourth == from => {
-                let initiator = *initiator;
-                if !self.is_idle(initiator) {
-                    return false;
-                }
+            Role::Candidate { initiator, fourth } => {
                 self.take_exchange(cx);
-                self.answer_initiator(cx, initiator, received_round, OptimizeReply::AcceptedBySwap);
-                self.swap(cx, from, initiator, self.config.draining.saturating_mul(2));
-                true
+                answer_initiator(cx, peers, initiator, round, OptimizeReply::AcceptedBySwap);
+                Some(Step::SwapDeparted { old: fourth, new: initiator })
             }
-            _ => false,
+            Role::Fourth { .. } => None,
         }
     }
 
     /// As the initiator, handles the candidate's reply to `Optimize`.
-    fn on_optimized(&mut self, cx: &mut Context<'_>, node: NodeId, verdict: Verdict) {
-        let old = match self.exchanges.current {
-            Some(Exchange { round, role: Role::Initiator { old, candidate, .. } })
-                if round == verdict.round && candidate == node =>
-            {
-                old
-            }
-            _ => return,
+    fn on_optimized(
+        &mut self,
+        cx: &mut Context<'_>,
+        peers: &mut Peers,
+        from: NodeId,
+        verdict: Verdict,
+    ) -> Option<Step> {
+        let Role::Initiator { old, candidate, .. } = *self.role_in(verdict.round)? else {
+            return None;
         };
-        if !self.on_verdict(cx, node, verdict, Purpose::Candidate) {
-            return;
+        if candidate != from || !is_awaited(peers, from, verdict, Purpose::Candidate) {
+            return None;
         }
-        // The old neighbor is already gone, so the candidate takes its free slot.
-        if !self.peers.is_active(old) {
-            return self.activate(cx, node);
+
+        if !verdict.accepted {
+            peers.drain(cx, from);
+            return self.abort(cx, peers);
         }
-        // Without a fourth node, the old neighbor knows nothing of the exchange yet.
-        if verdict.had_room {
-            self.send_disconnect(cx, old, DisconnectReason::Evicted, Vec::new());
+
+        self.take_exchange(cx);
+        if !peers.is_active(old) {
+            // The old neighbor is already gone, so the candidate takes its free slot.
+            Some(Step::Add(candidate))
+        } else if verdict.had_room {
+            // Without a fourth node, the old neighbor knows nothing of the exchange yet.
+            Some(Step::EvictAndSwap { old, new: candidate })
+        } else {
+            Some(Step::SwapDeparted { old, new: candidate })
         }
-        // A `Disconnect` has been sent by one side or the other, but may still be in flight.
-        self.swap(cx, old, node, self.config.draining.saturating_mul(2));
     }
 
-    /// Handles [`Timer::EndRound`]: the exchange has timed out.
-    pub(in crate::membership::hyparview) fn on_exchange_timeout(&mut self, cx: &mut Context<'_>) {
-        self.abort_exchange(cx);
+    /// This node's role, if `round` is the current exchange.
+    fn role_in(&self, round: Round) -> Option<&Role> {
+        let exchange = self.current.as_ref()?;
+        (exchange.round == round).then_some(&exchange.role)
     }
 
     /// Aborts the current exchange: rejects the request that this node received, and withdraws the
     /// one that it sent. The normal repair fills any slot that becomes free.
-    fn abort_exchange(&mut self, cx: &mut Context<'_>) {
-        let Some(Exchange { round, role }) = self.take_exchange(cx) else {
-            return;
-        };
+    pub(crate) fn abort(&mut self, cx: &mut Context<'_>, peers: &Peers) -> Option<Step> {
+        let Exchange { round, role } = self.take_exchange(cx)?;
         match role {
-            Role::Initiator { old, candidate, phase } => {
-                self.withdraw_from(cx, candidate);
-                // The old neighbor has already dropped this node, so end the link here too.
-                if phase == Phase::Released && self.peers.is_active(old) {
-                    self.deactivate(cx, old);
-                    cx.set_timer(Timer::Peer(old), self.config.draining.saturating_mul(2));
+            Role::Initiator { old, candidate, phase } => Some(match phase {
+                Phase::Requested => Step::Withdraw(candidate),
+                Phase::Released => Step::Repair { candidate, departed: Some(old) },
+                Phase::Vacant => Step::Repair { candidate, departed: None },
+            }),
+            Role::Candidate { initiator, .. } => {
+                answer_initiator(cx, peers, initiator, round, OptimizeReply::Rejected);
+                if peers.is_idle(initiator) {
+                    cx.set_timer(Timer::Peer(initiator), self.config.answer_timeout);
                 }
-                if phase != Phase::Requested {
-                    self.restart_search(cx);
-                }
+                None
             }
-            Role::Candidate { initiator, .. } => self.refuse_initiator(cx, initiator, round),
             Role::Fourth { candidate, old, .. } => {
                 send(cx, candidate, HyParViewMessage::NotReplaced { round });
-                self.withdraw_from(cx, old.node);
+                Some(Step::Withdraw(old.node))
             }
-        }
-    }
-
-    /// Cancels the dial or request to `node` that belongs to an exchange.
-    fn withdraw_from(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        match self.peers.state(node) {
-            Some(State::Requested(Purpose::Candidate | Purpose::Exchange)) => {
-                self.drop_neighbor(cx, node, DisconnectReason::Withdrawn, Vec::new());
-            }
-            Some(State::Dialing(Purpose::Candidate | Purpose::Exchange)) => {
-                self.peers.remove(node);
-                cx.timers.cancel(Timer::Peer(node));
-                cx.change(Change::Release { node, reason: CloseReason::NotWanted });
-            }
-            Some(State::Idle) => self.drain(cx, node),
-            _ => {}
         }
     }
 
     /// Handles a node that failed or withdrew. Aborts the current exchange if the node is part of
     /// it, unless it is the old neighbor and has already switched.
-    pub(in crate::membership::hyparview) fn on_exchange_peer_lost(
+    pub(crate) fn on_peer_lost(
         &mut self,
         cx: &mut Context<'_>,
+        peers: &Peers,
         node: NodeId,
-    ) {
-        let Some(exchange) = &mut self.exchanges.current else {
-            return;
-        };
-        let must_abort = match &mut exchange.role {
+    ) -> Option<Step> {
+        let must_abort = match &mut self.current.as_mut()?.role {
             // The old neighbor has already switched. Hold its slot for the candidate.
             Role::Initiator { old, phase: phase @ Phase::Released, .. } if *old == node => {
                 *phase = Phase::Vacant;
@@ -523,19 +476,51 @@ impl HyParView {
             Role::Candidate { initiator, fourth } => *initiator == node || *fourth == node,
             Role::Fourth { candidate, old, .. } => *candidate == node || old.node == node,
         };
-        if must_abort {
-            self.abort_exchange(cx);
-        }
-    }
 
-    /// Sends `Disconnect` to the neighbor that is being replaced in this exchange.
-    fn send_exchanged(&mut self, cx: &mut Context<'_>, node: NodeId, round: Round) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.sent = peer.sent.wrapping_add(1);
-            let end =
-                NeighborEnd { why: DisconnectReason::Exchanged(round), hints: Bounded::default() };
-            send(cx, node, HyParViewMessage::Disconnect(end.into()));
-        }
+        if must_abort { self.abort(cx, peers) } else { None }
+    }
+}
+
+/// Whether a node is a neighbor outside the reserved slots.
+fn can_give_up(peers: &Peers, node: NodeId) -> bool {
+    peers.get(node).is_some_and(|peer| peer.state == State::Active && !peers.is_reserved(peer))
+}
+
+/// Marks a request as pending. The exchange's timeout replaces the per-peer timeout.
+fn await_verdict(cx: &mut Context<'_>, peers: &mut Peers, node: NodeId, purpose: Purpose) {
+    if let Some(peer) = peers.get_mut(node) {
+        peer.state = State::Requested(purpose);
+        cx.timers.cancel(Timer::Peer(node));
+    }
+}
+
+/// Whether a verdict replies to a pending request, and has crossed no `Disconnect` from this node.
+fn is_awaited(peers: &Peers, from: NodeId, verdict: Verdict, purpose: Purpose) -> bool {
+    let valid = |peer: &Peer| peer.sent == verdict.seen && peer.state == State::Requested(purpose);
+    peers.get(from).is_some_and(valid)
+}
+
+fn answer_initiator(
+    cx: &mut Context<'_>,
+    peers: &Peers,
+    initiator: NodeId,
+    round: Round,
+    reply: OptimizeReply,
+) {
+    let accepted = reply != OptimizeReply::Rejected;
+    let had_room = reply == OptimizeReply::AcceptedIntoFreeSlot;
+    let seen = peers.get(initiator).map_or(0, |peer| peer.seen);
+    let verdict = Verdict { round, seen, accepted, had_room };
+    send(cx, initiator, HyParViewMessage::Optimized(verdict.into()));
+}
+
+/// Sends `Disconnect` to the neighbor that is being replaced in this exchange.
+fn send_exchanged(cx: &mut Context<'_>, peers: &mut Peers, node: NodeId, round: Round) {
+    if let Some(peer) = peers.get_mut(node) {
+        peer.sent = peer.sent.wrapping_add(1);
+        let end =
+            NeighborEnd { why: DisconnectReason::Exchanged(round), hints: Bounded::default() };
+        send(cx, node, HyParViewMessage::Disconnect(end.into()));
     }
 }
 
