@@ -89,6 +89,7 @@ impl ClientServer {
             let later = stale.into_iter().filter_map(|node| self.full.set().entry(node));
             Self::send_entries(cx, from, later, StarMessage::News);
         }
+
         // The rest runs once per session, when the last chunk completes the initial sync.
         let is_server = self.is_server(from);
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced && is_server) else {
@@ -97,15 +98,18 @@ impl ClientServer {
         if !chunk.last {
             return;
         }
+
         peer.synced = true;
         self.out_of_sync_since = None;
         self.up.insert(from);
         self.forget_unconfirmed(cx, out);
+
         let Some(peer) = self.peers.get(&from) else { return };
         let instance = peer.instance;
         let spec = peer.spec.clone();
         let joining = peer.joining;
         out.push(Outcome::Synced { node: from });
+
         let lacks_server = self.attached_servers.len() < self.config.servers;
         let is_move = self.moves.on_synced(from, lacks_server);
         // Keep the server if the application joined it, or if this client needs or prefers it.
@@ -118,6 +122,7 @@ impl ClientServer {
         } else {
             out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
         }
+
         self.dial_missing_servers(cx);
     }
 
@@ -185,6 +190,7 @@ impl ClientServer {
         if self.role != Role::Client {
             return;
         }
+
         if self.is_server(node) {
             let attempt = self.attempts.0.entry(node).or_default();
             if let Some(attached_at) = attempt.attached_at.take() {
@@ -193,10 +199,12 @@ impl ClientServer {
                 attempt.brief_sessions =
                     if is_brief { attempt.brief_sessions.saturating_add(1) } else { 0 };
             }
+
             // One brief session is no pattern yet.
             let doublings =
                 attempt.failures.saturating_add(attempt.brief_sessions.saturating_sub(1));
             let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
+
             attempt.is_dialing = false;
             attempt.failures = attempt.failures.saturating_add(1);
             let backoff = self.config.retry_least.saturating_mul(factor);
@@ -206,6 +214,7 @@ impl ClientServer {
         } else {
             self.attempts.0.remove(&node);
         }
+
         self.dial_missing_servers(cx);
     }
 
@@ -215,12 +224,14 @@ impl ClientServer {
         if cx.me.stopping {
             return;
         }
+
         let unsynced = |peer: &&super::Peer| peer.role == Role::Server && !peer.synced;
         let syncing = self.peers.values().filter(unsynced).count();
         let missing = self.config.servers.saturating_sub(self.attached_servers.len() + syncing);
         if missing == 0 {
             return;
         }
+
         let (ready, retry_at) = self.candidates(cx.now);
         let (up, down): (Vec<_>, Vec<_>) = ready.iter().partition(|node| self.up.contains(*node));
         // A dial can block for its whole timeout, so dials to servers reported as down must not
@@ -228,8 +239,10 @@ impl ClientServer {
         // already failed a dial must not delay the "down" ones either.
         let dials = self.count_dials(|node, _| self.up.contains(&node));
         up.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
-        let dials = self.count_dials(|node, it| !self.up.contains(&node) || it.failures <= 1);
+        let dials =
+            self.count_dials(|node, attempt| !self.up.contains(&node) || attempt.failures <= 1);
         down.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
+
         if let Some(retry_at) = retry_at {
             cx.timers.set(Timer::Strategy, retry_at.max(cx.now + Duration::from_millis(1)));
         }
@@ -307,8 +320,10 @@ impl ClientServer {
         if !chunk.last {
             return;
         }
+
         out.push(Outcome::Referred { by: from });
         out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
+
         // If this client already has a synced server, the referred join is complete.
         let synced = self
             .peers

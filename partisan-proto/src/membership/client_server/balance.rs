@@ -54,6 +54,7 @@ impl ClientServer {
         if self.role != Role::Client || !cx.config.on_demand.enabled {
             return;
         }
+
         let mut attached_servers: Vec<NodeId> = self.attached_servers.iter().copied().collect();
         attached_servers.sort_unstable_by_key(|node| self.rank(*node));
         let (chosen, replaced) =
@@ -62,6 +63,7 @@ impl ClientServer {
         if chosen.iter().all(|node| cx.routes.peer(*node).is_some_and(|peer| peer.is_full())) {
             replaced.iter().for_each(|node| cx.on_demand(Step::Replaced(*node)));
         }
+
         if self.moves.next_check.is_some_and(|at| cx.now < at) {
             return;
         }
@@ -71,6 +73,7 @@ impl ClientServer {
         if is_first || self.moves.target.is_some() || chosen.len() < self.config.servers {
             return;
         }
+
         // The old session must be able to continue on demand, so that no message is lost.
         let worst = chosen.last().filter(|node| cx.routes.has_feature(**node, FEATURE_ON_DEMAND));
         let Some(worst) = worst else { return };

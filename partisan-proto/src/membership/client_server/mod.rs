@@ -138,6 +138,7 @@ impl ClientServer {
             let client = config.client_tag.clone();
             return Err(ConfigError::NoRole { server, client });
         }
+
         let node = me.instance.node;
         Pluggable::with_strategy(me, config.pluggable_config(), seed, snapshot, |saved| {
             let full = Full::new(node, &config.pluggable_config(), seed, saved);
@@ -275,6 +276,7 @@ impl ClientServer {
         let Some(theirs) = self.peers.get(&from).map(|peer| peer.role) else {
             return;
         };
+
         match (self.role, theirs, message) {
             (Role::Server, Role::Client, StarMessage::Attach(chunk)) => {
                 self.on_attach(cx, out, from, &chunk);
@@ -343,6 +345,7 @@ impl Strategy for ClientServer {
         let role = Role::of(spec, &self.config);
         let peer = Peer { role, instance, spec: spec.clone(), joining, synced: false };
         self.peers.insert(node, peer);
+
         match (acceptance(self.role, role), self.role, role) {
             (Acceptance::Accept, Role::Server, Role::Server) => {
                 self.remote_clients.entry(node).or_default();
@@ -395,6 +398,7 @@ impl Strategy for ClientServer {
         let Some(peer) = self.peers.remove(&node) else {
             return;
         };
+
         match (self.role, peer.role) {
             (Role::Server, Role::Server) => {
                 self.remote_clients.remove(&node);
@@ -463,17 +467,17 @@ impl Strategy for ClientServer {
 
     fn begin_anew(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, removed: Incarnation) {
         cx.timers.cancel(Timer::Strategy);
+
         // A client's set may hold nodes that it never reported as members, so it must not report
         // that they have left.
-        let visible = |outcome: &Outcome| match outcome {
-            Outcome::Left { node } => self.member(*node).is_some(),
-            _ => true,
-        };
-        let departures = self.full.set().members().map(|(node, _)| Outcome::Left { node });
-        let hidden: Vec<_> = departures.filter(|outcome| !visible(outcome)).collect();
+        let nodes = self.full.set().members().map(|(node, _)| node);
+        let unreported = nodes.filter(|node| self.member(*node).is_none());
+        let hidden: Vec<_> = unreported.map(|node| Outcome::Left { node }).collect();
+
         let mut outcomes = Outcomes::new();
         self.full.begin_anew(cx, &mut outcomes, removed);
         out.extend(outcomes.into_iter().filter(|outcome| !hidden.contains(outcome)));
+
         self.peers.clear();
         self.attached_servers.clear();
         self.up.clear();

@@ -26,6 +26,7 @@ impl ClientServer {
         if is_member && was_unknown {
             self.full.announce_to_all(from);
         }
+
         // The entries of servers need no correction, because the server list contains them.
         let corrections = stale.into_iter().filter(|node| !self.is_server(*node));
         let corrections: Vec<_> =
@@ -39,11 +40,13 @@ impl ClientServer {
             }
             return;
         }
+
         // Send the up/down states first, because the client chooses its other servers as soon as
         // the list is complete.
         self.send_server_states(cx, from);
         let entries = corrections.into_iter().chain(self.server_entries());
         Self::send_entries(cx, from, entries, StarMessage::Servers);
+
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced) {
             peer.synced = true;
             let instance = peer.instance;
@@ -55,6 +58,7 @@ impl ClientServer {
                 // client when the session closes, because redialing is the client's job.
                 out.push(Outcome::Keep { instance, spec });
             }
+
             self.unannounced.remove(&from);
             let attached = true;
             self.announce_clients(cx, &[from], attached);
@@ -105,6 +109,7 @@ impl ClientServer {
             }
             _ => {}
         }
+
         out.push(outcome);
     }
 
@@ -164,6 +169,7 @@ impl ClientServer {
                 clients.insert(*node);
             }
         }
+
         if attached {
             self.step_full(cx, out, |full, cx, out| {
                 nodes.iter().for_each(|node| full.mark_up_elsewhere(cx, out, *node));
