@@ -221,6 +221,7 @@ impl Discovery {
             _ if manager.joins_only_successor() => Mode::Ring,
             _ => Mode::OtherOverlay,
         };
+
         Self {
             contacts: None,
             lookup_at: Some(Instant::ZERO),
@@ -351,6 +352,7 @@ impl Discovery {
     pub fn on_reply(&mut self, now: Instant, id: JoinId, reply: &Result<Answer, CommandError>) {
         let Some(index) = self.joins.iter().position(|join| join.id == id) else { return };
         self.check_at = now;
+
         let join = &mut self.joins[index];
         let outcome = match reply {
             Ok(Answer::Joined(node)) => JoinOutcome::Joined(*node),
@@ -371,6 +373,7 @@ impl Discovery {
             Err(CommandError::Join(JoinError::Refused(Refusal::NotWanted))) => JoinOutcome::Busy,
             _ => JoinOutcome::Failed,
         };
+
         self.end_join(now, index, outcome);
     }
 
@@ -478,6 +481,7 @@ impl Discovery {
     fn begin_join(&mut self, now: Instant, node: &NodeState<'_>, steps: &mut Vec<Step>) {
         let Some(contacts) = &mut self.contacts else { return };
         contacts.compare(now, node);
+
         let is_fresh = self.fresh_until.is_none_or(|until| now < until);
         if self.joins.len() < MAX_JOINS
             && let Some((contact, deadline)) = contacts.begin_join(now, is_fresh)
@@ -501,16 +505,20 @@ impl Discovery {
 
         // Wake up for the next join. If one is due and needs a fresh lookup, bring that forward.
         let with_fresh_lookup = true;
-        let Some(at) = contacts.next_join_at(with_fresh_lookup) else { return };
-        let at = if at > now {
-            Some(at)
-        } else {
-            if let Some(lookup_at) = self.lookup_at.as_mut().filter(|_| self.failure.is_none()) {
-                *lookup_at = self.found_at + MIN_LOOKUP_INTERVAL;
-            }
-            contacts.next_join_at(is_fresh)
-        };
-        self.check_at = at.map_or(self.check_at, |at| at.min(self.check_at));
+        let Some(due) = contacts.next_join_at(with_fresh_lookup) else { return };
+        if due > now {
+            self.check_at = self.check_at.min(due);
+            return;
+        }
+
+        if self.failure.is_none()
+            && let Some(lookup_at) = &mut self.lookup_at
+        {
+            *lookup_at = self.found_at + MIN_LOOKUP_INTERVAL;
+        }
+        if let Some(due) = contacts.next_join_at(is_fresh) {
+            self.check_at = self.check_at.min(due);
+        }
     }
 
     fn end_join(&mut self, now: Instant, index: usize, outcome: JoinOutcome) {

@@ -137,6 +137,7 @@ impl Contacts {
             specs.clone().map(|spec| (spec.id(), spec)).collect();
         let addresses: OrderedMap<&Address, NodeId> =
             specs.flat_map(|spec| spec.addresses().iter().map(|at| (at, spec.id()))).collect();
+
         self.departed.retain(|id| !members.contains_key(id));
         self.is_connected = node.is_connected;
         self.first = self.find_first(node.spec);
@@ -147,13 +148,14 @@ impl Contacts {
             let contact = &entry.contact;
             let is_local = is_advertised_by(contact, node.spec);
             let advertises =
-                |id: &NodeId| members.get(id).is_some_and(|it| is_advertised_by(contact, it));
+                |id: &NodeId| members.get(id).is_some_and(|spec| is_advertised_by(contact, spec));
             let by_name =
                 contact.name.as_ref().map(NodeName::id).filter(|id| members.contains_key(id));
             let by_address = || contact.addresses.iter().find_map(|at| addresses.get(at)).copied();
             // A member that is down may still advertise the address that another one has now.
             let advertiser =
                 by_name.or_else(|| entry.node().filter(advertises)).or_else(by_address);
+
             entry.state = match (entry.state, advertiser) {
                 _ if is_local => State::ThisNode,
                 // Only `end_join` resolves a join in progress.
@@ -219,6 +221,7 @@ impl Contacts {
             Mode::FullMesh => RECHECK_INTERVAL * unadvertised.len() as u32,
             Mode::Ring | Mode::OtherOverlay => REJOIN_DELAY,
         };
+
         for (index, entry) in self.all.iter_mut().enumerate() {
             let next = if entry.state == (State::Left { id: None }) {
                 Some(now + MAX_JOIN_BACKOFF)
@@ -247,6 +250,7 @@ impl Contacts {
         let due = self.pending(is_fresh).filter(|(_, at)| *at <= now).map(|(index, _)| index);
         // New contacts come first, so that those that keep failing cannot crowd them out.
         let index = due.min_by_key(|index| self.all[*index].failures().unwrap_or(u32::MAX))?;
+
         let interval = match self.is_connected {
             true => (JOIN_INTERVAL_PER_CONTACT * self.all.len() as u32).max(MIN_JOIN_INTERVAL),
             false => JOIN_INTERVAL_ISOLATED,
@@ -259,6 +263,7 @@ impl Contacts {
             Some(failures) => entry.state = State::Joining { failures },
             None => entry.recheck = Recheck::Running,
         }
+
         let deadline = match self.source == Source::Name && self.mode != Mode::Ring {
             // As with any join, the dials back off within it, and it stays in the list of joins.
             // The deadline only drops an address that the name no longer has.
@@ -271,6 +276,7 @@ impl Contacts {
     pub(super) fn end_join(&mut self, now: Instant, contact: &Contact, outcome: JoinOutcome) {
         let Some(index) = self.index_of(contact) else { return };
         let retry = self.retry(now, self.all[index].failures().unwrap_or(0), outcome);
+
         let entry = &mut self.all[index];
         let is_recheck = core::mem::replace(&mut entry.recheck, Recheck::No) == Recheck::Running;
         entry.repeats = match (entry.state, outcome) {
