@@ -114,12 +114,15 @@ impl Joining {
         outlives_deadline: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) {
-        let waiter_limit = self.joins.check_waiters();
+        if let Err(error) = self.joins.check_waiters() {
+            return cx.reply(ticket, Err(error));
+        }
         let target = contact.clone();
-        let start = match waiter_limit.and_then(|()| self.start_join(cx, contact, is_member)) {
+        let start = match self.start_join(cx, contact, is_member) {
             Ok(start) => start,
             Err(error) => return cx.reply(ticket, Err(error)),
         };
+
         match start {
             JoinStart::Member(node) => {
                 let result = Ok(node);
@@ -145,6 +148,7 @@ impl Joining {
     ) -> Result<JoinStart, CommandError> {
         let target = without_own_addresses(cx, contact)?;
         let named = target.name.as_ref().map(|name| name.id());
+
         // A member that is not connected may have left in the meantime. Dial it to find out, unless
         // the contact has no address.
         let joined = |node: &NodeId| {
@@ -156,11 +160,13 @@ impl Joining {
         if target.addresses.is_empty() {
             return Err(CommandError::NoAddress);
         }
+
         if let Some(contact) = self.joins.find(&target) {
             let is_seed = false;
             self.joins.set_seed(contact, is_seed);
             return Ok(JoinStart::Dialed(contact));
         }
+
         let contact = self.joins.begin(target.clone(), cx.now)?;
         let failures = 0;
         self.dial(cx, contact, target, failures);
