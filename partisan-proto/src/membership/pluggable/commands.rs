@@ -65,6 +65,7 @@ impl MembershipCommands for Pluggable {
         if specs.is_empty() || (has_partial_view && self.strategy.members().len() > 1) {
             return Ok(());
         }
+
         let local_node = cx.me.instance.node;
         let wanted: OrderedMap<NodeId, NodeSpec> =
             specs.into_iter().map(|spec| (spec.id(), spec)).collect();
@@ -72,6 +73,7 @@ impl MembershipCommands for Pluggable {
         let members = members.iter().map(|member| member.spec.id());
         let is_unwanted = |node: &NodeId| *node != local_node && !wanted.contains_key(node);
         let to_remove: Vec<NodeId> = members.filter(is_unwanted).collect();
+
         // A node from an earlier list that was never reached is not a member, but it is still being
         // dialed. Cancel those joins too.
         let joins = if has_partial_view { Vec::new() } else { self.joining.list() };
@@ -80,6 +82,7 @@ impl MembershipCommands for Pluggable {
             self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         }
         self.step(cx, |strategy, cx, out| strategy.remove(cx, out, &to_remove));
+
         // A node that cannot be joined does not prevent the other joins.
         let mut first_error = Ok(());
         for spec in wanted.into_values() {

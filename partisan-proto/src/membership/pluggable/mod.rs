@@ -128,11 +128,13 @@ impl Pluggable {
             saved.joined = snapshot.joined;
             saved.entries = snapshot.entries;
         }
+
         let is_own_removal =
             |entry: &Entry| entry.node == me.instance.node && entry.removed != Incarnation::NONE;
         // A snapshot with this node's own tombstone and no members means that it has left.
         let left = saved.entries.iter().any(is_own_removal)
             && saved.entries.iter().all(|entry| entry.presence.is_none());
+
         let opens_all_lanes = true;
         Ok(Self {
             strategy: strategy(saved),
@@ -155,12 +157,12 @@ impl Pluggable {
 
     /// Applies the outcomes of a strategy's step to the node.
     fn apply(&mut self, cx: &mut Context<'_>, outcomes: Outcomes) {
-        let mut changed = false;
+        let mut have_members_changed = false;
         let mut removed = None;
         for outcome in outcomes {
             match outcome {
                 Outcome::Joined { instance, spec } => {
-                    changed = true;
+                    have_members_changed = true;
                     self.left = false;
                     let incarnation = instance.incarnation;
                     cx.notify(Notification::MemberJoined { spec, incarnation });
@@ -170,7 +172,7 @@ impl Pluggable {
                     }
                 }
                 Outcome::Left { node } => {
-                    changed = true;
+                    have_members_changed = true;
                     cx.notify(Notification::MemberLeft { node });
                     if self.strategy.knows_all() {
                         self.joining.end_discovered(cx);
@@ -180,7 +182,7 @@ impl Pluggable {
                     }
                 }
                 Outcome::Forgotten { node } => {
-                    changed = true;
+                    have_members_changed = true;
                     cx.notify(Notification::MemberForgotten { node });
                     cx.neighbor_down(node);
                     cx.change(Change::Release { node, reason: CloseReason::NotWanted });
@@ -222,7 +224,8 @@ impl Pluggable {
                 Outcome::Changed => self.is_dirty = true,
             }
         }
-        if changed {
+
+        if have_members_changed {
             cx.change(Change::MembersChanged);
         }
         if let Some(upto) = removed {
@@ -310,12 +313,14 @@ impl Pluggable {
         let ended = upto.max(cx.me.instance.incarnation);
         cx.begin_stay_after(ended);
         cx.change(Change::Reborn { reason });
+
         self.duplicate = None;
         self.has_notified_duplicate = false;
         self.left = true;
         self.former.forget();
         self.moved = None;
         self.rumor = None;
+
         let mut outcomes = Outcomes::new();
         self.strategy.begin_anew(cx, &mut outcomes, ended);
         for outcome in &outcomes {
@@ -324,6 +329,7 @@ impl Pluggable {
             }
         }
         self.apply(cx, outcomes);
+
         // Persist immediately, so that a crash does not restore the old membership.
         self.is_dirty = true;
         self.save(cx);
@@ -417,6 +423,7 @@ impl Pluggable {
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
         }
+
         // In a simultaneous dial the contact's connection may win, so `contact` can be `None`
         // although a join is waiting for this peer.
         let joining = self.joining.is_through(instance.node);
@@ -425,6 +432,7 @@ impl Pluggable {
             true => strategy.seed_up(cx, out, peer),
             false => strategy.peer_up(cx, out, peer, joining),
         });
+
         self.check_seed(instance.node);
         self.check_neighbor(cx, instance.node);
     }
@@ -530,6 +538,7 @@ impl Manager for Pluggable {
             // Other changes do not concern this manager.
             _ => return,
         }
+
         self.flush(cx);
     }
 

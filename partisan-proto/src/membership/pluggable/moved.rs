@@ -61,14 +61,18 @@ impl Pluggable {
         if cx.is_connected(node) {
             return;
         }
-        let has_moved = self.has_moved(cx.now);
+
         // If the node is not a member, the strategy may still want to probe it, but it is asked
         // only if this node has recently moved too.
         let member = self.strategy.member(node).or_else(|| {
+            if !self.has_moved(cx.now) {
+                return None;
+            }
             let channels = &cx.config.channels;
             let spec = NodeSpec::new(name.clone(), addresses.to_vec(), channels, Vec::new());
-            self.strategy.stranger(spec.ok().filter(|_| has_moved)?.into())
+            self.strategy.stranger(spec.ok()?.into())
         });
+
         if let Some(Member { incarnation, spec }) = member {
             let instance = Instance { node, incarnation };
             cx.change(Change::ProbeAt { instance, spec, addresses });

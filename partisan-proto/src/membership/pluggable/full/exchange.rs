@@ -130,6 +130,7 @@ impl Full {
         if first > last || !ascending || !theirs.entries.iter().all(within) {
             return;
         }
+
         let Difference { newer, wanted, unconfirmed, forgotten } = self.compare(theirs);
         self.send_entries(cx, from, &newer);
         self.request_entries(cx, from, unconfirmed);
@@ -139,6 +140,7 @@ impl Full {
             let request = Gossip::Request(Request { nodes });
             cx.send(from, ControlMessage::Gossip(request));
         }
+
         if let Some(session) = self.sessions.get_mut(&from)
             && !session.is_initial_sync_done
         {
@@ -166,6 +168,7 @@ impl Full {
                 found.wanted.push(entry.node);
                 continue;
             }
+
             self.downtime.confirm(entry.node);
             // An unknown node compares as an empty entry.
             let local = self.set.summary_of(entry.node).unwrap_or(SummaryEntry {
@@ -184,9 +187,10 @@ impl Full {
                 found.newer.push(entry.node);
             }
         }
+
         // The peer also lacks every local entry that its summary omits.
         let is_listed =
-            |node: &NodeId| theirs.entries.binary_search_by_key(node, |e| e.node).is_ok();
+            |node: &NodeId| theirs.entries.binary_search_by_key(node, |entry| entry.node).is_ok();
         let local = self.set.summary(theirs.first, theirs.last);
         let omitted = local.map(|local| local.node).filter(|node| !is_listed(node));
         let (newer, unconfirmed): (Vec<_>, Vec<_>) =

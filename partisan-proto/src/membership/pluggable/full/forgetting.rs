@@ -42,6 +42,7 @@ impl Full {
             let removed = Entry { removed: tombstone, ..empty_entry(node) };
             self.set.merge(&removed, cx.now)?;
         }
+
         let removed_upto = self.set.removed(node).max(entry.removed);
         let joins = entry.presence.as_ref().is_some_and(|presence| presence.joined > removed_upto);
         if joins && self.set.presence(node).is_none() && self.set.is_full() && is_sound(entry) {
@@ -50,6 +51,7 @@ impl Full {
                 self.forget(cx, out, oldest);
             }
         }
+
         let merged = self.set.merge(entry, cx.now)?;
         self.forgotten.remove(node);
         Ok(merged)
@@ -87,6 +89,7 @@ impl Full {
         if self.is_follower {
             return;
         }
+
         if !self.forget_after.is_zero() {
             for node in self.downtime.overdue(self.forget_after, cx.now) {
                 self.forget(cx, out, node);
@@ -95,6 +98,7 @@ impl Full {
         if self.forgotten.expire(cx.now, self.memory) {
             out.push(Outcome::Changed);
         }
+
         let should_dial = |spec: &NodeSpec| has_dial_tag(self.dial_tag.as_ref(), spec);
         if let Some((instance, spec)) =
             self.forgotten.next_to_dial(cx.now, self.memory, should_dial)
@@ -175,22 +179,22 @@ impl Full {
     pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, reported: &Entry) {
         let node = reported.node;
         let removed = self.set.removed(reported.node);
+
         // Only a presence that the local tombstone does not cover counts.
-        let Some(presence) =
-            reported.presence.as_ref().filter(|reported| reported.joined > removed)
-        else {
-            return;
-        };
-        if !self.has_later_unconfirmed(node, presence.incarnation)
-            || self.set.forget_member(node).is_none()
-        {
+        let Some(presence) = &reported.presence else { return };
+        if presence.joined <= removed || !self.has_later_unconfirmed(node, presence.incarnation) {
             return;
         }
+        if self.set.forget_member(node).is_none() {
+            return;
+        }
+
         // The dialer must drop the later incarnation too, because it ignores addresses from an
         // earlier one. A follower needs no release, because it chooses which nodes to dial itself.
         if !self.is_follower && cx.routes.peer(node).is_none() {
             out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         }
+
         // `forget_member` also dropped the tombstone, so put it back.
         if removed != Incarnation::NONE {
             // The merge cannot fail for lack of capacity, because the member was just removed.

@@ -116,6 +116,7 @@ impl Full {
             spread: config.removal_spread,
             memory: config.removal_memory,
         };
+
         Self {
             me,
             set: MemberSet::new(limits),
@@ -191,12 +192,14 @@ impl Full {
             self.on_unknown(cx, out, entry.node);
             return false;
         }
+
         // A secondhand report with nothing new does not restore a forgotten member.
         if from != entry.node && self.forgotten.covers(entry) {
             self.forgotten.on_reported(entry);
             self.on_forgotten(cx, from, &[entry.node]);
             return false;
         }
+
         self.drop_outdated(cx, out, entry);
         let merged = match self.merge(cx, out, entry) {
             Ok(merged) => merged,
@@ -210,6 +213,7 @@ impl Full {
             // The set has counted the rejection.
             Err(_) => return false,
         };
+
         self.downtime.confirm(entry.node);
         match merged.effect {
             Effect::Nothing => return merged.behind,
@@ -219,6 +223,7 @@ impl Full {
         }
         self.update_downtime(cx, entry.node);
         out.push(Outcome::Changed);
+
         self.updates.queue_for_fanout(entry.node, from);
         if self.updates.len() > self.capacity.saturating_mul(2) {
             // A peer is sending bogus removals faster than updates are flushed. The set has already
@@ -239,6 +244,7 @@ impl Full {
         if !is_sound(entry) {
             return false;
         }
+
         if let (Some(theirs), Some(local)) = (&entry.presence, self.set.presence(self.me)) {
             let is_newer = theirs.incarnation > local.incarnation;
             let is_conflicting = theirs.incarnation == local.incarnation && theirs != local;
@@ -253,17 +259,14 @@ impl Full {
                 return false;
             }
         }
+
         // Merge only the tombstone, because this node is the authority on its own presence.
         let removed = Entry { presence: None, ..entry.clone() };
-        match self.set.merge(&removed, cx.now) {
-            Ok(merged) => {
-                if merged.effect != Effect::Nothing {
-                    out.push(Outcome::Changed);
-                }
-                self.set.entry(self.me).as_ref() != Some(entry)
-            }
-            Err(_) => false,
+        let Ok(merged) = self.set.merge(&removed, cx.now) else { return false };
+        if merged.effect != Effect::Nothing {
+            out.push(Outcome::Changed);
         }
+        self.set.entry(self.me).as_ref() != Some(entry)
     }
 
     /// Updates the downtime tracking of a node whose entry has changed.
@@ -367,6 +370,7 @@ impl Strategy for Full {
         if incarnation <= removed {
             return Err(Refusal::Removed(removed));
         }
+
         // A peer that missed this node's leave or removal would pull it back into the cluster.
         let removed_upto = self.set.removed(self.me);
         match self.set.presence(node) {

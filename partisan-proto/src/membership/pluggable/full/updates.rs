@@ -61,6 +61,7 @@ impl Full {
         let Updates { all, some } = core::mem::take(&mut self.updates);
         let mut peers: Vec<NodeId> = self.sessions.keys().copied().collect();
         Bug::HashOrder.reorder(&mut peers);
+
         let all: Vec<NodeId> = all.into_iter().collect();
         if !all.is_empty() {
             for peer in &peers {
@@ -69,6 +70,7 @@ impl Full {
                 self.send_entries(cx, *peer, &nodes);
             }
         }
+
         if some.is_empty() {
             return;
         }

@@ -22,6 +22,7 @@ pub(super) fn entry_hash(node: NodeId, removed: Incarnation, presence: Option<&P
 /// Written by hand, because derived hashes may change from one compiler version to the next.
 fn hash_spec(spec: &NodeSpec, hasher: &mut StableHasher) {
     hash_text(spec.name().as_str(), hasher);
+
     hasher.write_usize(spec.addresses().len());
     for address in spec.addresses() {
         // A tag byte tells the kinds of host apart: 4 for IPv4, 6 for IPv6, and 0 for a name.
@@ -41,11 +42,13 @@ fn hash_spec(spec: &NodeSpec, hasher: &mut StableHasher) {
         }
         hasher.write_u16(address.port);
     }
+
     hasher.write_usize(spec.channels().len());
     for channel in spec.channels() {
         hash_text(channel.name.as_str(), hasher);
         hasher.write(&[channel.parallelism]);
     }
+
     hasher.write_usize(spec.tags().len());
     for tag in spec.tags() {
         hash_text(tag.as_str(), hasher);

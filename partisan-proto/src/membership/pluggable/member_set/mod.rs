@@ -128,8 +128,7 @@ impl MemberSet {
     /// # Errors
     /// [`Rejected`]. The set is unchanged, except that it counts the rejection.
     pub fn merge(&mut self, entry: &Entry, now: Instant) -> Result<Merged, Rejected> {
-        let verdict = self.check(entry);
-        if let Err(rejected) = verdict {
+        if let Err(rejected) = self.check(entry) {
             match rejected {
                 Rejected::Malformed => self.counters.malformed += 1,
                 Rejected::Collision => self.counters.collisions += 1,
@@ -137,6 +136,7 @@ impl MemberSet {
             }
             return Err(rejected);
         }
+
         let known = self.records.get(&entry.node);
         let removed = known.map_or(Incarnation::NONE, |record| record.removed);
         let present = known.and_then(|record| record.presence.as_ref());
@@ -144,10 +144,12 @@ impl MemberSet {
         let merged_removed = if overwrites { entry.removed } else { removed.max(entry.removed) };
         let newest = newest(present, entry.presence.as_ref());
         let merged_presence = newest.filter(|presence| presence.joined > merged_removed);
+
         // The sender is behind if its own view of the node differs from the merged result.
         let uncovered = |presence: &&Presence| presence.joined > entry.removed;
         let theirs = entry.presence.as_ref().filter(uncovered);
         let behind = entry.removed != merged_removed || theirs != merged_presence;
+
         let effect = if removed == merged_removed && present == merged_presence {
             Effect::Nothing
         } else {
@@ -187,6 +189,7 @@ impl MemberSet {
             }
             self.forget(node);
         }
+
         let spread = self.limits.spread;
         // Hashes are combined by XOR, so a second XOR takes an old tombstone out of the digest.
         for (learned, node) in &self.removals {
@@ -199,6 +202,7 @@ impl MemberSet {
                 self.digest.hash ^= record.hash;
             }
         }
+
         before - self.records.len()
     }
 
@@ -308,6 +312,7 @@ impl MemberSet {
         if !is_sound(entry) {
             return Err(Rejected::Malformed);
         }
+
         let joined = presence.joined;
         let known = self.records.get(&entry.node);
         match known.and_then(|record| record.presence.as_ref()) {
@@ -334,6 +339,7 @@ impl MemberSet {
         now: Instant,
     ) {
         self.take(node);
+
         let hash = entry_hash(node, removed, presence.as_ref());
         self.digest.entries += 1;
         self.digest.hash ^= hash;
@@ -345,6 +351,7 @@ impl MemberSet {
         }
         let record = Record { removed, presence, hash, counted: true, learned: now };
         self.records.insert(node, record);
+
         while self.removals.len() > self.limits.removals {
             if let Some((_, oldest)) = self.removals.first().copied() {
                 self.counters.crowded_out += 1;

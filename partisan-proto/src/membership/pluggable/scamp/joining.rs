@@ -66,7 +66,8 @@ impl Scamp {
 
         // If this node has redialed a lost node, that node may have been on the other side of a
         // partition. Subscribe through it to merge the two sides.
-        let is_dialer = cx.routes.membership_connection(node).is_some_and(|it| it.is_dialled());
+        let connection = cx.routes.membership_connection(node);
+        let is_dialer = connection.is_some_and(|connection| connection.is_dialled());
         let is_redialed = self.lost_nodes.forget(node) && is_dialer;
         let join = if is_redialed { Some(Join::Subscribe) } else { join };
         let session = Session { instance, spec: spec.clone(), holds: false, synced: false, join };

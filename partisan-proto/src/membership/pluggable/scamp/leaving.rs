@@ -89,11 +89,13 @@ impl Scamp {
         }
         out.push(Outcome::Changed);
         self.lost_nodes.forget(node);
+
         let session = self.sessions.get(&node).map(|session| session.instance.incarnation);
         let is_session_removed = session.is_some_and(|incarnation| incarnation <= upto);
         if is_session_removed {
             self.sessions.remove(&node);
         }
+
         let is_in_view = self.view.get(&node).is_some_and(|entry| entry.incarnation <= upto);
         if is_in_view && (is_session_removed || session.is_none()) {
             self.view.remove(&node);
@@ -128,6 +130,7 @@ impl Scamp {
             }
             return;
         }
+
         if upto <= self.removals.upto(node) {
             return;
         }

@@ -145,12 +145,14 @@ impl Scamp {
             is_subscription_unchecked: false,
             counters: MembershipCounters::default(),
         };
+
         for Entry { node: other, removed, presence } in saved.entries {
             // The entry for the local node holds its own tombstone.
             if other == node {
                 scamp.ended = scamp.ended.max(removed);
                 continue;
             }
+
             scamp.removals.insert(other, removed, Instant::ZERO);
             let valid = presence.filter(|presence| presence.spec.id() == other);
             if let Some(Presence { incarnation, spec, .. }) = valid
@@ -207,6 +209,7 @@ impl Scamp {
             self.counters.malformed += 1;
             return false;
         }
+
         let is_view_full = self.view.len() >= self.config.max_view;
         let is_new = match self.view.get_mut(&id) {
             Some(entry) if *entry.spec.name() != *spec.name() => {
@@ -232,6 +235,7 @@ impl Scamp {
                 true
             }
         };
+
         self.lost_nodes.forget(id);
         out.push(Outcome::Joined { instance, spec: spec.clone() });
         out.push(Outcome::Keep { instance, spec });
@@ -316,6 +320,7 @@ impl Strategy for Scamp {
         if incarnation <= removed {
             return Err(Refusal::Removed(removed));
         }
+
         match self.view.get(&node) {
             // The dialer missed this node's leave or removal, and would pull it back in.
             None if known.is_some_and(|known| known <= self.ended) => {
@@ -410,6 +415,7 @@ impl Strategy for Scamp {
         if !self.sessions.contains_key(&from.node) {
             return Ok(());
         }
+
         match message {
             ScampMessage::Holds(holds) => self.on_holds(cx, out, from.node, holds),
             ScampMessage::Subscribe { node, hops, renewed } => {

@@ -60,6 +60,7 @@ impl Scamp {
         }
         self.drop_dead(cx, out);
         self.drop_expired(cx, out);
+
         let reachable = self.reachable();
         for peer in &reachable {
             Self::send(cx, *peer, ScampMessage::Heartbeat);
@@ -73,6 +74,7 @@ impl Scamp {
         // Renew now if the lease would expire before the next period. Zero means no lease.
         let expiring =
             !lease.is_zero() && cx.now.since(self.last_subscribed) + self.period >= lease;
+
         if isolated || expiring {
             // Restart the isolation timeout, so that a failed attempt is retried after that long.
             self.last_heartbeat = cx.now;
@@ -130,6 +132,7 @@ impl Scamp {
         if self.lost_nodes.0.is_empty() {
             return;
         }
+
         let count = self.lost_nodes.0.len();
         let index = self.random.below(count);
         let late = self.random.chance(LATE_DIAL_PROBABILITY);
@@ -140,6 +143,7 @@ impl Scamp {
         if lost.dial_attempts >= MAX_DIAL_ATTEMPTS && !late {
             return;
         }
+
         let node = *node;
         let spec = lost.spec.clone();
         let instance = Instance { node, incarnation: lost.incarnation };

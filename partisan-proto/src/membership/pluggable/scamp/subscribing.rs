@@ -42,6 +42,7 @@ impl Scamp {
             // Acknowledge the subscription now, regardless of what happens to its copies.
             Self::send(cx, from, ScampMessage::Subscribed);
         }
+
         if subscriber == self.node() || self.is_outdated(&node) {
             return;
         }
@@ -50,6 +51,7 @@ impl Scamp {
             self.add_to_view(cx, out, &node, "no other node can dial it");
             return;
         }
+
         let mut others = self.reachable();
         others.retain(|other| *other != subscriber);
         // Forward the subscription while its walk has hops left. The last node distributes it.
@@ -60,11 +62,13 @@ impl Scamp {
             let next = others[self.random.below(others.len())];
             return Self::send(cx, next, ScampMessage::Subscribe { node, hops, renewed });
         }
+
         // There is no other node to send a copy to, so keep the subscription here.
         if others.is_empty() {
             self.add_to_view(cx, out, &node, "no other node can keep its subscription");
             return;
         }
+
         // A renewal gets no extra copies, because the cluster has not grown.
         let copies = if renewed { 0 } else { self.config.copies };
         let extra: Vec<NodeId> =
@@ -91,6 +95,7 @@ impl Scamp {
         if self.is_outdated(&node) {
             return;
         }
+
         let subscriber = node.spec.id();
         let is_local = subscriber == self.node();
         let known = self.view.get(&subscriber).map(|entry| entry.incarnation);
@@ -99,6 +104,7 @@ impl Scamp {
             self.add_to_view(cx, out, &node, "it has a new incarnation");
             return;
         }
+
         let is_reachable =
             !node.spec.addresses().is_empty() || self.sessions.contains_key(&subscriber);
         let has_free_slot = known.is_none() && self.view.len() < self.config.max_view;
@@ -109,6 +115,7 @@ impl Scamp {
             self.add_to_view(cx, out, &node, "its subscription's walk ended here");
             return;
         }
+
         let next = self.pick_next_hop(subscriber);
         match next {
             Some(next) if hops < self.config.hop_limit.saturating_add(MAX_EXTRA_HOPS) => {
