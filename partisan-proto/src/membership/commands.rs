@@ -81,6 +81,7 @@ pub(super) trait MembershipCommands {
             // The node does not pass other commands to a manager.
             _ => Err(CommandError::NotSupported("this manager does not know this command")),
         };
+
         cx.reply(ticket, result.map(|()| Answer::Done));
     }
 }

@@ -107,6 +107,7 @@ impl Static {
             unlisted: OrderedMap::new(),
             counters: MembershipCounters::default(),
         };
+
         for spec in peers.into_iter().filter(|spec| spec.id() != local_node) {
             fixed.listed.insert(spec.id(), Member { incarnation: Incarnation::NONE, spec });
         }
@@ -236,6 +237,7 @@ impl Strategy for Static {
     ) {
         let Instance { node, incarnation } = instance;
         let fresh = Member { incarnation, spec: spec.clone() };
+
         match self.listed.get_mut(&node) {
             Some(known) => {
                 if *known != fresh {
@@ -351,6 +353,7 @@ impl Strategy for Static {
             }),
         };
         let gone = |node: &NodeId| Entry { node: *node, removed: Incarnation::MAX, presence: None };
+
         let entries = self.listed.iter().map(present).chain(self.removed.iter().map(gone));
         Saved { joined: self.joined, entries: entries.collect() }
     }

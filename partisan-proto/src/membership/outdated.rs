@@ -91,6 +91,7 @@ impl MembershipStatus {
         // Only a node without a snapshot can be sure that it joined after the removal, because a
         // snapshot may be an old copy from the very membership period that was removed.
         let joined_after_removal = self.has_members && self.stored == Incarnation::NONE;
+
         match refusal {
             Refusal::DuplicateName => Some(Reaction::Duplicate),
             // There is no greater incarnation to take. The dial is retried later.

@@ -55,6 +55,7 @@ impl NodeOptions {
     ) -> Result<Box<dyn Manager>, ConfigError> {
         let seed = &self.seed;
         let snapshot = self.snapshot.take();
+
         Ok(match (self.manager.take(), config) {
             (Some(custom), _) => custom,
             (None, ManagerConfig::Pluggable(pluggable)) => {
