@@ -162,11 +162,13 @@ impl KeepAlive {
         let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
         self.peer_pinged = second(now);
         self.flags &= !PING_REPEATED;
+
         // With a longer idle timeout, `due` would not run often enough to prevent a wraparound.
         let idle = self.timing(config).idle.as_secs();
         if self.watch == Watch::Lane && since < idle / 4 * 3 && idle < u64::from(HALF_WRAP / 2) {
             self.flags |= PING_REPEATED;
         }
+
         // A dialer that watches closely always pings first, so alternating pings do not indicate a
         // close watcher. Without this check, two nodes would keep alerting each other after one
         // alert.
@@ -249,6 +251,7 @@ impl KeepAlive {
         if self.watch == Watch::Lane && second(now).wrapping_sub(self.peer_pinged) >= HALF_WRAP {
             self.peer_pinged = second(now).wrapping_add(HALF_WRAP);
         }
+
         let idle_deadline = self.idle_deadline(config);
         if self.attempts == 0 && now < idle_deadline {
             // The connection is not idle, so ping only if the round trip is unknown or stale.
@@ -259,12 +262,15 @@ impl KeepAlive {
                 false => Due::Wait(idle_deadline),
             };
         }
+
+        // The connection is silent. Traffic on other lanes defers both suspicion and the close.
         let Timing { idle, ping, attempts } = self.timing(config);
         let lane_deadline = self.last_received + config.lane_timeout.max(idle);
         let is_alive_on_lanes = last_received_on_lanes > self.pinged && now < lane_deadline;
         if self.attempts >= attempts && !is_alive_on_lanes && !Bug::PingsForever.is_planted() {
             return Due::Dead;
         }
+
         let should_suspect =
             self.is_unanswered() && self.watch != Watch::Lane && !is_alive_on_lanes;
         let (id, again) = self.ping(ping, now);
@@ -272,6 +278,7 @@ impl KeepAlive {
         if self.watch == Watch::Alerted {
             self.watch = Watch::Loose;
         }
+
         if should_suspect && self.flags & SUSPECTED == 0 {
             self.flags |= SUSPECTED;
             return Due::Suspect(id, again);

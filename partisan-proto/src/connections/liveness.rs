@@ -1,16 +1,20 @@
-//! Failure detection: sends pings, and records pongs and other signs of life. [`keep_alive`]
-//! describes the algorithm.
+//! Failure detection. [`keep_alive`](super::keep_alive) describes the algorithm.
 //!
-//! [`keep_alive`]: super::keep_alive
+//! - **State:** the [`KeepAlive`] of each open connection, and the node that was last found silent.
+//! - **Inputs:** pings, pongs, other signs of life, keep-alive timers, and peers' reports of silence.
+//! - **Outputs:** pings, pongs, suspicions, reports of silence, and the verdict that a connection is dead.
+//! - **Invariant:** only this node's own unanswered pings lead to that verdict, never a report.
 
 use alloc::vec::Vec;
 
-use super::keep_alive::{Due, PongMatch, Watch};
-use super::session::Lane;
-use super::{Connections, OpenConnection, OverlayState, Slot, Stage, Users};
-use crate::interface::{Change, Context, Notification, Timer};
-use crate::types::{ChannelName, CloseReason, ConnectionId, Instant, NodeId};
-use crate::wire::{ControlMessage, FlowMessage, Frame};
+use super::Slot;
+use super::keep_alive::{Due, KeepAlive, PongMatch, Watch};
+use super::peers::Peers;
+use super::session::Session;
+use super::table::Table;
+use crate::interface::{Context, Notification, Timer};
+use crate::types::{CloseReason, ConnectionId, Duration, Incarnation, Instance, Instant, NodeId};
+use crate::wire::{ControlMessage, Frame};
 
 /// With at most this many sessions, a node of a full mesh watches all its peers closely.
 const MAX_SESSIONS_TO_WATCH_ALL: usize = 8;
@@ -18,66 +22,180 @@ const MAX_SESSIONS_TO_WATCH_ALL: usize = 8;
 /// identifiers.
 const WATCHED_PER_SIDE: usize = 2;
 
-impl Connections {
-    /// Decides how closely to watch a peer. In a full mesh both ends get the same result, and every
-    /// node has the same number of close watchers. In other overlays all peers watch closely,
-    /// because no watcher could notify all other peers of a silent node.
-    pub(super) fn watch(&self, cx: &Context<'_>, slot: Slot) -> Watch {
-        let me = cx.me.instance.node;
-        let connected = || self.peers.iter().filter(|(_, peer)| peer.session.is_some());
-        // Counts the connected peers between two nodes on the ring, up to `WATCHED_PER_SIDE`.
-        let between = |from: NodeId, to: NodeId| {
-            let is_between = |node: NodeId| match from < to {
-                true => from < node && node < to,
-                false => from < node || node < to,
-            };
-            connected().filter(|(node, _)| is_between(**node)).take(WATCHED_PER_SIDE).count()
-        };
-        let node = slot.node;
-        if !slot.is_membership() {
-            Watch::Lane
-        } else if !cx.config.manager.is_full_mesh()
-            || connected().take(MAX_SESSIONS_TO_WATCH_ALL + 1).count() <= MAX_SESSIONS_TO_WATCH_ALL
-            || between(me, node) < WATCHED_PER_SIDE
-            || between(node, me) < WATCHED_PER_SIDE
+/// A connection that is part of a session.
+#[derive(Debug)]
+pub(crate) struct OpenConnection {
+    slot: Slot,
+    /// The incarnation of the peer.
+    incarnation: Incarnation,
+    keep_alive: KeepAlive,
+}
+
+impl OpenConnection {
+    pub(super) fn new(
+        cx: &Context<'_>,
+        peers: &Peers,
+        id: ConnectionId,
+        slot: Slot,
+        incarnation: Incarnation,
+    ) -> Self {
+        let keep_alive = KeepAlive::new(cx.now, id.is_dialled(), watch(cx, peers, slot));
+        Self { slot, incarnation, keep_alive }
+    }
+
+    pub(super) const fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    pub(super) const fn peer(&self) -> Instance {
+        Instance { node: self.slot.node, incarnation: self.incarnation }
+    }
+
+    pub(super) const fn is_suspected(&self) -> bool {
+        self.keep_alive.is_suspected()
+    }
+
+    /// Whether a connection that has just closed timed out at either end. If only this node's data
+    /// is lost, only the peer notices the silence, and closes it.
+    pub(super) fn has_timed_out(&self, cx: &Context<'_>, reason: CloseReason) -> bool {
+        reason == CloseReason::PingTimeout
+            || self.keep_alive.is_unheard(&cx.config.connections.keep_alive, cx.now)
+    }
+
+    pub(super) fn set_idle_timer(&self, cx: &mut Context<'_>, id: ConnectionId) {
+        let config = &cx.config.connections.keep_alive;
+        if config.enabled {
+            cx.timers.set(Timer::KeepAlive(id), self.keep_alive.idle_deadline(config));
+        }
+    }
+
+    /// Records that data has arrived, which ends a suspicion.
+    #[inline]
+    pub(super) fn on_received(&mut self, cx: &mut Context<'_>, peers: &Peers) {
+        let was_suspected = self.keep_alive.on_received(cx.now);
+        if was_suspected && !peers.is_outside_overlay(self.slot.node) {
+            cx.notify(Notification::PeerTrusted { instance: self.peer() });
+        }
+    }
+
+    /// The peer reports that it is reading what this node sends on a lane.
+    pub(super) const fn on_arriving(&mut self, now: Instant) {
+        self.keep_alive.on_received(now);
+    }
+
+    pub(super) fn on_ping(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
+        cx.send_on(id, Frame::Control(ControlMessage::Pong { id: ping }));
+        if self.keep_alive.on_ping(&cx.config.connections.keep_alive, cx.now) {
+            self.set_idle_timer(cx, id);
+        }
+    }
+
+    pub(super) fn on_pong(&self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) -> PongMatch {
+        let pong = self.keep_alive.pong(cx.now, ping);
+        if let PongMatch::RoundTrip(_) = pong {
+            // The pong has arrived, so replace the ping timeout with the idle timeout.
+            self.set_idle_timer(cx, id);
+        }
+        pong
+    }
+
+    /// The time since data last arrived.
+    pub(super) fn silence(&self, now: Instant) -> Duration {
+        now.since(self.keep_alive.last_received())
+    }
+
+    /// Returns until when the keep-alive may wait if nothing depends on the peer. That is soon
+    /// enough to detect a failure if the session comes into use.
+    pub(super) fn postponed_check(&self, cx: &Context<'_>) -> Option<Instant> {
+        if self.keep_alive.is_unanswered() {
+            return None;
+        }
+
+        // Use a copy to compute when a loosely watched peer would be pinged.
+        let config = &cx.config.connections.keep_alive;
+        let mut loose = self.keep_alive.clone();
+        loose.set_watch(Watch::Loose);
+        let ping_at = loose.idle_deadline(config);
+        (cx.now < ping_at).then(|| ping_at.min(cx.now + config.idle_timeout))
+    }
+}
+
+/// Runs the keep-alive of all connections, and shares suspicions within a full mesh.
+#[derive(Debug, Default)]
+pub(super) struct FailureDetector {
+    /// The node that was last found or reported silent, and when.
+    last_silent: Option<(NodeId, Instant)>,
+}
+
+impl FailureDetector {
+    /// Handles the keep-alive timer of a connection. Returns the reason to close it, if it is dead.
+    pub(super) fn on_timer(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut Table,
+        peers: &Peers,
+        id: ConnectionId,
+    ) -> Option<CloseReason> {
+        // Traffic on other lanes matters only while a membership ping is unanswered.
+        let open = table.open(id)?;
+        let slot = open.slot;
+        let mut last_received_on_lanes = Instant::ZERO;
+        if slot.is_membership()
+            && open.keep_alive.is_unanswered()
+            && let Some(session) = peers.session(slot.node)
         {
-            Watch::Close
-        } else {
-            Watch::Loose
-        }
-    }
-
-    /// Whether a connected peer has not answered a ping, nor sent anything since.
-    pub(super) fn is_suspected(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let membership = cx.routes.control_connection(node).and_then(|id| self.open(id));
-        membership.is_some_and(|open| open.keep_alive.is_suspected())
-    }
-
-    /// Recomputes the closely watched peers of a full mesh after a session has closed, so that the
-    /// next peers on the ring are checked without waiting for their long timers.
-    pub(super) fn watch_next_peers(&mut self, cx: &mut Context<'_>) {
-        if !cx.config.manager.is_full_mesh() || cx.me.stopping {
-            return;
-        }
-        let connected = self.peers.iter().filter(|(_, peer)| peer.session.is_some());
-        let mut ring: Vec<NodeId> = connected.map(|(node, _)| *node).collect();
-        if ring.len() > MAX_SESSIONS_TO_WATCH_ALL {
-            // Start the ring at this node, and keep only its nearest successors and predecessors.
-            let before = ring.partition_point(|node| *node < cx.me.instance.node);
-            ring.rotate_left(before);
-            ring.drain(WATCHED_PER_SIDE..ring.len() - WATCHED_PER_SIDE);
-        }
-        ring.into_iter().for_each(|node| self.check_soon(cx, node));
-    }
-
-    /// A closely watched peer does not answer: asks the other peers to check it as well.
-    fn report_silence(&mut self, cx: &mut Context<'_>, silent: NodeId) {
-        for node in self.peers.keys().copied().filter(|node| *node != silent) {
-            if cx.routes.controls_flow(node) {
-                cx.send(node, ControlMessage::Silent { node: silent });
+            for lane in session.open_lanes().filter_map(|lane| table.open(lane)) {
+                last_received_on_lanes =
+                    last_received_on_lanes.max(lane.keep_alive.last_received());
             }
         }
-        self.on_silence(cx, silent);
+
+        let keep_alive = &mut table.open_mut(id)?.keep_alive;
+        keep_alive.set_watch(watch(cx, peers, slot));
+        let due = keep_alive.due(&cx.config.connections.keep_alive, cx.now, last_received_on_lanes);
+        if let Due::Suspect(..) = due {
+            self.suspect(cx, table, peers, id);
+        }
+
+        match due {
+            Due::Wait(until) => cx.timers.set(Timer::KeepAlive(id), until),
+            Due::Measure(ping, until) | Due::Ping(ping, until) | Due::Suspect(ping, until) => {
+                send_ping(cx, table, id, ping);
+                cx.timers.set(Timer::KeepAlive(id), until);
+            }
+            Due::Dead => {
+                table.counters.ping_timeouts += 1;
+                return Some(CloseReason::PingTimeout);
+            }
+        }
+        None
+    }
+
+    /// Reports a suspicion, if the peer is in the overlay.
+    fn suspect(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut Table,
+        peers: &Peers,
+        id: ConnectionId,
+    ) {
+        let Some(open) = table.open(id) else { return };
+        let silent = open.slot.node;
+        if peers.is_outside_overlay(silent) {
+            return;
+        }
+        let silence = open.silence(cx.now);
+        cx.notify(Notification::PeerSuspected { instance: open.peer(), silence });
+
+        // A close watcher asks the other peers to check the node as well.
+        if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {
+            for node in peers.nodes() {
+                if node != silent && cx.routes.controls_flow(node) {
+                    cx.send(node, ControlMessage::Silent { node: silent });
+                }
+            }
+            self.on_silence(cx, table, peers, silent);
+        }
     }
 
     /// Checks a node that one of its close watchers suspects.
@@ -86,225 +204,139 @@ impl Connections {
     /// close watchers have all failed would never be reported. That case always produces two
     /// reports: the failed nodes are adjacent on the ring, and the live node at each end reports
     /// two of them.
-    pub(crate) fn on_silence(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(super) fn on_silence(
+        &mut self,
+        cx: &mut Context<'_>,
+        table: &mut Table,
+        peers: &Peers,
+        node: NodeId,
+    ) {
         let config = &cx.config.connections.keep_alive;
         let pings = config.ping_timeout.saturating_mul(config.max_attempts.into());
         let window = config.idle_timeout.saturating_add(pings).saturating_mul(2);
+
         let before = self.last_silent.replace((node, cx.now));
         if before.is_some_and(|(other, at)| other != node && cx.now.since(at) <= window) {
-            let peers: Vec<NodeId> = self.peers.keys().copied().collect();
-            peers.into_iter().for_each(|peer| self.check_soon(cx, peer));
+            peers.nodes().for_each(|peer| check_soon(cx, table, peer));
         } else {
-            self.check_soon(cx, node);
+            check_soon(cx, table, node);
         }
     }
+}
 
-    /// Schedules the next ping to a loosely watched peer with the short idle timeout.
-    fn check_soon(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(id) = cx.routes.control_connection(node) else {
-            return;
+/// Decides how closely to watch a peer. In a full mesh both ends get the same result, and every
+/// node has the same number of close watchers. In other overlays all peers watch closely,
+/// because no watcher could notify all other peers of a silent node.
+fn watch(cx: &Context<'_>, peers: &Peers, slot: Slot) -> Watch {
+    let me = cx.me.instance.node;
+    let connected = || peers.sessions().map(Session::node);
+    // Counts the connected peers between two nodes on the ring, up to `WATCHED_PER_SIDE`.
+    let between = |from: NodeId, to: NodeId| {
+        let is_between = |node: NodeId| match from < to {
+            true => from < node && node < to,
+            false => from < node || node < to,
         };
-        let config = &cx.config.connections.keep_alive;
-        let Some(open) = self.open_mut(id).filter(|_| config.enabled) else {
-            return;
-        };
-        if open.keep_alive.alert() {
-            let soon = open.keep_alive.idle_deadline(config).max(cx.now);
-            cx.timers.set(Timer::KeepAlive(id), soon);
-        }
+        connected().filter(|node| is_between(*node)).take(WATCHED_PER_SIDE).count()
+    };
+
+    let node = slot.node;
+    if !slot.is_membership() {
+        Watch::Lane
+    } else if !cx.config.manager.is_full_mesh()
+        || connected().take(MAX_SESSIONS_TO_WATCH_ALL + 1).count() <= MAX_SESSIONS_TO_WATCH_ALL
+        || between(me, node) < WATCHED_PER_SIDE
+        || between(node, me) < WATCHED_PER_SIDE
+    {
+        Watch::Close
+    } else {
+        Watch::Loose
+    }
+}
+
+/// Recomputes the closely watched peers of a full mesh after a session has closed, so that the
+/// next peers on the ring are checked without waiting for their long timers.
+pub(super) fn watch_next_peers(cx: &mut Context<'_>, table: &mut Table, peers: &Peers) {
+    if !cx.config.manager.is_full_mesh() || cx.me.stopping {
+        return;
     }
 
-    /// Answers a ping.
-    pub(super) fn on_ping(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
-        cx.send_on(id, Frame::Control(ControlMessage::Pong { id: ping }));
-        let config = &cx.config.connections.keep_alive;
-        if let Some(open) = self.open_mut(id)
-            && open.keep_alive.on_ping(config, cx.now)
-            && config.enabled
-        {
-            cx.timers.set(Timer::KeepAlive(id), open.keep_alive.idle_deadline(config));
-        }
+    let mut ring: Vec<NodeId> = peers.sessions().map(Session::node).collect();
+    if ring.len() > MAX_SESSIONS_TO_WATCH_ALL {
+        // Start the ring at this node, and keep only its nearest successors and predecessors.
+        let before = ring.partition_point(|node| *node < cx.me.instance.node);
+        ring.rotate_left(before);
+        ring.drain(WATCHED_PER_SIDE..ring.len() - WATCHED_PER_SIDE);
     }
+    ring.into_iter().for_each(|node| check_soon(cx, table, node));
+}
 
-    fn open_mut(&mut self, id: ConnectionId) -> Option<&mut OpenConnection> {
-        match &mut self.table.get_mut(&id)?.stage {
-            Stage::Open(open) => Some(open),
-            Stage::Opening(_) | Stage::Handshaking(_) => None,
-        }
+/// Schedules the next ping to a loosely watched peer with the short idle timeout.
+fn check_soon(cx: &mut Context<'_>, table: &mut Table, node: NodeId) {
+    let config = &cx.config.connections.keep_alive;
+    if config.enabled
+        && let Some(id) = cx.routes.control_connection(node)
+        && let Some(open) = table.open_mut(id)
+        && open.keep_alive.alert()
+    {
+        let soon = open.keep_alive.idle_deadline(config).max(cx.now);
+        cx.timers.set(Timer::KeepAlive(id), soon);
     }
+}
 
-    /// Handles the driver's report that part of a large message has arrived. Reports this progress
-    /// to the peer, because the peer receives nothing on that lane while it sends.
-    pub(crate) fn on_heard(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
-        let Some(open) = self.open_mut(id) else {
-            return;
-        };
-        let was_suspected = open.keep_alive.on_received(cx.now);
-        let slot = open.slot;
-        let instance = open.peer();
-        if was_suspected && !self.is_outside_overlay(slot.node) {
-            cx.notify(Notification::PeerTrusted { instance });
-        }
-        // The report travels on the membership connection, so it names the lane.
-        if let Some(channel) = cx.config.channels.name(slot.channel)
-            && !slot.is_membership()
-        {
-            let message = FlowMessage::Arriving { channel: channel.clone(), lane: slot.lane };
-            self.send_flow_control(cx, slot.node, message);
-        }
+/// Pings a peer to measure the round trip.
+pub(super) fn measure(cx: &mut Context<'_>, table: &mut Table, node: NodeId) {
+    if let Some(id) = cx.routes.control_connection(node)
+        && let Some(open) = table.open_mut(id)
+    {
+        let ping = open.keep_alive.measure(cx.now);
+        send_ping(cx, table, id, ping);
     }
+}
 
-    /// The peer reports that it is reading what this node sends on a lane.
-    pub(super) fn on_arriving(
-        &mut self,
-        cx: &Context<'_>,
-        node: NodeId,
-        channel: &ChannelName,
-        lane: u8,
-    ) {
-        let channel = cx.config.channels.id(channel.as_str());
-        let slot = channel.map(|channel| Slot { node, channel, lane });
-        let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
-        let lane = session.zip(slot).and_then(|(session, slot)| session.lane(slot));
-        let connection = lane.and_then(Lane::connection);
-        if let Some(open) = connection.and_then(|id| self.open_mut(id)) {
-            open.keep_alive.on_received(cx.now);
-        }
-    }
+fn send_ping(cx: &mut Context<'_>, table: &mut Table, id: ConnectionId, ping: u64) {
+    table.counters.pings += 1;
+    cx.send_on(id, Frame::Control(ControlMessage::Ping { id: ping }));
+}
 
-    /// The keep-alive timer of a connection has fired.
-    pub(crate) fn on_keep_alive_timer(
-        &mut self,
-        cx: &mut Context<'_>,
-        users: &impl Users,
-        id: ConnectionId,
-    ) {
-        if let Some(slot) = self.open(id).map(|open| open.slot).filter(|slot| slot.is_membership())
-        {
-            self.check_lanes(cx, slot.node);
-        }
-        if let Some(next) = self.postpone_ping(cx, users, id) {
-            return cx.timers.set(Timer::KeepAlive(id), next);
-        }
-        let Some(open) = self.open(id) else {
-            return;
-        };
-        let slot = open.slot;
-        // Traffic on other lanes matters only while a membership ping is unanswered.
-        let last_received_on_lanes = match slot.is_membership() && open.keep_alive.is_unanswered() {
-            true => self.last_received_on_lanes(slot.node),
-            false => Instant::ZERO,
-        };
-        let watch = self.watch(cx, slot);
-        if let Some(open) = self.open_mut(id) {
-            open.keep_alive.set_watch(watch);
-            let due = open.keep_alive.due(
-                &cx.config.connections.keep_alive,
-                cx.now,
-                last_received_on_lanes,
-            );
-            self.perform(cx, id, due);
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::tests::fixture::{accepted_session, environment, take_notifications};
+    use crate::interface::testing::id;
 
-    /// Postpones the ping on an unused session on demand, because nothing depends on its peer.
-    /// Returns when to check again, which is soon enough to detect a failure if the session comes
-    /// into use.
-    fn postpone_ping(
-        &mut self,
-        cx: &Context<'_>,
-        users: &impl Users,
-        id: ConnectionId,
-    ) -> Option<Instant> {
+    #[test]
+    fn a_silent_peer_is_suspected_once_and_declared_dead_after_all_pings() {
+        let mut env = environment();
+        let table = &mut Table::default();
+        let peers = Peers::default();
+        let connection = ConnectionId::accepted(1);
+        let cx = &mut env.context();
         let open =
-            self.open(id).filter(|it| it.slot.is_membership() && !it.keep_alive.is_unanswered())?;
-        let node = open.slot.node;
-        let config = &cx.config.connections.keep_alive;
-        // Use a copy to compute when a loosely watched peer would be pinged.
-        let mut loose = open.keep_alive.clone();
-        loose.set_watch(Watch::Loose);
-        let ping_at = loose.idle_deadline(config);
-        // Wait only if the session has been unused since before the last frame arrived.
-        let can_wait = self.is_outside_overlay(node)
-            && cx.now < ping_at
-            && self.sample(cx, users, node) > cx.now.since(loose.last_received());
-        can_wait.then(|| ping_at.min(cx.now + config.idle_timeout))
-    }
+            OpenConnection::new(cx, &peers, connection, Slot::membership(id(1)), Incarnation(1));
+        table.accept(cx, connection, None);
+        table.establish(cx, connection, open);
 
-    /// When anything last arrived from a peer on its connections other than the membership
-    /// connection.
-    fn last_received_on_lanes(&self, node: NodeId) -> Instant {
-        let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
-        let lanes = session.into_iter().flat_map(|session| session.lanes.iter().skip(1));
-        let open = lanes.filter_map(|lane| self.open(lane.connection()?));
-        open.map(|open| open.keep_alive.last_received()).max().unwrap_or(Instant::ZERO)
-    }
-
-    fn perform(&mut self, cx: &mut Context<'_>, id: ConnectionId, due: Due) {
-        let (ping, again) = match due {
-            Due::Wait(until) => return cx.timers.set(Timer::KeepAlive(id), until),
-            Due::Measure(ping, again) | Due::Ping(ping, again) => (ping, again),
-            Due::Suspect(ping, again) => {
-                // Suspicion is reported only for peers in the overlay.
-                if let Some(open) =
-                    self.open(id).filter(|open| !self.is_outside_overlay(open.slot.node))
-                {
-                    let silence = cx.now.since(open.keep_alive.last_received());
-                    cx.notify(Notification::PeerSuspected { instance: open.peer(), silence });
-                    if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {
-                        self.report_silence(cx, open.slot.node);
-                    }
-                }
-                (ping, again)
-            }
-            Due::Dead => {
-                self.counters.ping_timeouts += 1;
-                return self.close(cx, id, CloseReason::PingTimeout);
-            }
-        };
-        self.counters.pings += 1;
-        cx.send_on(id, Frame::Control(ControlMessage::Ping { id: ping }));
-        cx.timers.set(Timer::KeepAlive(id), again);
-    }
-
-    /// Pings a peer to measure the round trip.
-    pub(super) fn measure(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(id) = cx.routes.control_connection(node) else {
-            return;
-        };
-        if let Some(open) = self.open_mut(id) {
-            let ping = open.keep_alive.measure(cx.now);
-            self.counters.pings += 1;
-            cx.send_on(id, Frame::Control(ControlMessage::Ping { id: ping }));
+        let mut detector = FailureDetector::default();
+        let attempts = env.config.connections.keep_alive.max_attempts;
+        for pings in 0..=attempts {
+            env.now = env.timers.due(Timer::KeepAlive(connection)).unwrap();
+            let verdict = detector.on_timer(&mut env.context(), table, &peers, connection);
+            assert_eq!(verdict, (pings == attempts).then_some(CloseReason::PingTimeout));
         }
+
+        assert!(matches!(take_notifications(&mut env)[..], [Notification::PeerSuspected { .. }]));
     }
 
-    pub(super) fn on_pong(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
-        let Some(open) = self.open(id) else { return };
-        let slot = open.slot;
-        let pong = open.keep_alive.pong(cx.now, ping);
-        let config = &cx.config.connections.keep_alive;
-        match pong {
-            PongMatch::RoundTrip(span) => {
-                if config.enabled {
-                    // The pong has arrived, so replace the ping timeout with the idle timeout.
-                    cx.timers.set(Timer::KeepAlive(id), open.keep_alive.idle_deadline(config));
-                }
-                let node = slot.node;
-                let peer = self.peers.get_mut(node).filter(|_| slot.is_membership());
-                if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-                    // Use the smaller of the last two samples, because a single slow pong indicates
-                    // a pause of either node rather than network latency.
-                    let previous = session.round_trip.replace(span);
-                    self.rtt.add_sample(span.min(previous.unwrap_or(span)));
-                    self.counters.round_trips.add(span);
-                    if session.overlay_state == OverlayState::Inside {
-                        cx.change(Change::RoundTrip { node, span });
-                    }
-                }
-            }
-            PongMatch::Late => {}
-            PongMatch::Unsolicited => self.counters.stray_pongs += 1,
+    #[test]
+    fn a_node_of_a_large_mesh_watches_four_peers_closely() {
+        let mut env = environment();
+        let cx = &mut env.context();
+        let mut peers = Peers::default();
+        for number in 1..=20 {
+            peers.begin_session(cx, &mut Table::default(), &accepted_session(number), None);
         }
+
+        let watches = peers.nodes().map(|node| watch(cx, &peers, Slot::membership(node)));
+        assert_eq!(watches.filter(|watch| *watch == Watch::Close).count(), 4);
     }
 }

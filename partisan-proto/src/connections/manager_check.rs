@@ -3,8 +3,8 @@
 //! The handshake does not name the manager, so a session with another one is up until the first
 //! message shows the difference. Such a session must not keep a node ready.
 
-use super::on_demand::OverlayState;
-use super::{Connections, Session};
+use super::peers::Peers;
+use super::session::Session;
 use crate::interface::{Contact, Context, Notification};
 use crate::types::{CloseReason, Duration, Instant, NodeSpec};
 
@@ -30,25 +30,24 @@ pub(crate) enum PeerManagers {
     Same,
 }
 
-impl Connections {
-    pub(crate) fn peer_managers(&self, now: Instant) -> PeerManagers {
-        let mut sessions = self.peers.values().filter_map(|peer| peer.session.as_ref());
-        let has_match = sessions.any(|session| has_lasted(session, now));
-        if has_match { PeerManagers::Same } else { self.manager_check.seen }
+impl ManagerCheck {
+    pub(super) fn peer_managers(&self, peers: &Peers, now: Instant) -> PeerManagers {
+        let has_match = peers.sessions().any(|session| has_lasted(session, now));
+        if has_match { PeerManagers::Same } else { self.seen }
     }
 
     /// Records that this node's manager has understood a peer's message.
-    pub(crate) const fn on_manager_match(&mut self) {
-        self.manager_check.seen = PeerManagers::Same;
+    pub(super) const fn on_match(&mut self) {
+        self.seen = PeerManagers::Same;
     }
 
     /// Records that either manager has dropped a session from the overlay.
     pub(super) fn on_peer_unwanted(&mut self) {
-        self.manager_check.seen = self.manager_check.seen.max(PeerManagers::Different);
+        self.seen = self.seen.max(PeerManagers::Different);
     }
 
     /// Records what a session has shown that is closing.
-    pub(super) fn check_manager(
+    pub(super) fn on_session_closed(
         &mut self,
         cx: &mut Context<'_>,
         session: &Session,
@@ -57,26 +56,25 @@ impl Connections {
     ) {
         let is_mismatch = reason == CloseReason::OTHER_MANAGER;
         if !is_mismatch && has_lasted(session, cx.now) {
-            self.on_manager_match();
+            self.on_match();
         } else if is_mismatch || reason == CloseReason::NotWanted {
             self.on_peer_unwanted();
         }
 
         // The dialer reports the mistake as it would a wrong cluster name.
-        if is_mismatch && session.is_connector {
-            let check = &mut self.manager_check;
-            check.failed_dials = check.failed_dials.saturating_add(1);
+        if is_mismatch && session.is_connector() {
+            self.failed_dials = self.failed_dials.saturating_add(1);
             cx.notify(Notification::ContactDialFailed {
                 contact: Contact::from(spec).into(),
                 error: reason.into(),
-                failures: check.failed_dials,
+                failures: self.failed_dials,
             });
         }
     }
 }
 
 fn has_lasted(session: &Session, now: Instant) -> bool {
-    session.overlay_state == OverlayState::Inside
-        && now.since(session.began) >= MATCH_AGE
-        && session.goodbye != Some(CloseReason::OTHER_MANAGER)
+    session.is_in_overlay()
+        && session.age(now) >= MATCH_AGE
+        && session.goodbye() != Some(CloseReason::OTHER_MANAGER)
 }

@@ -81,9 +81,11 @@ impl<K: Copy + Ord> Pending<K> {
         if self.connections.len() <= max {
             return None;
         }
+
         let (close, Entry { source, .. }) =
             self.select_victim(now, key, &new).unwrap_or((key, new));
         self.remove(close);
+
         let last = self.last_overflow.replace(now);
         Some(Overflow {
             close,

@@ -98,6 +98,7 @@ impl Prover<'_> {
         if self.key(0).or_else(|| self.plain(0)).is_none() && given.is_none() {
             return Ok(0);
         }
+
         let given = [given, self.auth.previous];
         let is_valid = |number: &u8| {
             let expected = self.proof(*number, role, first, second);
@@ -129,6 +130,7 @@ impl Prover<'_> {
             let has_secret = self.stretched(0).or_else(|| self.plain(0)).is_some();
             return !has_secret && (accepts_plaintext || self.auth.binding.is_some());
         };
+
         let numbers = 0..MAX_SECRETS;
         let stretched = numbers.clone().filter_map(|number| self.stretched(number));
         let plain = numbers.filter_map(|number| self.plain(number)).filter(|_| accepts_plaintext);
@@ -195,6 +197,7 @@ mod tests {
         let ours = config(&["a shared secret!"]);
         let check = |given| prover(&ours, None).check(given, Role::Connector, &a, &b);
         assert_eq!(check(of("a shared secret!", Role::Connector, &a, &b)), Ok(0));
+
         let wrong = [
             of("another secret!!", Role::Connector, &a, &b),
             of("a shared secret!", Role::Acceptor, &a, &b),
@@ -206,6 +209,7 @@ mod tests {
         for wrong in wrong {
             assert_eq!(check(wrong), Err(Refusal::Secret));
         }
+
         let open = config(&[]);
         let expected = of("a shared secret!", Role::Connector, &a, &b);
         let check = |given| prover(&open, None).check(given, Role::Connector, &a, &b);
@@ -222,6 +226,7 @@ mod tests {
         let new = keys(&[2]);
         let old = keys(&[1]);
         let both = keys(&[2, 1]);
+
         let proof = |of: &Encryption, number| {
             prover(&plain, Some(of)).proof(number, Role::Connector, &a, &b)
         };
@@ -230,9 +235,11 @@ mod tests {
             let prover = Prover { config: &plain, encryption: Some(by), auth };
             prover.check(given, Role::Connector, &a, &b)
         };
+
         assert_eq!(check(&both, proof(&new, 0), BINDING, None), Ok(0));
         assert_eq!(check(&both, proof(&old, 0), BINDING, None), Ok(1));
         assert_eq!(check(&old, proof(&both, 0), BINDING, proof(&both, 1)), Ok(0));
+
         let other = Some(TlsBinding([8; 32]));
         for (by, given, binding) in [
             (&new, proof(&old, 0), BINDING),
@@ -255,6 +262,7 @@ mod tests {
         let preferred = terms(false);
         let required = terms(true);
         let refuse = |proof| Refuse { refusal, proof };
+
         let old = refuse(prover(&secret, None).refusal_proof(refusal, &ours));
         let plain = |encryption| Prover { config: &secret, encryption, auth: AuthState::default() };
         assert!(
@@ -264,9 +272,11 @@ mod tests {
         assert!(!plain(Some(&required)).is_refusal_authentic(old, &ours));
         assert!(!prover(&secret, Some(&preferred)).is_refusal_authentic(old, &ours));
         assert!(!plain(None).is_refusal_authentic(refuse(None), &ours));
+
         let offers = Hello { features: FEATURE_TLS, ..ours.clone() };
         let new = refuse(plain(Some(&preferred)).refusal_proof(refusal, &offers));
         assert!(plain(Some(&required)).is_refusal_authentic(new, &offers));
+
         // Without a secret, certificates must authenticate the refusal.
         let open = config(&[]);
         let certified = Encryption::new(true, vec![]);

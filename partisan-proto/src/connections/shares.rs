@@ -234,6 +234,7 @@ mod tests {
             const LIMIT: usize = 10_000;
             let mut shares = LaneShares::new(LIMIT);
             let mut sent = [0; Share::COUNT];
+
             for _ in 0..20 * LIMIT / step.max(100) {
                 for (share, size) in ALL.into_iter().zip(&sizes) {
                     while !shares.is_full(share) {
@@ -244,8 +245,10 @@ mod tests {
                 prop_assert!(shares.load < LIMIT * 28 / 10 + sizes.iter().sum::<usize>());
                 shares.on_written(step.max(100));
             }
+
             let equal = sent.iter().sum::<usize>() / sizes.len();
             prop_assert!(sent[..sizes.len()].iter().all(|sent| *sent >= equal / 2), "{sent:?}");
+
             shares.on_written(usize::MAX);
             prop_assert_eq!((shares.load, shares.full, shares.earlier.len()), (0, 0, 0));
         }

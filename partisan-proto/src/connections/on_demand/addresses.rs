@@ -9,8 +9,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::config::Config;
-use crate::connections::Connections;
-use crate::interface::{Context, Peer, Step, Timer};
+use crate::interface::{self, Context, Step, Timer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Duration, Epoch, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{AddressAnnouncement, MAX_SOUGHT};
@@ -71,10 +70,17 @@ impl Addresses {
         self.entries.entry(node).or_default()
     }
 
-    pub(super) fn on_session(&mut self, config: &Config, Peer { instance, spec, epoch }: Peer) {
-        let known = Some((instance, spec));
-        let epoch = Some(epoch);
-        *self.entry(config, instance.node) = Entry { known, epoch, ..Entry::default() };
+    pub(super) fn on_session(&mut self, config: &Config, peer: interface::Peer) {
+        let known = Some((peer.instance, peer.spec));
+        let epoch = Some(peer.epoch);
+        *self.entry(config, peer.instance.node) = Entry { known, epoch, ..Entry::default() };
+    }
+
+    pub(super) fn on_sign_of_life(&mut self, config: &Config, node: NodeId) {
+        self.sought.remove(&node);
+        let entry = self.entry(config, node);
+        entry.failures = 0;
+        entry.is_dead = false;
     }
 
     /// Schedules a lookup of a node, unless the last one is too recent. Returns when the next
@@ -90,6 +96,7 @@ impl Addresses {
         if cx.neighbors.is_empty() {
             return cx.now + MIN_BROADCAST_INTERVAL;
         }
+
         entry.last_lookup = Some(cx.now);
         entry.lookups = entry.lookups.saturating_add(1);
         let next = cx.now + delay(entry.lookups);
@@ -98,142 +105,60 @@ impl Addresses {
         next
     }
 
-    fn broadcast_soon(&self, cx: &mut Context<'_>) {
-        let at =
-            self.last_broadcast.map_or(cx.now, |last| cx.now.max(last + MIN_BROADCAST_INTERVAL));
-        cx.timers.set(Timer::Addresses, at);
-    }
-}
-
-impl Connections {
-    /// Stores a node's address, and returns whether the entry changed. An older incarnation
-    /// replaces a newer one only if sessions with the newer one have failed to open.
-    pub(crate) fn cache_address(
-        &mut self,
-        cx: &mut Context<'_>,
-        instance: Instance,
-        spec: &Arc<NodeSpec>,
-    ) -> bool {
-        let Some(state) = self.on_demand.as_mut().filter(|_| spec.id() == instance.node) else {
-            return false;
-        };
-        let entry = state.addresses.entry(cx.config, instance.node);
-        let is_new = entry.known.as_ref().is_none_or(|(known, _)| {
-            *known < instance || (*known > instance && entry.failures > 0)
-        });
-        if is_new {
-            let before = entry.known.replace((instance, spec.clone()));
-            if before.is_some_and(|(_, before)| before.addresses() != spec.addresses()) {
-                self.abandon_dial(cx, instance.node);
-            }
-            self.on_sign_of_life(cx, instance.node);
-        }
-        is_new
-    }
-
-    /// Handles another node's address broadcast: caches its address, and replies if it looks up
-    /// this node.
-    pub(crate) fn on_address_broadcast(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: Instance,
-        announcement: &AddressAnnouncement,
-    ) {
-        // The broadcast is a sign of life. `cache_address` records that only for a new entry.
-        if !self.cache_address(cx, from, &announcement.spec) {
-            self.on_sign_of_life(cx, from.node);
-        }
-        let Some(state) = &mut self.on_demand else { return };
-        let addresses = &mut state.addresses;
-        let me = cx.me.instance.node;
+    /// Handles the lookups in another node's broadcast, and replies if one is for this node.
+    pub(super) fn on_lookups(&mut self, cx: &mut Context<'_>, from: NodeId, sought: &[NodeId]) {
         // The replies to these lookups reach every node, so this node need not repeat them.
-        for node in announcement.sought.iter().filter(|node| **node != me) {
-            addresses.entry(cx.config, *node).last_lookup = Some(cx.now);
-            addresses.sought.remove(node);
+        let me = cx.me.instance.node;
+        for node in sought.iter().filter(|node| **node != me) {
+            self.entry(cx.config, *node).last_lookup = Some(cx.now);
+            self.sought.remove(node);
         }
-        if !announcement.sought.contains(&me) {
+        if !sought.contains(&me) {
             return;
         }
+
         if cx.me.spec.addresses().is_empty() {
             // This node has no address, so it replies by dialing the sender.
-            cx.on_demand(Step::Wanted(from.node));
-        } else if addresses.last_broadcast.is_none_or(|last| cx.now.since(last) >= IN_FLIGHT_TIME) {
-            addresses.is_reply_due = true;
-            addresses.broadcast_soon(cx);
+            cx.on_demand(Step::Wanted(from));
+        } else if self.last_broadcast.is_none_or(|last| cx.now.since(last) >= IN_FLIGHT_TIME) {
+            self.is_reply_due = true;
+            self.broadcast_soon(cx);
         }
     }
 
-    /// Broadcasts the pending lookups and this node's address. `broadcast` returns whether it
-    /// succeeded.
-    pub(crate) fn broadcast_address(
+    /// The broadcast that is due: the pending lookups, and this node's address.
+    pub(super) fn announcement(&self, cx: &Context<'_>) -> Option<AddressAnnouncement> {
+        if self.sought.is_empty() && !self.is_reply_due {
+            return None;
+        }
+        let sought: Vec<NodeId> = self.sought.iter().copied().take(MAX_SOUGHT).collect();
+        Some(AddressAnnouncement { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) })
+    }
+
+    pub(super) fn on_announced(&mut self, now: Instant, announcement: &AddressAnnouncement) {
+        self.is_reply_due = false;
+        self.last_broadcast = Some(now);
+        for node in announcement.sought.iter() {
+            self.sought.remove(node);
+        }
+    }
+
+    /// Drops the lookups for which no sender waits any more, and schedules what remains.
+    pub(super) fn schedule_rest(
         &mut self,
         cx: &mut Context<'_>,
-        broadcast: impl FnOnce(&mut Context<'_>, &AddressAnnouncement) -> bool,
+        is_awaited: impl Fn(&NodeId) -> bool,
     ) {
-        let Some(state) = &mut self.on_demand else { return };
-        let addresses = &mut state.addresses;
-        let sought: Vec<NodeId> = addresses.sought.iter().copied().take(MAX_SOUGHT).collect();
-        if sought.is_empty() && !addresses.is_reply_due {
-            return;
-        }
-        let announcement =
-            AddressAnnouncement { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) };
-        if broadcast(cx, &announcement) {
-            state.counters.broadcasts += 1;
-            addresses.is_reply_due = false;
-            addresses.last_broadcast = Some(cx.now);
-            announcement.sought.iter().for_each(|node| _ = addresses.sought.remove(node));
-        }
-        // Drop the lookups for which no sender waits any more.
-        addresses.sought.retain(|node| state.demands.contains_key(node));
-        if addresses.is_reply_due || !addresses.sought.is_empty() {
+        self.sought.retain(is_awaited);
+        if self.is_reply_due || !self.sought.is_empty() {
             cx.set_timer(Timer::Addresses, MIN_BROADCAST_INTERVAL);
         }
     }
 
-    /// Returns the cached epoch of the last session with a node, which outlives its `Peer` entry.
-    pub(in crate::connections) fn remembered_epoch(&self, node: NodeId) -> Epoch {
-        let entry = self.on_demand.as_ref().and_then(|state| state.addresses.get(node));
-        entry.and_then(|entry| entry.epoch).unwrap_or(Epoch(0))
-    }
-
-    /// Makes senders wait only briefly for a node that the directory has declared dead. They still
-    /// get one lookup and one dial, because the node may have restarted.
-    pub(crate) fn on_declared_dead(&mut self, cx: &mut Context<'_>, dead: Instance) {
-        let Some(state) = &mut self.on_demand else { return };
-        let entry = state.addresses.entry(cx.config, dead.node);
-        // The report is stale if a newer incarnation is known.
-        if entry.known.as_ref().is_some_and(|(known, _)| *known > dead) {
-            return;
-        }
-        entry.is_dead = true;
-        if let Some(demand) = state.demands.get_mut(&dead.node) {
-            demand.needs_lookup = true;
-            cx.on_demand(Step::Poll(dead.node));
-        }
-    }
-
-    /// Resets the failure state and backoff of a node that has shown that it is alive.
-    fn on_sign_of_life(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(state) = &mut self.on_demand else { return };
-        state.addresses.sought.remove(&node);
-        let entry = state.addresses.entry(cx.config, node);
-        entry.failures = 0;
-        entry.is_dead = false;
-        // Keep the backoff for a peer at its session limit, because each further dial would make it
-        // evict a session.
-        if cx.routes.is_at_session_limit(node) {
-            return;
-        }
-        // End the backoff now, or else let a pending demand dial immediately.
-        if let Some(until) = state.failed.get_mut(&node) {
-            *until = cx.now;
-        } else if let Some(demand) = state.demands.get_mut(&node) {
-            demand.dial_at(cx.now);
-        } else {
-            return;
-        }
-        cx.on_demand(Step::Poll(node));
+    fn broadcast_soon(&self, cx: &mut Context<'_>) {
+        let at =
+            self.last_broadcast.map_or(cx.now, |last| cx.now.max(last + MIN_BROADCAST_INTERVAL));
+        cx.timers.set(Timer::Addresses, at);
     }
 }
 

@@ -1,5 +1,12 @@
 //! Closes an idle session on demand by agreement, so that no message is lost or reordered.
 //!
+//! - **State:** when the session was last used, the current round, and the close in progress.
+//! - **Inputs:** samples of the session's activity, the peer's messages and end markers, and polls.
+//! - **Outputs:** this node's proposal and end markers, `Drained`, and for each poll a [`CloseStep`].
+//! - **Invariant:** a close is agreed only after both nodes have received all end markers of one round.
+//!
+//! # Protocol
+//!
 //! 1. A node pauses its senders, proposes the close with [`OnDemandMessage::Ending`], and sends an
 //!    end marker on each lane.
 //! 2. The peer either does the same, or rejects the proposal with `Busy`.
@@ -16,11 +23,10 @@
 
 use alloc::vec::Vec;
 
-use super::{OverlayState, Users, has_users, send};
-use crate::connections::Connections;
-use crate::connections::session::{Lane, LaneState};
-use crate::interface::{Change, Context, Gate, Step};
+use super::send;
+use crate::interface::{Change, Context, Gate};
 use crate::types::log::debug;
+use crate::types::rtt::Rtt;
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeId};
 use crate::wire::{Frame, OnDemandMessage};
 
@@ -38,7 +44,7 @@ const NEXT_TURN_DELAY: Duration = Duration::from_nanos(1);
 
 /// The idle tracking and close state of a session outside the overlay.
 #[derive(Debug)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// When a sample last showed that the session was in use.
     used_at: Instant,
     /// The session's send count at the last sample, or `None` before the first.
@@ -50,8 +56,9 @@ pub(super) struct Usage {
     /// next, because the peer needs the session and will propose the close itself when it is done.
     refusals: u32,
     round: u64,
-    /// The latest round for which end markers have arrived, and their count.
-    markers: (u64, u16),
+    /// The latest round for which end markers have arrived.
+    marker_round: u64,
+    marker_count: u16,
     ending: Option<Ending>,
 }
 
@@ -68,155 +75,130 @@ struct Ending {
     closed: Vec<ConnectionId>,
 }
 
+/// What a close in progress needs next.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum CloseStep {
+    Wait(Instant),
+    /// The peer has not agreed in time.
+    Cancel,
+    /// All end markers have arrived. Send `Drained` if the session is still unused, or else cancel.
+    FinalCheck,
+    Close(CloseReason),
+}
+
+/// Detecting idleness.
 impl Usage {
-    pub(super) const fn new(now: Instant) -> Self {
-        let used_at = now;
-        let next_sample = now;
+    pub(crate) const fn new(now: Instant) -> Self {
         Self {
-            used_at,
+            used_at: now,
             sent: None,
-            next_sample,
+            next_sample: now,
             released_at: None,
             refusals: 0,
             round: 0,
-            markers: (0, 0),
+            marker_round: 0,
+            marker_count: 0,
             ending: None,
         }
     }
 
-    pub(super) const fn on_released(&mut self, now: Instant) {
+    pub(crate) const fn on_released(&mut self, now: Instant) {
         self.used_at = now;
         self.sent = None;
         self.next_sample = now;
         self.released_at = Some(now);
     }
 
-    /// Records use by either node. A released session is an ordinary one again once `grace` has passed.
-    fn note_use(&mut self, now: Instant, grace: Duration) {
-        self.used_at = now;
-        self.released_at.take_if(|at| now.since(*at) >= grace);
+    pub(crate) const fn next_sample(&self) -> Instant {
+        self.next_sample
     }
 
-    /// Whether both nodes have sent `Drained`.
-    pub(super) fn is_close_agreed(&self) -> bool {
-        self.ending.as_ref().is_some_and(|ending| ending.is_drained && ending.is_peer_drained)
+    /// Whether the session's send count has changed since the last sample.
+    pub(crate) fn has_sent(&self, sent: u64) -> bool {
+        self.sent.is_some_and(|before| before != sent)
     }
-}
 
-impl Connections {
-    /// Advances a close in progress, or samples the session and proposes a close if it is idle.
-    /// Returns when to poll again.
-    pub(super) fn poll_usage(
+    /// Records a sample, and returns how long the session has been idle.
+    pub(crate) fn on_sample(
         &mut self,
-        cx: &mut Context<'_>,
-        users: &impl Users,
-        node: NodeId,
-    ) -> Option<Instant> {
-        // Sessions in the overlay never close for being idle.
-        self.overlay_state(node).filter(|overlay_state| *overlay_state != OverlayState::Inside)?;
-        if let Some(next) = self.poll_ending(cx, users, node) {
-            return Some(next);
+        cx: &Context<'_>,
+        rtt: Rtt,
+        sent: u64,
+        is_used: bool,
+    ) -> Duration {
+        self.sent = Some(sent);
+        if is_used {
+            self.note_use(cx.now, rtt);
+            self.refusals = 0;
+            self.next_sample = self.next_sample.min(cx.now + cx.config.on_demand.idle);
         }
-        let next_sample = self.usage_of(node)?.next_sample;
-        if next_sample > cx.now {
-            return Some(next_sample);
-        }
-        let config = &cx.config.on_demand;
-        let idle_time = self.sample(cx, users, node);
-        let is_over_limit = self.peers.len() > config.max_sessions
-            && self.live_session(node).is_some_and(|session| !session.is_for_leases)
-            && self.bounded_sessions() > config.max_sessions;
-        let entry = self.usage_of(node)?;
-        let is_urgent = entry.released_at.is_some() || is_over_limit;
+        cx.now.since(self.used_at)
+    }
+
+    /// Records use by either node. A released session is an ordinary one again after its grace.
+    fn note_use(&mut self, now: Instant, rtt: Rtt) {
+        self.used_at = now;
+        self.released_at.take_if(|at| now.since(*at) >= rtt.dial(RELEASE_GRACE));
+    }
+
+    /// Whether the overlay has dropped the session, and it has not come into use since.
+    pub(crate) const fn is_released(&self) -> bool {
+        self.released_at.is_some()
+    }
+
+    /// Schedules the next sample, and returns whether the idle timeout has expired.
+    pub(crate) fn check_idle(
+        &mut self,
+        cx: &Context<'_>,
+        idle_time: Duration,
+        is_urgent: bool,
+    ) -> bool {
         // Each rejected proposal doubles the idle timeout.
+        let config = &cx.config.on_demand;
         let idle_timeout = if is_urgent {
-            (MIN_IDLE_TIME * (1 << entry.refusals)).min(config.idle)
+            (MIN_IDLE_TIME * (1 << self.refusals)).min(config.idle)
         } else {
-            config.idle.saturating_mul(1 << entry.refusals)
+            config.idle.saturating_mul(1 << self.refusals)
         };
+
         // Sample a session in use once per timeout, and an unused one more often.
         let delay = if is_urgent || idle_time.is_zero() {
             idle_timeout
         } else {
             idle_timeout / SAMPLES_PER_IDLE_TIMEOUT
         };
-        entry.next_sample = cx.now + delay.max(Duration::from_millis(1));
-        if idle_time < idle_timeout {
-            return Some(entry.next_sample);
-        }
-        self.propose_close(cx, node, is_urgent);
-        Some(cx.now + NEXT_TURN_DELAY)
+        self.next_sample = cx.now + delay.max(Duration::from_millis(1));
+        idle_time >= idle_timeout
     }
 
-    /// Proposes to close the longest idle sessions, until `count` sessions are closing.
-    pub(super) fn evict(&mut self, cx: &mut Context<'_>, users: &impl Users, count: usize) {
-        let Some(state) = &self.on_demand else { return };
-        let is_bounded = |node: &NodeId| {
-            self.live_session(*node)
-                .is_some_and(|it| it.overlay_state != OverlayState::Inside && !it.is_for_leases)
-        };
-        let mut nodes: Vec<NodeId> = state.usages.keys().copied().filter(is_bounded).collect();
-        let already_closing = nodes.extract_if(.., |node| self.is_closing(*node)).count();
-        let rtt = self.rtt.get();
-        let idle_time = nodes.into_iter().map(|node| (self.sample(cx, users, node), node));
-        // Give a new session more time, because a peer that is still dialing its lanes would reject
-        // the close.
-        let min_idle_time =
-            |node| if cx.routes.was_full(node) { MIN_IDLE_TIME } else { rtt.dial(MIN_IDLE_TIME) };
-        let mut idle: Vec<_> =
-            idle_time.filter(|(idle_time, node)| *idle_time >= min_idle_time(*node)).collect();
-        idle.sort_unstable();
-        for (_, node) in idle.into_iter().rev().take(count.saturating_sub(already_closing)) {
-            let is_urgent = true;
-            self.propose_close(cx, node, is_urgent);
-            cx.on_demand(Step::Poll(node));
-        }
+    /// How long the session with a node must have been idle to be evicted. A new one gets more
+    /// time, because a peer that is still dialing its lanes would reject the close.
+    pub(crate) fn min_idle_time(cx: &Context<'_>, rtt: Rtt, node: NodeId) -> Duration {
+        if cx.routes.was_full(node) { MIN_IDLE_TIME } else { rtt.dial(MIN_IDLE_TIME) }
+    }
+}
+
+/// Agreeing on the close.
+impl Usage {
+    pub(crate) const fn round(&self) -> u64 {
+        self.round
     }
 
-    /// Samples a session's activity, and returns how long it has been idle.
-    pub(in crate::connections) fn sample(
+    /// Pauses the senders, and sends `Ending` and an end marker on each lane. Returns when to poll.
+    pub(crate) fn propose_close(
         &mut self,
-        cx: &Context<'_>,
-        users: &impl Users,
+        cx: &mut Context<'_>,
         node: NodeId,
-    ) -> Duration {
-        // A multithreaded driver also sends without the node, so add both counters.
-        let frames_sent_on = |id| {
-            let by_driver = cx.receivers.as_ref().map_or(0, |driver| driver.frames_sent(id));
-            by_driver.wrapping_add(self.table.get(&id).map_or(0, |lane| lane.sent.into()))
-        };
-        let sent = self.open_lanes_of(node).map(frames_sent_on).fold(0, u64::wrapping_add);
-        let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
-        let has_sent = entry.sent.replace(sent).is_some_and(|before| before != sent);
-        let is_used = has_sent || self.is_needed(cx, users, node);
-        let grace = self.rtt.get().dial(RELEASE_GRACE);
-        let Some(entry) = self.usage_of(node) else { return Duration::ZERO };
-        if is_used {
-            entry.note_use(cx.now, grace);
-            entry.refusals = 0;
-            entry.next_sample = entry.next_sample.min(cx.now + cx.config.on_demand.idle);
-        }
-        cx.now.since(entry.used_at)
-    }
-
-    fn is_needed(&self, cx: &Context<'_>, users: &impl Users, node: NodeId) -> bool {
-        let is_opening = |lane: &Lane| matches!(lane.state, LaneState::Dialing(_));
-        self.live_session(node).is_none_or(|it| {
-            it.overlay_state != OverlayState::Outside || it.lanes.iter().any(is_opening)
-        }) || self.on_demand.as_ref().is_some_and(|state| state.demands.contains_key(&node))
-            || self.open_lanes_of(node).any(|lane| self.is_congested(lane))
-            || has_users(cx, users, node)
-    }
-
-    /// Pauses the senders, and sends `Ending` and an end marker on each lane.
-    fn propose_close(&mut self, cx: &mut Context<'_>, node: NodeId, is_urgent: bool) {
-        let lanes: Vec<ConnectionId> = self.open_lanes_of(node).collect();
-        let Some(entry) = self.usage_of(node) else { return };
-        let round = entry.round;
-        let since = cx.now;
-        let closed = Vec::new();
-        entry.ending =
-            Some(Ending { since, lanes: None, is_drained: false, is_peer_drained: false, closed });
+        lanes: &[ConnectionId],
+        is_urgent: bool,
+    ) -> Instant {
+        self.ending = Some(Ending {
+            since: cx.now,
+            lanes: None,
+            is_drained: false,
+            is_peer_drained: false,
+            closed: Vec::new(),
+        });
         cx.routes.set_gate(node, Some(Gate::Closed));
         debug!(
             cx,
@@ -224,173 +206,171 @@ impl Connections {
             peer = node,
             reason = if is_urgent { "session limit" } else { "idle" }
         );
+
+        let round = self.round;
         send(cx, node, OnDemandMessage::Ending { round, lanes: lanes.len() as u16, is_urgent });
-        lanes.into_iter().for_each(|lane| cx.send_on(lane, Frame::end_marker(round)));
+        for lane in lanes {
+            cx.send_on(*lane, Frame::end_marker(round));
+        }
+        cx.now + NEXT_TURN_DELAY
     }
 
-    pub(super) fn on_ending(
-        &mut self,
-        cx: &mut Context<'_>,
-        users: &impl Users,
-        node: NodeId,
-        (round, lanes, is_urgent): (u64, u16, bool),
-    ) {
-        // Ignore a proposal from an earlier round.
-        if self.usage_of(node).is_none_or(|entry| entry.round != round) {
-            return;
-        }
-        // Unless both nodes have proposed at once, reject the close or agree to it.
-        if !self.is_closing(node) {
-            let is_idle = is_urgent || self.sample(cx, users, node) >= cx.config.on_demand.idle / 2;
-            if !is_idle || self.is_needed(cx, users, node) {
-                send(cx, node, OnDemandMessage::Busy { round });
-                return self.on_busy(cx, node, round);
-            }
-            self.propose_close(cx, node, is_urgent);
-        }
-        if let Some(ending) = self.ending_of(node) {
+    /// Records that the peer wants the close too, and sends end markers on this many lanes.
+    pub(crate) const fn on_ending(&mut self, lanes: u16) {
+        if let Some(ending) = &mut self.ending {
             ending.lanes = Some(lanes);
         }
     }
 
     /// Counts an end marker. It may overtake the `Ending` of its round, which uses another
     /// connection.
-    pub(crate) fn on_end_marker(&mut self, cx: &mut Context<'_>, node: NodeId, round: u64) {
-        let Some(state) = &mut self.on_demand else { return };
-        // The marker may even overtake `Released`, so the entry may not exist yet.
-        let entry = state.usages.entry(node).or_insert_with(|| Usage::new(cx.now));
-        match entry.markers {
-            (known, count) if known == round => entry.markers = (round, count.saturating_add(1)),
-            (known, _) if known < round => entry.markers = (round, 1),
-            _ => {}
+    pub(crate) const fn on_end_marker(&mut self, round: u64) {
+        if round > self.marker_round {
+            self.marker_round = round;
+            self.marker_count = 0;
         }
-        cx.on_demand(Step::Poll(node));
+        if round == self.marker_round {
+            self.marker_count = self.marker_count.saturating_add(1);
+        }
     }
 
-    pub(super) fn on_drained(&mut self, node: NodeId, round: u64) {
-        let entry = self.usage_of(node).filter(|entry| entry.round == round);
-        if let Some(ending) = entry.and_then(|entry| entry.ending.as_mut()) {
+    /// The next step of the close in progress, if there is one.
+    pub(crate) fn poll_close(&self, cx: &Context<'_>) -> Option<CloseStep> {
+        let ending = self.ending.as_ref()?;
+        let timeout = cx.config.on_demand.timeout;
+
+        if ending.is_drained {
+            // Wait twice as long as the peer, which sends `Busy` when its own timeout expires.
+            let deadline = ending.since + 2 * timeout;
+            return Some(match ending.is_peer_drained {
+                true => CloseStep::Close(CloseReason::NotWanted),
+                false if deadline <= cx.now => CloseStep::Close(CloseReason::PingTimeout),
+                false => CloseStep::Wait(deadline),
+            });
+        }
+
+        let deadline = ending.since + timeout;
+        let arrived = if self.marker_round == self.round { self.marker_count } else { 0 };
+        Some(if deadline <= cx.now {
+            CloseStep::Cancel
+        } else if ending.lanes != Some(arrived) {
+            // The peer's `Ending` or some of its end markers have not arrived yet.
+            CloseStep::Wait(deadline)
+        } else if ending.since == cx.now {
+            // Give the driver one turn to pause its senders before the final check.
+            CloseStep::Wait(cx.now + NEXT_TURN_DELAY)
+        } else {
+            CloseStep::FinalCheck
+        })
+    }
+
+    pub(crate) fn send_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if let Some(ending) = &mut self.ending {
+            ending.is_drained = true;
+            send(cx, node, OnDemandMessage::Drained { round: self.round });
+        }
+    }
+
+    pub(crate) const fn on_drained(&mut self, round: u64) {
+        if round == self.round
+            && let Some(ending) = &mut self.ending
+        {
             ending.is_peer_drained = true;
         }
     }
 
-    /// Advances a close in progress. Returns when to poll again, or `None` if there is none or it
-    /// has completed or been canceled.
-    fn poll_ending(
+    /// Ends a round that either node has rejected. Returns whether that cancels a close in progress.
+    pub(crate) fn on_busy(
         &mut self,
         cx: &mut Context<'_>,
-        users: &impl Users,
+        rtt: Rtt,
         node: NodeId,
-    ) -> Option<Instant> {
-        let Usage { round, markers, ending: Some(ending), .. } = self.usage_of(node)? else {
-            return None;
-        };
-        let round = *round;
-        let timeout = cx.config.on_demand.timeout;
-        let (marker_round, marker_count) = *markers;
-        let arrived = if marker_round == round { marker_count } else { 0 };
-        if !ending.is_drained {
-            if ending.since + timeout <= cx.now {
-                self.cancel_close(cx, node);
-                return None;
-            } else if ending.lanes != Some(arrived) {
-                // The peer's `Ending` or some of its end markers have not arrived yet.
-                return Some(ending.since + timeout);
-            } else if ending.since == cx.now {
-                // Give the driver one turn to pause its senders before the final check.
-                return Some(cx.now + NEXT_TURN_DELAY);
-            } else if self.is_needed(cx, users, node) {
-                self.cancel_close(cx, node);
-                return None;
-            }
-            self.ending_of(node)?.is_drained = true;
-            send(cx, node, OnDemandMessage::Drained { round });
+        round: u64,
+    ) -> bool {
+        if round != self.round {
+            return false;
         }
-        let ending = self.ending_of(node)?;
-        // Wait twice as long as the peer, which sends `Busy` when its own timeout expires.
-        let latest = ending.since + 2 * timeout;
-        match ending.is_peer_drained {
-            true => self.close_session(cx, node, CloseReason::NotWanted),
-            false if latest <= cx.now => self.close_session(cx, node, CloseReason::PingTimeout),
-            false => return Some(latest),
-        }
-        None
-    }
+        self.round += 1;
 
-    /// Cancels a close in progress, unless this node has already sent `Drained`.
-    pub(super) fn cancel_close(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let entry =
-            self.usage_of(node).filter(|it| it.ending.as_ref().is_some_and(|it| !it.is_drained));
-        if let Some(round) = entry.map(|entry| entry.round) {
-            send(cx, node, OnDemandMessage::Busy { round });
-            self.on_busy(cx, node, round);
-        }
-    }
+        let Some(ending) = self.ending.take() else { return false };
+        self.note_use(cx.now, rtt);
+        self.refusals = (self.refusals + 1).min(MAX_BACKOFF_DOUBLINGS);
 
-    /// Resumes a session after either node has rejected its close.
-    pub(super) fn on_busy(&mut self, cx: &mut Context<'_>, node: NodeId, round: u64) {
-        let grace = self.rtt.get().dial(RELEASE_GRACE);
-        let Some(entry) = self.usage_of(node).filter(|entry| entry.round == round) else { return };
-        entry.round += 1;
-        let Some(ending) = entry.ending.take() else { return };
-        entry.note_use(cx.now, grace);
-        entry.refusals = (entry.refusals + 1).min(MAX_BACKOFF_DOUBLINGS);
         // Report the lane closes that `defer_lane_close` withheld.
         for connection in ending.closed {
             cx.change(Change::LaneClosed { node, connection });
         }
-        self.dial_missing_lanes(cx, node);
-        self.ensure_dial_timer(cx, node);
-        // Resume the senders, unless a pending demand will do that when it completes.
-        if self.on_demand.as_ref().is_some_and(|state| !state.demands.contains_key(&node)) {
-            cx.routes.set_gate(node, None);
-            // The lanes of a new session may still be opening.
-            let must_wait = cx.routes.awaits_session(node);
-            cx.on_demand(if must_wait { Step::Wanted(node) } else { Step::Opened(node) });
-        }
-        cx.on_demand(Step::Poll(node));
+        true
     }
 
     /// Handles a closed lane. Returns `true` if its session is closing by agreement, in which case
     /// the lane is not reported as lost.
-    pub(in crate::connections) fn defer_lane_close(
-        &mut self,
-        cx: &mut Context<'_>,
-        node: NodeId,
-        lane: ConnectionId,
-    ) -> bool {
-        self.cancel_close(cx, node);
-        self.ending_of(node).map(|ending| ending.closed.push(lane)).is_some()
+    pub(crate) fn defer_lane_close(&mut self, lane: ConnectionId) -> bool {
+        let Some(ending) = &mut self.ending else { return false };
+        ending.closed.push(lane);
+        true
     }
 
-    /// Whether this node has paused its senders in order to close the session.
-    pub(crate) fn is_closing(&self, node: NodeId) -> bool {
-        let entry = self.on_demand.as_ref().and_then(|state| state.usages.get(&node));
-        entry.is_some_and(|entry| entry.ending.is_some())
+    pub(crate) const fn is_closing(&self) -> bool {
+        self.ending.is_some()
     }
 
     /// Whether this node has sent `Drained`, so that the peer may already have closed the session.
-    pub(in crate::connections) fn is_drained(&self, node: NodeId) -> bool {
-        let entry = self.on_demand.as_ref().and_then(|state| state.usages.get(&node));
-        entry.and_then(|entry| entry.ending.as_ref()).is_some_and(|ending| ending.is_drained)
+    pub(crate) fn is_drained(&self) -> bool {
+        self.ending.as_ref().is_some_and(|ending| ending.is_drained)
     }
 
-    /// The current round of close proposals for the session with a node.
-    pub(super) fn round(&mut self, node: NodeId) -> u64 {
-        self.usage_of(node).map_or(0, |entry| entry.round)
+    /// Whether both nodes have sent `Drained`.
+    pub(crate) fn is_close_agreed(&self) -> bool {
+        self.ending.as_ref().is_some_and(|ending| ending.is_drained && ending.is_peer_drained)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::tests::fixture::environment;
+    use crate::interface::testing::id;
+
+    const LANE: ConnectionId = ConnectionId::accepted(1);
+
+    /// Both nodes propose to close a session with one lane, and the driver gets its turn.
+    fn propose(cx: &mut Context<'_>, usage: &mut Usage) {
+        cx.now = usage.propose_close(cx, id(1), &[LANE], false);
+        usage.on_ending(1);
     }
 
-    fn usage_of(&mut self, node: NodeId) -> Option<&mut Usage> {
-        self.on_demand.as_mut()?.usages.get_mut(&node)
+    #[test]
+    fn a_close_waits_for_all_markers_and_then_for_both_nodes() {
+        let mut env = environment();
+        let cx = &mut env.context();
+        let mut usage = Usage::new(cx.now);
+        propose(cx, &mut usage);
+        assert!(matches!(usage.poll_close(cx), Some(CloseStep::Wait(_))));
+
+        usage.on_end_marker(0);
+        assert_eq!(usage.poll_close(cx), Some(CloseStep::FinalCheck));
+
+        usage.send_drained(cx, id(1));
+        assert!(matches!(usage.poll_close(cx), Some(CloseStep::Wait(_))));
+
+        usage.on_drained(0);
+        assert_eq!(usage.poll_close(cx), Some(CloseStep::Close(CloseReason::NotWanted)));
     }
 
-    fn ending_of(&mut self, node: NodeId) -> Option<&mut Ending> {
-        self.usage_of(node)?.ending.as_mut()
-    }
+    #[test]
+    fn a_marker_of_a_rejected_round_does_not_count() {
+        let mut env = environment();
+        let cx = &mut env.context();
+        let mut usage = Usage::new(cx.now);
+        propose(cx, &mut usage);
+        assert!(usage.on_busy(cx, Rtt::default(), id(1), 0));
 
-    /// The open connections of a session, without the membership connection.
-    fn open_lanes_of(&self, node: NodeId) -> impl Iterator<Item = ConnectionId> {
-        let lanes = self.live_session(node).into_iter().flat_map(|it| it.lanes.iter().skip(1));
-        lanes.filter_map(Lane::connection)
+        propose(cx, &mut usage);
+        usage.on_end_marker(0);
+        assert!(matches!(usage.poll_close(cx), Some(CloseStep::Wait(_))));
+
+        usage.on_end_marker(1);
+        assert_eq!(usage.poll_close(cx), Some(CloseStep::FinalCheck));
     }
 }

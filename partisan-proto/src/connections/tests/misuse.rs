@@ -162,6 +162,7 @@ fn each_wrong_hello_is_refused_with_its_reason() {
             Refusal::DuplicateName,
         ),
     ];
+
     for (hello, refusal) in cases {
         let mut raw = RawPeer::new();
         raw.send_frame(hello);
@@ -185,6 +186,7 @@ fn an_unexpected_frame_aborts_the_handshake() {
         vec![hello(), app()],
         vec![hello(), ping()],
     ];
+
     for script in scripts {
         let mut raw = RawPeer::new();
         script.into_iter().for_each(|frame| {
@@ -349,8 +351,10 @@ fn a_dial_that_races_with_a_session_waits_for_the_result_of_a_ping() {
         raw.event(Event::Received { connection: second, frame: RawPeer::hello_with(|_| {}) });
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         assert!(!raw.sent.contains(&ping), "no ping before the peer has sent its proof");
+
         raw.event(Event::Received { connection: second, frame: RawPeer::confirm("raw@h") });
         assert!(raw.sent.contains(&ping) && raw.closed.is_empty());
+
         if answers {
             raw.send_frame(Frame::Control(ControlMessage::Pong { id: 1 }));
         }
@@ -358,6 +362,7 @@ fn a_dial_that_races_with_a_session_waits_for_the_result_of_a_ping() {
             raw.net.now += Duration::from_millis(50);
             raw.event(Event::Wake);
         }
+
         let end = match answers {
             true => CloseReason::Refused(Refusal::AlreadyConnected),
             false => CloseReason::PingTimeout,
@@ -401,6 +406,7 @@ fn refused_with(proof: impl Fn(&Hello) -> Option<crate::wire::Proof>) -> u64 {
     let mut net = Net::with(1, &config);
     let now = net.now;
     let node = net.nodes[0].as_mut().unwrap();
+
     let mut out = Outbox::default();
     let contact = crate::Contact::at(super::net::address(1));
     let command = crate::Command::Join(contact);
@@ -412,6 +418,7 @@ fn refused_with(proof: impl Fn(&Hello) -> Option<crate::wire::Proof>) -> u64 {
         Action::Send { frame: Frame::Hello(hello), .. } => Some(hello.clone()),
         _ => None,
     });
+
     let refusal = Refusal::StaleIncarnation(Incarnation(50));
     let proof = proof(&hello.unwrap());
     let frame = Frame::Refuse(crate::wire::Refuse { refusal, proof });

@@ -109,6 +109,7 @@ fn a_node_whose_crash_was_not_noticed_reconnects_within_two_seconds() {
                 net.vanish(0);
                 net.add(&config, 1, TestManager::default());
                 net.vanish(2);
+
                 net.start_as(
                     at,
                     named_as_0(at, &config),
@@ -118,6 +119,7 @@ fn a_node_whose_crash_was_not_noticed_reconnects_within_two_seconds() {
                 );
                 net.join(at, 1);
                 net.run_for(Duration::from_secs(2));
+
                 let found = connected(&net);
                 let back = net.node(at).instance().incarnation.0;
                 assert_eq!(found, Some(back), "as {incarnation} at {at}: {:?}", net.take_notes(1));
@@ -151,6 +153,7 @@ fn many_claimants_do_not_displace_a_node_that_answers() {
         let spec = named_as_0(claimant, &config);
         net.start_as(claimant, spec, &config, claimant as u64, TestManager::default());
     }
+
     for _ in 0..50 {
         (2..12).for_each(|claimant| {
             net.command(claimant, Command::Join(Contact::at(address(1))));
@@ -159,6 +162,7 @@ fn many_claimants_do_not_displace_a_node_that_answers() {
     }
     assert!(net.joined(0, 1));
     assert!(!net.take_notes(1).iter().any(is_down));
+
     // Once the working node is gone, one of the others gets the name and keeps it.
     net.vanish(0);
     net.run_for(Duration::from_secs(60));
@@ -185,10 +189,12 @@ fn a_node_that_takes_a_later_incarnation_within_a_session_still_opens_lanes() {
         net.add(&config, 1, TestManager::default());
         net.join(joiner, 1 - joiner);
         net.settle();
+
         let refusal = Refusal::StaleIncarnation(Incarnation(7));
         requested_changes.lock().unwrap().push(Change::Outdated { refusal });
         net.command(0, Command::UpdateMembers(vec![]));
         assert_eq!(net.node(0).instance().incarnation, Incarnation(8));
+
         let lane = net.node(0).routes().peer(net.id(1)).unwrap().channels[2][1].unwrap();
         net.cut(|a, b| a == (0, lane) || b == (0, lane));
         net.run_for(Duration::from_secs(5));

@@ -79,6 +79,7 @@ impl Manager for TestManager {
             }
             _ => {}
         }
+
         cx.reply(ticket, Ok(Answer::Done));
     }
 
@@ -88,6 +89,7 @@ impl Manager for TestManager {
             Change::PeerDown { instance, .. } if self.neighbors => cx.neighbor_down(instance.node),
             _ => {}
         }
+
         if let Change::Outdated { refusal: Refusal::StaleIncarnation(known) } = change {
             cx.reincarnate(*known);
         }
@@ -96,6 +98,7 @@ impl Manager for TestManager {
         {
             self.observed.lock().unwrap().push(change.clone());
         }
+
         if let Change::Knock { connection, .. } = change {
             let connection = *connection;
             cx.change(match self.refusal {
@@ -266,11 +269,13 @@ impl Net {
             snapshot: None,
             manager,
         };
+
         let mut out = Outbox::default();
         let mut node = Node::start(self.now, options, Arc::new(config.clone()), &mut out).unwrap();
         if let Some(encryption) = &self.encryption {
             node.encrypt(encryption.clone());
         }
+
         self.nodes[index] = Some(node);
         self.perform(index, out);
     }
@@ -367,6 +372,7 @@ impl Net {
             }
             _ => own,
         };
+
         match target.filter(|other| self.nodes[*other].is_some()) {
             Some(other) => {
                 self.accepted += 1;
@@ -397,15 +403,18 @@ impl Net {
         {
             self.dependencies.push(causal.after.len() + causal.elsewhere.len());
         }
+
         let Some((other, connection)) = self.other_end(from) else {
             return;
         };
+
         if matches!(&frame, Frame::Hello(hello) if hello.begins_tls()) {
             let binding = TlsBinding([connection.as_u64() as u8; 32]);
             let there = if self.intercepted { TlsBinding([0xFF; 32]) } else { binding };
             self.queue.push_back((from.0, Event::Secured { connection: from.1, binding }));
             self.queue.push_back((other, Event::Secured { connection, binding: there }));
         }
+
         if !self.mute.contains(&other) && !self.mute.contains(&from.0) {
             let is_late = self.late.contains(&(other, connection));
             let received = (other, Event::Received { connection, frame });

@@ -380,10 +380,12 @@ fn nodes_connect_only_with_the_same_secret() {
         secret: secret.map(|text| Secret(text.into())),
         ..config(&[])
     };
+
     let right = with(Some("a shared secret!"));
     let mut net = pair(&right);
     assert!(net.joined(0, 1));
     net.take_notes(0);
+
     for other in [with(Some("another secret!!")), with(None)] {
         for (first, second) in [(&right, &other), (&other, &right)] {
             let mut net = Net::new();
@@ -391,6 +393,7 @@ fn nodes_connect_only_with_the_same_secret() {
             net.add(second, 1, TestManager::default());
             net.join(0, 1);
             net.settle();
+
             assert_eq!(net.links(), 0);
             let failed = net.take_notes(0).into_iter().find_map(|note| match note {
                 Notification::DialFailed { error, .. } => Some(error),

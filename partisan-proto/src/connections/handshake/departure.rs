@@ -8,10 +8,11 @@
 
 use alloc::vec::Vec;
 
-use super::{Connection, Connections, Origin};
+use crate::connections::contacts::ContactDial;
+use crate::connections::peers::Peers;
 use crate::interface::Context;
 use crate::membership::JoinInfo;
-use crate::types::{ConnectionId, Incarnation, Refusal};
+use crate::types::{Incarnation, Refusal};
 use crate::wire::Hello;
 
 /// The hello bit with which an acceptor says that it has left. Nodes before 0.1.6 ignore it.
@@ -21,48 +22,59 @@ const HAS_LEFT: u32 = 1 << 15;
 const MAX_REFUSALS: u32 = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct Departure {
+pub(crate) struct Departure {
     /// This node's incarnation when its last session in the overlay began.
-    pub(super) last_connected_as: Option<Incarnation>,
+    last_connected_as: Option<Incarnation>,
     /// The pending joins of seeds.
     seeds: Vec<JoinInfo>,
 }
 
-impl Connections {
+impl Departure {
     /// Replaces the pending joins of seeds.
     pub(crate) fn set_seeds(&mut self, joins: Vec<JoinInfo>) {
-        self.departure.seeds = joins;
+        self.seeds = joins;
+    }
+
+    /// Records that a session has begun in the overlay.
+    pub(crate) const fn on_connected(&mut self, cx: &Context<'_>) {
+        self.last_connected_as = Some(cx.me.instance.incarnation);
+    }
+
+    pub(crate) const fn on_removed_while_down(&mut self) {
+        self.last_connected_as = None;
     }
 
     /// The flags for this node's hello as an acceptor. A leave or removal starts a new incarnation.
     pub(super) fn acceptor_flags(&self, cx: &Context<'_>) -> u32 {
         let current = cx.me.instance.incarnation;
-        let has_left = self.departure.last_connected_as.is_some_and(|last| last < current);
+        let has_left = self.last_connected_as.is_some_and(|last| last < current);
         if has_left { HAS_LEFT } else { 0 }
     }
 
     /// Refuses an acceptor that has left, if it was dialed only as a seed. A node that has never had
     /// a peer joins it all the same, because it may be the first node of a new cluster.
-    pub(super) fn check_departure(
+    pub(super) fn check(
         &self,
         cx: &Context<'_>,
-        id: ConnectionId,
+        peers: &Peers,
+        dial: &ContactDial,
         theirs: &Hello,
     ) -> Result<(), Refusal> {
-        if theirs.features & u64::from(HAS_LEFT) != 0
-            && let Some(Origin::ForContact(contact)) =
-                self.table.get(&id).and_then(Connection::origin)
-            && let Some(dial) = self.contacts.get(&contact)
-            && let Some(seed) = self.departure.seeds.iter().find(|it| it.contact == dial.target)
-            && (seed.is_discovered || dial.failures > 0)
-        {
-            let has_cluster = self.departure.last_connected_as == Some(cx.me.instance.incarnation)
-                || self.peers.values().any(|peer| peer.is_persistent || peer.session.is_some());
-            let prefers_others =
-                cx.config.manager.joins_only_successor() && dial.failures < MAX_REFUSALS;
-            if has_cluster || prefers_others {
-                return Err(Refusal::NotMember(theirs.incarnation));
-            }
+        if theirs.features & u64::from(HAS_LEFT) == 0 {
+            return Ok(());
+        }
+        let seed = self.seeds.iter().find(|seed| seed.contact == *dial.target());
+        let is_only_seed = seed.is_some_and(|seed| seed.is_discovered || dial.failures() > 0);
+        if !is_only_seed {
+            return Ok(());
+        }
+
+        let has_cluster = self.last_connected_as == Some(cx.me.instance.incarnation)
+            || peers.iter().any(|(_, peer)| peer.is_persistent() || peer.session().is_some());
+        let prefers_others =
+            cx.config.manager.joins_only_successor() && dial.failures() < MAX_REFUSALS;
+        if has_cluster || prefers_others {
+            return Err(Refusal::NotMember(theirs.incarnation));
         }
         Ok(())
     }

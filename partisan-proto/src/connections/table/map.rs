@@ -1,4 +1,4 @@
-//! The table of a node's connections, by identifier.
+//! The map of a node's connections, by identifier.
 
 use alloc::vec::Vec;
 
@@ -18,19 +18,19 @@ const MAX_LINEAR: usize = 32;
 /// is fast. This suits partial views, where a node has about a dozen connections and a simulator
 /// runs a hundred thousand nodes. A larger table uses a hash map.
 #[derive(Debug)]
-pub(super) enum Table {
+pub(super) enum ConnectionMap {
     /// The identifiers, and their connections in the same order.
     Linear(Vec<ConnectionId>, Vec<Connection>),
     Hashed(HashMap<ConnectionId, Connection, FixedState>),
 }
 
-impl Default for Table {
+impl Default for ConnectionMap {
     fn default() -> Self {
         Self::Linear(Vec::new(), Vec::new())
     }
 }
 
-impl Table {
+impl ConnectionMap {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Linear(ids, _) => ids.len(),
@@ -125,14 +125,14 @@ mod tests {
         /// hash map and back.
         #[test]
         fn behaves_like_a_map(steps in proptest::collection::vec((0..80u64, 0..100u32), 0..400)) {
-            let mut table = Table::default();
+            let mut table = ConnectionMap::default();
             let mut map = BTreeMap::new();
             for (step, (key, roll)) in (0..).zip(steps) {
                 let id = ConnectionId::dialled(key);
                 // The table mostly grows for 100 steps, then mostly shrinks for 100 steps.
                 let grow = if step / 100 % 2 == 0 { 80 } else { 20 };
                 if roll < grow && !map.contains_key(&id) {
-                    table.insert(id, Connection::opening(Origin::ForContact(ContactId(step))));
+                    table.insert(id, Connection::new(Stage::Opening(Origin::ForContact(ContactId(step)))));
                     map.insert(id, step);
                 } else if roll >= grow {
                     let removed = table.remove(&id).map(|connection| number(&connection));
@@ -141,13 +141,13 @@ mod tests {
                 prop_assert_eq!(table.len(), map.len());
                 prop_assert_eq!(table.get(&id).map(number), map.get(&id).copied());
                 prop_assert_eq!(table.get_mut(&id).is_some(), map.contains_key(&id));
-                prop_assert!(matches!(table, Table::Linear(..)) || !map.is_empty());
-                prop_assert!(matches!(table, Table::Hashed(_)) || map.len() <= MAX_LINEAR);
+                prop_assert!(matches!(table, ConnectionMap::Linear(..)) || !map.is_empty());
+                prop_assert!(matches!(table, ConnectionMap::Hashed(_)) || map.len() <= MAX_LINEAR);
             }
             for (id, number_of) in map {
                 prop_assert_eq!(table.remove(&id).as_ref().map(number), Some(number_of));
             }
-            prop_assert!(matches!(table, Table::Linear(..)));
+            prop_assert!(matches!(table, ConnectionMap::Linear(..)));
         }
     }
 }

@@ -5,16 +5,16 @@
 //! and all other classes would queue behind it. So a flush pauses after one class's quota, and a
 //! timer resumes it.
 
-use super::Connections;
+use super::Table;
 use crate::interface::{Context, Room, Share, Timer};
 use crate::types::planted::Bug;
 use crate::types::{ConnectionId, Duration};
 use crate::wire::Frame;
 
-impl Connections {
+impl Table {
     /// Applies the driver's capacity report. Returns whether any traffic class has capacity again.
     pub(crate) fn set_room(&mut self, id: ConnectionId, room: Room) -> bool {
-        let Some(connection) = self.table.get_mut(&id) else { return false };
+        let Some(connection) = self.connections.get_mut(&id) else { return false };
         let before = connection.full | connection.paused;
         connection.full = if Bug::IgnoresFullQueue.is_planted() { 0 } else { room.full };
         connection.paused = 0;
@@ -24,7 +24,7 @@ impl Connections {
 
     /// Resumes a paused flush. Returns whether one was paused.
     pub(crate) fn resume_flush(&mut self, id: ConnectionId) -> bool {
-        self.table.get_mut(&id).is_some_and(|lane| core::mem::take(&mut lane.paused) != 0)
+        self.connections.get_mut(&id).is_some_and(|lane| core::mem::take(&mut lane.paused) != 0)
     }
 
     /// Marks the start or end of a flush, which sends frames that were under backpressure.
@@ -34,14 +34,26 @@ impl Connections {
 
     /// Whether any traffic class is under backpressure on this lane.
     pub(crate) fn is_congested(&self, id: ConnectionId) -> bool {
-        self.table.get(&id).is_none_or(|lane| lane.full | lane.paused != 0)
+        self.connections.get(&id).is_none_or(|lane| lane.full | lane.paused != 0)
     }
 
     /// Returns the lane's recent message count for load balancing, or `usize::MAX` if `share` is
     /// under backpressure there.
     pub(crate) fn load(&self, id: ConnectionId, share: Share) -> usize {
-        let lane = self.table.get(&id).filter(|lane| (lane.full | lane.paused) & share.bit() == 0);
+        let lane =
+            self.connections.get(&id).filter(|lane| (lane.full | lane.paused) & share.bit() == 0);
         lane.map_or(usize::MAX, |lane| lane.sent as usize)
+    }
+
+    /// The application messages sent on a lane since [`Table::reset_load`].
+    pub(crate) fn sent(&self, id: ConnectionId) -> u32 {
+        self.connections.get(&id).map_or(0, |lane| lane.sent)
+    }
+
+    pub(crate) fn reset_load(&mut self, id: ConnectionId) {
+        if let Some(lane) = self.connections.get_mut(&id) {
+            lane.sent = 0;
+        }
     }
 
     /// Admits a frame to a lane and counts it. Returns `false` if its traffic class is under
@@ -53,9 +65,11 @@ impl Connections {
         frame: &Frame,
     ) -> bool {
         let share = Share::of(frame).bit();
-        let lane = self.table.get_mut(&id).filter(|lane| (lane.full | lane.paused) & share == 0);
+        let lane =
+            self.connections.get_mut(&id).filter(|lane| (lane.full | lane.paused) & share == 0);
         let Some(lane) = lane else { return false };
         lane.sent = lane.sent.saturating_add(1);
+
         if let Some(flushed) = self.flushed.as_mut().filter(|_| lane.share_kib > 0) {
             *flushed = flushed.saturating_add(frame.payload_frame_len() as u32);
             if *flushed >= u32::from(lane.share_kib) << 10 {

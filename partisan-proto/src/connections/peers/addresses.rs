@@ -7,9 +7,12 @@
 
 use alloc::sync::Arc;
 
-use super::{Connections, Origin, Peer, Slot, Stage};
-use crate::interface::DialError;
-use crate::types::{Address, CloseReason, ConnectionId, NodeSpec, Refusal};
+use super::Peer;
+use crate::connections::Slot;
+use crate::connections::session::NewSession;
+use crate::connections::table::Origin;
+use crate::interface::{Contact, DialError};
+use crate::types::{Address, CloseReason, NodeSpec, Refusal};
 
 /// The addresses that a new session has shown to work.
 pub(super) struct WorkingAddresses {
@@ -19,57 +22,41 @@ pub(super) struct WorkingAddresses {
     pub(super) for_redials: Option<Arc<[Address]>>,
 }
 
-impl Connections {
-    /// Records which address has answered a dial.
-    pub(crate) fn set_dialed_address(&mut self, id: ConnectionId, address: Address) {
-        if let Some(Stage::Handshaking(handshaking)) =
-            self.table.get_mut(&id).map(|it| &mut it.stage)
-        {
-            handshaking.dialed = Some(address);
-        }
-    }
+impl WorkingAddresses {
+    /// Evaluates the dial of a new session. `peer` is the state from before that session.
+    pub(super) fn of(new: &NewSession, peer: Option<&Peer>, contact: Option<&Contact>) -> Self {
+        let advertised = new.spec.addresses();
 
-    /// Evaluates the membership connection `id`, which is about to begin a session with `spec`.
-    pub(super) fn working_addresses(
-        &self,
-        id: ConnectionId,
-        origin: Origin,
-        spec: &NodeSpec,
-    ) -> WorkingAddresses {
-        let peer = self.peers.get(spec.id());
         // The addresses of the dial, if they did not come from the peer itself.
-        let given: Option<Arc<[Address]>> = match origin {
-            Origin::ForContact(contact) => {
-                self.contacts.get(&contact).map(|dial| dial.target.addresses.as_slice().into())
-            }
+        let given: Option<Arc<[Address]>> = match new.origin {
+            Origin::ForContact(_) => contact.map(|contact| contact.addresses.as_slice().into()),
             Origin::For(_) => peer.and_then(|peer| peer.moved_to.clone()),
             Origin::Identify(_) | Origin::Accepted => None,
         };
         let is_given = given.is_some();
-        let requested = given.or_else(|| peer.map(|peer| peer.addresses()));
-        let dialed = match self.table.get(&id).map(|connection| &connection.stage) {
-            _ if origin == Origin::Accepted => None,
-            Some(Stage::Handshaking(it)) if it.dialed.is_some() => {
-                Some(it.dialed.as_slice().into())
-            }
+        let requested = given.or_else(|| peer.map(Peer::addresses));
+        let dialed = match new.origin {
+            Origin::Accepted => None,
+            _ if new.dialed.is_some() => Some(new.dialed.as_slice().into()),
             _ => requested.clone(),
         };
-        let is_unadvertised =
-            |dialed: &Arc<[Address]>| dialed.iter().any(|it| !spec.addresses().contains(it));
-        let for_redials = if spec.addresses().is_empty() {
+
+        let has_unadvertised =
+            |addresses: &[Address]| addresses.iter().any(|address| !advertised.contains(address));
+        let for_redials = if advertised.is_empty() {
             requested
-        } else if is_given {
-            // An advertised host name is resolved anew for each dial, in case the peer moves.
-            dialed
-                .clone()
-                .filter(is_unadvertised)
-                .filter(|_| requested.is_some_and(|it| is_unadvertised(&it)))
-        } else {
-            let unmoved = peer.filter(|peer| peer.spec.addresses() == spec.addresses());
+        } else if !is_given {
+            let unmoved = peer.filter(|peer| peer.spec.addresses() == advertised);
             unmoved.and_then(|peer| peer.fallback_addresses.clone())
+        } else if requested.as_deref().is_some_and(has_unadvertised) {
+            dialed.clone().filter(|dialed| has_unadvertised(dialed))
+        } else {
+            // An advertised host name is resolved anew for each dial, in case the peer moves.
+            None
         };
-        let for_lanes = dialed.filter(|dialed| **dialed != *spec.addresses());
-        WorkingAddresses { for_lanes, for_redials }
+
+        let for_lanes = dialed.filter(|dialed| **dialed != *advertised);
+        Self { for_lanes, for_redials }
     }
 }
 
@@ -78,8 +65,8 @@ impl Peer {
     /// address that opened it and the advertised ones.
     pub(super) fn addresses_for(&self, slot: Slot) -> Arc<[Address]> {
         let Some(session) = &self.session else { return self.addresses() };
-        let failures = session.lane(slot).map_or(0, |lane| lane.failures);
-        match &session.opened_at {
+        let failures = session.lane_failures(slot).unwrap_or(0);
+        match session.opened_at() {
             Some(opened_at) if failures.is_multiple_of(2) => opened_at.clone(),
             _ if self.spec.addresses().is_empty() => self.addresses(),
             _ => self.spec.addresses().into(),
@@ -101,9 +88,10 @@ impl Peer {
 
     /// Whether a lane whose dial is failing has not been dialed at the advertised addresses yet.
     pub(super) fn has_untried_addresses(&self, slot: Slot) -> bool {
-        let session = self.session.as_ref().filter(|session| session.opened_at.is_some());
-        let lane = session.and_then(|session| session.lane(slot));
-        !slot.is_membership() && lane.is_some_and(|lane| lane.failures == 0)
+        let Some(session) = &self.session else { return false };
+        !slot.is_membership()
+            && session.opened_at().is_some()
+            && session.lane_failures(slot) == Some(0)
     }
 
     /// Stops redialing an unadvertised address once a dial has reached another node.
