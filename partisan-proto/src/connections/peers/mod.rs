@@ -166,7 +166,7 @@ impl Peers {
         self.peers.get_mut(node)?.session.as_mut()
     }
 
-    /// The session with a node, unless either side has said goodbye.
+    /// The session with a node, unless it is draining.
     pub(crate) fn live_session(&self, node: NodeId) -> Option<&Session> {
         self.session(node).filter(|session| session.is_live())
     }

@@ -167,7 +167,7 @@ impl Session {
         now.since(self.began)
     }
 
-    /// Whether neither side has said goodbye.
+    /// Whether the session is not draining, as it does after a goodbye, a leave or a removal.
     pub(crate) const fn is_live(&self) -> bool {
         self.goodbye.is_none()
     }

@@ -162,7 +162,7 @@ impl Table {
         }
     }
 
-    /// Records that a connection in its handshake is not silent, which protects it from eviction.
+    /// Records that a connection in its handshake has sent a frame, so that silent ones are evicted first.
     pub(crate) fn on_handshake_frame(&mut self, id: ConnectionId) {
         self.pending.on_heard(id);
     }
