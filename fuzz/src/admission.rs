@@ -103,6 +103,7 @@ impl Harness {
 
     fn apply(&mut self, step: Step) {
         let index = |number: u8| usize::from(number) % MAILBOXES;
+
         match step {
             Step::Arrive(to, from, count, bytes, is_plain) => {
                 self.now += Duration::from_millis(bytes.into());
@@ -130,7 +131,8 @@ impl Harness {
                 let Mailbox { admission, queue, .. } = &mut self.mailboxes[1 + usize::from(second)];
                 admission.close(&mut self.flow);
                 assert!(admission.admits_local() && !admission.add(1, &mut self.flow));
-                (*admission, *queue) = (Admission::new(self.max), VecDeque::new());
+                *admission = Admission::new(self.max);
+                *queue = VecDeque::new();
             }
             Step::Reconnect(peer) => {
                 let (sender, _) = &mut self.peers[usize::from(peer) % PEERS];
@@ -139,7 +141,8 @@ impl Harness {
             }
             Step::Acknowledge(count) => {
                 let Mailbox { admission, queue, .. } = &mut self.mailboxes[0];
-                for _ in 0..(0..=count % 8).filter(|_| admission.promise()).count() {
+                let promised = (0..=count % 8).filter(|_| admission.promise()).count();
+                for _ in 0..promised {
                     assert!(admission.add(1, &mut self.flow), "an acknowledged message is lost");
                     queue.push_back(1);
                 }

@@ -89,6 +89,7 @@ impl Driver {
     fn step<'a>(&mut self, step: u8, argument: u8, rest: &'a [u8]) -> &'a [u8] {
         let index = usize::from(argument) % self.connections.len().max(1);
         let chosen = self.connections.iter().nth(index).map(|(id, state)| (*id, *state));
+
         match (step % 8, chosen) {
             (0, _) => {
                 self.accepted += 1;
@@ -97,11 +98,13 @@ impl Driver {
                 self.handle(Event::Accepted { connection });
             }
             (1 | 2, Some((connection, ConnectionState::Open))) => {
+                // The input continues with the frame's length in two bytes, and then the frame.
                 let [low, high, rest @ ..] = rest else {
                     return &[];
                 };
                 let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
                 let (frame, rest) = rest.split_at(length);
+
                 let frame = frame.to_vec().into();
                 self.handle(match step {
                     ..240 => Event::Received { connection, frame },
@@ -132,6 +135,7 @@ impl Driver {
             (7, Some((connection, _))) => self.handle(Event::Drained { connection }),
             _ => {}
         }
+
         rest
     }
 

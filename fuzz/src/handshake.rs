@@ -14,12 +14,17 @@ pub fn handshake(data: &[u8]) {
     let Some((flags, stream)) = data.split_first() else {
         return;
     };
-    let (mut node, _) = Watched::start("a", 1, flags & 2 != 0);
-    let connection = if flags & 1 == 0 { accept(&mut node) } else { dial(&mut node) };
+    let is_dialing = flags & 1 != 0;
+    let has_secret = flags & 2 != 0;
+
+    let (mut node, _) = Watched::start("a", 1, has_secret);
+    let connection = if is_dialing { dial(&mut node) } else { accept(&mut node) };
     let Some(connection) = connection else {
         return;
     };
     let before = node.node.instance();
+
+    // Feed the peer's bytes, one frame per millisecond.
     let mut buffer = BytesMut::from(stream);
     let mut now = Instant::ZERO;
     while node.is_open(connection) {
@@ -35,13 +40,16 @@ pub fn handshake(data: &[u8]) {
         now += Duration::from_millis(1);
         node.handle(now, event);
     }
+
+    // Fire every timer of the next minute.
     let end = now + Duration::from_secs(60);
     while let Some(at) = node.wake_at().filter(|at| *at <= end) {
         now = now.max(at);
         node.handle(now, Event::Wake);
     }
+
     // A peer that dialed the node and does not know the secret must not change the node's state.
-    if flags & 3 == 2 {
+    if has_secret && !is_dialing {
         assert_eq!(
             node.node.instance(),
             before,

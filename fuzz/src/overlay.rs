@@ -110,21 +110,25 @@ impl Run {
             }
             Step::Run(count) => (0..count).for_each(|_| self.deliver()),
             Step::Join(node, peer) => {
-                self.call(index(node), |it, now| _ = it.join(now, name(index(peer))));
+                self.call(index(node), |overlay, now| _ = overlay.join(now, name(index(peer))));
             }
             Step::Broadcast(node) => {
-                self.call(index(node), |it, now| _ = it.broadcast(now, "news"))
+                self.call(index(node), |overlay, now| _ = overlay.broadcast(now, "news"))
             }
             Step::Command(node, ref command) => {
-                self.call(index(node), |it, now| _ = it.command(now, command.clone()));
+                self.call(index(node), |overlay, now| _ = overlay.command(now, command.clone()));
             }
             Step::Congest(node, peer, is_on) => {
                 self.nodes[index(node)].overlay.set_congested(&name(index(peer)), is_on);
             }
             Step::LinkDown(node, peer) => {
-                self.call(index(node), |it, now| it.on_link_down(now, &name(index(peer))));
+                self.call(index(node), |overlay, now| {
+                    overlay.on_link_down(now, &name(index(peer)))
+                });
             }
             Step::Restart(node) => self.nodes[index(node)] = self.start(index(node)),
+
+            // The remaining steps are faults of the oldest message in flight.
             Step::Lose => _ = self.in_flight.pop_front(),
             Step::Repeat => self.in_flight.extend(self.in_flight.front().cloned()),
             Step::Delay => self.in_flight.rotate_left(self.in_flight.len().min(1)),

@@ -162,13 +162,14 @@ impl Harness {
         let other = about.map(|(which, serial)| self.process(usize::from(which), serial));
         let model = &mut self.models[node];
         let is_alive = model.living.contains(&process);
-        let fresh = model.numbers.entry(process).or_default();
+
+        let last_number = model.numbers.entry(process).or_default();
         match &mut act {
             ProcessAct::Monitor { number, target, .. }
             | ProcessAct::SendAfter { number, target, .. }
             | ProcessAct::SendAt { number, target, .. } => {
-                *fresh += 1;
-                *number = *fresh;
+                *last_number += 1;
+                *number = *last_number;
                 if let Some(other) = other {
                     *target = Target::Process(other);
                 }
@@ -176,13 +177,14 @@ impl Harness {
             ProcessAct::MonitorNode { number, .. }
             | ProcessAct::Call { number, .. }
             | ProcessAct::AwaitMembers { number, .. } => {
-                *fresh += 1;
-                *number = *fresh;
+                *last_number += 1;
+                *number = *last_number;
             }
             ProcessAct::Demonitor { number }
             | ProcessAct::Abandon { number }
             | ProcessAct::CancelTimer { number } => {
-                *number %= *fresh + 1;
+                // Stay within the numbers used so far, so that the request may find its target.
+                *number %= *last_number + 1;
             }
             ProcessAct::Link(whom) | ProcessAct::Unlink(whom) => *whom = other.unwrap_or(*whom),
             ProcessAct::Exit { target, .. } => {
@@ -192,6 +194,7 @@ impl Harness {
             }
             _ => {}
         }
+
         if is_alive {
             self.record(node, process, &act);
         }

@@ -59,18 +59,21 @@ pub(crate) fn manager(number: u8) -> (ManagerConfig, [&'static str; 2]) {
             ..PluggableConfig::default()
         })
     };
+
     let star = ManagerConfig::ClientServer(ClientServerConfig {
         max_members: MAX_MEMBERS,
         max_removals: MAX_REMOVALS,
         max_joins: MAX_JOINS,
         ..ClientServerConfig::default()
     });
+
     let fixed = StaticConfig {
         refuse_unlisted: number & 8 != 0,
         max_peers: MAX_MEMBERS - 1,
         max_joins: MAX_JOINS,
         ..StaticConfig::default()
     };
+
     let hyparview = |xbot| {
         // This manager stores as many nodes as the other managers have members.
         ManagerConfig::from(HyParViewConfig {
@@ -85,6 +88,7 @@ pub(crate) fn manager(number: u8) -> (ManagerConfig, [&'static str; 2]) {
         })
     };
     let eager = XBotConfig { least_gain: 0, least_saving: 0, ..XBotConfig::default() };
+
     match number % 8 {
         0 => (pluggable(StrategyConfig::ScampV1(scamp)), [""; 2]),
         1 => (pluggable(StrategyConfig::ScampV2(scamp)), [""; 2]),
@@ -490,13 +494,16 @@ impl Watched {
 
     fn check_bounds(&mut self) {
         self.check_views();
+
         // Skip the lanes' dial timers, because their number depends on the settings.
         let of_lane = |timer: &Timer| matches!(timer, Timer::Dial(_, channel, _) if *channel != ChannelId::MEMBERSHIP);
         let timers = self.node.timers().filter(|(_, timer)| !of_lane(timer)).count();
         assert!(timers <= MAX_TIMERS, "{timers} timers");
-        let contacts = |timer: &Timer| matches!(timer, Timer::DialContact(_));
-        let contacts = self.node.timers().filter(|(_, timer)| contacts(timer));
+
+        let contacts =
+            self.node.timers().filter(|(_, timer)| matches!(timer, Timer::DialContact(_)));
         assert!(contacts.count() <= MAX_CONTACTS, "too many contacts");
+
         assert!(
             self.unanswered.values().all(|waits| *waits != Waits::No),
             "not answered at once: {:?}",
@@ -504,18 +511,22 @@ impl Watched {
         );
         let joins = self.unanswered.values().filter(|waits| **waits == Waits::Join);
         assert!(joins.count() <= MAX_JOINS, "too many joins wait");
+
         let sent = self.unanswered.values().filter(|waits| **waits == Waits::Acknowledgement);
-        let waiting = self.node.deliveries().0;
+        let (waiting, _) = self.node.deliveries();
         assert!(
             sent.count() <= waiting,
             "{waiting} wait for acknowledgement: {:?}",
             self.unanswered
         );
+
         let node = &self.node;
         self.epochs.retain(|id, _| node.peer(*id).is_some());
+
         let incarnation = self.node.instance().incarnation;
         assert!(incarnation >= self.incarnation && incarnation <= Incarnation::MAX);
         self.incarnation = incarnation;
+
         let me = self.node.instance().node;
         let members = self.node.members();
         assert!(members.len() <= MAX_MEMBERS, "too many members");
@@ -523,6 +534,7 @@ impl Watched {
             members.iter().any(|member| member.spec.id() == me),
             "a node is always a member of its own cluster"
         );
+
         if self.node.is_stopping() {
             let left = &self.connections;
             assert!(left.is_empty(), "connections outlive the node: {left:?}");

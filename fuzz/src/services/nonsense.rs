@@ -85,11 +85,8 @@ impl Nonsense {
                     Receiver::Server(pick) => cluster.server(node, pick),
                     Receiver::Process(pick) => cluster.process(node, pick).into(),
                 };
-                send(
-                    cluster,
-                    if is_call { Route::Call(to) } else { Route::Message(to) },
-                    bytes.into(),
-                );
+                let route = if is_call { Route::Call(to) } else { Route::Message(to) };
+                send(cluster, route, bytes.into());
             }
             Self::Repeat { which, change } => repeat(cluster, which, change),
             Self::Vary { which, place, count } => {
@@ -113,6 +110,7 @@ impl Nonsense {
                 };
                 let content = change.unwrap_or(Change::None).apply(&content.unwrap());
                 let content = Bounded::from_first(content.iter().copied());
+
                 let message =
                     LeaseMessage { round: round.into(), is_answer: kind % 7 == 6, content };
                 cluster.forge(node, &Frame::Control(ControlMessage::Lease(Box::new(message))));

@@ -164,6 +164,7 @@ impl Model {
         if to == Move::Stop {
             return self.end();
         }
+
         let old = self.state;
         let new = if let Move::Next(state) = to { state } else { old };
         if self.enters && (first || new != old || to == Move::Repeat) {
@@ -174,6 +175,8 @@ impl Model {
             }
         }
         self.state = new;
+
+        // The last `Postpone` action decides whether the event is postponed.
         if let Some(event) = of {
             let last = deeds.iter().rev().find_map(|deed| match deed {
                 Deed::Postpone(on) => Some(*on),
@@ -183,17 +186,22 @@ impl Model {
                 self.postponed.push(event);
             }
         }
+
+        // A state change cancels the state timeout, and retries the postponed events first.
         if new != old {
             self.running.retain(|running| running.kind != Kind::State);
             let queue = std::mem::take(&mut self.queue);
             self.queue = std::mem::take(&mut self.postponed);
             self.queue.extend(queue);
         }
+
+        // Inserted events precede all others.
         let inserted = deeds.iter().filter_map(|deed| match deed {
             Deed::Insert(note) => Some(Event { what: "internal", note: note.clone(), call: None }),
             _ => None,
         });
         self.queue = inserted.chain(std::mem::take(&mut self.queue)).collect();
+
         self.do_timeouts(&deeds);
     }
 
