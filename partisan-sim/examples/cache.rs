@@ -46,6 +46,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let mut config = common::quick();
     cache::configure(&mut config);
     let cluster = common::three(config).await?;
+
     let database = Database::default();
     let mut caches = Vec::new();
     for node in cluster.nodes() {

@@ -92,11 +92,13 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let mut config = common::quick();
     chat::configure(&mut config);
     let mut cluster = common::three(config).await?;
+
     let mut guests = Vec::new();
     for (number, nick) in ["ann", "ben", "cho"].into_iter().enumerate() {
         guests.push(Guest::enter(cluster.node(number), nick).await?);
     }
     say("ann, ben and cho are in the room, each on a separate node\n");
+
     for (who, words) in TALK {
         guests[who].say(words).await?;
         let mut heard = Vec::new();
@@ -113,6 +115,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
         let heard = guest.hear().await?;
         say(&format!("  {} hears {heard}", guest.nick));
     }
+
     cluster.kill(2).await;
     for (who, words) in [(0, "cho?"), (1, "she is gone")] {
         guests[who].say(words).await?;
@@ -131,10 +134,12 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let took =
         eventually("she sees all that was said", || async { Ok(cho.read().await? == all) }).await?;
     say(&format!("  after {} ms she sees all {} lines, in order", took.as_millis(), all.len()));
+
     guests[2].say("what did I miss?").await?;
     let heard = guests[0].hear().await?;
     say(&format!("  {heard}"));
     demand(heard == "cho: what did I miss?", "they hear her again")?;
+
     cluster.shutdown().await;
     Ok(())
 }
