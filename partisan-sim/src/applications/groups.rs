@@ -142,6 +142,7 @@ impl Trial {
             false => GroupCall::Leave(group, process),
         };
         self.0.borrow_mut().unacknowledged.insert(entry.clone());
+
         let server = server_of::<GroupServer>(world, node, &server_name());
         world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| match reply {
             Ok(GroupReply::Done) => {
@@ -199,17 +200,19 @@ impl Trial {
             let known = ask_all::<GroupServer>(world, &server_name(), &call, CALL_TIMEOUT);
             let watched =
                 ask_all::<Watcher>(world, &process_name(WATCHER), &group.clone(), CALL_TIMEOUT);
+
             for component in broadcast::components(world) {
                 let expected = self.expected(world, &component, &group);
                 // A process whose last request has an unknown outcome may or may not be a member.
-                let unacknowledged = |process: &ProcessId| {
+                let is_unacknowledged = |process: &ProcessId| {
                     self.0.borrow().unacknowledged.contains(&(group.clone(), *process))
                 };
                 let acknowledged = |found: &[ProcessId]| -> OrderedSet<ProcessId> {
-                    found.iter().copied().filter(|process| !unacknowledged(process)).collect()
+                    found.iter().copied().filter(|process| !is_unacknowledged(process)).collect()
                 };
                 let expected: OrderedSet<_> =
-                    expected.into_iter().filter(|process| !unacknowledged(process)).collect();
+                    expected.into_iter().filter(|process| !is_unacknowledged(process)).collect();
+
                 for node in component {
                     let found = match known.get(&node) {
                         Some(GroupReply::Processes(found)) => acknowledged(found),

@@ -92,12 +92,14 @@ impl Application for Trial {
             voters(world.hosts().len()).iter().filter_map(|name| world.number(name.id())).collect();
         for node in world.live().collect::<Vec<_>>() {
             // A node can acquire a lease only while it reaches a majority of the voters.
-            let reachable = |world: &World| {
-                let up = |voter: &&usize| **voter == node || world.is_connected(node, **voter);
-                2 * voters.iter().filter(up).count() > voters.len()
+            let has_quorum = |world: &World| {
+                let is_reachable =
+                    |voter: &&usize| **voter == node || world.is_connected(node, **voter);
+                2 * voters.iter().filter(is_reachable).count() > voters.len()
             };
+
             let end = world.now() + ACQUIRE_TIMEOUT;
-            while reachable(world) && world.violations().is_empty() {
+            while has_quorum(world) && world.violations().is_empty() {
                 let lease = process_name(&format!("own-{node}"));
                 let worker = Worker::new(lease, 1, &self.0);
                 let worker = world.spawn(node, worker);
@@ -112,6 +114,7 @@ impl Application for Trial {
                 }
             }
         }
+
         // Let the last holders finish.
         world.run_for(STEP_INTERVAL * 100);
         self.report_violation(world);

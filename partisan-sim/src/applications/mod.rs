@@ -123,15 +123,12 @@ pub fn agree<P: Protocol<Reply: PartialEq>>(
         let Some(component) = components.iter().find(|component| differ(component)) else {
             return;
         };
+
         if world.now() >= end {
             let text = format!("{component:?} differ after {within:?}: {replies:?}");
             let kind = ViolationKind::Undelivered;
-            return world.report(Violation::new(
-                kind,
-                world.now(),
-                component.first().copied(),
-                text,
-            ));
+            let node = component.first().copied();
+            return world.report(Violation::new(kind, world.now(), node, text));
         }
         world.run_for(Duration::from_secs(1));
     }

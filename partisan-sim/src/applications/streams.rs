@@ -177,17 +177,18 @@ impl Trial {
     fn await_completion(&self, world: &mut World) {
         // Finds a live process that does not know the outcome yet, and returns its node.
         let find_pending = |world: &World| {
-            let alive = |process: Option<ProcessId>| {
+            let node_if_alive = |process: Option<ProcessId>| {
                 let process = process?;
                 let node = world.number(process.node)?;
                 world.processes(node).contains(&process).then_some(node)
             };
             self.0.find(|stream, record| {
-                let sender = alive(record.sender).filter(|_| record.sent.is_none());
-                let receiver = alive(record.receiver).filter(|_| record.received.is_none());
+                let sender = node_if_alive(record.sender).filter(|_| record.sent.is_none());
+                let receiver = node_if_alive(record.receiver).filter(|_| record.received.is_none());
                 sender.or(receiver).map(|node| (node, format!("stream {stream}: {record:?}")))
             })
         };
+
         // Let newly spawned processes start.
         world.run_for(Duration::from_secs(1));
         let end = world.now() + COMPLETION_TIMEOUT;
@@ -198,10 +199,12 @@ impl Trial {
             }
             world.run_for(Duration::from_secs(1));
         }
+
         let violation = self.0.find(|stream, record| {
             let confirmed = record.sent == Some(Progress::Confirmed);
-            let violation = record.wrong.is_some() || (confirmed && record.received != Some(true));
-            violation.then(|| format!("stream {stream}: {record:?}"))
+            let is_violation =
+                record.wrong.is_some() || (confirmed && record.received != Some(true));
+            is_violation.then(|| format!("stream {stream}: {record:?}"))
         });
         if let Some(text) = violation {
             broken(world, 0, text);

@@ -188,6 +188,7 @@ impl<G: Grain> Silo<G> {
             let active = Active { process, monitor, used, is_stopping: false, waiting };
             self.active.insert(job.id.clone(), active);
         }
+
         let until = self.leases.get(&slot).map_or(0, |until| until.as_nanos());
         let Some(active) = self.active.get_mut(&job.id) else {
             return;
@@ -210,10 +211,12 @@ impl<G: Grain> Silo<G> {
         let me = cx.me();
         self.last_attempt += 1;
         let number = self.last_attempt;
+
         let mut granted = 0;
         let mut held_by = None;
         let mut outstanding = 0;
         for voter in self.options.voters.clone() {
+            // This node's own vote needs no call.
             if voter == me.node {
                 match self.vote(started_at, slot, (me, number)) {
                     SiloReply::Granted => granted += 1,
@@ -229,6 +232,7 @@ impl<G: Grain> Silo<G> {
                 outstanding += 1;
             }
         }
+
         self.attempts
             .insert(slot, Attempt { number, started_at, outstanding, granted, held_by, waiting });
         self.try_complete(cx, slot);
@@ -268,6 +272,7 @@ impl<G: Grain> Silo<G> {
         if !won && attempt.granted + attempt.outstanding >= quorum {
             return;
         }
+
         let Some(Attempt { number, started_at, held_by, waiting, .. }) =
             self.attempts.remove(&slot)
         else {
@@ -281,6 +286,8 @@ impl<G: Grain> Silo<G> {
             // still relies on them.
             self.release_votes(cx, slot, number);
         }
+
+        // Serve the waiting jobs here, or else forward them to the lease's holder.
         for job in waiting {
             match held_by {
                 _ if self.can_serve(slot, cx.now()) => self.deliver(cx, slot, job),

@@ -106,6 +106,7 @@ impl Trial {
         let begin = world.now();
         let call = CacheCall::Get(key.to_owned());
         let key = key.to_owned();
+
         world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
             let value = match reply {
                 Ok(CacheReply::Value(value)) => value.and_then(|value| value.parse().ok()),
@@ -114,6 +115,7 @@ impl Trial {
             };
             // Written values start at 1, so 0 stands for a key without a value.
             let value: u64 = value.unwrap_or_default();
+
             // Two writes may be concurrent, so a value counts as replaced only once two later
             // writes have been acknowledged.
             let replaced = self.replaced.borrow();
@@ -122,6 +124,7 @@ impl Trial {
             later.sort_unstable();
             let since = later.get(1).map(|stored| begin.since(*stored));
             drop(replaced);
+
             if since.is_some_and(|since| since > MAX_AGE + CALL_TIMEOUT) {
                 broken(world, node, format!("{key} is {value}, which was replaced {since:?} ago"));
             }

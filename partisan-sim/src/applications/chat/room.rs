@@ -197,6 +197,7 @@ impl Room {
         question: StoreQuestion,
     ) -> CallResult<Self> {
         let dot = |key: &[u8]| read_whole::<Dot>(key);
+
         let answer = match question {
             StoreQuestion::Merge { payload, .. } => match read_whole(&payload) {
                 Ok(line) => self.on_line(cx, line),
@@ -218,17 +219,15 @@ impl Room {
                 }
             }
             StoreQuestion::Exchange { peer } => {
-                let with = ServerRef::named(peer.node, server_name());
-                return match self.call_replica(
-                    cx,
-                    (with, caller),
-                    &ChatCall::Compare(self.shown.clone()),
-                ) {
+                let replica = ServerRef::named(peer.node, server_name());
+                let compare = ChatCall::Compare(self.shown.clone());
+                return match self.call_replica(cx, (replica, caller), &compare) {
                     true => CallResult::later(),
                     false => CallResult::reply(ChatReply::Store(StoreAnswer::Failed)),
                 };
             }
         };
+
         CallResult::reply(ChatReply::Store(answer))
     }
 

@@ -51,6 +51,8 @@ impl Ledger {
             if *self.dots.entry(line.dot).or_insert(number) != number {
                 return Some("a line has changed".into());
             }
+
+            // The replica may only append to the lines that it has shown.
             let shown = self.shown.entry(incarnation).or_default();
             match shown.get(index) {
                 Some(before) if *before != line.dot => return Some("the order has changed".into()),
@@ -58,6 +60,8 @@ impl Ledger {
                 None if shown.contains(&line.dot) => return Some("a line is shown twice".into()),
                 None => {}
             }
+
+            // A new line must follow all its causal predecessors.
             let mut shown_before = Context::default();
             shown.iter().for_each(|dot| shown_before.add(*dot));
             if !shown_before.includes(&line.after) || !shown_before.includes(&self.written[number])

@@ -156,6 +156,8 @@ impl Replica {
         if old.is_none() && self.objects.len() >= keys {
             return Err(Refusal::TooManyKeys(keys));
         }
+
+        // Write to a copy, so that a refusal leaves the replica unchanged.
         let mut object = old.cloned().unwrap_or_default();
         let dot = object.write(writer, known, value).ok_or(Refusal::TooManyWriters(writers))?;
         if object.values().len() > siblings {
@@ -164,6 +166,7 @@ impl Replica {
         if object.context().writers() > writers {
             return Err(Refusal::TooManyWriters(writers));
         }
+
         self.put(key, object);
         Ok(dot)
     }
@@ -196,10 +199,13 @@ impl Replica {
         for (key, object) in theirs.objects {
             self.merge(&key, object);
         }
+
         let mut out = Step::default();
         for key in theirs.wanted {
             self.add_object(&mut out, &key);
         }
+
+        // Descend one level wherever the hash trees differ.
         let mut keys = 0;
         let differences = theirs.branches.iter().flat_map(|branch| self.tree.compare(branch));
         for difference in differences.take(MAX_BRANCHES) {
@@ -216,6 +222,7 @@ impl Replica {
                 Differs::Leaf(_) => {}
             }
         }
+
         for leaf in theirs.leaves {
             self.compare(&mut out, leaf);
         }

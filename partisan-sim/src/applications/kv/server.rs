@@ -168,10 +168,13 @@ impl Kv {
         if copies > 1 && self.waiting.len() >= MAX_WAITING {
             return CallResult::reply(KvReply::Refused(Refusal::Busy(MAX_WAITING)));
         }
+
         let dot = match self.replica.write(cx.me(), &key, &known, value) {
             Ok(dot) => dot,
             Err(refusal) => return CallResult::reply(KvReply::Refused(refusal)),
         };
+
+        // Replicate the write. It asks for confirmations only if the caller waits for copies.
         let confirm = (copies > 1).then(|| cx.me());
         let object = self.replica.get(&key).cloned().unwrap_or_default();
         let update = Update { object, confirm };
@@ -183,10 +186,13 @@ impl Kv {
             let key = name.into();
             cx.broadcast(Broadcast { handler, key, payload: payload.into() });
         }
+
         let holders = vec![cx.me()];
         if copies <= 1 {
             return CallResult::reply(KvReply::Stored { dot, holders });
         }
+
+        // Reply when enough replicas have confirmed the write, or at the timeout.
         let me = ServerRef::<Self>::new(cx.me());
         // If the timer cannot be set, the caller's own timeout still applies.
         _ = me.cast_after(cx, REPLICATION_TIMEOUT, &KvCast::GiveUp { key: key.clone(), dot });
@@ -207,6 +213,7 @@ impl Kv {
                 .filter(|object| object.context().covers(&subject.dot))
                 .cloned()
         };
+
         let answer = match question {
             StoreQuestion::Merge { key, payload } => self.merge(cx, &key, &payload),
             StoreQuestion::IsStale { key } => match read_whole(&key) {
@@ -329,14 +336,14 @@ impl GenServer for Kv {
     fn handle_cast(&mut self, cast: KvCast, cx: &mut ActorContext<'_>) -> Next<Self> {
         match cast {
             KvCast::Held { key, dot, holder } => {
-                let place = (key, dot);
-                if let Some(waiting) = self.waiting.get_mut(&place)
+                let write = (key, dot);
+                if let Some(waiting) = self.waiting.get_mut(&write)
                     && !waiting.holders.contains(&holder)
                 {
                     waiting.holders.push(holder);
                     if waiting.holders.len() >= waiting.copies
                         && let Some(PendingWrite { caller, holders, .. }) =
-                            self.waiting.remove(&place)
+                            self.waiting.remove(&write)
                     {
                         caller.reply(cx, &KvReply::Stored { dot, holders });
                     }

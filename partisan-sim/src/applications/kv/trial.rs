@@ -114,23 +114,27 @@ impl Ledger {
             return Some(format!("it has forgotten a part of {returned:?}"));
         }
         returned.join(object.context());
+
+        // A dot always stands for the same write.
         for (dot, value) in object.values() {
             let Some(number) = self.of_value(key, value) else {
                 return Some(format!("{value:?} was never written"));
             };
-            let known = *self.dots.entry((key.clone(), *dot)).or_insert(number);
-            if known != number {
-                return Some(format!("{dot:?} has changed from write {known} to write {number}"));
+            let earlier = *self.dots.entry((key.clone(), *dot)).or_insert(number);
+            if earlier != number {
+                return Some(format!("{dot:?} has changed from write {earlier} to write {number}"));
             }
         }
+
         // Each write that the object's context covers must be present, deleted or replaced.
-        let known = |(of, dot): &(Key, Dot)| of == key && object.context().covers(dot);
-        for ((_, dot), number) in self.dots.iter().filter(|(write, _)| known(write)) {
+        let is_covered = |(of, dot): &(Key, Dot)| of == key && object.context().covers(dot);
+        for ((_, dot), number) in self.dots.iter().filter(|(write, _)| is_covered(write)) {
             let is_present = object.values().contains_key(dot);
             let deleted = self.attempts[*number].delete;
             if !is_present && !deleted && !self.is_replaced(key, dot) {
                 return Some(format!("write {number} is gone, but nothing replaced it"));
             }
+
             // A value must not survive as a sibling of the write that replaced it.
             let replaces = |other: &usize| self.attempts[*other].known.covers(dot);
             let siblings = object.values().keys();
@@ -250,11 +254,8 @@ impl Trial {
         let mut known: OrderedMap<usize, OrderedMap<Key, Object>> = OrderedMap::new();
         for (node, reply) in contents {
             let KvReply::Contents(objects) = reply else {
-                return broken(
-                    world,
-                    node,
-                    format!("the request for contents got the reply {reply:?}"),
-                );
+                let text = format!("the request for contents got the reply {reply:?}");
+                return broken(world, node, text);
             };
             let incarnation = (node, world.hosts()[node].starts());
             for (key, object) in &objects {
@@ -262,6 +263,7 @@ impl Trial {
             }
             known.insert(node, objects.into_iter().collect());
         }
+
         for component in broadcast::components(world) {
             let alive: Vec<ProcessId> =
                 component.iter().flat_map(|n| world.processes(*n)).collect();

@@ -216,11 +216,13 @@ impl Application for Trial {
         let mut stable_pairs = connected_pairs(world);
         self.disconnects.clear();
         world.run_for(PROPAGATION_TIMEOUT);
+
         // Check the earlier events before the burst.
         for listener_id in &listeners {
             self.clone().fetch_events(world, *listener_id);
         }
         world.run_for(CALL_TIMEOUT);
+
         self.ledger.borrow_mut().acknowledged.clear();
         for _ in 0..BURST {
             for ListenerId { node, starts, slot } in &listeners {
@@ -229,6 +231,7 @@ impl Application for Trial {
             world.run_for(Duration::from_millis(50));
         }
         world.run_for(CALL_TIMEOUT);
+
         stable_pairs.retain(|(one, other)| !self.disconnects.contains(world, *one, *other));
         for listener_id in &listeners {
             self.clone().fetch_events(world, *listener_id);
@@ -261,17 +264,14 @@ impl Trial {
             let sessions = ledger.sessions.get(&incarnation);
             sessions.and_then(|sessions| sessions.get(slot as usize)).copied()
         };
+
         let Some(session) = session else {
             let open = RouterCall::Open;
             return world.ask(node, &server, &open, Some(CALL_TIMEOUT), move |world, reply| {
                 match reply {
                     Ok(RouterReply::Opened(session)) => {
-                        self.ledger
-                            .borrow_mut()
-                            .sessions
-                            .entry(incarnation)
-                            .or_default()
-                            .push(session);
+                        let mut ledger = self.ledger.borrow_mut();
+                        ledger.sessions.entry(incarnation).or_default().push(session);
                     }
                     Err(AnswerError::Call(_)) => {}
                     other => {
@@ -280,6 +280,8 @@ impl Trial {
                 }
             });
         };
+
+        // The payload is the publication's index in the ledger.
         let publication = {
             let mut ledger = self.ledger.borrow_mut();
             ledger.published.push((session, topic.clone()));
