@@ -99,11 +99,13 @@ impl Checker for Alternation {
                 _ => None,
             })
         };
+
         for notification in notifications() {
             if let Err(text) = self.apply(step.node, notification) {
                 report(text);
             }
         }
+
         // Channels without a node are checked only after the whole step has been applied.
         for notification in notifications() {
             let peer = match notification {

@@ -41,6 +41,7 @@ impl Checker for Arrivals {
         if self.has_injected_partition {
             return;
         }
+
         if let Happened::Closed(connection) = step.happened {
             self.remove_connection(step.node, connection);
         }
@@ -48,10 +49,8 @@ impl Checker for Arrivals {
             match action {
                 Action::Send { connection, frame: Frame::App { payload, .. } } => {
                     if let Some(stamp) = Stamp::read_any(payload) {
-                        let at = step.now;
-                        let from = step.node;
-                        let connection = *connection;
-                        self.sent.insert(stamp.number, Sent { at, from, connection });
+                        let sent = Sent { at: step.now, from: step.node, connection: *connection };
+                        self.sent.insert(stamp.number, sent);
                     }
                 }
                 Action::Deliver(delivery) if !self.sent.is_empty() => {

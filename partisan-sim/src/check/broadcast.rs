@@ -84,10 +84,12 @@ impl Checker for Watch {
         let mut report = |(kind, text)| {
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
+
         let mut state = self.0.0.borrow_mut();
         if let Some(Event::Answered { id, response: Response::Merge(merged) }) = step.told {
             state.on_merged(step, *id, *merged);
         }
+
         for action in step.actions {
             let (message, question) = match action {
                 Action::DeliverBroadcast(message) => (message, None),
@@ -103,6 +105,7 @@ impl Checker for Watch {
                 report((ViolationKind::Altered, text));
             }
         }
+
         if world.hosts().len() <= MAX_CHECKED_NODES
             && let Some(text) = world.hosts()[step.node].node().and_then(link_error)
         {
@@ -126,11 +129,14 @@ impl LedgerState {
         // While a node is starting, its host does not hold it yet.
         let instance = host.node().map_or(message.id.origin, Node::instance);
         self.handlers.entry(message.id).or_insert(message.handler);
+
         let Some(question) = question else {
             let nodes = self.received.entry(message.id).or_default();
             let before = nodes.insert(step.node, Received { start, instance, at: step.now });
             return before.is_none_or(|before| before.start != start).then_some(());
         };
+
+        // A merge may be repeated only after a restart, or once its retry is due.
         let retry_from = Some(step.now + host.env.config.broadcast.question_timeout);
         self.questions.insert((step.node, question), message.id);
         let merge = Merge { start, question, retry_from };
@@ -171,6 +177,7 @@ impl LedgerState {
         if stored && !is_for_store {
             return None;
         }
+
         let (from, number) = if stored {
             let entry = Entry::of_subject(&message.key);
             let entry = entry.filter(|entry| entry.payload() == *payload);
@@ -187,6 +194,7 @@ impl LedgerState {
             }
             None => return None,
         };
+
         let origin = world.number(id.origin.node);
         if origin.is_none() || from.is_some_and(|from| origin != Some(from as usize)) {
             return Some(format!("{id} was sent by node {from:?}"));
@@ -243,7 +251,9 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
         let kind = ViolationKind::Undelivered;
         Some(Violation::new(kind, world.now(), Some(node), text))
     };
+
     for component in components(world) {
+        // Every node must have each message that a node of its component holds.
         for (id, received) in &state.received {
             let holder = component.iter().find(|node| is_held(world, **node, received.get(node)));
             let Some(holder) = holder else { continue };
@@ -253,8 +263,8 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
                 let handles = handler.is_some_and(|handler| handles(world, **node, handler));
                 // A node that lost its state and whose clock went back may reuse an earlier
                 // incarnation. It then treats the messages of that incarnation as its own.
-                let is_origin =
-                    world.hosts()[**node].node().is_some_and(|it| it.instance() == id.origin);
+                let running = world.hosts()[**node].node();
+                let is_origin = running.is_some_and(|node| node.instance() == id.origin);
                 handles
                     && !is_origin
                     && received.get(*node).is_none_or(|received| received.start != start)
@@ -263,15 +273,17 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
                 return violation(*node, format!("lacks {id}, which node {holder} has"));
             }
         }
+
+        // All stores of a component must be equal.
         let first = component.first().copied().unwrap_or_default();
         let other = component.iter().find(|node| world.store(**node) != world.store(first));
-        if let Some(node) = other.filter(|_| has_store(world, first)) {
+        if let Some(node) = other
+            && has_store(world, first)
+        {
             let node_store = world.store(*node);
             let first_store = world.store(first);
-            return violation(
-                *node,
-                format!("stores {node_store:?}, but node {first} stores {first_store:?}"),
-            );
+            let text = format!("stores {node_store:?}, but node {first} stores {first_store:?}");
+            return violation(*node, text);
         }
     }
     None
@@ -371,6 +383,7 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
     let component = components(world).into_iter().find(|component| component.contains(&root))?;
     let id = world.hosts()[root].name().id();
     world.hosts()[root].node()?.broadcast_tree(id).root?;
+
     let mut links = OrderedSet::new();
     for number in &component {
         let node = world.hosts()[*number].node()?;
@@ -378,17 +391,21 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
             links.insert((*number, world.number(eager)?));
         }
     }
+
     let violation =
         |node, text| Some(Violation::new(ViolationKind::Tree, world.now(), Some(node), text));
     if let Some((a, b)) = links.iter().find(|(a, b)| !links.contains(&(*b, *a))) {
         return violation(*a, format!("is eager to node {b} for {root}, but not vice versa"));
     }
+
     // A spanning tree of n nodes has n - 1 edges, and `links` holds each in both directions.
     if links.len() != 2 * (component.len() - 1) {
         let text =
             format!("{} nodes have {} eager links: {links:?}", component.len(), links.len() / 2);
         return violation(root, text);
     }
+
+    // The eager links must also reach every node from the root.
     let mut reached = OrderedSet::from_iter([root]);
     let mut frontier = vec![root];
     while let Some(node) = frontier.pop() {

@@ -29,11 +29,14 @@ impl Checker for Dialing {
         if hosts.len() > MAX_CHECKED_NODES {
             return;
         }
+
         // A session on demand shows that the dials succeeded, so they do not count.
-        let sessions = hosts[step.node].node().into_iter().flat_map(|it| it.routes().on_demand());
-        for peer in sessions.filter_map(|it| world.number(it.instance.node)) {
+        let sessions =
+            hosts[step.node].node().into_iter().flat_map(|node| node.routes().on_demand());
+        for peer in sessions.filter_map(|session| world.number(session.instance.node)) {
             self.dials.remove(&(step.node, peer));
         }
+
         for action in step.actions {
             let Action::Open { addresses, .. } = action else {
                 continue;
@@ -47,6 +50,7 @@ impl Checker for Dialing {
             if node.is_some_and(|node| node.routes().session(hosts[peer].name().id()).is_some()) {
                 continue;
             }
+
             let dials = self.dials.entry((step.node, peer)).or_default();
             dials.retain(|at| step.now.since(*at) < WINDOW);
             dials.push_back(step.now);

@@ -67,11 +67,13 @@ fn view_error(node: &Node, config: &HyParViewConfig) -> Option<String> {
     if let Some(both) = views.active.iter().find(|node| views.passive.contains(node)) {
         return Some(format!("has {both} in both views"));
     }
+
     let active_size = views.active.len();
     let passive_size = views.passive.len();
     if active_size > config.active_size || passive_size > config.passive_size {
         return Some(format!("has views of ({active_size}, {passive_size})"));
     }
+
     let neighbors: Vec<NodeId> = node.neighbors().iter().map(|neighbor| neighbor.node).collect();
     if neighbors != views.active {
         return Some(format!(
@@ -79,10 +81,11 @@ fn view_error(node: &Node, config: &HyParViewConfig) -> Option<String> {
             views.active
         ));
     }
+
     // Check for a session rather than a route: a peer that is disconnecting gracefully gets no more
     // messages, but its session lasts until the peer closes it.
-    let session = |peer: &NodeId| node.peer(*peer).is_some_and(|info| info.epoch.is_some());
-    if let Some(peer) = views.active.iter().find(|peer| !session(peer)) {
+    let has_session = |peer: &NodeId| node.peer(*peer).is_some_and(|info| info.epoch.is_some());
+    if let Some(peer) = views.active.iter().find(|peer| !has_session(peer)) {
         return Some(format!("has {peer} in its active view but no session with it"));
     }
     let non_neighbor = session_without_deadline(node, &views.active)?;
@@ -126,6 +129,8 @@ pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
 #[must_use]
 pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
+
+    // Each departed node must be alone, and all others in one component.
     let cluster: BTreeSet<usize> = world.live().filter(|node| !departed.contains(node)).collect();
     let mut expected: Vec<BTreeSet<usize>> = departed.iter().map(|node| [*node].into()).collect();
     expected.push(cluster.clone());
@@ -140,9 +145,11 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
         };
         return violation(ViolationKind::Membership, None, text);
     }
+
     if let Some(problem) = world.live().find_map(|node| problem_of(world, node, departed)) {
         return Some(problem);
     }
+
     let underfull: Vec<_> =
         cluster.iter().filter_map(|node| underfull_view(world, *node)).collect();
     // Any two nodes with free slots in their active views should be neighbors. A large cluster may
@@ -152,7 +159,10 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
         other.map(|(other, _)| (*one, *other))
     });
     let unconnected: Vec<(usize, usize)> = unconnected.collect();
-    let (one, other) = *unconnected.first().filter(|_| unconnected.len() > cluster.len() / 100)?;
+    if unconnected.len() <= cluster.len() / 100 {
+        return None;
+    }
+    let (one, other) = unconnected[0];
     let text = format!("nodes {one} and {other} lack neighbors but are not neighbors");
     violation(ViolationKind::Membership, Some(one), text)
 }
@@ -166,6 +176,7 @@ pub fn problem_of(world: &World, node: usize, departed: &[usize]) -> Option<Viol
     let views = live.views();
     let active = numbers(world, &views.active);
     let passive = numbers(world, &views.passive);
+
     if let Some(text) = invalid_neighbor(world, live, &active) {
         return Some(violation(ViolationKind::Membership, text));
     }
@@ -173,10 +184,12 @@ pub fn problem_of(world: &World, node: usize, departed: &[usize]) -> Option<Viol
         let text = format!("remembers node {gone} in its passive view after its removal");
         return Some(violation(ViolationKind::Membership, text));
     }
-    let session = active.iter().find_map(|peer| mesh::session(world, node, *peer).err());
-    if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
+
+    let session_error = active.iter().find_map(|peer| mesh::session(world, node, *peer).err());
+    if let Some(text) = session_error.or_else(|| mesh::unused_connection(world, node)) {
         return Some(violation(ViolationKind::Connections, text));
     }
+
     // X-BOT may be connected to candidates at any time, so these sessions are not leaks.
     // `SoundViews` checks that each has a deadline.
     let leak = match config.xbot {

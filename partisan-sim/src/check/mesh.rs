@@ -63,6 +63,7 @@ pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), Str
     let remote_session = remote_node.routes().peer(local_node.instance().node);
     let remote_session =
         remote_session.ok_or_else(|| format!("node {peer} has no session with it"))?;
+
     if local_session.epoch != remote_session.epoch
         || local_session.instance != remote_node.instance()
     {
@@ -73,9 +74,10 @@ pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), Str
     if !local_session.is_full() {
         return Err(format!("lanes to node {peer} are missing: {:?}", local_session.channels));
     }
-    let remote_session: BTreeSet<_> = remote_session.connections().collect();
+
+    let remote_connections: BTreeSet<_> = remote_session.connections().collect();
     for link in world.network().links(node).filter(|link| link.peer == peer) {
-        let is_in_session = link.peer_id.is_some_and(|id| remote_session.contains(&id));
+        let is_in_session = link.peer_id.is_some_and(|id| remote_connections.contains(&id));
         if !is_in_session {
             return Err(format!("{link:?} is not part of node {peer}'s session"));
         }

@@ -37,16 +37,19 @@ impl Checker for Order {
             let mut report = |kind, text| {
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             };
+
             if !self.delivered.insert(stamp.number) {
                 report(ViolationKind::Duplicate, format!("{stamp:?} arrived twice"));
                 continue;
             }
+
             let config = world.hosts()[step.node].env.config.clone();
             let lanes = config.channels.options(stamp.channel).map(|options| options.parallelism);
             if lanes.is_some() && delivery.channel != stamp.channel {
                 let text = format!("{stamp:?} arrived on {:?}", delivery.channel);
                 report(ViolationKind::Misdelivered, text);
             }
+
             // Without an ordering key, FIFO order is guaranteed only on a single-lane channel.
             if stamp.key.is_none() && lanes != Some(1) {
                 continue;

@@ -33,27 +33,27 @@ impl Checker for Partitions {
             let kind = ViolationKind::Partition;
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
-        let mut changed = false;
+
+        let mut has_changed = false;
         for action in step.actions {
             match action {
                 Action::Notify(Notification::PartitionInjected { id }) => {
-                    changed = true;
+                    has_changed = true;
                     if let Some(text) = self.reported(step.node, node).on_injected(*id, node) {
                         report(text);
                     }
                 }
                 Action::Notify(Notification::PartitionResolved { id }) => {
-                    changed = true;
+                    has_changed = true;
                     if let Some(text) = self.reported(step.node, node).on_resolved(*id) {
                         report(text);
                     }
                 }
                 Action::Send { connection, frame: Frame::App { .. } | Frame::Relayed { .. } } => {
-                    let partitioned =
-                        self.nodes.get(&step.node).filter(|reported| !reported.active.is_empty());
-                    let peer = partitioned.and_then(|_| relay::peer(world, step.node, *connection));
-                    let peer = peer.map(|peer| world.hosts()[peer].name().id());
-                    if let (Some(reported), Some(peer)) = (partitioned, peer)
+                    if let Some(reported) = self.nodes.get(&step.node)
+                        && !reported.active.is_empty()
+                        && let Some(peer) = relay::peer(world, step.node, *connection)
+                        && let peer = world.hosts()[peer].name().id()
                         && reported.active.values().any(|nodes| nodes.contains(&peer))
                     {
                         report(format!("sends to {peer} across a partition"));
@@ -62,9 +62,10 @@ impl Checker for Partitions {
                 _ => {}
             }
         }
-        if changed
-            && let Some(text) =
-                self.nodes.get(&step.node).and_then(|reported| reported.list_mismatch(node))
+
+        if has_changed
+            && let Some(reported) = self.nodes.get(&step.node)
+            && let Some(text) = reported.list_mismatch(node)
         {
             report(text);
         }

@@ -24,11 +24,13 @@ pub struct Pings {
 impl Checker for Pings {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let peer_of = |connection| world.network().peer_of(step.node, connection);
+        // Any frame from a peer answers all pings to it.
         if let Happened::Received(connection) = step.happened
             && let Some(peer) = peer_of(connection)
         {
             self.unanswered.remove(&(step.node, peer));
         }
+
         for action in step.actions {
             if let Action::Send { connection, frame } = action
                 && let Frame::Control(ControlMessage::Ping { .. }) = frame
@@ -37,12 +39,11 @@ impl Checker for Pings {
                 let config = &world.hosts()[step.node].env.config.connections.keep_alive;
                 let pings = self.unanswered.entry((step.node, peer)).or_default();
                 // X-BOT may ping at any time to measure latency, so count one per idle timeout.
-                if pings
-                    .iter()
-                    .all(|(by, at)| by != connection || *at + config.idle_timeout <= step.now)
-                {
+                let is_recent = |at| at + config.idle_timeout > step.now;
+                if !pings.iter().any(|(by, at)| by == connection && is_recent(*at)) {
                     pings.push((*connection, step.now));
                 }
+
                 let count = pings.iter().filter(|(by, _)| by == connection).count();
                 if config.enabled && count > usize::from(config.max_attempts) + SPARE_PINGS {
                     let text = format!("keeps pinging the silent node {peer} on {connection:?}");

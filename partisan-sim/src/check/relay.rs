@@ -38,12 +38,15 @@ impl Checker for Relays {
         let mut report = |kind, text| {
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
+
         for action in step.actions {
             let problem = match action {
                 Action::Deliver(delivery) => self.on_delivery(step.node, world, delivery),
                 Action::Send { connection, frame: Frame::Relayed { header, payload } } => {
                     // A hop count of 1 marks the origin's own transmission.
-                    if let (1, Some(stamp)) = (header.hops, Stamp::read(payload)) {
+                    if header.hops == 1
+                        && let Some(stamp) = Stamp::read(payload)
+                    {
                         self.numbers.insert(header.id, stamp.number);
                     }
                     let peer = peer(world, step.node, *connection);
@@ -54,8 +57,11 @@ impl Checker for Relays {
                 }
                 _ => None,
             };
-            problem.into_iter().for_each(|(kind, text)| report(kind, text));
+            if let Some((kind, text)) = problem {
+                report(kind, text);
+            }
         }
+
         if let Some(text) = reply_mismatch(step, world) {
             report(ViolationKind::FalseFailure, text);
         }
@@ -73,6 +79,7 @@ impl Relays {
             return (!to_name && Stamp::is_spoilt(&delivery.payload))
                 .then(|| (ViolationKind::Misdelivered, text()));
         };
+
         let sender = world.hosts().get(stamp.from as usize).map(|host| host.name().id());
         let is_correct = stamp.to as usize == node
             && sender == Some(delivery.from)
@@ -82,6 +89,7 @@ impl Relays {
             let text = format!("{stamp:?} is delivered as {delivery:?}");
             return Some((ViolationKind::Misdelivered, text));
         }
+
         if !stamp.relay {
             return None;
         }
@@ -108,6 +116,7 @@ impl Relays {
             let text = format!("sends {:?} to {peer:?} twice", header.id);
             return Some((ViolationKind::Loop, text));
         }
+
         if let Some(peer) = peer {
             self.sources.entry((peer, header.id)).or_default().insert(node);
         }
@@ -115,11 +124,12 @@ impl Relays {
         // A node must not return a message to its only source, nor flood it to its origin.
         let only_source = sources.filter(|sources| sources.len() == 1).and_then(OrderedSet::first);
         let origin = world.number(header.id.origin);
-        if only_source.is_some() && only_source == peer.as_ref() || header.flooded && peer == origin
-        {
+        let is_to_only_source = only_source.is_some() && only_source == peer.as_ref();
+        if is_to_only_source || (header.flooded && peer == origin) {
             let text = format!("sends {:?} back to {peer:?}", header.id);
             return Some((ViolationKind::Loop, text));
         }
+
         let max_hops = host.env.config.relay.ttl;
         let is_to_target = peer.is_some() && peer == world.number(header.target);
         // Once the TTL is used up, one extra hop is allowed if it leads to the target.
@@ -172,6 +182,7 @@ fn reply_mismatch(step: &Step<'_>, world: &World) -> Option<String> {
     let Happened::Command(command_ticket) = step.happened else {
         return None;
     };
+
     let local_node = world.hosts().get(step.node).and_then(NodeHost::node)?.instance().node;
     // Reliable messages are sent when they are due, independently of this command.
     let is_plain_message = |header: &RelayHeader| header.cargo == RelayedFrame::Message;
@@ -184,6 +195,7 @@ fn reply_mismatch(step: &Step<'_>, world: &World) -> Option<String> {
         _ => None,
     });
     let sent: OrderedSet<u64> = numbers.collect();
+
     let reply = step.actions.iter().find_map(|action| match action {
         Action::Reply { ticket, result } if *ticket == command_ticket => Some(result),
         _ => None,

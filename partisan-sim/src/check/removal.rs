@@ -35,18 +35,19 @@ impl Checker for NoResurrection {
         if !has_permanent_removals(world, observer) {
             return;
         }
+
         for action in step.actions {
             match action {
                 Action::Notify(Notification::MemberJoined { spec, incarnation }) => {
                     let key = (observer, spec.id());
                     self.known.insert(key, *incarnation);
+
                     let tombstone_lifetime = tombstone_lifetime(world, observer);
-                    let gone = self.gone.get(&key).filter(|gone| {
-                        *incarnation <= gone.last
-                            && step.now.since(gone.at) < tombstone_lifetime
-                            && !has_restarted(world, spec.id(), *incarnation, gone.starts)
-                    });
-                    if let Some(Tombstone { last, .. }) = gone {
+                    if let Some(Tombstone { last, at, starts }) = self.gone.get(&key)
+                        && incarnation <= last
+                        && step.now.since(*at) < tombstone_lifetime
+                        && !has_restarted(world, spec.id(), *incarnation, *starts)
+                    {
                         let text = format!(
                             "{} joined as incarnation {incarnation} after {last} had left",
                             spec.name()
@@ -68,14 +69,12 @@ impl Checker for NoResurrection {
                 _ => {}
             }
         }
+
         // An observer whose own incarnation has changed has rejoined, so it starts afresh.
         let node = world.hosts().get(observer).and_then(NodeHost::node);
-        let observer_incarnation = node.map(Node::instance).map(|instance| instance.incarnation);
-        if let Some(observer_incarnation) = observer_incarnation
-            && self
-                .observers
-                .insert(observer, observer_incarnation)
-                .is_some_and(|before| before != observer_incarnation)
+        if let Some(instance) = node.map(Node::instance)
+            && let Some(before) = self.observers.insert(observer, instance.incarnation)
+            && before != instance.incarnation
         {
             self.reset_observer(observer);
         }

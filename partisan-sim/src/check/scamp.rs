@@ -18,16 +18,20 @@ fn views(world: &World, node: usize) -> (BTreeSet<usize>, BTreeSet<usize>) {
 #[doc(alias = "connected components")]
 #[must_use]
 pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
+    // Treat each view entry between live nodes as an undirected link.
     let mut links: BTreeMap<usize, BTreeSet<usize>> =
         world.live().map(|node| (node, BTreeSet::new())).collect();
     for node in world.live() {
-        for peer in views(world, node).0 {
+        let (view, _) = views(world, node);
+        for peer in view {
             if links.contains_key(&peer) {
                 links.entry(node).or_default().insert(peer);
                 links.entry(peer).or_default().insert(node);
             }
         }
     }
+
+    // Find each component by a depth-first search.
     let mut unvisited: BTreeSet<usize> = world.live().collect();
     let mut parts = Vec::new();
     while let Some(first) = unvisited.pop_first() {
@@ -60,6 +64,8 @@ pub fn mean_view(world: &World) -> f64 {
 #[must_use]
 pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
+
+    // Each departed node must be alone, and all others in one component.
     let together = world.live().filter(|node| !departed.contains(node)).collect();
     let mut expected: Vec<BTreeSet<usize>> = departed.iter().map(|node| [*node].into()).collect();
     expected.push(together);
@@ -70,22 +76,24 @@ pub fn problem(world: &World, departed: &[usize]) -> Option<Violation> {
         let text = format!("the connected components are {found:?} instead of {expected:?}");
         return violation(ViolationKind::Membership, None, text);
     }
+
     for node in world.live() {
         let (view, in_view) = views(world, node);
         if let Some(dead) = view.iter().find(|peer| world.hosts()[**peer].node().is_none()) {
             let text = format!("has the dead node {dead} in its view");
             return violation(ViolationKind::Membership, Some(node), text);
         }
+
         let listed_by = world.live().filter(|other| views(world, *other).0.contains(&node));
         let listed_by: BTreeSet<usize> = listed_by.collect();
         if listed_by != in_view {
             let text = format!("is in the views of {listed_by:?}; its in-view is {in_view:?}");
             return violation(ViolationKind::Membership, Some(node), text);
         }
+
         let peers: Vec<usize> = view.union(&in_view).copied().collect();
-        let sessions = peers.iter().map(|peer| mesh::session(world, node, *peer));
-        let session = sessions.into_iter().find_map(Result::err);
-        if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
+        let session_error = peers.iter().find_map(|peer| mesh::session(world, node, *peer).err());
+        if let Some(text) = session_error.or_else(|| mesh::unused_connection(world, node)) {
             return violation(ViolationKind::Connections, Some(node), text);
         }
         if let Some(text) = mesh::leak(world, node, &peers) {

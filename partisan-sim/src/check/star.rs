@@ -50,6 +50,7 @@ fn of_node(
     servers: &BTreeSet<usize>,
     config: &ClientServerConfig,
 ) -> Option<(ViolationKind, String)> {
+    // A server knows all nodes, and a client only the servers and itself.
     let is_server = servers.contains(&node);
     let expected_members: BTreeSet<usize> = match is_server {
         true => group.iter().copied().collect(),
@@ -60,6 +61,7 @@ fn of_node(
         let text = format!("has the members {members:?} instead of {expected_members:?}");
         return Some((ViolationKind::Membership, text));
     }
+
     let wanted = config.servers.min(servers.len());
     // A server's peers are all servers, and the clients that have chosen it.
     let peers: BTreeSet<usize> = match is_server {
@@ -76,11 +78,13 @@ fn of_node(
         let text = format!("is connected to {peers:?}, but needs {wanted} of {servers:?}");
         return Some((ViolationKind::Connections, text));
     }
+
     let others = peers.iter().filter(|peer| **peer != node);
-    let session = others.map(|peer| mesh::session(world, node, *peer)).find_map(Result::err);
-    if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
+    let session_error = others.map(|peer| mesh::session(world, node, *peer)).find_map(Result::err);
+    if let Some(text) = session_error.or_else(|| mesh::unused_connection(world, node)) {
         return Some((ViolationKind::Connections, text));
     }
+
     let peers: Vec<_> = peers.into_iter().collect();
     mesh::leak(world, node, &peers).map(|text| (ViolationKind::Leak, text))
 }

@@ -69,6 +69,7 @@ impl Acknowledged {
 
 impl Checker for Acknowledged {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
+        // Record the message that this step sends.
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told
             && let Some(Said::Parcel(parcel)) = Said::read(&send.payload)
         {
@@ -81,11 +82,14 @@ impl Checker for Acknowledged {
         {
             self.identical.insert((step.node, *ticket), send.to);
         }
+
+        // Check deliveries and outcomes against the record.
         for action in step.actions {
             if let Some(text) = self.count_identical(step.node, id(world, step.node), action) {
                 let kind = ViolationKind::Acknowledgement;
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             }
+
             let problem = match action {
                 Action::Deliver(delivery) => match Said::read(&delivery.payload) {
                     Some(Said::Parcel(parcel)) => {

@@ -60,9 +60,10 @@ impl Outcomes {
                 if !known.is_running(local(world, step.node, owner)) {
                     return;
                 }
+
                 let may_wait = world.hosts()[step.node].node().is_some_and(|node| {
                     node.config().on_demand.enabled
-                        && !node.routes().peer(server.node()).is_some_and(|it| it.is_full())
+                        && !node.routes().peer(server.node()).is_some_and(|peer| peer.is_full())
                 });
                 let call = Asked {
                     may_wait,
@@ -93,27 +94,29 @@ impl Outcomes {
         let Some(call) = self.open.remove(&(step.node, request)) else {
             return Some(format!("{request:?} gets {result:?}, but is not pending"));
         };
-        let remote = call.server.node() != id(world, step.node);
+
+        let is_remote = call.server.node() != id(world, step.node);
         let known = self.truth.known();
-        let ended = |reason: &ExitReason| match &call.server {
+        let has_exited_with = |reason: &ExitReason| match &call.server {
             Server::Process(target) => known.has_exited_with(target, reason),
             Server::Function(..) => false,
         };
+
         let is_justified = match (result, &call.server) {
             (Ok(answer), _) => *answer == answer_to(&call.payload),
             (Err(CallError::Timeout), _) => {
                 call.timeout.is_some_and(|timeout| step.now >= call.at + timeout)
             }
             (Err(CallError::NoConnection), server) => {
-                remote && known.broke_since(step.node, server.node(), call.step)
+                is_remote && known.broke_since(step.node, server.node(), call.step)
             }
             // A call fails as unsent in the step that made it, unless it waited for a session.
             (Err(CallError::NotSent(_)), _) => {
-                remote && (call.may_wait || call.step == known.step())
+                is_remote && (call.may_wait || call.step == known.step())
             }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
                 Target::Process(process) => *process == local(world, step.node, request.owner),
-                Target::Name(..) => !remote,
+                Target::Name(..) => !is_remote,
             },
             (Err(CallError::Failed(Failure::NoProcess)), Server::Process(target)) => {
                 known.was_absent_since(target, call.step)
@@ -125,9 +128,10 @@ impl Outcomes {
                     && known.lanes.was_overloaded_since(caller, server.node(), call.step);
                 is_shed || known.was_full_since(server.node(), call.step)
             }
-            (Err(CallError::Failed(Failure::Exited(reason))), _) => ended(reason),
+            (Err(CallError::Failed(Failure::Exited(reason))), _) => has_exited_with(reason),
             _ => false,
         };
+
         (!is_justified)
             .then(|| format!("{request:?} gets {result:?}, which is not justified for {call:?}"))
     }

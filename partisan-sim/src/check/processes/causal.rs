@@ -140,16 +140,18 @@ impl Checker for Causality {
         {
             self.on_send(world, step.node, (*ticket, &parcel), send.to);
         }
+
         let Some(node) = world.hosts()[step.node].node() else {
             return;
         };
         let me = node.instance();
-        // Each delivery that skips an abandoned predecessor justifies one timeout.
-        let mut justified = 0;
         let mut report = |text| {
             let kind = ViolationKind::Causality;
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
+
+        // Each delivery that skips an abandoned predecessor justifies one timeout.
+        let mut justified = 0;
         let mut has_delivered = false;
         for action in step.actions {
             match action {
@@ -175,6 +177,7 @@ impl Checker for Causality {
                 _ => {}
             }
         }
+
         if has_delivered {
             let timeouts = self.new_timeouts(world, step.node);
             if timeouts > justified {

@@ -96,6 +96,7 @@ impl ExitOrder {
         if !self.series.is_new((from, to), connection, message) {
             return;
         }
+
         let step = self.truth.known().step();
         // A signal may have been queued for a session on demand while its sender sent further
         // messages. Only the messages that were already transmitted then precede it.
@@ -109,23 +110,21 @@ impl ExitOrder {
                 if may_have_waited { last_transmitted.get(&(by, to)) } else { last_sent.get(&by) };
             (by, Sent { after: after.copied().unwrap_or(0), step })
         };
+
         match message {
             ProcessMessage::Exit { from, to: target, reason, linked } => {
                 let (by, sent) = sender(from);
-                let target = target.clone();
-                let reason = reason.clone();
-                let linked = *linked;
-                let exit = Exit { to: target, reason, linked, sent };
+                let exit =
+                    Exit { to: target.clone(), reason: reason.clone(), linked: *linked, sent };
                 self.exits.entry((by, to)).or_default().push(exit);
             }
             ProcessMessage::Link { from, to: other }
             | ProcessMessage::Unlink { from, to: other } => {
                 let (by, sent) = sender(from);
-                let links = matches!(message, ProcessMessage::Link { .. });
-                let birth = other.birth;
-                let serial = other.serial;
-                let other = ProcessId { node: id(world, to), birth, serial };
-                self.links.insert((by, other), (links, sent));
+                let is_link = matches!(message, ProcessMessage::Link { .. });
+                let other =
+                    ProcessId { node: id(world, to), birth: other.birth, serial: other.serial };
+                self.links.insert((by, other), (is_link, sent));
             }
             _ => {}
         }
@@ -152,18 +151,20 @@ impl ExitOrder {
     fn on_delivery(&self, world: &World, node: usize, note: &Note) -> Option<String> {
         let channels = &world.hosts()[node].env.config.channels;
         let options = channels.options(ChannelId::DEFAULT);
-        let ordered = options.is_some_and(|options| options.parallelism == 1);
+        let is_ordered = options.is_some_and(|options| options.parallelism == 1);
         // Signals are ordered only with remote messages on a single-lane default channel.
         if note.road.channel != ChannelId::DEFAULT.0
-            || !ordered
+            || !is_ordered
             || note.from.node == id(world, node)
         {
             return None;
         }
+
         if self.last_exit.get(&(note.from, node)).is_some_and(|last_exit| note.number <= *last_exit)
         {
             return Some(format!("{note:?} arrived after an exit signal that was sent later"));
         }
+
         let Reference::Process(to) = note.to else { return None };
         let known = self.truth.known();
         if !known.is_running(to) {
@@ -173,6 +174,7 @@ impl ExitOrder {
         // has not been lost since.
         let must_precede =
             |sent: Sent| sent.after < note.number && !lost(world, &known, (note.from, to), sent);
+
         let exits = self.exits.get(&(note.from, node));
         let late = exits.into_iter().flatten().find(|exit| {
             let is_fatal = !exit.linked && exit.reason != ExitReason::Normal;
@@ -181,14 +183,16 @@ impl ExitOrder {
         if let Some(exit) = late {
             return Some(format!("{note:?} arrived before {exit:?}"));
         }
-        let (links, sent) = *self.links.get(&(note.from, to))?;
+
+        // The receiver's links must reflect the sender's last link or unlink.
+        let (is_link, sent) = *self.links.get(&(note.from, to))?;
         // A concurrent link or unlink from the other process may have overridden this one.
         let is_overridden =
-            self.links.get(&(to, note.from)).is_some_and(|(other, _)| *other != links);
+            self.links.get(&(to, note.from)).is_some_and(|(other, _)| *other != is_link);
         let info = world.hosts()[node].node()?.process(to.serial)?;
         let is_reordered =
-            info.links.contains(&note.from) != links && !is_overridden && must_precede(sent);
-        let text = if links { "link" } else { "unlink" };
+            info.links.contains(&note.from) != is_link && !is_overridden && must_precede(sent);
+        let text = if is_link { "link" } else { "unlink" };
         is_reordered.then(|| format!("{note:?} arrived before the {text} that was sent earlier"))
     }
 }
@@ -211,6 +215,7 @@ impl Checker for ExitOrder {
         {
             self.last_sent.insert(note.from, note.number);
         }
+
         for action in step.actions {
             match action {
                 Action::Send { connection, frame: Frame::Signal(message) }

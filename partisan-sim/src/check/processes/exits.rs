@@ -65,6 +65,8 @@ struct Exit<'a> {
 impl Checker for Exits {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let here = |serial: Serial| local(world, step.node, serial);
+
+        // Record the reasons with which processes exit, and the exit signals that they send.
         if let Some(Event::Process { process, act }) = step.told {
             match &**act {
                 ProcessAct::Ended(reason) => _ = self.reasons.insert(reason.clone()),
@@ -74,6 +76,8 @@ impl Checker for Exits {
                 _ => {}
             }
         }
+
+        // Every exit signal and exit must have a cause.
         for action in step.actions {
             let (has_cause, process) = match action {
                 Action::Signal { process, signal: Signal::Exit { from, reason } } => {

@@ -61,20 +61,23 @@ impl Fifo {
             let node = world.hosts()[step.node].node();
             let sender = node.and_then(|node| node.routes().peer(note.from.node));
             let sender = sender.map(|peer| peer.instance.incarnation);
-            let (last, from) =
+            let (last, last_sender) =
                 self.newest.entry((note.from, note.to.clone(), note.road)).or_default();
             // The newest message may be redelivered once the sender has a newer incarnation.
-            let may_repeat = std::mem::replace(from, sender) < sender && *last == note.number;
+            let may_repeat =
+                std::mem::replace(last_sender, sender) < sender && *last == note.number;
             return out_of_order(last, note).filter(|_| !may_repeat);
         }
+
         let is_single_lane =
             config.channels.options(channel).map(|options| options.parallelism) == Some(1);
         // Without an ordering key, several lanes may reorder messages, so check only duplicates.
         if note.road.key.is_none() && !is_single_lane {
-            let new = self.unordered.insert((note.from, note.number));
+            let is_new = self.unordered.insert((note.from, note.number));
             let text = || (ViolationKind::Duplicate, format!("{note:?} arrived twice"));
-            return (!new).then(text);
+            return (!is_new).then(text);
         }
+
         if self.ended.contains(&(note.from, step.node, note.road)) {
             let text = format!("{note:?} arrived after the Down signal for its sender");
             return Some((ViolationKind::Order, text));
@@ -105,6 +108,7 @@ impl Checker for Fifo {
             let road = Road { channel: lane.channel.0, key: lane.key };
             self.monitor_lanes.insert((step.node, monitor), road);
         }
+
         for action in step.actions {
             match action {
                 Action::Deliver(delivery) => {

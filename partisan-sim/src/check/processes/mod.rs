@@ -204,6 +204,8 @@ impl Checker for Truth {
         let now = known.step;
         known.names.on_command(step, world);
         known.lanes.on_step(step, world, now);
+
+        // Record the step's input.
         match step.told {
             Some(Event::Command { ticket, command: Command::Spawn { process, .. } }) => {
                 let process = local(world, step.node, *process);
@@ -217,6 +219,8 @@ impl Checker for Truth {
             }
             _ => {}
         }
+
+        // Record the node's state after the step.
         if let Some(node) = world.hosts()[step.node].node()
             && let (_, served_requests) = node.calls()
             && served_requests >= node.config().calls.max_served
@@ -228,6 +232,8 @@ impl Checker for Truth {
         {
             known.record_sessions_on_demand(step.node, node);
         }
+
+        // Record the step's output.
         for action in step.actions {
             match action {
                 Action::Reply { ticket, result } => {

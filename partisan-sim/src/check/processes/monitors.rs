@@ -95,6 +95,7 @@ impl Monitors {
         if !self.truth.known().is_running(process) {
             return;
         }
+
         match act {
             ProcessAct::Monitor { number, target, lane, .. } => {
                 let monitor = MonitorId { owner, number: *number };
@@ -158,12 +159,14 @@ impl Monitors {
             Signal::NodeLost { number, node, .. } => (*number, Monitored::Node(*node)),
             _ => return None,
         };
+
         let Some(watch) = self.open.remove(&(node, MonitorId { owner, number })) else {
             return Some(format!("{owner:?} gets {signal:?}, but has no such monitor"));
         };
         if watch.monitored != monitored {
             return Some(format!("{owner:?} gets {signal:?}, but monitors {:?}", watch.monitored));
         }
+
         let known = self.truth.known();
         let is_justified = match signal {
             Signal::Down { target, reason, .. } => {
@@ -211,6 +214,7 @@ impl Watch {
 
 impl Checker for Monitors {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
+        // Record what the node was asked to do.
         match step.told {
             Some(Event::Process { process, act }) => {
                 self.on_process_action(world, step.node, *process, act)
@@ -228,6 +232,8 @@ impl Checker for Monitors {
             }
             _ => {}
         }
+
+        // Follow what it did, and check each signal that a running process gets.
         for action in step.actions {
             match action {
                 Action::Deliver(delivery) => {

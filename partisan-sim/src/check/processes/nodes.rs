@@ -68,6 +68,7 @@ impl Checker for NodeNews {
         if let Some(Event::Process { process, act }) = step.told {
             self.on_process_action(world, step.node, *process, act);
         }
+
         let mut down: OrderedSet<(Serial, NodeId)> = OrderedSet::new();
         for action in step.actions {
             match action {
@@ -86,6 +87,7 @@ impl Checker for NodeNews {
                         }
                         _ => {}
                     }
+
                     if let Some(problem) = problem {
                         let text = format!("{process:?} gets {signal:?}, {problem}");
                         let kind = ViolationKind::Alternation;

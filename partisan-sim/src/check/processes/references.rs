@@ -30,6 +30,7 @@ impl Checker for References {
         else {
             return;
         };
+
         let is_addressee = match &whom {
             Reference::Process(other) => *other == process,
             Reference::Name { node, .. } => *node == process.node,

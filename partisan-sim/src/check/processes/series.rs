@@ -44,6 +44,7 @@ impl SignalSeries {
                 (None, None) => return true,
             },
         };
+
         let last = self.last.entry((from, to, series)).or_default();
         let is_new = place > *last;
         *last = place.max(*last);
