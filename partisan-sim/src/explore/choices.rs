@@ -150,6 +150,7 @@ pub(super) fn perform<M: Machine>(
     if let Choice::Fault(..) = choice {
         state.spend_fault(node);
     }
+
     let message = |(lane, message): (Lane, u32)| Input::Message(lane.from(), message);
     let input = match choice {
         Choice::Arrival(index) | Choice::Fault(Fault::Overtaking, index) => {
@@ -177,6 +178,7 @@ pub(super) fn perform<M: Machine>(
             Input::Restart
         }
     };
+
     let input = match input {
         Input::Message(from, message) if !state.is_up(node) => {
             Input::MessageWhileDown(from, message)

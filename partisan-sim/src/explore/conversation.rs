@@ -171,6 +171,7 @@ impl TraceBuilder {
         let receiver = message.map(|(lane, _)| lane.to());
         let node = node_and_effect.map(|(node, _)| node).or(receiver).unwrap_or_default();
         let now = self.time();
+
         // End the message's arrow in the diagram. A lost message never arrives, and a duplicated
         // one stays in flight.
         if let Some(message) = message
@@ -184,10 +185,12 @@ impl TraceBuilder {
                 indexes.pop_front();
             }
         }
+
         if let Some(Fault::Crash | Fault::Restart) = fault {
             let is_crash = fault == Some(Fault::Crash);
             self.record_start_or_crash(node, is_crash);
         }
+
         let received = message.map(|(lane, message)| (lane.from(), name(steps, message)));
         let at = Instant::from_nanos(state.now);
         let moment = Moment { at, node, fault, message: received, sent: Vec::new() };

@@ -51,12 +51,14 @@ impl Independence {
             active |= 1 << node;
             can_step |= u32::from(!matches!(choice, Choice::Fault(..))) << node;
         }
+
         // A candidate is a proper subset of the nodes with choices, and can step without a fault.
         let all = 1..1u32 << state.nodes.len();
         let mut sets: Vec<(usize, u32)> = all
             .filter(|set| set & !active == 0 && *set != active && set & can_step != 0)
             .map(|set| (members(set).map(|node| count[node]).sum(), set))
             .collect();
+
         // Prefer the set with the fewest choices, because it yields the fewest successor states.
         sets.sort_unstable();
         let first =
@@ -128,6 +130,7 @@ fn can_receive_from_new_sender<M: Machine>(
                 stack.push(next);
             }
         }
+
         if visited.len() > MAX_LOOKAHEAD_STATES {
             // Assuming a dependency is safe, because it only makes the search explore more.
             return true;

@@ -40,6 +40,7 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
     let answered = history.iter().enumerate().filter(|(_, one)| one.answered.is_some());
     // Every completed operation must be linearized. The others may never have taken effect.
     let needed = answered.fold(0u64, |all, (index, _)| all | 1 << index);
+
     // Each entry is the bit set of linearized operations, and the register's value after them.
     let mut stack = vec![(0u64, 0u64)];
     let mut visited = HashSet::new();
@@ -47,6 +48,7 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
         if done & needed == needed {
             return true;
         }
+
         let is_left = |index: usize| done >> index & 1 == 0;
         let left = || history.iter().enumerate().filter(|(index, _)| is_left(*index));
         // Real-time order: an operation that completed before another was invoked comes first.

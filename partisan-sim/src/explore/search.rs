@@ -98,14 +98,15 @@ fn is_reduced(scope: &Scope) -> bool {
 
 impl<M: Machine> Search<'_, M> {
     fn run(&mut self) {
-        let (first, failure) = initial_states(self.scope, &mut self.steps);
-        for (number, state) in first.iter().enumerate() {
+        let (initial, failure) = initial_states(self.scope, &mut self.steps);
+        for (number, state) in initial.iter().enumerate() {
             if self.visit(state, (INITIAL, number as u32), failure.clone()) {
                 return;
             }
         }
+
         let mut possible = Vec::new();
-        let mut last_of_level = first.len() as u32 - 1;
+        let mut last_of_level = initial.len() as u32 - 1;
         while let Some((number, packed)) = self.frontier.pop_front() {
             self.frontier_bytes -= size_of_val(&*packed);
             // The first state of a new breadth-first level: that whole level is enqueued by now.
@@ -113,6 +114,7 @@ impl<M: Machine> Search<'_, M> {
                 last_of_level = self.origins.len() as u32 - 1;
                 self.explored.depth += 1;
             }
+
             let state = State::unpack(&packed);
             // A state in which only faults are enabled is final.
             if !choices(&state, self.scope, &mut possible)
@@ -120,6 +122,8 @@ impl<M: Machine> Search<'_, M> {
             {
                 return self.record_counterexample(number, text);
             }
+
+            // Visit the successors. The mask has one bit for each node.
             let expanded_nodes = self.nodes_to_expand(&state, &possible);
             for (index, choice) in possible.iter().enumerate() {
                 if expanded_nodes >> choice.node(&state) & 1 == 0 {
@@ -134,11 +138,13 @@ impl<M: Machine> Search<'_, M> {
                     return;
                 }
             }
+
             if self.has_reached_limit() {
                 self.explored.covered = Covered::UpToLimit;
                 return;
             }
         }
+
         self.explored.covered = Covered::Everything;
     }
 

@@ -65,6 +65,7 @@ impl<'a, M: Machine> Steps<'a, M> {
             self.memoized.insert(key, number);
             number
         });
+
         let effect = &self.effects[number as usize];
         match state.nodes.get_mut(me) {
             Some(node) => *node = effect.node,
@@ -108,6 +109,7 @@ impl<'a, M: Machine> Steps<'a, M> {
             }
             node
         });
+
         let node = match panic::catch_unwind(step) {
             Ok(after) => self.nodes.intern(after),
             // A panic counts as a violation, and leaves the node's state unchanged.
@@ -118,6 +120,7 @@ impl<'a, M: Machine> Steps<'a, M> {
                 node
             }
         };
+
         let canceled = out.canceled.into_iter().map(|message| self.messages.intern(message));
         let canceled = canceled.collect();
         let set = self.due(me, out.set);

@@ -84,6 +84,7 @@ impl Running {
         if let Some(event) = event {
             processes.handle(node, now, event, outbox);
         }
+
         loop {
             for action in outbox.actions.drain(..) {
                 observe(&action);
@@ -196,7 +197,8 @@ impl Host {
 
     /// Plays the operating system: turns a packet into a connection event, if it causes one.
     fn event(&mut self, from: usize, packet: Packet, out: &mut Output<Packet>) -> Option<Event> {
-        let broken = |connection, reason| Event::Closed { connection, reason };
+        let closed = |connection, reason| Event::Closed { connection, reason };
+
         Some(match packet {
             Packet::Do(_) => return None,
             Packet::Wake => Event::Wake,
@@ -231,9 +233,9 @@ impl Host {
                 Event::OpenFailed { connection, error: OpenError::TimedOut }
             }
             Packet::Closed(link) => {
-                broken(self.take_end(from, link)?.id, CloseReason::ClosedByPeer)
+                closed(self.take_end(from, link)?.id, CloseReason::ClosedByPeer)
             }
-            Packet::Broken(link) => broken(self.take_end(from, link)?.id, CloseReason::Broken),
+            Packet::Broken(link) => closed(self.take_end(from, link)?.id, CloseReason::Broken),
             Packet::Lost(link) => {
                 let End { link, id: connection, is_open, .. } = self.take_end(from, link)?;
                 out.send_on(link.number(), from, Packet::Broken(link));
@@ -241,7 +243,7 @@ impl Host {
                 if !is_open {
                     return Some(Event::OpenFailed { connection, error: OpenError::TimedOut });
                 }
-                broken(connection, CloseReason::Broken)
+                closed(connection, CloseReason::Broken)
             }
         })
     }
@@ -276,8 +278,10 @@ impl Host {
                 .step(now, cause, |action| self.perform(setup, action.clone(), &mut events, out));
             next = events.pop_front().map(Cause::Event);
         }
+
         self.state_hash = state_hash(&running.node);
         self.record.update_views(&running.node, setup.nodes, out);
+
         let wake = running.outbox.wake_at.map(|(at, _)| at);
         // Replace the pending wake-up timer with the one that the node now requests.
         if wake != self.wake {
@@ -304,6 +308,7 @@ impl Host {
                     let error = OpenError::Refused;
                     return events.push_back(Event::OpenFailed { connection, error });
                 };
+
                 let link = Link::dialed(self.dialed);
                 self.dialed += 1;
                 self.ends.push(End { peer, link, id: connection, is_open: false });

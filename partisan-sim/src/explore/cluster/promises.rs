@@ -50,16 +50,18 @@ impl<'a> FinalState<'a> {
         expected: u32,
         manager: &ManagerConfig,
     ) -> Result<(), String> {
+        // Sets of nodes are bit masks.
         let last = self.records.len() - 1;
         let left = self.up & !expected;
         let is_hyparview = matches!(manager, ManagerConfig::HyParView(_));
         let is_mesh = !manager.has_partial_view();
+
         for (node, record) in self.records.iter().enumerate() {
             let me = 1 << node;
             let connected = record.connected & self.up;
-            let complete =
+            let is_complete =
                 || has_required_connections(manager, 1 << last, me, (connected, expected & !me));
-            if expected & me != 0 && is_mesh && !complete() {
+            if expected & me != 0 && is_mesh && !is_complete() {
                 return Err(format!("n{node} is connected to {}", names(connected)));
             }
             if left & me != 0 && connected != 0 {
@@ -76,6 +78,7 @@ impl<'a> FinalState<'a> {
                 ));
             }
         }
+
         let reached = self.reached(expected);
         if reached == expected {
             Ok(())
@@ -110,9 +113,10 @@ impl<'a> FinalState<'a> {
         match load {
             Load::Join | Load::Leave => Ok(()),
             Load::Broadcast => {
-                let has_it = |record: &Record| record.broadcasts > 0;
-                let is_delivered_anywhere = self.never_crashed().any(|(_, record)| has_it(record));
-                let missing = self.never_crashed().find(|(_, record)| !has_it(record));
+                let has_broadcast = |record: &Record| record.broadcasts > 0;
+                let is_delivered_anywhere =
+                    self.never_crashed().any(|(_, record)| has_broadcast(record));
+                let missing = self.never_crashed().find(|(_, record)| !has_broadcast(record));
                 match missing {
                     Some((node, _)) if is_delivered_anywhere => {
                         Err(format!("n{node} misses the broadcast"))

@@ -91,6 +91,7 @@ impl Task {
     pub(super) fn begin(self, now: Instant, processes: &mut ProcessHost) -> Option<Event> {
         let to = node_name(1).id();
         let server = Target::Name(to, server_name());
+
         Some(match self {
             Self::Join => command(1, Command::Join(Contact::at(address(0)))),
             Self::Leave => command(2, Command::Leave),

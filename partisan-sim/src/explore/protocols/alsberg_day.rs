@@ -91,12 +91,14 @@ impl Machine for AlsbergDay {
     ) {
         let asked = out.now();
         let now = Some(out.now());
+
         match message {
             Message::Write(value) => {
                 node.value = value;
                 node.outstanding.insert(value, BACKUP_BITS);
                 let access = Access::Write(value);
                 node.history.push(Operation { asked, answered: None, access });
+
                 let is_retry = false;
                 out.send_all(BACKUPS, Message::Collaborate(value, is_retry));
             }
@@ -119,11 +121,14 @@ impl Machine for AlsbergDay {
                 if *missing > 0 {
                     return;
                 }
+
+                // All backups have the value, so the write is complete.
                 let is_this_write =
                     |operation: &&mut Operation| operation.access == Access::Write(value);
                 if let Some(write) = node.history.iter_mut().find(is_this_write) {
                     write.answered = write.answered.or(now);
                 }
+
                 if self.0 == Version::EndlessRetries && is_retry {
                     // This version's bug: the write stays pending, so a later retransmission can
                     // overwrite a newer value.

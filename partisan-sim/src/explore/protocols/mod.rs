@@ -82,6 +82,7 @@ pub fn examples() -> Vec<Example> {
         let kinds = vec![Fault::Delay];
         explore(&ThreePhaseCommit, &Scope { faults, kinds, order: Order::Any, ..Scope::default() })
     };
+
     vec![
         with_baseline("two-phase commit", 1, 8, |faults| {
             with_losses(&TwoPhaseCommit::default(), faults)

@@ -72,6 +72,7 @@ impl Machine for ThreePhaseCommit {
         out: &mut Output<Message>,
     ) {
         match message {
+            // The participants' side.
             Message::Prepare => {
                 node.stage = Stage::Prepared;
                 out.send(COORDINATOR, Message::Prepared);
@@ -88,6 +89,8 @@ impl Machine for ThreePhaseCommit {
                 Stage::Precommitted => node.stage = Stage::Committed,
                 _ => {}
             },
+
+            // The coordinator's side.
             Message::Timeout if node.answer.is_none() => {
                 node.stage = Stage::Aborted;
                 node.answer = Some(false);
@@ -98,12 +101,15 @@ impl Machine for ThreePhaseCommit {
             Message::Prepared | Message::PrecommitAck if node.answer.is_some() => {}
             Message::Prepared | Message::PrecommitAck => {
                 node.answers.insert(from);
-                if node.answers.len() == PARTICIPANTS.len() {
-                    node.answers.clear();
-                    if message == Message::Prepared {
-                        node.stage = Stage::Precommitted;
-                        return out.send_all(PARTICIPANTS, Message::Precommit);
-                    }
+                if node.answers.len() != PARTICIPANTS.len() {
+                    return;
+                }
+
+                node.answers.clear();
+                if message == Message::Prepared {
+                    node.stage = Stage::Precommitted;
+                    out.send_all(PARTICIPANTS, Message::Precommit);
+                } else {
                     node.stage = Stage::Committed;
                     node.answer = Some(true);
                     out.send_all(PARTICIPANTS, Message::Commit);
