@@ -113,6 +113,7 @@ impl Overlay {
         for (bit, source) in sources.iter().enumerate() {
             visited[*source as usize] |= 1 << bit;
         }
+
         let mut frontier = visited.clone();
         let mut next = vec![0_u64; self.len()];
         let mut last_hops = 0;
@@ -122,6 +123,8 @@ impl Overlay {
                     next[*to as usize] |= bits;
                 }
             }
+
+            // Keep only the searches that reach a vertex for the first time.
             let mut found = 0_u64;
             let mut active = 0_u64;
             for (next, visited) in next.iter_mut().zip(&mut visited) {
@@ -133,12 +136,14 @@ impl Overlay {
             if found == 0 {
                 break;
             }
+
             if pairs.len() == hops {
                 pairs.push(0);
             }
             pairs[hops] += found;
             // Each search that reached a new vertex in this round gains one hop of eccentricity.
             last_hops += u64::from(active.count_ones());
+
             std::mem::swap(&mut frontier, &mut next);
             next.fill(0);
         }
@@ -154,6 +159,8 @@ impl Overlay {
         let mut order = vec![from];
         let mut copies = 0;
         let mut last_hop = 0;
+
+        // Search breadth-first. A node sends a copy to every neighbor except its parent.
         let mut next = 0;
         while let Some(vertex) = order.get(next).copied() {
             next += 1;

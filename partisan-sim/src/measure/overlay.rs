@@ -30,9 +30,10 @@ impl Overlay {
         for (vertex, node) in nodes.iter().enumerate() {
             vertices[*node as usize] = vertex as u32;
         }
+
         let mut overlay = Self { nodes, starts: vec![0], ..Self::default() };
         for vertex in 0..overlay.nodes.len() {
-            let from = overlay.links.len();
+            let first_link = overlay.links.len();
             let host = &world.hosts()[overlay.nodes[vertex] as usize];
             for neighbor in host.node().into_iter().flat_map(|node| node.neighbors().iter()) {
                 let number = world.number(neighbor.node);
@@ -45,7 +46,7 @@ impl Overlay {
                     None => overlay.stale_links += 1,
                 }
             }
-            overlay.links[from..].sort_unstable();
+            overlay.links[first_link..].sort_unstable();
             overlay.starts.push(overlay.links.len() as u32);
         }
         overlay
@@ -88,11 +89,10 @@ impl Overlay {
     pub fn random(seed: u64, nodes: usize, degree: usize) -> Self {
         if nodes <= degree + 1 {
             let all = 0..nodes as u32;
-            return Self::from_links(
-                nodes,
-                all.clone().flat_map(|a| all.clone().map(move |b| (a, b))),
-            );
+            let links = all.clone().flat_map(|a| all.clone().map(move |b| (a, b)));
+            return Self::from_links(nodes, links);
         }
+
         // The configuration model: shuffle `degree` link ends per node, and pair them up.
         let mut stream = Stream::new(seed, Label::Graph, nodes as u64);
         let mut ends: Vec<u32> =
@@ -100,6 +100,7 @@ impl Overlay {
         for i in (1..ends.len()).rev() {
             ends.swap(i, stream.below(i + 1));
         }
+
         let mut lists: Vec<Vec<u32>> = vec![Vec::with_capacity(degree); nodes];
         let mut rejected = Vec::new();
         for pair in ends.chunks_exact(2) {
@@ -107,6 +108,7 @@ impl Overlay {
                 rejected.push((pair[0], pair[1]));
             }
         }
+
         // Repair the pairs that would have been self-loops or duplicate edges.
         for (a, b) in rejected {
             swap_edges(&mut lists, a, b, &mut stream);
