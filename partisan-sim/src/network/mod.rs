@@ -307,12 +307,14 @@ impl Network {
         let Some(dial) = entry.dial_mut() else {
             return;
         };
+
         dial.began = now;
         let timeout = dial.timeout;
         let Some(address) = dial.addresses.get(dial.attempt).cloned() else {
             let error = OpenError::NoAddress;
             return queue.push(now, Happening::Net(Signal::NextAddress(link, error)));
         };
+
         match self.resolve(&address, key) {
             Some((to, _)) => {
                 let span = self.sample_latency(link, from, to);
@@ -340,6 +342,7 @@ impl Network {
         let began = dial.began;
         let timeout = dial.timeout;
         let address = dial.addresses.get(dial.attempt)?.clone();
+
         let (to, listens) = self.resolve(&address, key)?;
         let return_latency = self.sample_latency(link, to, from);
         // A handshake needs both directions, and must complete within the dial's timeout.
@@ -352,17 +355,21 @@ impl Network {
             queue.push(began + timeout, Happening::Net(next));
             return None;
         }
+
         if !listens || self.faults.refuses(to) {
             let next = Signal::NextAddress(link, OpenError::Refused);
             queue.push(now + return_latency, Happening::Net(next));
             return None;
         }
+
+        // The listener accepts.
         let node_state = &mut self.nodes[to as usize];
         let id = ConnectionId::accepted(node_state.accepted);
         node_state.accepted += 1;
         node_state.links.insert(id, link.slot);
         let listener = End { node: to, id, state: EndState::Open };
         *self.link(link)?.end_mut(Side::Listener) = listener;
+
         // The listener's frames must not overtake its acceptance.
         self.links[link.slot as usize].directions[Side::Listener as usize].last_arrival =
             now + return_latency;

@@ -35,6 +35,7 @@ impl Network {
         if entry.end(side).state != EndState::Open {
             return false;
         }
+
         let to = entry.end(side.other()).node;
         let view = InFlight { at: now, from: node, to: to as usize, connection: id, frame: &frame };
         let verdict = self.rules.judge(&view);
@@ -71,14 +72,16 @@ impl Network {
         let speed = self.faults.speed(from, to);
         let capacity = self.options.capacity;
         let entry = &mut self.links[link.slot as usize];
-        let mut transmitted_at = now;
+
         // A slow link queues the frame behind earlier ones, for at most `MAX_QUEUEING_DELAY`.
+        let mut transmitted_at = now;
         if let Some(speed) = speed {
             let transmit_time = Duration::from_nanos(u64::from(size) * 1_000_000_000 / speed);
             let busy_until = entry.busy_until_mut(side);
             *busy_until = ((*busy_until).max(now) + transmit_time).min(now + MAX_QUEUEING_DELAY);
             transmitted_at = *busy_until;
         }
+
         // A bandwidth limit has no such cap, and reports progress while a long frame arrives.
         if self.faults.is_narrow(from, to) {
             let busy_until = entry.busy_until_mut(side);
@@ -89,10 +92,11 @@ impl Network {
             let first_progress = idle_at.max(now) + PROGRESS_INTERVAL;
             let until = transmitted_at + latency;
             if first_progress < until {
-                queue
-                    .push(first_progress, Happening::Net(Signal::Part { link, from: side, until }));
+                let progress = Signal::Part { link, from: side, until };
+                queue.push(first_progress, Happening::Net(progress));
             }
         }
+
         let direction = entry.direction_mut(side);
         let at = match extra_delay {
             Some(delay) => transmitted_at + latency + delay,
@@ -103,16 +107,18 @@ impl Network {
         };
         let number = direction.sent;
         direction.sent += 1;
+
         direction.in_flight = direction.in_flight.saturating_add(size);
         let in_flight = direction.in_flight;
-        let congested = direction.congested;
-        if in_flight > capacity && !congested {
+        if in_flight > capacity && !direction.congested {
             direction.congested = true;
             queue.push(now, Happening::Net(Signal::Congested(link, side)));
         }
+
         let is_control = !frame.has_payload();
         let frame = self.frames.put(frame);
         queue.push(at, Happening::Net(Signal::Arrive { link, from: side, number, size, frame }));
+
         if is_control && in_flight > capacity.saturating_mul(4) {
             // Like a real driver, close the connection as stalled when even control frames no
             // longer fit in the send queue.
@@ -138,22 +144,25 @@ impl Network {
         let receiver = entry.end(from.other()).node;
         let cut = entry.direction_mut(from).cut;
         let is_held = entry.is_held(from);
+
         // The frame was sent past the point at which the connection was cut, so it is lost.
         if number >= cut {
             self.start_retransmission_timer(now, link, from, queue);
             return None;
         }
-        let blocked = self.faults.blocks(sender, receiver);
+
+        let is_blocked = self.faults.blocks(sender, receiver);
         // A frame also waits behind frames that are already held, to keep FIFO order.
-        if blocked || is_held || self.faults.stalls(sender, receiver) {
+        if is_blocked || is_held || self.faults.stalls(sender, receiver) {
             let entry = &mut self.links[link.slot as usize];
             entry.hold(from, Held::Frame { number, size, frame });
             // A stall loses no packets, so only a partition can cause a retransmission timeout.
-            if blocked {
+            if is_blocked {
                 self.start_retransmission_timer(now, link, from, queue);
             }
             return None;
         }
+
         self.deliver_frame(now, link, from, size, frame, queue)
     }
 
@@ -201,6 +210,7 @@ impl Network {
             direction.congested = false;
             queue.push(now, Happening::Net(Signal::Drained(link, from)));
         }
+
         let end = entry.end(from.other());
         let node = end.node as usize;
         let connection = end.id;
@@ -280,6 +290,7 @@ impl Network {
         let is_held = entry.is_held(side);
         let direction = entry.direction_mut(side);
         direction.timeout_armed = false;
+
         // `cut` is `u32::MAX` unless the connection has been cut.
         let is_cut = direction.cut <= direction.sent && direction.cut != u32::MAX;
         let is_stuck =
@@ -287,6 +298,7 @@ impl Network {
         if !is_stuck || state != EndState::Open {
             return None;
         }
+
         self.abort(now, link, side, queue);
         self.end(link, side);
         Some((node, Event::Closed { connection, reason: CloseReason::Broken }))
@@ -307,6 +319,7 @@ impl Network {
         if self.faults.is_obstructed(sender, receiver) {
             return None;
         }
+
         let entry = &mut self.links[link.slot as usize];
         let next = entry.next_held(from)?;
         let has_more = entry.is_held(from);
@@ -316,6 +329,7 @@ impl Network {
         if has_more {
             queue.push(now, Happening::Net(Signal::Release(link, from)));
         }
+
         match next {
             Held::Frame { number, .. } if number >= cut => None,
             Held::Frame { size, frame, .. } => {
