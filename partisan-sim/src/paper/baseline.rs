@@ -69,6 +69,7 @@ pub fn at_rest(seed: u64, nodes: usize, findings: &mut Findings) {
     let shape = lab.shape();
     let ideal = Overlay::random(seed, nodes, DEGREE);
     let distances = ideal.distances(seed);
+
     let name = &format!("{nodes} nodes with fixed random peers");
     let near =
         |value: f64, share: f64| Some(Gate::Between(value * (1.0 - share), value * (1.0 + share)));
@@ -83,10 +84,11 @@ pub fn at_rest(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.add(name, "reached by a flood, share", "1", all, shape.reach);
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "0", Some(Gate::AtMost(0.0)), violations);
+
     // Distances start at one hop, so the histogram gets an empty bucket for zero.
-    let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
-    let ours = from(&shape.distances);
-    let ideal = from(&distances.pairs);
+    let histogram_of = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
+    let ours = histogram_of(&shape.distances);
+    let ideal = histogram_of(&distances.pairs);
     let bars = Bars {
         title: "Distances",
         axis: "hops",
@@ -104,6 +106,7 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     lab.kill(percent);
     lab.world.run_for(Duration::from_secs(2));
     let shape = lab.shape();
+
     let name = &format!("{percent} % of {nodes} killed at once");
     let expected = largest_component(percent);
     // Near the percolation threshold of 75 %, single clusters vary too much to enforce a range.
@@ -112,6 +115,7 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     let slack = 0.05 + 5.0 / shape.nodes.max(1) as f64;
     let near =
         |value: f64| is_stable.then(|| Gate::Between(f64::max(value - slack, 0.0), value + slack));
+
     let theory = format!("{expected:.3}");
     let measure = "largest component, share";
     findings.add(name, measure, &theory, near(expected), shape.largest);
@@ -121,6 +125,7 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     let measure = "reliability of floods, mean";
     findings.add(name, measure, &theory, near(expected * expected), reached);
     findings.add(name, "named neighbours that live", "1", Some(Gate::AtLeast(1.0)), shape.accuracy);
+
     for (name, share) in [("reached", reached), ("theory", expected * expected)] {
         let points = vec![(percent as f64, share)];
         findings.store_curve(name, Curve { name: percent.to_string(), points });

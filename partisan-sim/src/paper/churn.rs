@@ -186,34 +186,38 @@ impl TestBed {
 pub fn churn(seed: u64, nodes: usize, percent: u8, minutes: u32, findings: &mut Findings) {
     let mut bed = TestBed::new(seed, nodes, minutes, findings);
     let begin = bed.lab.world.now().since(Instant::ZERO);
-    let span = (begin, begin + Duration::from_secs(60) * minutes);
-    let plan = story::churn(bed.lab.stream(), nodes, span, percent);
+    let end = begin + Duration::from_secs(60) * minutes;
+    let plan = story::churn(bed.lab.stream(), nodes, (begin, end), percent);
     let replaced = plan.faults.len() as f64;
     plan.faults.into_iter().for_each(|(at, fault)| bed.lab.world.plan_fault(at, fault));
     bed.lab.world.plan_work(plan.work);
+
     let mut dead = Vec::new();
-    while bed.lab.world.now() < Instant::ZERO + span.1 {
+    while bed.lab.world.now() < Instant::ZERO + end {
         bed.round();
         let minute = (bed.lab.world.now().since(Instant::ZERO) - begin).as_secs_f64() / 60.0;
         dead.push((minute, bed.lab.dead_passive_share()));
     }
+
     let name = &format!("{percent} % of {nodes} replaced a minute, {minutes} minutes");
     let at_most = |value| Some(Gate::AtMost(value));
     let at_least = |value| Some(Gate::AtLeast(value));
     // The peak in the second half of the run.
-    let share = dead[dead.len() / 2..].iter().map(|point| point.1).fold(0.0, f64::max);
+    let peak_dead = dead[dead.len() / 2..].iter().map(|(_, share)| *share).fold(0.0, f64::max);
     findings.store_curve("dead", Curve { name: format!("{percent} %"), points: dead });
+
     bed.lab.run_for(REPAIR_TIME);
     let shape = bed.lab.shape();
     bed.lab.run_for(DELIVERY_DEADLINE);
     bed.count_completed();
     let outcome = bed.outcome;
+
     findings.add(name, "nodes replaced", "–", None, replaced);
     let measure = "delivered to members that lived on, share";
     findings.add(name, measure, "–", at_least(0.9999), outcome.share(outcome.delivered));
     let measure = "delivered within a second, share";
     findings.add(name, measure, "–", None, outcome.share(outcome.within_a_second));
-    findings.add(name, "dead entries of passive views, most", "–", at_most(0.05), share);
+    findings.add(name, "dead entries of passive views, most", "–", at_most(0.05), peak_dead);
     let measure = "links that lead back in the end, share";
     findings.add(name, measure, "–", at_least(1.0), shape.symmetric);
     findings.add(name, "components in the end", "–", at_most(1.0), shape.components as f64);

@@ -57,6 +57,8 @@ pub(super) fn run(all: Vec<Experiment>, jobs: usize, watcher: &Arc<dyn Watcher>)
     let mut results: Vec<Mutex<Option<Findings>>> = Vec::new();
     results.resize_with(count, Mutex::default);
     let waiting: Vec<_> = all.into_iter().map(|one| Mutex::new(Some(one))).collect();
+
+    // Each thread takes the next experiment until none is left.
     let next = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..jobs.min(count) {
@@ -69,6 +71,7 @@ pub(super) fn run(all: Vec<Experiment>, jobs: usize, watcher: &Arc<dyn Watcher>)
                     let Some(Experiment { name, work }) = lock(slot).take() else {
                         return;
                     };
+
                     watcher.begins(number, count, &name);
                     let watch = ProgressReporter(Some((watcher.clone(), number)));
                     let mut findings = Findings { watch, ..Findings::default() };
@@ -79,6 +82,7 @@ pub(super) fn run(all: Vec<Experiment>, jobs: usize, watcher: &Arc<dyn Watcher>)
             });
         }
     });
+
     let mut together = Findings::default();
     for result in &results {
         if let Some(findings) = lock(result).take() {

@@ -223,6 +223,7 @@ impl Findings {
                 *width = (*width).max(cell.chars().count());
             }
         }
+
         let mut out = String::new();
         let mut line = |cells: [&str; 6]| {
             let padded: Vec<_> =
@@ -237,6 +238,7 @@ impl Findings {
             last = &row[0];
             line([name, &row[1], &row[2], &row[3], &row[4], &row[5]]);
         }
+
         for note in &self.notes {
             let _ = writeln!(out, "{note}");
         }
@@ -248,13 +250,14 @@ impl Findings {
     pub fn html(&self, title: &str, command: &str) -> String {
         let missed = self.rows.iter().filter(|row| row.met() == Some(false)).count();
         let gates = self.rows.iter().filter(|row| row.gate.is_some()).count();
-        let good = if missed == 0 { "good" } else { "bad" };
+        let class = if missed == 0 { "good" } else { "bad" };
         let numbers = format!(
-            "<div class=\"number {good}\"><b>{} of {gates}</b><span>gates met</span><i>{} \
+            "<div class=\"number {class}\"><b>{} of {gates}</b><span>gates met</span><i>{} \
              measures</i></div>",
             gates - missed,
             self.rows.len()
         );
+
         let headings: String =
             HEADINGS.iter().map(|heading| format!("<th>{heading}</th>")).collect();
         let mut body = String::new();
@@ -273,6 +276,7 @@ impl Findings {
             );
         }
         let table = format!("<table><tr>{headings}</tr>{body}</table>");
+
         let mut cards = card("wide", "Measures", &self.notes.join(" "), &table);
         for Figure { note, picture } in &self.figures {
             cards += &card("", &picture.title, note, &picture.inline());

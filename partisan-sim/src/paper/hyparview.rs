@@ -101,12 +101,13 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
                 };
                 all.push(Experiment::new(format!("seed {seed}: {what}"), run));
             };
+
         plan("one by one", |s, seed, nodes, cycles, _, f| stable(s, seed, nodes, cycles, f), 0);
         plan("flash crowd", |s, seed, nodes, _, _, f| flash_crowd(s, seed, nodes, f), 0);
         // Quick mode skips 95 %, because with only fifty survivors one isolated node would use up
         // the whole tolerance.
-        let quick = |percent| (80..95).contains(&percent);
-        for (percent, ..) in FAILURES.iter().filter(|failure| !options.quick || quick(failure.0)) {
+        let is_planned = |percent| !options.quick || (80..95).contains(&percent);
+        for (percent, ..) in FAILURES.iter().filter(|(percent, ..)| is_planned(*percent)) {
             plan(&format!("{percent} % killed"), failure, *percent);
         }
         for (percent, ..) in HEALINGS {
@@ -149,6 +150,7 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
     let shape = lab.shape();
+
     let gates = Gates::at(nodes, seed);
     let name = &format!("{nodes} nodes join one by one, {cycles} cycles");
     let at_most = |value| Some(Gate::AtMost(value));
@@ -157,6 +159,7 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     findings.add(name, "clustering coefficient", "0.00092", clustering, shape.clustering);
     findings.add(name, "average shortest path", "6.385", at_most(gates.path), shape.path);
     findings.add(name, "hops of a flood, mean", "9.0", at_most(gates.hops), shape.last_hop);
+
     let full_view_share = shape.degrees.share_from(ACTIVE);
     findings.add(name, "share with 5 active peers", "≈ 1", at_least(0.99), full_view_share);
     findings.add(name, "fewest active peers", "–", at_least(4.0), shape.degrees.least() as f64);
@@ -165,6 +168,7 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     findings.add(name, "reached by a flood, share", "1", at_least(1.0), shape.reach);
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "–", at_most(0.0), violations);
+
     let bars = Bars {
         title: "Active views",
         axis: "neighbors",
@@ -173,11 +177,12 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
         compare: None,
     };
     findings.figure("the number of nodes by their number of neighbors (Figure 5)", bars.picture());
+
     let ideal = Shape::of(&Overlay::random(seed, nodes, ACTIVE), seed);
     // Distances start at one hop, so the histogram gets an empty bucket for zero.
-    let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
-    let ours = from(&shape.distances);
-    let ideal = from(&ideal.distances);
+    let histogram_of = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
+    let ours = histogram_of(&shape.distances);
+    let ideal = histogram_of(&ideal.distances);
     let bars = Bars {
         title: "Distances",
         axis: "hops",
@@ -194,7 +199,8 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
     lab.join(Bootstrap::AtOnce, Duration::ZERO);
     let name = &format!("{nodes} nodes join one contact at once");
     let ideal = Shape::of(&Overlay::random(seed, nodes, ACTIVE), seed);
-    let path = if nodes == 10_000 { 6.6 } else { ideal.path * 1.038 };
+    let max_path = if nodes == 10_000 { 6.6 } else { ideal.path * 1.038 };
+
     let mut clustering = Vec::new();
     let mut paths = Vec::new();
     let mut last = Shape::default();
@@ -204,15 +210,17 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
         clustering.push((f64::from(cycle), last.clustering));
         paths.push((f64::from(cycle), last.path));
     }
+
     let at_most = |value| Some(Gate::AtMost(value));
     let crowd = at_most(30.0 / nodes as f64);
     findings.add(name, "clustering after 10 cycles", "–", crowd, last.clustering);
-    findings.add(name, "average shortest path after 10 cycles", "–", at_most(path), last.path);
+    findings.add(name, "average shortest path after 10 cycles", "–", at_most(max_path), last.path);
     findings.add(name, "components after 10 cycles", "–", at_most(1.0), last.components as f64);
     let full_view_share = last.degrees.share_from(ACTIVE);
     findings.add(name, "share with 5 active peers", "–", None, full_view_share);
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "–", at_most(0.0), violations);
+
     let ideal = vec![(1.0, ideal.path), (10.0, ideal.path)];
     let curves = vec![
         Curve { name: "flash crowd".into(), points: paths },
@@ -221,6 +229,7 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
     let title = "Average shortest path after a flash crowd";
     let chart = Chart { title, axis: "cycles", curves, range: (0.0, 1.0), marks: Vec::new() };
     findings.chart("all nodes join one contact at once", &chart);
+
     let curves = vec![Curve { name: "clustering".into(), points: clustering }];
     let title = "Clustering after a flash crowd";
     let chart = Chart { title, axis: "cycles", curves, range: (0.0, 0.001), marks: Vec::new() };
@@ -237,13 +246,15 @@ pub fn failure(
     percent: usize,
     findings: &mut Findings,
 ) {
-    let known = FAILURES.iter().find(|failure| failure.0 == percent);
+    let known = FAILURES.iter().find(|(killed, ..)| *killed == percent);
     let (_, paper, required) = known.copied().unwrap_or((percent, "–", 0.0));
+
     let mut lab = subject.lab(seed, nodes, cycles + 3, findings);
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
     lab.drop_messages(subject.cyclic);
     lab.kill(percent);
+
     findings.note(
         "After a failure one message is simulated every 10 ms, as a flood over the live overlay \
          of that moment. Failure detection and repair continue in between. Cyclic messages are \
@@ -254,27 +265,27 @@ pub fn failure(
         points.push((message as f64 + 1.0, lab.flood().reliability()));
         lab.run_for(MESSAGE_INTERVAL);
     }
+
     let name = &format!("{percent} % of {nodes} killed at once");
     let mean = |points: &[(f64, f64)]| {
-        points.iter().map(|point| point.1).sum::<f64>() / points.len().max(1) as f64
+        let sum: f64 = points.iter().map(|(_, reliability)| reliability).sum();
+        sum / points.len().max(1) as f64
     };
-    let all = mean(&points);
-    findings.add(
-        name,
-        "reliability, mean of 1,000 messages",
-        paper,
-        Some(Gate::AtLeast(required)),
-        all,
-    );
-    findings.add(name, "reliability of the first message", "–", None, points[0].1);
+    let measure = "reliability, mean of 1,000 messages";
+    findings.add(name, measure, paper, Some(Gate::AtLeast(required)), mean(&points));
+    let (_, first_reliability) = points[0];
+    findings.add(name, "reliability of the first message", "–", None, first_reliability);
     findings.add(name, "reliability of the last 100", "–", None, mean(&points[MESSAGES - 100..]));
-    let messages_until_stable =
-        points.iter().rposition(|point| point.1 < required).map_or(0, |place| place + 1);
+
+    let last_too_low = points.iter().rposition(|(_, reliability)| *reliability < required);
+    let messages_until_stable = last_too_low.map_or(0, |index| index + 1);
     let measure = "messages until it stays so high";
     findings.add(name, measure, "almost at once", None, messages_until_stable as f64);
+
     let broadcasts = lab.broadcasts(BROADCASTS);
     let measure = "reliability of 10 broadcasts by the nodes";
     findings.add(name, measure, paper, Some(Gate::AtLeast(required)), broadcasts);
+
     findings.store_curve("reliability", Curve { name: format!("{percent} %"), points });
 }
 
@@ -298,14 +309,17 @@ pub fn healing(
     percent: usize,
     findings: &mut Findings,
 ) {
-    let known = HEALINGS.iter().find(|healing| healing.0 == percent);
+    let known = HEALINGS.iter().find(|(killed, ..)| *killed == percent);
     let (_, paper, max_cycles) = known.copied().unwrap_or((percent, "–", 20.0));
+
     let mut lab = subject.lab(seed, nodes, cycles + 6, findings);
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
     let (before, _) = lab.floods(10);
+
     lab.kill(percent);
-    let mut points = vec![(0.0, lab.floods(10).0)];
+    let (after, _) = lab.floods(10);
+    let mut points = vec![(0.0, after)];
     let mut needed = None;
     for cycle in 1..=MAX_CYCLES {
         lab.cycles(1);
@@ -319,6 +333,7 @@ pub fn healing(
             }
         }
     }
+
     let name = &format!("healing from {percent} % of {nodes} killed");
     let value = needed.map_or(f64::INFINITY, f64::from);
     let gate = Some(Gate::AtMost(max_cycles));

@@ -65,21 +65,25 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
         let mut plan = |what: String, run: Box<dyn FnOnce(&mut Findings) + Send>| {
             all.push(Experiment::new(format!("seed {seed}: {what}"), run));
         };
+
         for scenario in SINGLES.iter().filter(|single| !options.quick || single.nodes <= 1_000) {
             let run = move |findings: &mut Findings| single(seed, scenario, findings);
             plan(format!("{} nodes, one sender", scenario.nodes), Box::new(run));
         }
+
         let nodes = options.scale(1_000, 300);
         plan(format!("{nodes} nodes, many senders"), Box::new(move |f| many(seed, nodes, f)));
         plan("100 nodes, all send".into(), Box::new(move |f| all_send(seed, 100, f)));
         plan(format!("{nodes} nodes, no heartbeats"), Box::new(move |f| plain(seed, nodes, f)));
         let run = move |findings: &mut Findings| exchanging(seed, nodes, findings);
         plan(format!("{nodes} nodes, neighbours exchanged"), Box::new(run));
+
         let nodes = options.scale(10_000, 500);
         for (percent, ..) in FAILURES {
             let run = move |findings: &mut Findings| failure(seed, nodes, percent, findings);
             plan(format!("{percent} % of {nodes} killed"), Box::new(run));
         }
+
         all.extend(storm::experiments(seed, options));
         all.extend(mesh::experiments(seed, options));
     }
@@ -179,21 +183,18 @@ fn redundancies(rounds: &[Round], name: impl fmt::Display, findings: &mut Findin
 /// One node broadcasts repeatedly.
 pub fn single(seed: u64, scenario: &Single, findings: &mut Findings) {
     let nodes = scenario.nodes;
-    let mut bed = TestBed::new(
-        seed,
-        nodes,
-        config::hyparview(),
-        5 * SINGLE_SENDER_BROADCASTS as u32,
-        findings,
-    );
+    let seconds = 5 * SINGLE_SENDER_BROADCASTS as u32;
+    let mut bed = TestBed::new(seed, nodes, config::hyparview(), seconds, findings);
     let sender = nodes / 2;
     let rounds: Vec<Round> = (0..SINGLE_SENDER_BROADCASTS).map(|_| bed.round(&[sender])).collect();
+
     let name = &format!("{nodes} nodes, one sender");
     let first = rounds[0].cost.redundancy;
     findings.add(name, "redundancy of the first", "2.43 to 2.60", None, first);
     let settled = &rounds[SETTLED..];
     let redundancy = worst(settled, |round| round.cost.redundancy);
     findings.add(name, "redundancy from the third on, worst", "→ 0", at_most(0.001), redundancy);
+
     let over = |round: &Round| f64::from(round.cost.last_hop) - f64::from(round.flood);
     let measure = "last hop beyond that of a flood, worst";
     findings.add(name, measure, "≈ 1", at_most(1.0), worst(settled, over));
@@ -203,6 +204,7 @@ pub fn single(seed: u64, scenario: &Single, findings: &mut Findings) {
     let (paper, gate) = scenario.last_arrival;
     let arrival = worst(settled, milliseconds);
     findings.add(name, "last arrival, worst, ms", paper, at_most(gate), arrival);
+
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&rounds));
     bed.check_violations(name, findings);
     redundancies(&rounds, format_args!("one of {nodes}"), findings);
@@ -214,12 +216,14 @@ pub fn many(seed: u64, nodes: usize, findings: &mut Findings) {
         TestBed::new(seed, nodes, config::hyparview(), 5 * MANY_SENDER_BROADCASTS as u32, findings);
     let rounds: Vec<Round> =
         (0..MANY_SENDER_BROADCASTS).map(|_| bed.send_from_random_node()).collect();
+
     let name = &format!("{nodes} nodes, many senders");
     let settled = &rounds[SETTLED..];
     let redundancy = mean(settled, |round| round.cost.redundancy);
     findings.add(name, "redundancy from the third on, mean", "0.469", at_most(0.02), redundancy);
     let redundancy = worst(settled, |round| round.cost.redundancy);
     findings.add(name, "redundancy from the third on, worst", "–", None, redundancy);
+
     let ratio = |round: &Round| f64::from(round.cost.last_hop) / f64::from(round.flood.max(1));
     let measure = "last hop, of that of a flood, mean";
     findings.add(name, measure, "–", at_most(2.0), mean(settled, ratio));
@@ -229,6 +233,7 @@ pub fn many(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.add(name, "last hop, mean", "21.2", None, hops);
     let arrival = mean(settled, milliseconds);
     findings.add(name, "last arrival, mean, ms", "617", None, arrival);
+
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&rounds));
     bed.check_grafts(name, findings);
     bed.check_violations(name, findings);
@@ -282,13 +287,9 @@ pub fn plain(seed: u64, nodes: usize, findings: &mut Findings) {
     let own_trees = OwnTrees::Never;
     let broadcast = BroadcastConfig { heartbeats: false, own_trees, ..BroadcastConfig::default() };
     let config = Config { broadcast, ..config::hyparview() };
-    let mut bed = TestBed::new(
-        seed,
-        nodes,
-        config,
-        5 * (SINGLE_SENDER_BROADCASTS + MANY_SENDER_BROADCASTS) as u32,
-        findings,
-    );
+    let seconds = 5 * (SINGLE_SENDER_BROADCASTS + MANY_SENDER_BROADCASTS) as u32;
+    let mut bed = TestBed::new(seed, nodes, config, seconds, findings);
+
     let sender = nodes / 2;
     let one: Vec<Round> = (0..SINGLE_SENDER_BROADCASTS).map(|_| bed.round(&[sender])).collect();
     let name = &format!("{nodes} nodes, as in the paper, one sender");
@@ -298,6 +299,7 @@ pub fn plain(seed: u64, nodes: usize, findings: &mut Findings) {
     let hops = mean(settled, |round| f64::from(round.cost.last_hop));
     findings.add(name, "last hop, mean", "13.75", None, hops);
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&one));
+
     let many: Vec<Round> =
         (0..MANY_SENDER_BROADCASTS).map(|_| bed.send_from_random_node()).collect();
     let name = &format!("{nodes} nodes, as in the paper, many senders");
@@ -306,6 +308,7 @@ pub fn plain(seed: u64, nodes: usize, findings: &mut Findings) {
     let hops = mean(&many, |round| f64::from(round.cost.last_hop));
     findings.add(name, "last hop, mean", "21.2", None, hops);
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&many));
+
     bed.check_violations(name, findings);
     redundancies(&one, "one, no heartbeats", findings);
 }
@@ -337,13 +340,15 @@ pub fn exchanging(seed: u64, nodes: usize, findings: &mut Findings) {
 /// Measures broadcasts after `percent` % of the nodes are killed at once, starting from the trees
 /// that had formed before. The thresholds come from [`FAILURES`].
 pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings) {
-    let known = FAILURES.iter().find(|failure| failure.0 == percent);
+    let known = FAILURES.iter().find(|(killed, ..)| *killed == percent);
     let (_, paper, required) = known.copied().unwrap_or((percent, "–", 0.0));
+
     let seconds = (5 * SINGLE_SENDER_BROADCASTS + 2 * BROADCASTS_AFTER_FAILURE) as u32 + 10;
     let mut bed = TestBed::new(seed, nodes, config::hyparview(), seconds, findings);
     for _ in 0..=SETTLED {
         bed.send_from_random_node();
     }
+
     bed.lab.kill(percent);
     let live = bed.lab.world.live().count();
     for _ in 0..BROADCASTS_AFTER_FAILURE {
@@ -352,10 +357,12 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
         bed.lab.run_for(Duration::from_secs(1));
     }
     bed.lab.run_for(Duration::from_secs(10));
+
     let mut spreads: Vec<Spread> = bed.tally.take().into_values().collect();
     spreads.sort_by_key(|spread| spread.first);
     let shares = spreads.iter().map(|spread| spread.deliveries as f64 / live as f64);
     let shares: Vec<f64> = shares.collect();
+
     let name = &format!("{percent} % of {nodes} killed at once");
     let mean = shares.iter().sum::<f64>() / BROADCASTS_AFTER_FAILURE as f64;
     let gate = Some(Gate::AtLeast(required));
@@ -365,6 +372,7 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     let last = spreads.last().map_or(0.0, |spread| spread.span().as_secs_f64() * 1e3);
     findings.add(name, "last arrival of the tenth, ms", "–", None, last);
     bed.check_violations(name, findings);
+
     let points = shares.iter().enumerate().map(|(n, share)| (n as f64 + 1.0, *share));
     findings.store_curve(
         "reliability",

@@ -47,7 +47,8 @@ pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut
     let mut all = Histogram::default();
     let mut components = 0;
     let mut violations = 0;
-    let clusters = if copies == 0 { CLUSTERS.0 } else { CLUSTERS.1 };
+    let (without_copies, with_copies) = CLUSTERS;
+    let clusters = if copies == 0 { without_copies } else { with_copies };
     for cluster in 0..clusters {
         let config = config::scamp(version, copies);
         let mut lab = Lab::new(seed * 100 + cluster, nodes, config, Latency::LAN, config::CYCLE);
@@ -59,6 +60,7 @@ pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut
         components = components.max(lab.shape().components);
         violations += lab.world.violations().len();
     }
+
     let formula = (copies as f64 + 1.0) * (nodes as f64).ln();
     let expected = expected(copies, nodes);
     let near = Gate::Between(1.0 - TOLERANCE, 1.0 + TOLERANCE);
@@ -72,10 +74,12 @@ pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut
     let measure = "of the formula with its beginning, share";
     let paper = format!("(c+1) (1 + ln n/2(c+1)) = {expected:.1}");
     findings.add(name, measure, &paper, Some(near), all.mean() / expected);
+
     findings.add(name, "smallest view", "–", None, all.least() as f64);
     findings.add(name, "greatest view", "–", None, all.most() as f64);
     findings.add(name, "components", "1", Some(Gate::AtMost(1.0)), components as f64);
     findings.add(name, "violations", "–", Some(Gate::AtMost(0.0)), violations as f64);
+
     let title = format!("Views of {name}");
     let bars = Bars { title: &title, axis: "peers", what: "nodes", histogram: &all, compare: None };
     findings.figure("the number of nodes by the size of their view", bars.picture());

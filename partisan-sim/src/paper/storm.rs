@@ -80,26 +80,31 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
     if kind != Storm::Even {
         bed.slow_down();
     }
+
     let fast_nodes = bed.fast_nodes(kind);
     let before = payloads(&bed.lab.world);
     bed.send(kind, messages);
     bed.lab.run_for(SOON);
+
     let name = &format!("{NODES} nodes, {messages} {}", kind.name());
-    let none = Some(Gate::AtMost(0.0));
+    let zero = Some(Gate::AtMost(0.0));
     let missed = |bed: &TestBed, node: usize| messages as f64 - bed.delivered(node) as f64;
     if kind != Storm::Stores {
         let late = fast_nodes.clone().map(|node| missed(&bed, node)).sum();
         findings.add(name, "missing at quick nodes a second later", "–", None, late);
     }
+
     bed.lab.run_for(LATE);
     if kind != Storm::Stores {
         let lost = fast_nodes.map(|node| missed(&bed, node)).sum();
-        findings.add(name, "missed by quick nodes", "59 % by some", none, lost);
+        findings.add(name, "missed by quick nodes", "59 % by some", zero, lost);
     }
+
     let copies = payloads(&bed.lab.world) - before;
     let cost = redundancy(copies, (messages * (NODES - 1)) as u64);
     let gate = (kind == Storm::Even).then_some(Gate::AtMost(0.02));
     findings.add(name, "redundancy", "–", gate, cost);
+
     match kind {
         Storm::Even => {}
         Storm::OneSlow => {
@@ -107,20 +112,21 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
             findings.add(name, "delivered to the slow node, share", "–", None, share);
             // The node must report exactly as many missed messages as it failed to deliver.
             let unreported = missed(&bed, SLOW) - bed.counters(SLOW).missed as f64;
-            findings.add(name, "missed there and not told of", "–", none, unreported.abs());
+            findings.add(name, "missed there and not told of", "–", zero, unreported.abs());
         }
         Storm::Stores => {
             let world = &bed.lab.world;
             let differ = |node: &usize| world.store(*node) != world.store(SENDER);
             let differing = (0..NODES).filter(differ).count() as f64;
-            findings.add(name, "stores that differ in the end", "–", none, differing);
+            findings.add(name, "stores that differ in the end", "–", zero, differing);
         }
     }
+
     let pending_queries =
         if kind == Storm::Stores { BroadcastConfig::default().max_questions } else { 0 };
     let max = Some(Gate::AtMost((CacheConfig::default().messages + pending_queries) as f64));
     findings.add(name, "messages kept or judged by a node, most", "–", max, bed.max_cached as f64);
-    findings.add(name, "violations", "–", none, bed.lab.world.violations().len() as f64);
+    findings.add(name, "violations", "–", zero, bed.lab.world.violations().len() as f64);
 }
 
 /// A formed cluster with a formed broadcast tree.

@@ -68,6 +68,7 @@ impl Pair {
             optimized: lab(&subjects.optimized),
             costs: [Vec::new(), Vec::new()],
         };
+
         let labs = [&mut pair.plain, &mut pair.optimized].into_iter().zip(&mut pair.costs);
         for (place, (lab, costs)) in labs.enumerate() {
             lab.join(Bootstrap::Contact, JOIN_PAUSE * 5);
@@ -126,13 +127,16 @@ pub fn plane(
     findings: &mut Findings,
 ) {
     let pair = Pair::run(subjects, seed, nodes, samples, &Latency::PLANE, &findings.watch);
+
     let name = &format!("{nodes} nodes on a plane");
-    let last = |costs: &[(f64, f64)]| costs.last().map_or(0.0, |point| point.1);
-    let saved = 1.0 - last(&pair.costs[1]) / last(&pair.costs[0]);
+    let last = |costs: &[(f64, f64)]| costs.last().map_or(0.0, |(_, cost)| *cost);
+    let [plain_costs, optimized_costs] = &pair.costs;
+    let saved = 1.0 - last(optimized_costs) / last(plain_costs);
     let (min_saving, growth) = thresholds(nodes);
     let gate = Some(Gate::AtLeast(min_saving));
     findings.add(name, "link cost saved, share", "≈ 0.7", gate, saved);
     pair.check(name, growth, findings);
+
     let names = ["HyParView", "X-BOT"].map(str::to_owned);
     let curves =
         names.into_iter().zip(pair.costs.clone()).map(|(name, points)| Curve { name, points });
@@ -144,6 +148,7 @@ pub fn plane(
         marks: Vec::new(),
     };
     findings.chart("in milliseconds, one way", &chart);
+
     let points = (0..nodes).filter_map(|node| Latency::PLANE.position(seed, node)).collect();
     let layout = Layout::fixed(points);
     for (title, lab) in [("Without X-BOT", &pair.plain), ("With X-BOT", &pair.optimized)] {

@@ -94,16 +94,19 @@ impl Costs {
         let nodes = self.nodes;
         let each = ("n", nodes);
         let actor = nodes / 2;
+
         run.event("all nodes start the services, for each node", ("n", nodes * nodes), 30, |run| {
             for node in 0..nodes {
                 run.users.start(&mut run.lab.world, node, node < FEW_SUBSCRIBERS);
                 run.lab.run_for(START_INTERVAL);
             }
         });
+
         // Wait for the caches to expire, or a joining node would fetch the startup broadcasts.
         run.lab.run_for(self.config.broadcast.cache.age);
         run.measure_background();
         run.add("10 s at rest", each, None, &run.background.times(1.0));
+
         if self.has_topics {
             run.topics(actor);
         }
@@ -172,6 +175,7 @@ impl Run {
         self.event("a publication to all, with its tallies", ("n", nodes), None, |run| {
             run.users.publish(&mut run.lab.world, actor, "all", nodes);
         });
+
         // Count only the publisher's frames, because so few would be lost in the noise of the rest.
         self.counts = |kind| matches!(kind, Kind::Topics | Kind::TopicsRelayed);
         self.meter.node.set(Some(actor));
@@ -189,6 +193,7 @@ impl Run {
                 run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
             },
         );
+
         self.meter.node.set(None);
         self.background = background;
         self.counts = |_| true;
@@ -206,6 +211,7 @@ impl Run {
         self.meter.take();
         let began = self.lab.world.now();
         cause(self);
+
         // Run to the end of a whole period, so that the background traffic can be subtracted.
         let mut periods = (self.lab.world.now().since(began).div_duration_f64(PERIOD) as u32) + 1;
         self.lab.run_for((began + PERIOD * periods).since(self.lab.world.now()));
@@ -219,6 +225,7 @@ impl Run {
                 break;
             }
         }
+
         traffic.add(&self.background.times(-f64::from(periods)));
         self.add(event, unit, aim.into(), &traffic);
     }
