@@ -62,28 +62,33 @@ impl Chart<'_> {
     #[must_use]
     pub fn picture(&self) -> Picture {
         let mut picture = Picture::new(self.title, WIDTH, HEIGHT);
+
         let points = || self.curves.iter().flat_map(|curve| &curve.points);
         let bounds = |values: &mut dyn Iterator<Item = f64>, start: (f64, f64)| {
             values.fold(start, |(min, max), value| (min.min(value), max.max(value)))
         };
-        let x = bounds(&mut points().map(|point| point.0), (f64::MAX, f64::MIN));
+        let (x_min, x_max) = bounds(&mut points().map(|(x, _)| *x), (f64::MAX, f64::MIN));
         // Without any points the bounds are inverted, so use a default range.
-        let x = if x.0 > x.1 { (0.0, 1.0) } else { x };
-        let y = bounds(&mut points().map(|point| point.1), self.range);
-        let levels = ticks(y.0, y.1, 4);
-        let y = (levels[0], levels[levels.len() - 1]);
-        let frame = Frame { x, y };
+        let (x_min, x_max) = if x_min > x_max { (0.0, 1.0) } else { (x_min, x_max) };
+        let (lowest, highest) = bounds(&mut points().map(|(_, y)| *y), self.range);
+        let levels = ticks(lowest, highest, 4);
+        let y_min = levels[0];
+        let frame = Frame { x: (x_min, x_max), y: (y_min, levels[levels.len() - 1]) };
+
+        // The axes and their labels.
         for level in levels {
-            let (left, at) = frame.at((x.0, level));
+            let (left, at) = frame.at((x_min, level));
             picture.line((left, at), (WIDTH - RIGHT, at), "rule");
             picture.text((LEFT - 8.0, at + 4.0), "label end", &axis_label(level));
         }
-        for tick in ticks(x.0, x.1, 6).into_iter().filter(|tick| (x.0..=x.1).contains(tick)) {
-            let (at, bottom) = frame.at((tick, y.0));
+        for tick in ticks(x_min, x_max, 6).into_iter().filter(|tick| (x_min..=x_max).contains(tick))
+        {
+            let (at, bottom) = frame.at((tick, y_min));
             picture.text((at, bottom + 16.0), "label middle", &axis_label(tick));
         }
         picture.text((WIDTH - RIGHT, HEIGHT - 6.0), "label end", self.axis);
-        picture.line(frame.at((x.0, y.0)), frame.at((x.1, y.0)), "axis");
+        picture.line(frame.at((x_min, y_min)), frame.at((x_max, y_min)), "axis");
+
         self.draw_marks(&mut picture, &frame);
         for (number, curve) in self.curves.iter().enumerate() {
             picture.add(path(curve, number, &frame));

@@ -14,24 +14,27 @@ const CELLS: usize = 48;
 pub fn heat_map(overlay: &Overlay) -> Picture {
     let title = format!("The links of {} nodes, by block", number(overlay.len() as f64));
     let mut picture = Picture::new(title, WIDTH, WIDTH);
+
+    // Count the links between each two blocks of consecutive nodes.
     let cells = CELLS.min(overlay.len().max(1));
     let block = |place: usize| place * cells / overlay.len().max(1);
     let mut counts = vec![0_usize; cells * cells];
     for (from, to) in overlay.links() {
         counts[block(from) * cells + block(to)] += 1;
     }
+
     let max = counts.iter().copied().max().unwrap_or(0).max(1) as f64;
     let side = (WIDTH - 24.0) / cells as f64;
     for (cell, count) in counts.iter().enumerate() {
         let row = cell / cells;
         let column = cell % cells;
-        let place = |block: usize| (block * overlay.len()).div_ceil(cells);
+        let first_of = |block: usize| (block * overlay.len()).div_ceil(cells);
         let text = format!(
             "nodes {}–{} to {}–{}: {count} links",
-            place(row),
-            place(row + 1).saturating_sub(1),
-            place(column),
-            place(column + 1).saturating_sub(1)
+            first_of(row),
+            first_of(row + 1).saturating_sub(1),
+            first_of(column),
+            first_of(column + 1).saturating_sub(1)
         );
         let rectangle = Rectangle::new()
             .set("x", rounded(12.0 + column as f64 * side))

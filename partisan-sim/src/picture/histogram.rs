@@ -31,6 +31,7 @@ impl Bars<'_> {
     #[must_use]
     pub fn picture(&self) -> Picture {
         let mut picture = Picture::new(self.title, WIDTH, HEIGHT);
+
         let counts = &self.histogram.counts;
         let first = self.histogram.least().saturating_sub(1);
         let compared = self.compare.map_or(0, |other| other.counts.len());
@@ -41,10 +42,13 @@ impl Bars<'_> {
         let sum = |histogram: &Histogram, bar: usize| -> u64 {
             histogram.counts.iter().skip(first + bar * group).take(group).sum()
         };
+        // The compared histogram is scaled to the same total.
         let scale = |other: &Histogram, bar: usize| {
             let share = sum(other, bar) as f64 / other.total().max(1) as f64;
             share * self.histogram.total() as f64
         };
+
+        // The vertical axis reaches the highest bar of either histogram.
         let highest = (0..bars).map(|bar| sum(self.histogram, bar) as f64).fold(1.0, f64::max);
         let highest = match self.compare {
             Some(other) => (0..bars).map(|bar| scale(other, bar)).fold(highest, f64::max),
@@ -57,6 +61,7 @@ impl Bars<'_> {
             picture.line((LEFT, y(*tick)), (WIDTH - 8.0, y(*tick)), "rule");
             picture.text((LEFT - 8.0, y(*tick) + 4.0), "label end", &axis_label(*tick));
         }
+
         let width = ((WIDTH - 8.0 - LEFT) / bars as f64).min(MAX_BAR_WIDTH);
         for bar in 0..bars {
             let lowest = first + bar * group;
@@ -67,6 +72,7 @@ impl Bars<'_> {
                 format!("{lowest}–{}", lowest + group - 1)
             };
             let left = LEFT + bar as f64 * width;
+
             if count > 0 {
                 let rectangle = Rectangle::new()
                     .set("x", rounded(left + width * 0.1))
@@ -88,6 +94,7 @@ impl Bars<'_> {
                 picture.text(at, "label middle", &lowest.to_string());
             }
         }
+
         picture.line((LEFT, y(0.0)), (WIDTH - 8.0, y(0.0)), "axis");
         picture.text((WIDTH - 8.0, HEIGHT - 6.0), "label end", self.axis);
         picture

@@ -54,6 +54,7 @@ impl Layout {
         if overlay.is_empty() {
             return;
         }
+
         let mut points: Vec<_> =
             (0..overlay.len()).map(|index| self.points[overlay.node(index)]).collect();
         let ideal = 2.0 / (overlay.len() as f64).sqrt();
@@ -61,6 +62,7 @@ impl Layout {
         for round in 0..rounds {
             let heat = heat * (1.0 - round as f64 / rounds as f64).powi(2) + 0.001;
             let mut forces = repulsion(&points, ideal);
+
             // Each link pulls its two ends together.
             for (from, to) in overlay.links() {
                 let dx = points[to].0 - points[from].0;
@@ -71,10 +73,13 @@ impl Layout {
                     forces[index].1 += sign * dy * pull;
                 }
             }
+
+            // Each component is pulled toward the origin as a whole.
             for (force, center) in forces.iter_mut().zip(centers(&points, &components)) {
                 force.0 -= COMPONENT_GRAVITY * center.0 / ideal;
                 force.1 -= COMPONENT_GRAVITY * center.1 / ideal;
             }
+
             // Add gravity, and move each node along its force by at most `heat`.
             for (point, force) in points.iter_mut().zip(&forces) {
                 let x = force.0 - GRAVITY * point.0 / ideal;
@@ -84,6 +89,7 @@ impl Layout {
                 *point = (point.0 + x / size * step, point.1 + y / size * step);
             }
         }
+
         for (index, point) in points.into_iter().enumerate() {
             self.points[overlay.node(index)] = point;
         }
@@ -139,20 +145,22 @@ fn repulsion(points: &[(f64, f64)], ideal: f64) -> Vec<(f64, f64)> {
         let force = mass * ideal * ideal / square;
         (dx * force, dy * force)
     };
+
     let mut forces = Vec::with_capacity(points.len());
     for (index, point) in points.iter().enumerate() {
         let (column, row) = grid.cell(*point);
         let mut force = (0.0, 0.0);
         for (number, cell) in grid.cells.iter().enumerate() {
-            let near = (number % grid.side).abs_diff(column) <= 1
+            let is_near = (number % grid.side).abs_diff(column) <= 1
                 && (number / grid.side).abs_diff(row) <= 1;
             // A distant cell acts as one mass at its center. Points in nearby cells act one by one.
-            if !near && !cell.is_empty() {
+            if is_near {
+                for other in cell.iter().filter(|other| **other as usize != index) {
+                    let (x, y) = push(*point, points[*other as usize], 1.0);
+                    force = (force.0 + x, force.1 + y);
+                }
+            } else if !cell.is_empty() {
                 let (x, y) = push(*point, grid.centers[number], cell.len() as f64);
-                force = (force.0 + x, force.1 + y);
-            }
-            for other in cell.iter().filter(|other| near && **other as usize != index) {
-                let (x, y) = push(*point, points[*other as usize], 1.0);
                 force = (force.0 + x, force.1 + y);
             }
         }

@@ -52,18 +52,20 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
         .map(|(x, y)| (12.0 + x * (WIDTH - 24.0), 12.0 + y * (WIDTH - 24.0)))
         .collect();
     let point = |index: usize| points[overlay.node(index)];
+
     let mut links = Group::new();
-    let mut broken = Group::new();
+    let mut one_way = Group::new();
     for (from, to) in overlay.links() {
         if !overlay.has_link(to, from) {
-            broken.append(line(point(from), point(to), "one-way"));
+            one_way.append(line(point(from), point(to), "one-way"));
         } else if from < to {
             // A symmetric link occurs in both directions, so draw it only once.
             links.append(line(point(from), point(to), "link"));
         }
     }
     picture.add(links);
-    picture.add(broken);
+    picture.add(one_way);
+
     for index in 0..overlay.len() {
         let node = overlay.node(index);
         let degree = overlay.neighbors(index).len();

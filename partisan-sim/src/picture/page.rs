@@ -23,6 +23,7 @@ pub(crate) fn page(
     let style = format!("{STYLE}{PAGE_STYLE}");
     let mut out = String::new();
     let mut rest = TEMPLATE;
+
     // The template is filled in a single pass, so inserted text is not expanded again.
     while let Some((before, after)) = rest.split_once("{{") {
         let (slot, after) = after.split_once("}}").unwrap_or((after, ""));

@@ -69,6 +69,7 @@ impl Recording {
         let every = (scenario.span / SAMPLES).max(Duration::from_millis(1));
         let mut recorder = Recorder::new(every, true);
         recorder.run(&mut world, Instant::ZERO + scenario.span, progress);
+
         let overlay = Overlay::of(&world);
         let shape = Shape::of(&overlay, scenario.seed);
         let ideal = Shape::of(&overlay.ideal(scenario.seed), scenario.seed);
@@ -85,6 +86,7 @@ impl Recording {
             frames: world.frames(),
             violations: world.violations().to_vec(),
         };
+
         // The following broadcasts are not part of the run.
         recording.probe = Probe::of(&mut world);
         recording
@@ -150,10 +152,11 @@ impl Recording {
             self.hash,
             escape(command)
         );
-        let player = self.has_player();
+
+        let has_player = self.has_player();
         let mut cards = String::new();
         self.violation_card(&mut cards);
-        self.overlay_cards(&mut cards, player);
+        self.overlay_cards(&mut cards, has_player);
         self.curve_cards(&mut cards);
         if let Some(seen) = &self.seen {
             let note = "the first messages, by the time of sending; point at one to see its kind";
@@ -161,7 +164,8 @@ impl Recording {
             cards += &card("wide", &picture.title, note, &picture.inline());
         }
         cards += &parameter_card(scenario);
-        let scripts = if player { self.scripts() } else { String::new() };
+
+        let scripts = if has_player { self.scripts() } else { String::new() };
         page(&title, &escape(&subtitle), &self.numbers(), &cards, &footer, &scripts)
     }
 
@@ -173,10 +177,11 @@ impl Recording {
         let shape = &self.shape;
         let ideal = &self.ideal;
         let percent = |share: f64| format!("{} %", number((share * 1e4).round() / 100.0));
-        let good = |good: bool| if good { "good" } else { "bad" };
-        let last = self.recorder.samples.iter().rev().take(10);
+        let class_of = |is_good: bool| if is_good { "good" } else { "bad" };
+
+        let recent = self.recorder.samples.iter().rev().take(10);
         let frame_rate =
-            last.clone().map(|sample| sample.frames).sum::<f64>() / last.count().max(1) as f64;
+            recent.clone().map(|sample| sample.frames).sum::<f64>() / recent.count().max(1) as f64;
         let is_connected = shape.components == 1;
         let component_note = if is_connected {
             "no node is cut off".into()
@@ -185,13 +190,13 @@ impl Recording {
         };
         let random = |value: f64| format!("random graph: {}", number(value));
         let degrees = format!("from {} to {}", shape.degrees.least(), shape.degrees.most());
-        let mut out = String::new();
-        for (value, name, note, class) in [
+
+        let figures = [
             (
                 number(shape.components as f64),
                 if is_connected { "component" } else { "components" },
                 component_note,
-                good(is_connected),
+                class_of(is_connected),
             ),
             (number(shape.degrees.mean()), "neighbors, mean", degrees, ""),
             (number(shape.path), "average shortest path", random(ideal.path), ""),
@@ -201,13 +206,13 @@ impl Recording {
                 percent(shape.reach),
                 "reached by a flood",
                 "mean over all senders".into(),
-                good(shape.reach >= 1.0),
+                class_of(shape.reach >= 1.0),
             ),
             (
                 percent(shape.symmetric),
                 "links in both directions",
                 format!("{} links", number(shape.degrees.mean() * shape.nodes as f64)),
-                good(shape.symmetric >= 1.0),
+                class_of(shape.symmetric >= 1.0),
             ),
             (
                 number((frame_rate * 100.0).round() / 100.0),
@@ -215,7 +220,10 @@ impl Recording {
                 "towards the end".into(),
                 "",
             ),
-        ] {
+        ];
+
+        let mut out = String::new();
+        for (value, name, note, class) in figures {
             let _ = write!(
                 out,
                 "<div class=\"number {class}\"><b>{value}</b><span>{name}</span><i>{note}</i></div>"
@@ -235,8 +243,8 @@ impl Recording {
         *out += &card("wide", "Violations", "what the checkers found", &list);
     }
 
-    fn overlay_cards(&self, out: &mut String, player: bool) {
-        if player {
+    fn overlay_cards(&self, out: &mut String, has_player: bool) {
+        if has_player {
             let body = format!(
                 "<canvas id=\"overlay\"></canvas><div class=\"player\"><button id=\"play\">Play\
                  </button><input id=\"time\" type=\"range\" min=\"0\" step=\"any\" \
@@ -249,6 +257,7 @@ impl Recording {
                 "nodes and their neighbors; point at a node to see its links",
                 &body,
             );
+
             let part = |title: &str, note: &str, bars: &Picture| {
                 let bars = bars.inline();
                 format!("<div><h2>{title}</h2><p class=\"quiet\">{note}</p>{bars}</div>")
@@ -261,6 +270,7 @@ impl Recording {
             let note = "links between blocks of nodes, in the order in which they were added";
             *out +=
                 &card("", "The overlay at the end", note, &heat_map(&snapshot.overlay).inline());
+
             let degrees = card("", "Neighbors at the end", DEGREES, &self.degree_bars().inline());
             let bars = self.distance_bars().inline();
             let distances = card("", "Distances at the end", DISTANCES, &bars);
@@ -458,6 +468,7 @@ impl Recording {
             .into_iter()
             .flat_map(|(x, y)| [(x * 1000.0).round() as u32, (y * 1000.0).round() as u32])
             .collect();
+
         let mut links = Vec::new();
         let mut broken = Vec::new();
         for (from, to) in graph.links() {
@@ -468,9 +479,9 @@ impl Recording {
                 links.extend(pair);
             }
         }
+
         let live: Vec<_> = (0..graph.len()).map(|place| graph.node(place)).collect();
-        let near = |sample: &&crate::measure::Sample| sample.at >= snapshot.at;
-        let sample = self.recorder.samples.iter().find(near);
+        let sample = self.recorder.samples.iter().find(|sample| sample.at >= snapshot.at);
         json!({
             "at": snapshot.at,
             "points": points,

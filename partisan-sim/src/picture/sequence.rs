@@ -102,6 +102,7 @@ impl Grid {
 
 impl Sequence {
     pub(crate) fn picture(&self) -> Picture {
+        // From left to right: the times, a column for each node, and the texts.
         let widest = |texts: &mut dyn Iterator<Item = &String>, max| {
             texts.map(|text| width_of(&truncate(text, max))).fold(0.0, f64::max)
         };
@@ -113,6 +114,7 @@ impl Sequence {
         let top = MARGIN + (heading.len() as f64 + 1.5) * ROW;
         let grid = Grid { column, top, texts, width };
         let bottom = top + self.rows.len() as f64 * ROW;
+
         let title = self.heading.first().cloned().unwrap_or_default();
         let mut picture = Picture::new(title, width, bottom + 2.0 * ROW);
         for (number, (class, text)) in heading.iter().enumerate() {
@@ -126,6 +128,7 @@ impl Sequence {
                 &truncate(name, MAX_NAME),
             );
         }
+
         // Draw all backgrounds first, because they would cover arrows that cross later rows.
         for (number, row) in self.rows.iter().enumerate() {
             self.draw_background(&mut picture, &grid, number, row);
@@ -187,6 +190,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
         let dot = Circle::new().set("cx", rounded(grid.x(node))).set("cy", rounded(y));
         dot.set("r", radius).set("class", fill)
     };
+
     let mut group = Group::new().add(tooltip(row.text.as_str()));
     match row.shape {
         Shape::Arrows { from, ref to } => {
@@ -198,6 +202,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
                     group = group.add(head(start, end, 9.0).set("class", fill));
                     continue;
                 }
+
                 // A copy that has not arrived is a dashed line that ends in a cross.
                 let x = grid.x(to) + (start.0 - grid.x(to)).signum() * grid.column / 4.0;
                 group = group.add(line(start, (x, y), &format!("flight lost {stroke}")));
@@ -206,6 +211,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
                         group.add(line((x - 4.0, y - slope), (x + 4.0, y + slope), "flight s-bad"));
                 }
             }
+
             let is_local = to.iter().any(|(to, _)| *to == from);
             group = group.add(dot(from, if is_local { 4.5 } else { 2.5 }));
         }
@@ -213,6 +219,7 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
             group = nodes.iter().fold(group, |group, node| group.add(dot(*node, 4.5)));
         }
     }
+
     let weight = if row.category == Category::Failure { " strong" } else { "" };
     let text =
         Text::new(truncate(&row.text, MAX_TEXT)).set("class", format!("code {fill}{weight}"));

@@ -79,16 +79,17 @@ impl Checker for SpaceTime {
             Happened::Received(connection) if !self.in_flight.is_empty() => {
                 // Connections are FIFO, so the oldest message from the peer's end has arrived.
                 let mut links = world.network().links(step.node);
-                let link = links.find(|link| link.id == connection);
-                let key = link.and_then(|link| Some((link.peer, link.peer_id?)));
-                let message =
-                    key.and_then(|key| self.in_flight.get_mut(&key)).and_then(VecDeque::pop_front);
-                if let Some(message) = message {
+                if let Some(link) = links.find(|link| link.id == connection)
+                    && let Some(peer_id) = link.peer_id
+                    && let Some(in_flight) = self.in_flight.get_mut(&(link.peer, peer_id))
+                    && let Some(message) = in_flight.pop_front()
+                {
                     seen.messages[message].arrived = Some((step.node, step.now));
                 }
             }
             _ => {}
         }
+
         for action in step.actions {
             let Action::Send { connection, frame } = action else {
                 continue;
@@ -181,11 +182,14 @@ impl Seen {
         let left = LEFT.max(longest as f64 * CHAR_WIDTH + 12.0);
         let height = TOP + BOTTOM + LANE * nodes.saturating_sub(1) as f64;
         let mut picture = Picture::new("Messages between nodes", WIDTH, height);
+
         let axis = Axis::of(self);
         let milliseconds = |at: Instant| at.as_nanos() as f64 / 1e6;
         let x = |at: f64| left + axis.place(at) * (WIDTH - left - 12.0);
         let name_of = |node: usize| names.get(node).map_or("?", |name| name);
         let y = |node: usize| TOP + node as f64 * LANE;
+
+        // The time axis, and a horizontal line for each node.
         for (tick, place) in axis.ticks() {
             let at = left + place * (WIDTH - left - 12.0);
             picture.line((at, TOP - 8.0), (at, height - BOTTOM + 8.0), "rule");
@@ -196,6 +200,8 @@ impl Seen {
             picture.line((left, y(node)), (WIDTH - 12.0, y(node)), "axis");
             picture.text((left - 8.0, y(node) + 4.0), "label end", name);
         }
+
+        // An arrow for each message. A lost one is a stub without a head.
         for message in self.messages.iter().filter(|message| message.from < nodes) {
             let sent = milliseconds(message.sent);
             let from = (x(sent), y(message.from));
@@ -208,9 +214,11 @@ impl Seen {
                 }
                 None => {
                     let text = format!("{} lost: {}", names[message.from], message.name);
-                    ((from.0 + STUB, from.1 + LANE / 3.0), "arrow lost mark".to_owned(), text)
+                    let (from_x, from_y) = from;
+                    ((from_x + STUB, from_y + LANE / 3.0), "arrow lost mark".to_owned(), text)
                 }
             };
+
             let stroke = line(from, to, &class);
             let mut group = Group::new().add(tooltip(text)).add(stroke);
             if message.arrived.is_some() {
@@ -219,12 +227,15 @@ impl Seen {
             }
             picture.add(group);
         }
+
+        // A dot for each crash and start.
         for (node, at, crash) in self.lives.iter().filter(|(node, ..)| *node < nodes) {
             let (class, what) = if *crash { ("v0", "crashes") } else { ("root", "starts") };
             let dot = Circle::new().set("cx", rounded(x(milliseconds(*at)))).set("cy", y(*node));
             let text = format!("{} {what} at {at}", names[*node]);
             picture.add(dot.set("r", 4).set("class", class).add(tooltip(text)));
         }
+
         picture
     }
 }
@@ -252,18 +263,20 @@ impl Axis {
             .collect();
         times.sort_by(f64::total_cmp);
         times.dedup();
+
         let gaps = || times.windows(2).map(|pair| pair[1] - pair[0]);
         let mut sorted: Vec<f64> = gaps().collect();
         sorted.sort_by(f64::total_cmp);
         // No gap is drawn wider than four times the median gap.
         let longest = sorted.get(sorted.len() / 2).map_or(1.0, |median| median * 4.0);
+
         let mut at = 0.0;
         let mut places = vec![(0.0, 0.0)];
         for (time, gap) in times.iter().skip(1).zip(gaps()) {
             at += gap.min(longest);
             places.push((*time, at));
         }
-        places.iter_mut().for_each(|place| place.1 /= f64::max(at, 1e-9));
+        places.iter_mut().for_each(|(_, place)| *place /= f64::max(at, 1e-9));
         Self { places }
     }
 

@@ -92,12 +92,14 @@ impl Tree {
                 hop.map(|hop| (center + radius(hop) * x, center + radius(hop) * y))
             })
             .collect();
+
         for hop in 1..=deepest {
             let ring = Circle::new().set("cx", center).set("cy", center);
             picture.add(ring.set("r", rounded(radius(hop))).set("class", "ring"));
         }
         self.draw_links(&mut picture, overlay, &points);
         self.draw_nodes(&mut picture, overlay, &points);
+
         // The labels are drawn last, because lines may end at the top of the rings.
         for hop in 1..=deepest {
             let at = (center + 4.0, center - radius(hop) + 12.0);
@@ -206,6 +208,7 @@ impl Tree {
                 leaves[parent as usize] += leaves[*index];
             }
         }
+
         let mut angles = vec![0.0; self.hops.len()];
         // For each node: the start of its sector, the width, and the part that its children
         // already use.
@@ -219,7 +222,8 @@ impl Tree {
                 *used += child_width;
                 sectors[index] = (child_start, child_width, 0.0);
             }
-            angles[index] = sectors[index].0 + sectors[index].1 / 2.0;
+            let (start, width, _) = sectors[index];
+            angles[index] = start + width / 2.0;
         }
         angles
     }
