@@ -19,6 +19,7 @@ pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
     if !scenario.load.broadcasts() {
         return config;
     }
+
     let mut stream = Stream::new(scenario.seed, Label::Application, 0);
     config.cache = CacheConfig { age: CACHE_AGE, ..config.cache };
     config.idle_timeout = IDLE_TIMEOUT;
@@ -35,6 +36,7 @@ pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
     if stream.one_in(4) {
         config.max_links = 4;
     }
+
     let mut options = store::options();
     // In half of the runs with a multi-lane channel, both handlers broadcast on that channel.
     if super::has_bulk(scenario) && stream.one_in(2) {

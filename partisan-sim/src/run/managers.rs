@@ -36,6 +36,7 @@ pub(super) fn add_node(
         world.add_custom(config.clone(), overlay.create);
         return;
     }
+
     match &scenario.manager {
         ManagerConfig::Static(fixed) => {
             let peers = listed(scenario, number);
@@ -43,8 +44,8 @@ pub(super) fn add_node(
             world.add_tagged(Arc::new(Config { manager, ..Config::clone(config) }), Vec::new());
         }
         ManagerConfig::ClientServer(star) => {
-            let server = number < servers(scenario.nodes);
-            let tag = if server { &star.server_tag } else { &star.client_tag };
+            let is_server = number < servers(scenario.nodes);
+            let tag = if is_server { &star.server_tag } else { &star.client_tag };
             world.add_tagged(config.clone(), vec![tag.clone()]);
         }
         _ => {

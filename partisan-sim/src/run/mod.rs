@@ -236,10 +236,12 @@ impl Scenario {
         let config = self.config();
         let channels = config.channels.iter().count() as u8;
         let sends = Sends::new(self.seed, self.nodes, channels, self.span, self.load);
+
         let random_bootstrap = Bootstrap::ALL[(crate::draw::mix(self.seed) % 4) as usize];
         let bootstrap = self.bootstrap.unwrap_or(random_bootstrap);
         // Space the joins at most 100 ms apart, and fit them into the first quarter of the run.
         let pause = (self.span / 4 / self.nodes.max(1) as u32).min(Duration::from_millis(100));
+
         let mut faults = draw_faults(self.seed, self.nodes, self.span, &self.faults);
         let mut work = draw_work(self.seed, self.nodes, channels, self.span, self.load);
         if self.nodes <= LARGE || self.load == Load::Relay {
@@ -248,6 +250,7 @@ impl Scenario {
             work.extend(draw_relays(relayed, self.span, self.load, partial));
             work.sort_by_key(|(at, _)| *at);
         }
+
         if let Some(story) = self.story {
             let story = story.plan(self.seed, self.nodes, self.span);
             faults.extend(story.faults);
@@ -265,6 +268,7 @@ impl Scenario {
         let bulk = ChannelName::new(BULK).expect("the name is valid");
         let bulk_channel = has_bulk(self).then_some((bulk, ChannelOptions::lanes(3)));
         let extra_channels = bulk_channel.into_iter().chain(processes::channels(self));
+
         let mut manager = self.manager.clone();
         if let ManagerConfig::HyParView(hyparview) = &mut manager
             && self.nodes > LARGE
@@ -280,9 +284,11 @@ impl Scenario {
         {
             specs::shorten_tombstones(&mut manager);
         }
+
         // One cluster in four has a secret, so that its connections upgrade to TLS.
-        let secret = self.checks && crate::draw::mix(self.seed ^ 0x715).is_multiple_of(4);
-        let secret = secret.then(|| Secret("a secret of simulated nodes".into()));
+        let has_secret = self.checks && crate::draw::mix(self.seed ^ 0x715).is_multiple_of(4);
+        let secret = has_secret.then(|| Secret("a secret of simulated nodes".into()));
+
         let mut config = Config {
             secret,
             channels: Channels::new(extra_channels).expect("two more channels are not too many"),
@@ -323,24 +329,27 @@ impl Scenario {
         let began = time::Instant::now();
         let mut report = Report::default();
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            let before = self.memory.map_or(0, |memory| {
+            let memory_before = self.memory.map_or(0, |memory| {
                 (memory.reset)();
                 (memory.in_use)()
             });
+
             let ledger = Ledger::default();
             let truth = Truth::default();
             let (plan, sends) = self.plan_and_sends();
             report.planned_faults = plan.faults.len();
             report.planned_work = plan.work.len() + sends.len();
             let mut world = self.world_with((plan, sends), &ledger, &truth);
+
             let formed = || report.formed_seconds = Some(began.elapsed().as_secs_f64());
             self.run_fault_phase(&mut world, progress, formed);
             if let Some(memory) = self.memory {
-                let used = (memory.in_use)().saturating_sub(before);
+                let used = (memory.in_use)().saturating_sub(memory_before);
                 report.bytes_per_node = used / self.nodes.max(1);
             }
             report.events = world.events();
             report.wall_seconds = began.elapsed().as_secs_f64();
+
             if self.checks && world.violations().is_empty() {
                 settle::settle(self, &mut world, (&ledger, &truth));
                 world.check_end();
@@ -348,6 +357,7 @@ impl Scenario {
             self.fill(&mut report, &world);
             name_nodes(self, &mut report, &world);
         }));
+
         if let Err(panic) = outcome {
             // A panic's payload is a `String` if its message was formatted, and otherwise a `&str`.
             let text = panic
@@ -358,6 +368,7 @@ impl Scenario {
             let panic = Violation::new(ViolationKind::Panic, Instant::ZERO, None, text);
             report.violations.push(panic);
         }
+
         report.wall_seconds = began.elapsed().as_secs_f64();
         report
     }
@@ -391,11 +402,15 @@ impl Scenario {
             record: false,
         });
         world.set_mailbox(crate::world::process_host::SWEEP_MAILBOX);
+
         world.trace =
             self.trace.map(|(lines, node)| Trace::for_report(lines, node, self.filter.clone()));
-        if let Some((trace, overlay)) = world.trace.as_mut().zip(self.overlay) {
+        if let Some(trace) = &mut world.trace
+            && let Some(overlay) = self.overlay
+        {
             trace.show_message = overlay.show_message;
         }
+
         if self.checks {
             managers::watch(&self.manager, &mut world, ledger);
             if self.faults.iter().any(|class| LOSSLESS_FAULTS.contains(class)) {
@@ -405,16 +420,19 @@ impl Scenario {
                 check::processes::watch(&mut world, truth);
             }
         }
+
         if self.load == Load::Processes {
             workload::processes::prepare(&mut world);
         }
         if let Some(application) = self.load.application() {
             world.run_application(application, self.nodes);
         }
+
         let config = self.config();
         for number in 0..self.nodes {
             managers::add_node(self, &mut world, &config, number);
         }
+
         world.plan_work(std::mem::take(&mut plan.bootstrap));
         // Sends are generated lazily to save memory, unless they must be merged with other work or
         // filtered by their index in the plan.
@@ -426,11 +444,13 @@ impl Scenario {
             plan.work.retain(|_| numbers.next().is_none_or(|n| !self.without_work.contains(&n)));
             world.plan_work(plan.work);
         }
+
         for (number, (at, fault)) in plan.faults.into_iter().enumerate() {
             if !self.without_faults.contains(&number) {
                 world.plan_fault(at, fault);
             }
         }
+
         if let Some(prepare) = self.prepare {
             prepare(&mut world);
         }
@@ -454,12 +474,10 @@ impl Scenario {
             if count.is_multiple_of(100_000) {
                 progress(world);
             }
+
             if world.now() >= next_check {
                 next_check = world.now() + Duration::from_secs(1);
-                if formed.is_some()
-                    && has_formed(world)
-                    && let Some(formed) = formed.take()
-                {
+                if let Some(formed) = formed.take_if(|_| has_formed(world)) {
                     formed();
                 }
             }

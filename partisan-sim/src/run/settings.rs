@@ -82,6 +82,7 @@ impl FromStr for SettingsFile {
             #[serde(default)]
             config: Config,
         }
+
         let explain = |error| explain(text, &error);
         let mut tables = toml::from_str::<Table>(text).map_err(explain)?;
         let is_unknown =
@@ -92,16 +93,20 @@ impl FromStr for SettingsFile {
                 "unknown table {name:?}; a settings file has {known}"
             )));
         }
+
         let config = toml::from_str::<File>(text).map_err(explain)?.config;
         // The secrets may come from elsewhere.
         let mut config = Config { secret: None, previous_secret: None, ..config };
         config.validate().map_err(|error| SettingsError(error.to_string()))?;
+
+        // Keep the file's keys twice: as written, and with their defaults filled in.
         let mut written = match tables.remove("config") {
             Some(Value::Table(written)) => written,
             _ => Table::new(),
         };
         let mut complete = Table::try_from(&config).expect("every configuration can be written");
         complete.retain(|key, _| written.contains_key(key));
+
         if let ManagerConfig::Static(fixed) = &mut config.manager {
             // The peer lists of simulated nodes are not symmetric.
             fixed.refuse_unlisted = false;

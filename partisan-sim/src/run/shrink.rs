@@ -70,6 +70,7 @@ pub(crate) fn minimize(
     if items.is_empty() || fails(&[]) {
         return Vec::new();
     }
+
     // Split the items into chunks, and try to drop one chunk at a time. If none can be dropped,
     // halve the chunk size.
     let mut chunks = 2;

@@ -109,6 +109,7 @@ fn graph(seed: u64, nodes: usize) -> Vec<Box<[u32]>> {
             peers[b].push(a as u32);
         }
     };
+
     // Rounds 0 and 1 each link all nodes in a random cycle. Round 2 links them in random pairs,
     // which leaves one node out if their number is odd.
     for round in 0..3 {

@@ -35,6 +35,7 @@ pub(super) fn config(
         return config.clone();
     }
     let unadvertised_node = (!stream.one_in(3)).then(|| stream.below(scenario.nodes));
+
     let mut stream = Stream::new(scenario.seed, Label::Specs, 1 + number as u64);
     let is_server = matches!(scenario.manager, ManagerConfig::ClientServer(_))
         && number < managers::servers(scenario.nodes);
@@ -47,6 +48,8 @@ pub(super) fn config(
             (0..count).map(|_| unreachable_address(&mut stream, number)).collect();
         world.tell_addresses(number, Some(extra_addresses));
     }
+
+    // Each node chooses its own number of lanes for each channel.
     let lanes = |(_, name, options): (_, &ChannelName, ChannelOptions)| {
         let parallelism = match name.as_str() {
             Channels::MEMBERSHIP => 1,

@@ -110,10 +110,12 @@ pub(crate) fn churn(
     if nodes < 2 {
         return plan;
     }
+
     let minutes = (end - begin).as_secs_f64() / 60.0;
     let count = (nodes as f64 * f64::from(percent) / 100.0 * minutes).round() as usize;
     let mut times: Vec<_> = (0..count).map(|_| stream.span(begin, end)).collect();
     times.sort_unstable();
+
     for at in times {
         let node = stream.below(nodes);
         // A random node other than `node`.
@@ -123,9 +125,11 @@ pub(crate) fn churn(
         let death = Death::Process;
         let restart = Some((away, restart));
         plan.faults.push((Instant::ZERO + at, Fault::Crash { node, death, restart }));
+
         let soon = Instant::ZERO + at + away + Duration::from_millis(1);
         plan.work.push((soon, Work::Join { node, contact }));
     }
+
     plan.work.sort_by_key(|(at, _)| *at);
     plan
 }

@@ -40,7 +40,9 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
     let next = AtomicU64::new(seeds.start);
     let work = || {
         let mut partial_result = Swept::default();
-        while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| *seed < seeds.end) {
+        while let seed = next.fetch_add(1, Relaxed)
+            && seed < seeds.end
+        {
             let report = run(seed);
             partial_result.seeds += 1;
             partial_result.events += report.events;
@@ -52,6 +54,7 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
         }
         partial_result
     };
+
     let mut swept = Swept::default();
     thread::scope(|scope| {
         let threads: Vec<_> = (0..jobs.max(1)).map(|_| scope.spawn(work)).collect();
@@ -63,6 +66,7 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
             swept.helped.extend(partial_result.helped);
         }
     });
+
     swept.failed.sort_by_key(|(seed, _)| *seed);
     swept.helped.sort_by_key(|(seed, _)| *seed);
     swept.wall_seconds = began.elapsed().as_secs_f64();

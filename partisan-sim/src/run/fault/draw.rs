@@ -101,6 +101,7 @@ fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
     // A random node other than `node`.
     let other = (node + 1 + stream.below(nodes - 1)) % nodes;
     let span = stream.span(Duration::from_millis(10), Duration::from_secs(20));
+
     match class {
         FaultClass::Crash => {
             let death = [Death::Process, Death::Machine, Death::Drawn][stream.below(3)];

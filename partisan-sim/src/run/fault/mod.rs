@@ -218,6 +218,8 @@ impl Fault {
         if let Some(trace) = &mut world.trace {
             trace.fault(now, &format!("{self:?}"));
         }
+
+        // A fault that lasts also schedules its own cure.
         match self {
             Self::Crash { node, death, restart } => {
                 world.crash_as(node, death);

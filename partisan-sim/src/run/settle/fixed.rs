@@ -19,10 +19,13 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
         world.run_for(OPERATOR_INTERVAL);
     }
     report_violations(world);
+
     change_lists(world, stream);
     wait_until(world, REMOVAL_TIMEOUT, is_converged);
     report_violations(world);
     broadcasts(world);
+
+    // An idle cluster must stay converged, and send only background traffic.
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     report_violations(world);

@@ -29,6 +29,7 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
     rejoin(world);
     super::wait_for_joins(world);
     let departed = remove_some(world, stream);
+
     let is_large = world.live().count() > LARGE;
     // The node with the last problem is checked first. In a large cluster, checking all nodes for
     // each simulated second would take too long.
@@ -46,7 +47,9 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
     };
     super::wait_until(world, REMOVAL_TIMEOUT + RECOVERY_TIMEOUT, is_converged);
     report_violations(world, &departed);
+
     broadcasts(world);
+
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;

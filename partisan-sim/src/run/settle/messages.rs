@@ -99,10 +99,12 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
         answers.extend(world.reply(from, ticket).cloned());
         world.run_for(PROPAGATION_TIMEOUT);
     }
+
     // Messages for processes that arrive meanwhile are ignored.
     let arrived = world.deliveries(to)[before..].iter();
     let arrived = arrived.filter(|(_, delivery)| delivery.destination == Destination::Inbox);
     let arrived: Vec<&[u8]> = arrived.map(|(_, delivery)| &delivery.payload[..]).collect();
+
     // The first message may be lost on a stale route.
     if arrived == texts || arrived == texts[1..] {
         return None;
@@ -112,6 +114,7 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     if exchanges(world, from) && allowed_with_xbot.contains(&&arrived[..]) {
         return None;
     }
+
     let arrived: Vec<_> = arrived.iter().map(|text| String::from_utf8_lossy(text)).collect();
     Some(format!("from {from} only {arrived:?} of three arrived; replies: {answers:?}"))
 }

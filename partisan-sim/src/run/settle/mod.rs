@@ -55,6 +55,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
     if scenario.overlay.is_none() && scenario.manager.is_full_mesh() && scenario.nodes > LARGE {
         return settle_large(world);
     }
+
     let broadcasts = |world: &mut World| {
         // A broadcast does not cross an injected partition.
         messages::end_partitions(world);
@@ -73,6 +74,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
         (_, manager) if manager.is_full_mesh() => settle_mesh(world, &mut stream, broadcasts),
         _ => scamp::settle(world, &mut stream, broadcasts),
     }
+
     if world.violations().is_empty() && scenario.nodes <= LARGE {
         messages::settle(world, &mut stream);
     }
@@ -219,19 +221,24 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
     if !has_agreed_dead_members(world) {
         remove_dead_nodes(world);
     }
+
     // In a client-server cluster the first live node is a server.
     let mut cluster_nodes: Vec<_> = world.live().collect();
     let contact = cluster_nodes[0];
-    let cut_off =
-        (cluster_nodes.len() > 3 && stream.one_in(2)).then(|| cluster_nodes.pop()).flatten();
+    let has_partition = cluster_nodes.len() > 3 && stream.one_in(2);
+    let cut_off = if has_partition { cluster_nodes.pop() } else { None };
     if let Some(node) = cut_off {
         world.partition(&[&[node], &cluster_nodes]);
     }
+
+    // The contact removes its dead members.
     for node in world.members(contact) {
         if !cluster_nodes.contains(&node) && cut_off != Some(node) {
             world.remove(contact, node);
         }
     }
+
+    // A live node that leaves or is removed becomes a cluster of its own.
     let mut groups = Vec::new();
     for leaves in [true, false] {
         if cluster_nodes.len() > 2 && stream.one_in(3) {
@@ -244,6 +251,7 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
             groups.push(vec![gone]);
         }
     }
+
     if let Some(node) = cut_off {
         world.run_for(PARTITION_DURATION);
         world.heal();

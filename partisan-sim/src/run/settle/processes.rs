@@ -89,6 +89,7 @@ fn check_reliable_delivery(world: &mut World) {
     }
     world.run_for(PROPAGATION_TIMEOUT);
     world.record(false);
+
     for (from, to, ticket) in sent {
         let answer = world.reply(from, ticket).cloned();
         if answer != Some(Ok(Answer::Acknowledged)) && world.is_connected(from, to) {
@@ -111,6 +112,7 @@ fn choose_survivors(world: &mut World, stream: &mut Stream) -> BTreeSet<ProcessI
         world.perform_operation(*node, pick, Deed::Trap(true));
     }
     world.run_for(PROPAGATION_TIMEOUT);
+
     let key = Some(0);
     let road = Road { channel: ChannelId::DEFAULT.0, key };
     for node in &nodes {

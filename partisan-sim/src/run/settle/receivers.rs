@@ -61,6 +61,7 @@ fn check_paused_inbox(
 ) -> Option<(ViolationKind, String)> {
     let before = world.deliveries(to).len();
     world.pause_receiver(to, &Destination::Inbox);
+
     let network = world.network();
     let round_trip = network.longest(from, to) + network.longest(to, from);
     let pace = MIN_SEND_INTERVAL.max(round_trip / MAX_IN_FLIGHT);
@@ -71,10 +72,12 @@ fn check_paused_inbox(
         world.run_for(pace);
     }
     let is_other_delivered = send_to_another(world, from, to)?;
+
     world.run_for(PAUSE_DURATION);
     let waiting = world.mailbox_len(to, &Destination::Inbox);
     world.resume_receiver(to, &Destination::Inbox);
     world.run_for(Duration::from_secs(5));
+
     let arrived = world.deliveries(to)[before..].iter();
     // The messages of this check are those with a 4-byte payload: their sequence number.
     let inbox = arrived.filter(|(_, delivery)| {
@@ -86,6 +89,7 @@ fn check_paused_inbox(
         let text = format!("{} of {MESSAGES} messages arrived, or not in order", numbers.len());
         return Some((ViolationKind::Undelivered, text));
     }
+
     if !is_other_delivered {
         let text =
             format!("a message to another mailbox took longer than {OTHER_MAILBOX_TIMEOUT:?}");

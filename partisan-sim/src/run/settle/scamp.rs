@@ -25,13 +25,17 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
         rejoin(world, &departed);
         world.run_for(delay);
     }
+
     let departed = remove_some(world, stream);
     rejoin(world, &departed);
     broadcasts(world);
+
+    // An idle cluster must stay converged, and send only background traffic.
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
     report_violations(world, &departed);
+
     let heartbeats = scamp::mean_view(world) * world.live().count() as f64;
     let rounds = IDLE_PERIOD.as_secs() / 10 + 1;
     // A node that is in no view may subscribe again, and its subscription walks through the

@@ -1,6 +1,7 @@
 //! Recovery of a client-server cluster: the servers form a full mesh, and every client finds
 //! servers.
 
+use partisan_proto::Duration;
 use partisan_proto::config::ClientServerConfig;
 
 use super::{
@@ -26,6 +27,7 @@ pub(super) fn settle(
     if !world.violations().is_empty() {
         return;
     }
+
     remove_dead_nodes(world);
     let groups = remove_some(world, stream);
     let is_converged = |world: &World| {
@@ -33,16 +35,18 @@ pub(super) fn settle(
     };
     wait_until(world, REMOVAL_TIMEOUT, is_converged);
     broadcasts(world);
+
     let before = world.frames();
     // Check once before the idle period and once after it.
-    for span in [None, Some(IDLE_PERIOD)] {
-        world.run_for(span.unwrap_or_default());
+    for span in [Duration::ZERO, IDLE_PERIOD] {
+        world.run_for(span);
         if world.violations().is_empty()
             && let Some(problem) = star::problem(world, &groups, config)
         {
             return world.report(problem);
         }
     }
+
     let sent = world.frames() - before;
     let max = mesh::frames_at_rest(world, IDLE_PERIOD.as_secs());
     if sent > max {

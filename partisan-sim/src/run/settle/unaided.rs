@@ -35,6 +35,7 @@ pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
     {
         return;
     }
+
     let is_one_cluster: fn(&World) -> bool = match &scenario.manager {
         ManagerConfig::HyParView(_) => |world| hyparview::parts(world).len() <= 1,
         manager if manager.is_full_mesh() => {
@@ -42,6 +43,7 @@ pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
         }
         _ => return,
     };
+
     for node in 0..world.hosts().len() {
         world.restart(node, Restart { keep_state: true, new_address: false });
     }
@@ -56,6 +58,7 @@ pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
             world.join_all(node);
         }
     }
+
     // Give the nodes time to detect their dead connections.
     world.run_for(OPERATOR_INTERVAL);
     let is_converged = |world: &World| !has_half_open_connection(world) && is_one_cluster(world);

@@ -320,6 +320,7 @@ pub fn draw_work(
     if matches!(load, Load::None | Load::Relay) || nodes < 2 {
         return plan;
     }
+
     if load.broadcasts() {
         draw_broadcasts(&mut plan, seed, nodes, span, load);
     }
@@ -334,6 +335,7 @@ pub fn draw_work(
     if load == Load::Processes {
         processes::draw_processes(&mut plan, seed, (nodes, channels), span);
     }
+
     let mut stream = Stream::new(seed, Label::Work, 1);
     // Two of three runs also change the membership, up to about once every 5 s.
     if load.changes() && !stream.one_in(3) {
@@ -342,6 +344,7 @@ pub fn draw_work(
             plan.push((at, draw_change(&mut stream, nodes)));
         }
     }
+
     plan.sort_by_key(|(at, _)| *at);
     plan
 }
@@ -361,6 +364,7 @@ fn draw_broadcasts(
         _ => nodes,
     };
     let first = stream.below(nodes);
+
     let max_bursts = if load == Load::Broadcast { 10 } else { 4 };
     for _ in 0..1 + stream.below(max_bursts) {
         let begin = stream.span(Duration::ZERO, span);

@@ -113,13 +113,15 @@ impl World {
                 while seen_processes.len() > MAX_SEEN_PROCESSES {
                     seen_processes.pop_front();
                 }
+
                 // Choose among the exited processes too if the operation asks for it, or none runs.
-                let any = if *former || running.is_empty() {
+                let candidates = if *former || running.is_empty() {
                     &*seen_processes.make_contiguous()
                 } else {
                     &running
                 };
-                (!any.is_empty()).then(|| Reference::Process(any[pick % any.len()]))
+                (!candidates.is_empty())
+                    .then(|| Reference::Process(candidates[pick % candidates.len()]))
             }
         }
     }
@@ -139,10 +141,12 @@ impl World {
         let number = self.next_message();
         let life = self.hosts()[from].starts();
         let label = label_number;
+        // A message without a label is ordered if its key is odd.
         let odd_key = key.filter(|key| label.is_none() && !key.is_multiple_of(2));
         let order = odd_key.map(|key| (channel.0, key));
         let parcel = Parcel { from: from as u32, life, to: to as u32, label, order, number };
         let payload = Said::Parcel(parcel).write();
+
         let to = self.hosts()[to].name().id();
         let destination = Destination::Inbox;
         let label = label_number.and_then(self::label);
@@ -162,6 +166,7 @@ impl World {
             id,
             ..SendReliable::new(to, payload)
         };
+
         if is_sent_twice {
             self.command(from, Command::SendReliable(Box::new(send.clone())));
         }
@@ -199,6 +204,7 @@ pub(super) fn draw_processes(
         let deed = draw_operation(&mut stream, nodes, channels);
         plan.push((at, Work::Deed { node, process, deed: Box::new(deed) }));
     }
+
     // The message rate is random too, so that causal messages have many or few dependencies.
     let max = 1 + stream.below(3);
     for _ in 0..nodes * seconds * max / 2 {

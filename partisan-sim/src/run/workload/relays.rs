@@ -23,6 +23,7 @@ pub fn draw_relays(
     if load == Load::None || nodes < 2 {
         return plan;
     }
+
     let full_count = nodes * (span.as_secs() as usize).clamp(1, 100);
     let count = match load {
         Load::Relay => full_count,
@@ -34,6 +35,7 @@ pub fn draw_relays(
         let at = Instant::ZERO + stream.span(Duration::ZERO, span);
         plan.push((at, draw_relay(&mut stream, nodes, channels)));
     }
+
     let mut stream = Stream::new(seed, Label::Work, 3);
     // One run in three gets one to three injected partitions, except with plain traffic.
     if load != Load::Traffic && stream.one_in(3) {

@@ -87,6 +87,7 @@ impl Worker {
 
     fn act(&mut self, cx: &mut ActorContext<'_>, deed: Deed<Reference>) {
         let target = |whom: &Reference| whom.target().ok();
+
         // Link, unlink and exit signals are accompanied by a message on `SIGNAL_LANE`, so that the
         // checkers can detect reordering. An operation with an invalid target is skipped.
         match deed {
