@@ -94,6 +94,7 @@ impl Simulation {
         let began = Instant::now();
         let wait =
             |delay: Duration| sleep(delay.max(MIN_STEP).min(span.saturating_sub(began.elapsed())));
+
         let peers = || peers.iter().copied().filter(|peer| *peer != node);
         let links = || peers().flat_map(|peer| [(node, peer), (peer, node)]);
         let cut_for = async |delay| {
@@ -101,6 +102,8 @@ impl Simulation {
             let _repair = OnDrop(|| links().for_each(|(from, to)| network.heal_one_way(from, to)));
             wait(delay).await;
         };
+
+        // Each `_repair` guard heals its links when the wait ends or the future is dropped.
         let mut random = Stream::new(self.seed(), Label::Faults, FIRST_STREAM ^ node.as_u64());
         while began.elapsed() < span {
             match fault {

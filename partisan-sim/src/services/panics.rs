@@ -66,11 +66,14 @@ pub(super) fn listen<T>(
             None => print(panic),
         }));
     });
+
     let listener =
         Arc::new(Listener { runtime, texts: Mutex::default(), on_panic: Box::new(on_panic) });
     LISTENER.set(Some(Arc::clone(&listener)));
     lock(&LISTENERS).push(Arc::clone(&listener));
+
     let result = run();
+
     lock(&LISTENERS).retain(|other| !Arc::ptr_eq(other, &listener));
     LISTENER.take();
     (result, mem::take(&mut lock(&listener.texts)))

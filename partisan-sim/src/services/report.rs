@@ -134,6 +134,7 @@ impl<'a> ReportBuilder<'a> {
         let Recording { events, dropped, nodes, .. } = self.recording;
         let nodes: Vec<_> = nodes.iter().map(|name| printable(name.as_str())).collect();
         heading.extend(filter.unknown_node(&nodes));
+
         let all = dropped + events.len();
         let shown = self.select(count, filter);
         let mut report = heading.join("\n") + "\n";
@@ -145,10 +146,12 @@ impl<'a> ReportBuilder<'a> {
             _ = writeln!(report, "the last {} of {all} events:", shown.len());
         }
         report += &table(&shown);
+
         // A run continues after it has diverged from another, so events may be later than `at`.
         let end = events.back().map_or(at, |event| event.at.max(at));
         report += &format!("{:>9}  {FAILURE_LINE}\n", seconds(end));
         let picture = self.sequence(heading, &shown, end).picture();
+
         let first = events.len().saturating_sub(count.max(MIN_TRACE_EVENTS));
         let lines: Vec<_> = (first..events.len()).map(|index| self.line(index)).collect();
         Failure {
@@ -231,8 +234,9 @@ impl<'a> ReportBuilder<'a> {
                 (String::new(), format!("{description}: {}", list(links, *change)), category)
             }
         };
+
         let [place, text, arrival] =
-            [place, text, arrival_of(event)].map(|it| truncate(&self.clean(&it), MAX_TEXT));
+            [place, text, arrival_of(event)].map(|cell| truncate(&self.clean(&cell), MAX_TEXT));
         Line {
             event,
             number: self.recording.dropped + index,
@@ -245,17 +249,20 @@ impl<'a> ReportBuilder<'a> {
     }
 
     fn sequence(&self, heading: Vec<String>, lines: &[Line<'_>], end: Duration) -> Sequence {
+        // A node gets a column only if a line involves it or shows a fault of it.
         let is_shown = |node: NodeId| {
             let has_fault = |line: &Line<'_>| line.event.conditions.contains_key(&node);
             lines.iter().any(|line| nodes_of(line.event).contains(&node) || has_fault(line))
         };
-        let nodes: Vec<_> = self.recording.nodes.iter().filter(|it| is_shown(it.id())).collect();
+        let nodes: Vec<_> =
+            self.recording.nodes.iter().filter(|name| is_shown(name.id())).collect();
         let column = |node| nodes.iter().position(|name| name.id() == node);
+
         let row = |Line { event, text, category, .. }: &Line<'_>| {
             let shape = match &event.what {
                 EventKind::Sent { from, copies, .. } => {
                     let arrow = |(to, arrival): &(NodeId, Option<Arrival>)| {
-                        Some((column(*to)?, arrival.map(|it| row_of(it, lines))))
+                        Some((column(*to)?, arrival.map(|arrival| row_of(arrival, lines))))
                     };
                     let to = copies.iter().filter_map(arrow).collect();
                     Shape::Arrows { from: column(*from).unwrap_or_default(), to }
@@ -273,13 +280,7 @@ impl<'a> ReportBuilder<'a> {
                 conditions,
             }
         };
-        let failure = Row {
-            time: seconds(end),
-            text: FAILURE_LINE.into(),
-            shape: Shape::Dots(Vec::new()),
-            category: Category::Failure,
-            conditions: Vec::new(),
-        };
+
         let mut rows: Vec<Row> = Vec::new();
         for line in lines {
             if line.gap > 0 {
@@ -293,7 +294,14 @@ impl<'a> ReportBuilder<'a> {
             }
             rows.push(row(line));
         }
-        rows.push(failure);
+        rows.push(Row {
+            time: seconds(end),
+            text: FAILURE_LINE.into(),
+            shape: Shape::Dots(Vec::new()),
+            category: Category::Failure,
+            conditions: Vec::new(),
+        });
+
         Sequence {
             heading,
             nodes: nodes.iter().map(|name| printable(name.as_str())).collect(),

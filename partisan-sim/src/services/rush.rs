@@ -135,6 +135,7 @@ impl Rush {
         let mut answered = Vec::new();
         // The time from which no probe has failed. Each failure moves it forward.
         let mut recovered = began;
+
         while began.elapsed() < RECOVERY_TIMEOUT {
             while let Some(probe) = probes.try_join_next() {
                 match propagate_panic(probe) {
@@ -143,6 +144,7 @@ impl Rush {
                 }
             }
             answered.retain(|sent_at| *sent_at >= recovered);
+
             if !is_rush_over() || answered.len() < RECOVERY_STREAK {
                 let sent_at = Instant::now();
                 let answer = (self.request)();

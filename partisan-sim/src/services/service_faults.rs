@@ -101,6 +101,7 @@ pub(super) fn plan_service_faults(
         if nodes == 0 || (!is_certain && stream.one_in(2)) {
             continue;
         }
+
         let count = match class {
             ServiceFault::RollingRestart | ServiceFault::Absence | ServiceFault::Lasting => 1,
             // At least one fault, and up to one more for every 15 seconds.
@@ -111,6 +112,7 @@ pub(super) fn plan_service_faults(
             let node = stream.below(nodes);
             let duration = stream.span(Duration::from_millis(10), Duration::from_secs(20));
             let random = Stream::new(stream.next_u64(), Label::Faults, 0);
+            // A lasting fault begins in the first tenth of the span, and lasts until its end.
             let (at, duration) =
                 if class == ServiceFault::Lasting { (at / 10, span) } else { (at, duration) };
             plan.push((at, Planned { class, node, span: duration.min(span - at), random }));
@@ -129,6 +131,7 @@ impl Planned {
         let class = self.class;
         let suffix = duration_suffix(span);
         let note = |what: &str| simulation.note_fault(class, &format!("{name} {what}{suffix}"));
+
         match class {
             ServiceFault::Pause => {
                 note("pauses");

@@ -244,24 +244,27 @@ impl Sweep {
             tolerated_panics: panics::ToleratedPanics::default(),
             tally: Mutex::default(),
         };
-        let next = AtomicU64::new(self.seeds.start);
-        let first: Mutex<Option<Finding>> = Mutex::new(None);
-        let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
+
+        let next_seed = AtomicU64::new(self.seeds.start);
+        let best: Mutex<Option<Finding>> = Mutex::new(None);
+        let best = || best.lock().unwrap_or_else(|lock| lock.into_inner());
         // Skip a seed if no failure of it could rank before the best finding so far.
         let is_wanted = |seed| {
             self.seeds.contains(&seed)
-                && first().as_ref().is_none_or(|first| (false, seed) < first.rank())
+                && best().as_ref().is_none_or(|best| (false, seed) < best.rank())
         };
+
+        // Each thread takes the next seed until no more are wanted.
         let work = || {
             loop {
-                let seed = next.fetch_add(1, Relaxed);
+                let seed = next_seed.fetch_add(1, Relaxed);
                 if !is_wanted(seed) {
                     return;
                 }
                 if let Some(finding) = runner.check_seed(seed, self.compares) {
-                    let mut first = first();
-                    if first.as_ref().is_none_or(|first| finding.rank() < first.rank()) {
-                        *first = Some(finding);
+                    let mut best = best();
+                    if best.as_ref().is_none_or(|best| finding.rank() < best.rank()) {
+                        *best = Some(finding);
                     }
                 }
             }
@@ -271,6 +274,7 @@ impl Sweep {
                 scope.spawn(work);
             }
         });
+
         if let Some(summary) = runner.tolerated_panics.summary() {
             // Write to stderr directly, because the harness hides `eprintln!` if the test passes.
             _ = writeln!(
@@ -279,7 +283,8 @@ impl Sweep {
                 thread::current().name().unwrap_or("sweep")
             );
         }
-        let finding = first().take();
+
+        let finding = best().take();
         let injected = runner.tally.lock().unwrap_or_else(|lock| lock.into_inner()).summary();
         if let Some(summary) = injected.filter(|_| finding.is_none()) {
             _ = writeln!(
@@ -288,6 +293,7 @@ impl Sweep {
                 thread::current().name().unwrap_or("sweep")
             );
         }
+
         finding.map(|finding| runner.explain(finding))
     }
 }
@@ -353,7 +359,9 @@ where
     fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
-        let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|it| it.kind == verdict.kind);
+        let repeats =
+            |run: &Run| run.verdict.as_ref().is_some_and(|other| other.kind == verdict.kind);
+
         let mut best = recorded();
         let mut difference = None;
         for _ in 0..MAX_REPLAYS {
@@ -368,7 +376,10 @@ where
                 break;
             }
         }
-        if let Some(replayed) = best.verdict.as_ref().filter(|_| repeats(&best)) {
+
+        if repeats(&best)
+            && let Some(replayed) = &best.verdict
+        {
             *verdict = replayed.clone();
         }
         if is_failure {
@@ -377,7 +388,9 @@ where
         verdict.explanation += DIFFERENCE;
         if let Some((at, frames)) = difference {
             verdict.explanation += &format!("\n{frames}");
-            verdict.at = if is_failure { verdict.at } else { at };
+            if !is_failure {
+                verdict.at = at;
+            }
         }
         best
     }
@@ -386,12 +399,14 @@ where
         // The runtime has no I/O driver, because real sockets would make runs nondeterministic.
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
+
         let (failure_tx, failed) = mpsc::unbounded_channel();
         let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
         // Stop the run at the panic, so that the report's last events are those that led to it.
         let strict = self.sweep.fails_on_panics.then(|| failure_tx.clone());
         let on_panic =
             move || strict.iter().for_each(|failure_tx| _ = failure_tx.send(task_panicked()));
+
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
         let simulation = runtime.block_on(async { Simulation::new(seed, faults, failure_tx) });
         let has_library = self.sweep.has_library || self.sweep.filter.asks_for_library();
@@ -399,8 +414,9 @@ where
         if mode.records {
             simulation.0.recorder.begin(simulation.network(), scope);
         }
-        let id = Some(runtime.handle().id());
-        let ((outcome, at, recording), mut panics) = panics::listen(id, on_panic, || {
+
+        let runtime_id = Some(runtime.handle().id());
+        let ((outcome, at, recording), mut panics) = panics::listen(runtime_id, on_panic, || {
             let run = Box::pin(self.outcome(simulation.clone(), failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();
@@ -411,6 +427,7 @@ where
             let panicked = |_| Some((FailureKind::Panic, "the test".into()));
             (outcome.unwrap_or_else(panicked), at, recording)
         });
+
         // The test may have finished before the panic notification was received.
         let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
         let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
@@ -423,6 +440,7 @@ where
             }
             Verdict { kind, at, explanation }
         });
+
         let recording = recording.unwrap_or_else(|| Recording::new(scope));
         Run { simulation, verdict, recording, panics }
     }

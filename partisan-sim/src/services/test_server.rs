@@ -172,6 +172,7 @@ impl<S: AsyncServer> TestServer<S> {
                     now < end + HANDLER_TIMEOUT,
                     "the handlers of the server have not finished in an hour of virtual time; fake their real I/O, and leave pauses between timers"
                 );
+
                 // Sleep until the next timer, but no longer than the current deadline.
                 let limit = if now < end { end } else { end + HANDLER_TIMEOUT };
                 let timer = self.solo.next_timer().filter(|_| self.exit_reason().is_none());

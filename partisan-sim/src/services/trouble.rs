@@ -73,6 +73,7 @@ impl Faults {
         let first = record.planned;
         // Remember that the test has requested faults, even if none is injected.
         record.classes.get_or_insert_default();
+
         let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_FAULT_SET) } else { 1 };
         let mut service_faults = service_faults.to_vec();
         let mut plan = Vec::new();
@@ -89,6 +90,7 @@ impl Faults {
                 !matches!(class, ServiceFault::RollingRestart | ServiceFault::Rush)
             });
         }
+
         record.planned += plan.len();
         let is_enabled = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
         let numbered = (first..).zip(plan).filter(|(number, _)| is_enabled(*number));
@@ -167,6 +169,7 @@ impl Simulation {
         // because a machine may not have started its node yet.
         let others = self.network().nodes().into_iter();
         nodes.extend(others.filter(|node| !nodes.contains(node)).collect::<Vec<_>>());
+
         let mut steps =
             self.0.faults.draw(self.seed(), nodes.len(), span, (classes, service_faults));
         let mut running = JoinSet::new();
@@ -183,6 +186,7 @@ impl Simulation {
                 }
             }
         }
+
         sleep_until(began + span).await;
         running.join_all().await;
         // `trouble` skips this step, so that each of its seeds keeps producing the same run.
@@ -201,6 +205,7 @@ impl Simulation {
     /// Injects a fault. Returns its description, its duration, and the function that heals it.
     fn inject(&self, fault: Fault, nodes: &[NodeName]) -> Option<(String, Duration, Heal)> {
         let id = |node: usize| nodes[node].id();
+
         match fault {
             Fault::Crash { node, death, restart } => {
                 let machines = self.0.machines.nodes();
@@ -227,8 +232,9 @@ impl Simulation {
                 let to = &nodes[to];
                 self.network().slow(from.id(), to.id(), Some(bytes_per_second));
                 let text = format!("{bytes_per_second} bytes/s from {from} to {to}");
-                let link = (from.id(), to.id());
-                let heal = move |simulation: &Self| simulation.network().slow(link.0, link.1, None);
+                let from = from.id();
+                let to = to.id();
+                let heal = move |simulation: &Self| simulation.network().slow(from, to, None);
                 Some((text + &duration_suffix(span), span, Box::new(heal)))
             }
             Fault::Partition { groups, symmetric, span } => {
@@ -261,12 +267,15 @@ impl Simulation {
             let from = nodes[*from].id();
             let to = nodes[*to].id();
             links.push((from, to));
-            links.extend(is_symmetric.then_some((to, from)));
+            if is_symmetric {
+                links.push((to, from));
+            }
         }
         if links.is_empty() {
             return None;
         }
         links.iter().for_each(|(from, to)| self.network().cut_one_way(*from, *to));
+
         let list = |some: &[usize]| {
             let names: Vec<_> = some.iter().map(|node| nodes[*node].as_str()).collect();
             names.join(", ")
@@ -277,6 +286,7 @@ impl Simulation {
             true => format!("nothing passes between {from} and {to}"),
             false => format!("nothing passes from {from} to {to}"),
         };
+
         let heal = move |simulation: &Self| {
             links.iter().for_each(|(from, to)| simulation.network().heal_one_way(*from, *to));
         };

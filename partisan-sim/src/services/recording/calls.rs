@@ -103,19 +103,18 @@ impl Recording {
             // A remote server's reply was already recorded from its frame.
             Ok(_) | Err(CallError::Failed(_)) => return,
             Err(error) => {
-                let (call, is_library) = match open {
+                let (subject, is_library) = match open {
                     Some(open) => (format!("call {}", open.server.name), open.is_library),
-                    None => (
-                        "a call".into(),
-                        self.processes.of_id(call.caller()).description.is_library(),
-                    ),
+                    None => {
+                        let caller = self.processes.of_id(call.caller());
+                        ("a call".into(), caller.description.is_library())
+                    }
                 };
-                vec![
-                    Content::from_label(Category::Error, format!("{call} fails: {error}"))
-                        .mark_library_if(is_library),
-                ]
+                let text = format!("{subject} fails: {error}");
+                vec![Content::from_label(Category::Error, text).mark_library_if(is_library)]
             }
         };
+
         self.add_local(at, call, contents);
     }
 

@@ -72,13 +72,15 @@ impl Recording {
             NodeActivity::LostPower => self.on_down(at, node, Category::Fault, "loses its power"),
             NodeActivity::Killed => self.on_down(at, node, Category::Fault, "is killed"),
             NodeActivity::Reset(other) => self.add_link(at, LinkChange::Reset, (node, other)),
-            NodeActivity::Disturbed(it) if self.active_faults.disturbances.insert((node, it)) => {
+            NodeActivity::Disturbed(what)
+                if self.active_faults.disturbances.insert((node, what)) =>
+            {
                 let is_active = true;
-                self.on_disturbance(at, node, it, is_active);
+                self.on_disturbance(at, node, what, is_active);
             }
-            NodeActivity::Healed(it) if self.active_faults.disturbances.remove(&(node, it)) => {
+            NodeActivity::Healed(what) if self.active_faults.disturbances.remove(&(node, what)) => {
                 let is_active = false;
-                self.on_disturbance(at, node, it, is_active);
+                self.on_disturbance(at, node, what, is_active);
             }
             _ => {}
         }
@@ -94,6 +96,7 @@ impl Recording {
 
     fn on_disturbance(&mut self, at: Duration, node: NodeId, what: Disturbance, is_active: bool) {
         self.active_faults.update();
+
         let text = match (what, is_active) {
             (Disturbance::Cut(to), true) => return self.add_link(at, LinkChange::Cut, (node, to)),
             (Disturbance::Cut(to), false) => {
@@ -112,12 +115,9 @@ impl Recording {
             (_, true) => "pauses",
             (_, false) => "resumes",
         };
-        self.add_text(
-            at,
-            Some(node),
-            if is_active { Category::Fault } else { Category::Change },
-            text.into(),
-        );
+
+        let category = if is_active { Category::Fault } else { Category::Change };
+        self.add_text(at, Some(node), category, text.into());
     }
 
     /// Records a link change. Simultaneous changes, as in a partition, merge into one event.

@@ -24,6 +24,7 @@ impl Recording {
             let contents = receiver.contents(Payload::Message(payload)).into_iter();
             contents.map(|content| content.with_remark(remark.clone())).collect()
         };
+
         match frame {
             Frame::App { destination, payload } => message(to, destination, payload, None),
             Frame::Newest { header, payload } => message(to, &header.destination, payload, None),
@@ -42,6 +43,7 @@ impl Recording {
                 // timeout from the request ID, which must match the ID in the reply.
                 header.take_trace(&mut payload);
                 header.take_timeout();
+
                 let call = ReplyTo { node: from, birth: header.birth, request: header.request };
                 let server = self.processes.of_server(to, &header.to);
                 self.calls.on_request(call, (to, server), &payload)
