@@ -71,10 +71,11 @@ impl World {
         if self.query_store_server(number, id, question) {
             return;
         }
-        let (response_mode, after) = self.response_mode(number, id);
+        let (response_mode, delay) = self.response_mode(number, id);
         if response_mode == ResponseMode::Ignore {
             return;
         }
+
         let succeeds = response_mode == ResponseMode::Succeed;
         let store = &mut self.hosts[number].env.store;
         let response = match question {
@@ -90,12 +91,13 @@ impl World {
             Question::Exchange { exchange, peer, .. } => {
                 let message = store.begin(*exchange);
                 self.hosts[number].env.begin_exchange(*exchange, id);
-                return self.send_to_store(number, peer.node, &message, after);
+                return self.send_to_store(number, peer.node, &message, delay);
             }
             // The simulated application does not know the cost of a link.
             _ => return,
         };
-        self.schedule_application_event(number, Event::Answered { id, response }, after);
+
+        self.schedule_application_event(number, Event::Answered { id, response }, delay);
     }
 
     /// Handles an anti-entropy message from another store. Returns `false` if the delivery is not
@@ -104,6 +106,7 @@ impl World {
         let Some(message) = StoreMessage::read(&delivery.payload) else {
             return false;
         };
+
         let env = &mut self.hosts[number].env;
         match message {
             StoreMessage::Holdings(exchange, theirs) => {
@@ -115,11 +118,8 @@ impl World {
                 env.store.compare(&newer);
                 if let Some(id) = env.exchanges.remove(&exchange) {
                     let response = Response::ExchangeEnded(ExchangeResult::Done);
-                    self.schedule_application_event(
-                        number,
-                        Event::Answered { id, response },
-                        MAX_RESPONSE_DELAY,
-                    );
+                    let event = Event::Answered { id, response };
+                    self.schedule_application_event(number, event, MAX_RESPONSE_DELAY);
                 }
             }
         }

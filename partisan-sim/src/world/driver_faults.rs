@@ -85,6 +85,7 @@ impl World {
         let wake_at = out.wake_at.map(|wake| self.time_of(node, wake));
         let driver_faults = self.driver_faults.as_mut()?;
         out.wake_at = wake_at;
+
         if driver_faults.error == Some(DriverError::LateInbox) {
             let is_late = |action: &Action| match action {
                 Action::Deliver(delivery) => delivery.destination == Destination::Inbox,
@@ -95,6 +96,7 @@ impl World {
             out.actions = actions;
             out.actions.extend(driver_faults.late.insert(node, late).into_iter().flatten());
         }
+
         // A crash in mid-step needs one action that is performed and one that is lost.
         if out.actions.len() < 2 {
             return None;

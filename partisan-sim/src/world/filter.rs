@@ -137,6 +137,7 @@ impl Filter {
             Some(_) => (0..all.min(count)).collect(),
             None => (all.saturating_sub(count)..all).collect(),
         };
+
         let faults = (0..all).filter(|at| kinds[*at] == Kind::Fault);
         let max_excerpts = if has_excerpts && self.from.is_none() { MAX_EXCERPTS } else { 0 };
         for fault in faults.take(max_excerpts) {
@@ -147,10 +148,13 @@ impl Filter {
         }
         shown.sort_unstable();
         shown.dedup();
+
         let mut rows = Vec::new();
         let mut next = shown.first().copied().unwrap_or_default();
         for at in shown {
-            rows.extend((at > next).then(|| Row::Gap(at - next)));
+            if at > next {
+                rows.push(Row::Gap(at - next));
+            }
             rows.push(Row::Event(at));
             next = at + 1;
         }
@@ -182,8 +186,13 @@ impl FromStr for Filter {
     type Err = FilterError;
 
     fn from_str(terms: &str) -> Result<Self, FilterError> {
-        let (terms, text) = terms.split_once("text=").map_or((terms, None), |(a, b)| (a, Some(b)));
+        // `text=` takes the rest of the line, which may contain spaces.
+        let (terms, text) = match terms.split_once("text=") {
+            Some((terms, text)) => (terms, Some(text)),
+            None => (terms, None),
+        };
         let mut filter = Self { text: text.map(str::to_owned), ..Self::new() };
+
         for term in terms.split_whitespace() {
             let error = |advice| FilterError { term: term.into(), advice };
             let time = |text| {
@@ -200,7 +209,8 @@ impl FromStr for Filter {
                         let advice = "choose all, or some of call, reply, message, library, ping, timer, \
                                       note, change and fault";
                         let known = KINDS.iter().find(|(known, _)| *known == name);
-                        filter.kinds.push(known.ok_or_else(|| error(advice))?.1);
+                        let (_, kind) = known.ok_or_else(|| error(advice))?;
+                        filter.kinds.push(*kind);
                     }
                 }
                 _ => return Err(error("begin it with node=, from=, to=, kind= or text=")),

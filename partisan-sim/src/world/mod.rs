@@ -438,9 +438,12 @@ impl World {
     /// Handles the next event that is due by `until`. Returns `false` if there is none; the clock
     /// is then at `until`.
     pub fn advance(&mut self, until: Instant) -> bool {
-        if let Some(trace) = self.trace.as_mut().filter(|_| !self.violations.is_empty()) {
+        if let Some(trace) = &mut self.trace
+            && !self.violations.is_empty()
+        {
             trace.on_violation();
         }
+
         let Some((at, happening)) = self.queue.pop_until(until) else {
             self.now = self.now.max(until);
             return false;
@@ -449,6 +452,7 @@ impl World {
             // Prefetch again once the events that the last prefetch covered have been handled.
             self.prefetched = self.prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch());
         }
+
         self.events_this_instant = if at > self.now { 0 } else { self.events_this_instant + 1 };
         self.now = self.now.max(at);
         if self.events_this_instant > MAX_EVENTS_PER_INSTANT {
@@ -458,6 +462,7 @@ impl World {
             self.report(Violation::new(ViolationKind::Livelock, self.now, None, text));
             return false;
         }
+
         self.dispatch(happening);
         self.run_reply_callbacks();
         if !self.waiting_sends.is_empty() {
@@ -485,6 +490,7 @@ impl World {
                 Happening::Fault(_) | Happening::Work(_) | Happening::Interposed(_) => {}
             }
         }
+
         let nodes = nodes[..count as usize].iter().map(|node| *node as usize);
         let nodes = nodes.filter_map(|node| Some((node, self.hosts.get(node)?.node()?)));
         let mut read = 0_u64;

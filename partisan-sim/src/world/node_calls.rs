@@ -47,6 +47,7 @@ impl World {
             ServerRef::<P>::read_reply(&result?).map_err(AnswerError::Decode)
         };
         let then: ReplyCallback = Box::new(move |world, result| then(world, read(result)));
+
         let Some((_, processes)) = self.processes_of(node) else { return };
         let (number, is_first_call) = processes.register_call(then);
         // Before its first call, the node registers itself as the calling process.
@@ -54,6 +55,7 @@ impl World {
             let options = SpawnOptions::default();
             self.command(node, Command::Spawn { process: Serial::NODE, options });
         }
+
         let lane = server.routed_lane();
         let server = Server::Process(server.target().clone());
         let act = ProcessAct::Call { number, server, payload, timeout, lane };

@@ -152,6 +152,7 @@ impl NodeHost {
             interposers: None,
             contacts: Vec::new(),
         };
+
         Self {
             node: None,
             wake: Instant::FAR_FUTURE,

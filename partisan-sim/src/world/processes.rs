@@ -169,6 +169,7 @@ impl World {
         if std::mem::replace(&mut processes.is_polled, true) {
             return;
         }
+
         let now = self.now;
         // Look the node up again in each iteration, because any step may crash it.
         while let Some((node, processes)) = self.processes_of(number) {
@@ -229,11 +230,11 @@ impl World {
     pub(super) fn on_process_due(&mut self, number: usize, start_count: u32, serial: Serial) {
         let host = &mut self.hosts[number];
         // Ignore a step that was scheduled before the node crashed or restarted.
-        let (true, Some(node), Some(processes)) =
-            (host.env.starts == start_count, &host.node, &mut host.env.processes)
-        else {
+        if host.env.starts != start_count {
             return;
-        };
+        }
+        let (Some(node), Some(processes)) = (&host.node, &mut host.env.processes) else { return };
+
         if serial == Serial::NODE {
             if processes.wake <= self.now {
                 processes.wake = Instant::FAR_FUTURE;
@@ -243,6 +244,7 @@ impl World {
         if host.paused || processes.paused.contains(&serial) {
             return processes.overdue.push(serial);
         }
+
         let now = self.now;
         let process = ProcessId { serial, ..node.own_process() };
         if !self.checkers.is_empty()

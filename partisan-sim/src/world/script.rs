@@ -36,6 +36,7 @@ impl World {
         let addresses = self.advertised_addresses(number);
         let host = &mut self.hosts[number];
         host.env.starts += 1;
+
         let snapshot = host.env.disk.as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         // The new incarnation follows the persisted one, or else comes from the wall clock.
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
@@ -49,6 +50,7 @@ impl World {
             snapshot,
             manager: None,
         };
+
         let config = host.env.config.clone();
         let mut out = Outbox::default();
         let manager = env.manager.as_ref().map(|start| start(&options)).transpose();
@@ -65,6 +67,7 @@ impl World {
             }
             Err(error) => panic!("node {number} cannot start: {error}"),
         }
+
         if let Some(trace) = &mut self.trace {
             trace.note(self.now, Some(number), "starts");
         }
@@ -82,6 +85,7 @@ impl World {
         if self.hosts[node].node.is_none() {
             return;
         }
+
         self.resume(node);
         let host = &mut self.hosts[node];
         host.env.lost_join |= host.node().is_some_and(|node| !node.joins().is_empty());
@@ -95,6 +99,7 @@ impl World {
         // A new generation invalidates the wake-up that is already queued.
         host.wake_generation = host.wake_generation.wrapping_add(1);
         self.network.stop(self.now, node, death, &mut self.queue);
+
         if let Some(trace) = &mut self.trace {
             trace.note(self.now, Some(node), &format!("crashes ({death:?})"));
         }

@@ -168,12 +168,14 @@ impl World {
         let Some(node) = host.node.as_mut() else {
             return;
         };
+
         let happened = Happened::of(&event);
         if let Some(trace) = &mut self.trace {
             trace.event(self.now, number, &event);
         }
         let visible_event =
             (!self.checkers.is_empty() && is_shown_to_checkers(&event)).then(|| event.clone());
+
         let mut out = self.out.take().unwrap_or_default();
         // The inline flag saves a cache miss on `env` for a node without processes.
         let processes = if host.has_processes { host.env.processes.as_mut() } else { None };
@@ -183,6 +185,7 @@ impl World {
         }
         self.finish_step(number, (happened, visible_event.as_ref()), &mut out);
         self.out = Some(out);
+
         if self.hosts[number].has_processes {
             self.poll_host(number);
         }
@@ -197,6 +200,7 @@ impl World {
     ) {
         let crash_downtime =
             if self.driver_faults.is_none() { None } else { self.apply_driver_faults(number, out) };
+
         self.events += 1;
         let mut hash = mix(self.hash ^ self.now.as_nanos());
         hash = mix(hash ^ (number as u64) << 40 ^ happened.code());
@@ -204,6 +208,7 @@ impl World {
             hash = mix(hash ^ code(action));
         }
         self.hash = hash;
+
         if let Some(trace) = &mut self.trace {
             for action in &out.actions {
                 trace.action(self.now, number, action);
@@ -212,6 +217,7 @@ impl World {
         if !self.checkers.is_empty() {
             self.check_step(number, (happened, visible_event), out);
         }
+
         for action in out.actions.drain(..) {
             self.perform(number, action);
         }
@@ -242,6 +248,7 @@ impl World {
 
     fn perform(&mut self, number: usize, action: Action) {
         let now = self.now;
+
         match action {
             Action::Open { connection, addresses, timeout } => {
                 self.network.dial(now, number, connection, addresses, timeout, &mut self.queue);
@@ -280,6 +287,7 @@ impl World {
                 {
                     self.give_to_host(number, Action::Notify(notification.clone()));
                 }
+
                 self.hosts[number].env.knew_members |=
                     matches!(notification, Notification::MemberJoined { .. });
                 if self.options.record {

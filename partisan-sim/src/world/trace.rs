@@ -100,6 +100,7 @@ impl Trace {
         if self.has_ended || is_of_other || !self.filter.as_ref().is_none_or(passes) {
             return;
         }
+
         if self.lines.len() >= self.max_lines {
             self.dropped += 1;
             // Keep the oldest lines if the report shows the first events, and else the newest.
@@ -108,6 +109,7 @@ impl Trace {
             }
             self.lines.pop_front();
         }
+
         let mut line = format!("{now} ");
         match node {
             // Writing to a string cannot fail.
@@ -152,6 +154,7 @@ impl Trace {
             Action::Reply { .. } => Kind::Reply,
             _ => Kind::Library,
         };
+
         self.add(now, Some(node), kind, |trace| match action {
             Action::Send { connection, frame } => {
                 format!("-> send {connection:?} {}", trace.show(frame))
