@@ -51,9 +51,11 @@ pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
     let scores = node.start_keyed(began, kind, |_| ServerProcess::new(Score(0)))?;
     let players = Group::new("players")?;
     let rounds = Topic::<u64>::new("rounds")?;
+
     let mut changes = node.listen(began, players.changes())?;
     let mut moves = node.listen(began, Topic::<String>::new("moves")?.events(WhenFull::Wait))?;
     let mut bid = node.request(began, leases.hold("referee", moves.id()));
+
     let mut lease = None;
     let mut fence = None;
     let mut round = None;
@@ -65,6 +67,8 @@ pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
         sockets.run_until(began + TICK * ticks)?;
         let now = sockets.now();
         let node = &mut sockets.endpoint;
+
+        // Only the holder of the lease acts as the referee.
         match node.take_outcome(&bid) {
             Some(Ok(won)) => fence = Some(node.request(now, lease.insert(won).fence())),
             // The voters have just started, or another referee runs.
@@ -76,6 +80,8 @@ pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
             Err(ServiceError::Suspended) => continue,
             checked => _ = checked?,
         }
+
+        // The fencing token serves as the number of the round.
         match fence.as_ref().and_then(|fence| node.take_outcome(fence)) {
             Some(Ok(number)) => round = Some(number),
             Some(Err(_)) => fence = Some(node.request(now, lease.fence())),
@@ -84,6 +90,7 @@ pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
         if let Some(round) = round.filter(|_| ticks % 30 == 0) {
             node.request(now, rounds.publish(&round));
         }
+
         while let Some(change) = node.take_event(&mut changes) {
             match change? {
                 MemberChange::Joined(..) => present += 1,
@@ -92,6 +99,8 @@ pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
                 MemberChange::Changed(..) => {}
             }
         }
+
+        // Each move earns a point. The players get the new score when its server replies.
         while let Some(event) = node.take_event(&mut moves) {
             if let TopicEvent::Message(player) = event? {
                 points.push((node.request(now, scores.call(&player, &1)), player));
