@@ -23,8 +23,10 @@ impl Node {
     ) -> Result<Result<T, ServiceError>, RequestError> {
         let is_down = |process| self.is_down(process);
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
+
         // Yield to the servers, in case the caller loops on requests that complete without waiting.
         coop::consume_budget().await;
+
         // Fast path: answer a group query from the local server's shared state, without a call.
         if request.is_about_groups()
             && let Some(server) = self.driver.services.groups.get()
@@ -34,6 +36,7 @@ impl Node {
         {
             return Ok(outcome);
         }
+
         // A request may take several calls. `on_answer` returns `None` until it is complete.
         loop {
             let call = match request.write(self.id) {

@@ -428,6 +428,7 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
     if begin.send(Ok(receiver)).is_err() {
         return;
     }
+
     loop {
         let input = tokio::select! {
             biased;
@@ -435,6 +436,7 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
             input = process.receive() => input,
         };
         let Some(input) = input else { return };
+
         let inputs = iter::once(input).chain(iter::from_fn(|| process.try_receive()));
         let changes = inputs.filter_map(|input| read_whole::<GroupChange>(input.payload()?).ok());
         // Keep only the latest change for each process: whether it joined or left.
@@ -448,11 +450,13 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
                     while changed.next_if(|changed| *changed < process).is_some() {}
                     changed.peek() != Some(&process)
                 });
-                present.extend(latest.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
+                let joiners = latest.iter().filter(|(_, joined)| **joined);
+                present.extend(joiners.map(|(process, _)| *process));
                 // The stable sort merges the two sorted runs in one pass.
                 present.sort();
             });
         }
+
         // Throttle the updates of a large group, because each one takes linear time.
         let members = sender.borrow().len();
         if members > LARGE_GROUP {

@@ -269,12 +269,13 @@ impl<P: Protocol> Keyed<P> {
             node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
+
         // Call the server directly if its location is cached. Otherwise go through the router.
         let locations = &locations.0[Locations::part_of(key)];
         let now = node.driver.clock();
         let create = |server| node.server::<P>(server);
-        let found = locations.lock().begin_call(now, key, timeout, is_in_keyed_server(), create);
-        if let Some((direct, handle)) = found {
+        let cached = locations.lock().begin_call(now, key, timeout, is_in_keyed_server(), create);
+        if let Some((direct, handle)) = cached {
             let outcome = match direct.is_nested {
                 true => Box::pin(handle.call_nested(call, timeout.into())).await,
                 false => handle.call_untraced(call, timeout.into()).await,
@@ -283,10 +284,12 @@ impl<P: Protocol> Keyed<P> {
                 Ok(reply) => return Ok(reply),
                 Err(error) => of_call(error)?,
             };
+
             let now = node.driver.clock();
             // Either fails the call, or returns the time left for a retry through the router.
             timeout = locations.lock().on_call_failed(now, key, direct, error)?;
         }
+
         // Boxed to keep the futures of direct calls small.
         Box::pin(Self::call_router(node, router, key, call, timeout)).await
     }

@@ -373,6 +373,7 @@ impl Node {
         let Envelope { channel, header, .. } = &options.envelope;
         let share = Share::of_message(&header.destination, &payload);
         let mut queue_position = None;
+
         loop {
             // Subscribe first, so that a change right after a failed attempt is not missed.
             let mut version = self.driver.version.subscribe();
@@ -398,8 +399,8 @@ impl Node {
                         Err(SendError::Command(CommandError::QueueFull(hop)))
                             if queue_position.is_none() =>
                         {
-                            let line = self.driver.line(Awaited::Relay(hop, *channel, share));
-                            queue_position = Some(line.lock_owned().await);
+                            let queue = self.driver.line(Awaited::Relay(hop, *channel, share));
+                            queue_position = Some(queue.lock_owned().await);
                         }
                         Err(SendError::Command(
                             CommandError::QueueFull(_) | CommandError::LaneDown(_),
@@ -417,6 +418,7 @@ impl Node {
                             let bytes = options.envelope.frame_bytes(payload.len());
                             let mut turn = lane.queue.wait_for_capacity(share, bytes);
                             (&mut turn).await;
+
                             let frame =
                                 Outgoing::App { header, payload: Payload::Shared(&payload) };
                             // This fails if the lane closed during the wait. The lane then soon

@@ -222,6 +222,7 @@ impl<T> Topic<T> {
                 return fake.publish(topic, message);
             }
         };
+
         node.budget.spend().await;
         // Try the lock first. Always awaiting it would yield to other tasks so often that
         // connections would write only small batches.
@@ -230,6 +231,7 @@ impl<T> Topic<T> {
             Err(_) => self.turn.draft.lock().await,
         };
         draft.write(topic, message)?;
+
         let (lane, sending) = loop {
             let Some(server) = node.driver.services.topics.get() else {
                 // The application runs its own topic server, or the server has exited.
@@ -242,6 +244,8 @@ impl<T> Topic<T> {
                 None => call_topic_server(node, TopicCall::AwaitReady).await?,
             }
         };
+
+        // Send each copy that needs no waiting, and then wait for the rest.
         let mut should_yield = draft.is_for_nobody();
         let unsent = draft.send(|forwarder, copy| {
             let header = AppHeader { destination: Destination::of(&forwarder.into()) };
@@ -252,6 +256,7 @@ impl<T> Topic<T> {
             sending.send_all_when_possible(node, lane, unsent).await?;
             should_yield = true;
         }
+
         drop((sending, draft));
         if should_yield {
             // Yield, because a task that publishes in a loop may never meet backpressure.
@@ -315,6 +320,7 @@ impl PublicationGuard<'_> {
             let published = driver.published.load();
             self.server.write().way_of(driver.clock(), &copy, &published.routes, idle_since)
         };
+
         let mut way = choose_way();
         while way != CopyWay::PassedOver {
             if way == CopyWay::Later {
@@ -322,12 +328,14 @@ impl PublicationGuard<'_> {
                 way = choose_way();
                 continue;
             }
+
             let mut version = driver.version.subscribe();
             if way == CopyWay::Direct && self.request_session(node, &copy, forwarder.node) {
                 _ = timeout(way.pause(), version.changed()).await;
                 way = choose_way();
                 continue;
             }
+
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
             let mut send = pin!(node.send_bytes_to(forwarder, payload.clone(), &options));
             // Keep waiting on this send until the server chooses a different way.

@@ -164,15 +164,17 @@ impl<P: Protocol> ServerHandle<P> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
         let driver = &self.node.driver;
         let target = self.server.target();
+
         // Slow path: the call must wait for queued operations, or fail because the node has
         // stopped.
         if self.node.is_behind() || driver.own.is_gone() {
-            return decoded(
-                call_in_order(&self.node, target, self.mailbox(), payload, options).await?,
-            );
+            let reply = call_in_order(&self.node, target, self.mailbox(), payload, options).await?;
+            return decoded(reply);
         }
+
         // Borrow the driver, so that callers on different threads do not contend on its refcount.
-        let mut call = match self.mailbox().as_deref().and_then(|it| Some((it.owner?, it))) {
+        let mut call = match self.mailbox().as_deref().and_then(|queue| Some((queue.owner?, queue)))
+        {
             Some(server) => {
                 let owner = driver.own.id.serial;
                 PendingCall::local(Cow::Borrowed(driver), owner, server, payload, options.timeout)
@@ -241,6 +243,7 @@ impl<P: Protocol> ServerHandle<P> {
         is_for_group: bool,
     ) -> Result<(), SendError> {
         let Lane { channel, key } = self.server.routed_lane();
+
         // Fast path: push straight into a local mailbox, if that overtakes no queued operation.
         if channel == ChannelId::DEFAULT
             && !self.node.is_behind()
@@ -250,11 +253,13 @@ impl<P: Protocol> ServerHandle<P> {
             let lane = connections::PeerLane::local(self.node.id, channel);
             let at = |serial| ProcessAt { birth: driver.mailboxes.birth(), serial };
             let to = || mailbox.owner.map(at).map(Destination::Process).unwrap_or_default();
-            match driver.machine.observe_delivery(to, payload, |it| mailbox.push_local(lane, it)) {
+            let deliver = |payload| mailbox.push_local(lane, payload);
+            match driver.machine.observe_delivery(to, payload, deliver) {
                 Ok(()) => return Ok(()),
                 Err(unsent) => payload = unsent,
             }
         }
+
         let relay = false;
         let target = self.server.target();
         let options =

@@ -250,6 +250,7 @@ async fn start<E: Engine + 'static>(
     let process = spawned.map_err(|error| to_start_error(node, error))?;
     // Kills the process if the start fails or this future is dropped.
     let mut guard = KillOnDrop::new(&node.driver, process);
+
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
     let options = CallOptions { timeout, lane: Lane::default() };
     let pending = RequestHandle::send((node, caller), process.into(), request, options, decoded);
@@ -261,11 +262,14 @@ async fn start<E: Engine + 'static>(
         guard.release();
         return Ok(node.server(ServerRef::new(process).on(lane)));
     }
+
     drop(guard);
     // Wait for the process to exit, because a retry would otherwise find its name still taken.
     node.monitor(process).await?.down().await;
-    // Here `Ok` means that the server declined to start.
-    Err(started.map_or_else(Into::into, |_| ServerStartError::Ignored))
+    match started {
+        Ok(_declined) => Err(ServerStartError::Ignored),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn to_start_error(node: &Node, error: NodeError) -> ServerStartError {

@@ -102,8 +102,8 @@ impl Node {
                 Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
                 // Join the FIFO queue of blocked senders, and retry once at its head.
                 Err(NodeError::Command(CommandError::QueueFull(_))) if queue_position.is_none() => {
-                    let line = self.driver.line(Awaited::Broadcast(broadcast.handler));
-                    queue_position = Some(line.lock_owned().await);
+                    let queue = self.driver.line(Awaited::Broadcast(broadcast.handler));
+                    queue_position = Some(queue.lock_owned().await);
                 }
                 // Already at the head: wait for the node's state to change.
                 Err(NodeError::Command(CommandError::QueueFull(_))) => {

@@ -241,6 +241,7 @@ impl Node {
             };
             pending.push((node, handle));
         }
+
         let mut outcomes = Vec::with_capacity(pending.len());
         for (node, handle) in pending {
             let outcome = match handle {

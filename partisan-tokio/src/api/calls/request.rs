@@ -80,6 +80,7 @@ impl<R> RequestHandle<R> {
         if caller.is_gone() {
             return Err(caller.gone().map_or(RequestError::Ended, RequestError::from));
         }
+
         let driver = Arc::clone(&node.driver);
         let owner = caller.id.serial;
         let call = match mailbox.and_then(|mailbox| Some((mailbox.owner?, mailbox))) {

@@ -72,10 +72,12 @@ impl Group {
         if let Backend::Fake(fake) = &self.pubsub.0 {
             return self.send_to_fake(fake, payload).await;
         }
+
         let ack_timeout = options.timeout().unwrap_or(OFFER_PATIENCE);
         let mut ack_inbox = self.attach().await?;
         let mut fanout = Fanout::offer(&self.name, ack_inbox.id(), payload);
         self.fan_out(&mut fanout, &options.clone().deadline(ack_timeout)).await?;
+
         let receive = async {
             while fanout.awaits_receipts()
                 && let Some(input) = ack_inbox.receive().await
@@ -110,6 +112,7 @@ impl Group {
         let node = self.pubsub.node()?;
         let mut waiting = Vec::new();
         let reply = self.ask(fanout.request().into()).await?;
+
         for recipient in fanout.on_reply(reply).ok_or_else(not_understood)? {
             let destination = Destination::of(&recipient.process.into());
             if node.could_overtake(&destination) {
@@ -123,6 +126,7 @@ impl Group {
                 Err(_) => waiting.push(recipient),
             }
         }
+
         if !waiting.is_empty() {
             // Wait concurrently, so that a slow recipient does not delay the others.
             let sends = waiting.iter().map(|to| self.send_when_possible(fanout, to, options));
@@ -130,7 +134,9 @@ impl Group {
             let results = Box::pin(join_all(sends)).await;
             for (recipient, is_sent) in waiting.iter().zip(results) {
                 // `None` means that the recipient left the group, so there is nothing to record.
-                is_sent.into_iter().for_each(|is_sent| fanout.on_sent(recipient, is_sent));
+                if let Some(is_sent) = is_sent {
+                    fanout.on_sent(recipient, is_sent);
+                }
             }
         }
         Ok(())
@@ -146,11 +152,14 @@ impl Group {
     ) -> Option<bool> {
         let node = self.pubsub.node().ok()?;
         let mut options = options.clone().relay();
+
+        // The wait for a session counts against the deadline.
         let began = Instant::now();
         await_session(node, fanout, to.process.node, options.timeout()).await;
         if let Some(timeout) = options.timeout() {
             options = options.deadline(timeout.saturating_sub(began.elapsed()));
         }
+
         let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
         // While the send is blocked, check periodically whether the recipient has left.
         while let Some(query) = fanout.recheck(to) {

@@ -125,6 +125,7 @@ impl EffectDriver for Performer<'_> {
             // A reply needs no event loop.
             return process.node().driver.reply_now(reply_to, result);
         }
+
         if let ProcessAct::Call { number, .. } = act
             && let Some(trace) = self.actor.runner.take_trace(number)
         {
@@ -133,11 +134,15 @@ impl EffectDriver for Performer<'_> {
         }
         let (number, payload) = expected_signal(&act);
         // Errors are ignored: they only mean that the process has exited or the node has stopped.
-        _ = number.map(|number| process.state().expect(number));
+        if let Some(number) = number {
+            _ = process.state().expect(number);
+        }
+
         if let Some(event_loop) = &mut self.event_loop {
             event_loop.act(process.id().serial, Box::new(act));
             return event_loop.perform_all();
         }
+
         // Queue the operation without waiting. If that exceeds the queue's capacity, the actor
         // visits the event loop before its next step, which applies backpressure.
         let room = process.operations().reserve_now(payload);
@@ -156,15 +161,20 @@ impl EffectDriver for Performer<'_> {
         let supervisor = self.actor.runner.supervisor();
         let mailbox_limit = None;
         let state = parent.node().driver.new_process(serial, mailbox_limit);
-        if let Some(monitor) = options.monitor.filter(|it| it.owner == parent.id().serial) {
+        if let Some(monitor) = options.monitor
+            && monitor.owner == parent.id().serial
+        {
             _ = parent.state().expect(monitor.number);
         }
+
         if let Err(error) = event_loop.add_process(&state, options.clone(), supervisor) {
             tracing::warn!(parent = %parent.id(), %error, "an actor was not spawned");
             caught(|| drop(actor));
             let error = to_command_error(error, options.name.as_ref());
-            return options.refused(state.id, error).for_each(|it| parent.state().signal(it));
+            let signals = options.refused(state.id, error);
+            return signals.for_each(|signal| parent.state().signal(signal));
         }
+
         let child = Process::new(parent.node().clone(), Arc::clone(&state));
         let task = match actor.take_task().and_then(|task| task.downcast::<ChildTask>().ok()) {
             Some(task_of) => {
@@ -230,6 +240,7 @@ fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
         Err(SendError::Command(error)) => (place, Waited::Done(Err(error))),
         _ => (place, Waited::Done(Ok(()))),
     };
+
     match effect {
         Effect::Send(send) => {
             let to = send.to;
@@ -269,6 +280,7 @@ pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report:
     if let Report::KeysKilled { servers, .. } = report {
         counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
     }
+
     let name = report.name();
     let about = report.about();
     let reason = report.reason().map(one_line).map(tracing::field::display);

@@ -224,19 +224,20 @@ impl Process {
     /// messages, but still accepts every signal.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
         // Search the inputs that were skipped earlier first, because they are older.
-        let mut place = 0;
-        while let Some(skipped) = self
+        let mut index = 0;
+        while let Some(offset) = self
             .skipped_inputs
-            .range(place..)
+            .range(index..)
             .position(|input| !self.is_revoked_input(input) && wanted(input))
         {
-            place += skipped;
-            if let Some(input) =
-                self.skipped_inputs.remove(place).filter(|input| self.should_deliver(input))
+            index += offset;
+            if let Some(input) = self.skipped_inputs.remove(index)
+                && self.should_deliver(&input)
             {
                 return Some(input);
             }
         }
+
         loop {
             while let Some(input) = self.next_input() {
                 if !wanted(&input) {

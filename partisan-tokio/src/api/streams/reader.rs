@@ -129,6 +129,7 @@ async fn receive(
         pending_acks: VecDeque::new(),
         has_ended: false,
     };
+
     let max_chunks = window.pieces();
     // No byte limit is needed, because each chunk has a maximum size.
     let options = SpawnOptions::default().mailbox(max_chunks, usize::MAX);
@@ -136,6 +137,7 @@ async fn receive(
         return refuse(node, opening, Failure::Overloaded).await;
     };
     let process = KillOnDrop::new(&node.driver, process);
+
     Some(StreamReader {
         deliveries,
         header,

@@ -286,6 +286,7 @@ impl Actor for Sender {
         let (Some(stream), processes::Input::Signal(signal)) = (&mut self.stream, input) else {
             return;
         };
+
         match stream.handle(cx, &signal) {
             Some(Progress::Continues) => {
                 // The first progress means that the receiver has accepted the stream.
