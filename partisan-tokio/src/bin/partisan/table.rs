@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use partisan_tokio::program::harmless;
 use partisan_tokio::program::requests::{
-    CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
+    CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, PeerRow, ProcessRow, Reply, TreeRow,
 };
 
 /// Formats a table. Each column is as wide as its widest cell; the last one is not padded. Control
@@ -129,6 +129,21 @@ fn event(event: &EventRow) -> String {
     format!("{}  {}\n", event.at, harmless(&event.text))
 }
 
+fn peers(peers: &[PeerRow]) -> String {
+    let millis = |micros: u64| format!("{:.3} ms", micros as f64 / 1e3);
+    let rows = peers.iter().map(|peer| {
+        [
+            peer.name.clone(),
+            yes_or_no(Some(peer.connected)),
+            or_dash(peer.round_trip_us.map(millis)),
+            peer.failures.to_string(),
+            or_dash(peer.last_failure.clone()),
+            yes_or_no(peer.encrypted),
+        ]
+    });
+    table(["NAME", "CONNECTED", "ROUND TRIP", "FAILED DIALS", "LAST FAILURE", "ENCRYPTED"], rows)
+}
+
 /// Formats a reply. The text ends with a newline.
 pub(crate) fn render(reply: &Reply) -> String {
     match reply {
@@ -136,20 +151,7 @@ pub(crate) fn render(reply: &Reply) -> String {
         Reply::Connections(connections) if connections.is_empty() => "no connections\n".into(),
         Reply::Connections(rows) => connections(rows),
         Reply::Peers(peers) if peers.is_empty() => "no peers\n".into(),
-        Reply::Peers(peers) => table(
-            ["NAME", "CONNECTED", "ROUND TRIP", "FAILED DIALS", "LAST FAILURE", "ENCRYPTED"],
-            peers.iter().map(|peer| {
-                let millis = |micros: u64| format!("{:.3} ms", micros as f64 / 1e3);
-                [
-                    peer.name.clone(),
-                    yes_or_no(Some(peer.connected)),
-                    or_dash(peer.round_trip_us.map(millis)),
-                    peer.failures.to_string(),
-                    or_dash(peer.last_failure.clone()),
-                    yes_or_no(peer.encrypted),
-                ]
-            }),
-        ),
+        Reply::Peers(rows) => peers(rows),
         Reply::Counters(counters) => table(
             ["COUNTER", "VALUE"],
             counters.iter().map(|(name, value)| [name.clone(), value.to_string()]),

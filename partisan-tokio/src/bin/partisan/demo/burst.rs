@@ -56,6 +56,7 @@ pub(crate) async fn receive_numbered(
         let message = message
             .map_err(|_| DemoError(format!("{short_name} got {received} of {expected} messages")))?
             .ok_or_else(|| DemoError(format!("{short_name} has stopped")))?;
+
         let Numbered { key, number } = message.decode()?;
         let wanted = next_numbers.entry((message.from, key)).or_default();
         if number != *wanted || message.channel != channel {
@@ -65,6 +66,7 @@ pub(crate) async fn receive_numbered(
         }
         *wanted += 1;
     }
+
     if inbox.try_recv().is_some() {
         return Err(DemoError(format!("{short_name} got more messages than were sent")));
     }
@@ -76,6 +78,7 @@ pub(crate) async fn keyed(report: &mut DemoReport, cluster: &DemoCluster) -> Res
     report.step("All send to all at once, on channel bulk").await;
     let channel = cluster.bulk()?;
     let ids: Vec<NodeId> = cluster.running().map(|participant| participant.node.id()).collect();
+
     let mut receiving = JoinSet::new();
     for participant in cluster.running() {
         let inbox = participant.node.inbox()?;
@@ -88,12 +91,14 @@ pub(crate) async fn keyed(report: &mut DemoReport, cluster: &DemoCluster) -> Res
             MESSAGES_PER_KEY,
         ));
     }
+
     let start = Instant::now();
     let mut sending = JoinSet::new();
     for participant in cluster.running() {
         let others = ids.iter().copied().filter(|id| *id != participant.node.id()).collect();
         sending.spawn(send_numbered(participant.node.clone(), others, channel, MESSAGES_PER_KEY));
     }
+
     while let Some(sent) = sending.join_next().await {
         sent??;
     }
@@ -102,6 +107,7 @@ pub(crate) async fn keyed(report: &mut DemoReport, cluster: &DemoCluster) -> Res
         total += received??;
     }
     let took = start.elapsed();
+
     let rate = (total as f64 / took.as_secs_f64()) as u64;
     report.print_timed(&format!(
         "{} messages in {}: {} a second, {KEYS} keys on 2 lanes to each peer",

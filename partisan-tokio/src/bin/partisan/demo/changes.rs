@@ -41,23 +41,20 @@ async fn wait_for_node_down(
     let watch = async {
         let mut down = None;
         // A node that is not leaving stays a member, so there is no `MemberLeft` to wait for.
-        let mut left = !leaves;
-        while down.is_none() || !left {
-            match events.next().await {
-                Some(NodeEvent::Notification(Notification::NodeDown {
-                    instance, reason, ..
-                })) if instance.node == gone => down = Some((start.elapsed(), reason)),
-                Some(NodeEvent::Notification(Notification::MemberLeft { node }))
-                    if node == gone =>
-                {
-                    left = true;
+        let mut has_left = !leaves;
+        while down.is_none() || !has_left {
+            let NodeEvent::Notification(notification) = events.next().await? else { continue };
+            match notification {
+                Notification::NodeDown { instance, reason, .. } if instance.node == gone => {
+                    down = Some((start.elapsed(), reason));
                 }
-                Some(_) => {}
-                None => return None,
+                Notification::MemberLeft { node } if node == gone => has_left = true,
+                _ => {}
             }
         }
         down
     };
+
     let detected = tokio::time::timeout(STEP_TIMEOUT, watch).await.ok().flatten();
     let (after, reason) = detected.ok_or_else(|| DemoError(format!("{by} did not notice")))?;
     Ok(Detection { by, after, reason })
@@ -97,6 +94,7 @@ pub(crate) async fn kill(
         address: address(&participant.node),
         incarnation: participant.node.instance().incarnation,
     };
+
     let start = Instant::now();
     let leaves = false;
     let mut watching = spawn_watchers(cluster, victim, leaves, start);
@@ -105,6 +103,7 @@ pub(crate) async fn kill(
     ));
     cluster.participant(victim).node.abort().await;
     cluster.participant_mut(victim).is_running = false;
+
     let mut count = 0;
     while let Some(detection) = watching.join_next().await {
         let Detection { by, after, reason } = detection??;
@@ -114,6 +113,7 @@ pub(crate) async fn kill(
         ));
         count += 1;
     }
+
     let id = cluster.participant(victim).node.id();
     // A crashed node must be disconnected, but still a member.
     for participant in cluster.running() {
@@ -125,6 +125,7 @@ pub(crate) async fn kill(
             )));
         }
     }
+
     matrix::draw(report, cluster);
     report.passed(&format!("all {count} others noticed, and keep {short_name} as a member"));
     report.pause(700).await;
@@ -149,6 +150,7 @@ pub(crate) async fn restart(
 ) -> Result<(), DemoError> {
     let short_name = cluster.participant(victim).short_name;
     report.step(&format!("{short_name} comes back at another address")).await;
+
     let start = Instant::now();
     let node = {
         // Keeps the old port in use, so that the node gets another one.
@@ -160,6 +162,7 @@ pub(crate) async fn restart(
         "{NAME}{short_name}{NAME:#} listens at {new_address} now, no longer at {}",
         before.address
     ));
+
     let participant = cluster.participant_mut(victim);
     participant.node = node;
     participant.is_running = true;
@@ -169,6 +172,7 @@ pub(crate) async fn restart(
         "it found its cluster in its stored membership and is back after {}",
         format_duration(start.elapsed())
     ));
+
     let id = cluster.participant(victim).node.id();
     let entry = (incarnation, new_address.clone());
     for other in cluster.others(victim) {
@@ -186,6 +190,7 @@ pub(crate) async fn restart(
              incarnation {incarnation}"
         )));
     }
+
     report.print_plain(&format!("incarnation {} -> {incarnation}", before.incarnation));
     matrix::draw(report, cluster);
     report.passed(&format!(
@@ -204,6 +209,7 @@ pub(crate) async fn leave(
     let short_name = cluster.participant(leaver).short_name;
     report.step(&format!("{short_name} sends its last messages and leaves")).await;
     let channel = cluster.bulk()?;
+
     let mut receiving = JoinSet::new();
     for participant in cluster.others(leaver) {
         let inbox = participant.node.inbox()?;
@@ -216,14 +222,17 @@ pub(crate) async fn leave(
             LAST_MESSAGES,
         ));
     }
+
     let others: Vec<NodeId> =
         cluster.others(leaver).map(|participant| participant.node.id()).collect();
     let node = cluster.participant(leaver).node.clone();
     burst::send_numbered(node.clone(), others, channel, LAST_MESSAGES).await?;
+
     let start = Instant::now();
     let leaves = true;
     let mut watching = spawn_watchers(cluster, leaver, leaves, start);
     node.leave().await?;
+
     let mut count = 0;
     while let Some(detection) = watching.join_next().await {
         let Detection { by, after, reason } = detection??;
@@ -238,14 +247,17 @@ pub(crate) async fn leave(
         }
         count += 1;
     }
+
     let mut total = 0;
     while let Some(received) = receiving.join_next().await {
         total += received??;
     }
+
     let participant = cluster.participant_mut(leaver);
     participant.is_running = false;
     participant.member = false;
     cluster.await_mesh().await?;
+
     matrix::draw(report, cluster);
     report.passed(&format!(
         "all {count} others know that {short_name} left; none saw a broken connection"

@@ -16,6 +16,7 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
     for participant in &participants {
         inboxes.push(participant.node.inbox()?);
     }
+
     for (number, from) in participants.iter().enumerate() {
         let next = (number + 1) % participants.len();
         let to = participants[next];
@@ -23,6 +24,7 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
         let start = Instant::now();
         let options = SendOptions::default();
         from.node.send(to.node.id(), &text, &options).await?;
+
         let message = tokio::time::timeout(STEP_TIMEOUT, inboxes[next].recv()).await;
         let message = message
             .map_err(|_| {
@@ -36,6 +38,7 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
                 to.short_name
             )));
         }
+
         report.print_timed(&format!(
             "{NAME}{}{NAME:#} -> {NAME}{}{NAME:#}  \"{received}\"  {}",
             from.short_name,
@@ -44,6 +47,7 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
         ));
         report.pause(120).await;
     }
+
     report.passed(&format!(
         "all {} greetings arrived, each from the right sender",
         participants.len()

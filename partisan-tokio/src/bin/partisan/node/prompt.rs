@@ -36,6 +36,7 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
         }
         _ => {}
     }
+
     match Line::try_parse_from(words(command, rest)) {
         Ok(line) => Ok(Entered::CtlCommand(line.ask)),
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
@@ -55,12 +56,14 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
 /// inner spaces, `join` does not wait by default, and `partition` takes its TTL without a flag.
 fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
     let mut words = vec![command];
-    let mut text = rest;
+    let (_, after_first_word) = split_first_word(rest);
+    let (second_word, _) = split_first_word(after_first_word);
+
     // How many words precede the free-form text. `usize::MAX` means that there is no such text.
     let words_before_text = match command {
         "broadcast" => 0,
         // The words are `NODE --channel NAME`, or only `NODE`.
-        "send" if split_first_word(split_first_word(rest).1).0 == "--channel" => 3,
+        "send" if second_word == "--channel" => 3,
         "send" => 1,
         "join" if !rest.contains("--wait") => {
             words.push("--wait=0s");
@@ -72,6 +75,8 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
         }
         _ => usize::MAX,
     };
+
+    let mut text = rest;
     for _ in 0..words_before_text {
         let (word, remainder) = split_first_word(text);
         if word.is_empty() {
@@ -80,6 +85,7 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
         words.push(word);
         text = remainder;
     }
+
     if !text.is_empty() {
         // `--` keeps clap from reading a text that begins with a dash as a flag.
         words.extend(["--", text]);

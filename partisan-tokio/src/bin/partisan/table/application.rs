@@ -28,14 +28,13 @@ pub(super) fn shards(ShardsRow { shard, nodes, missing }: &ShardsRow) -> String 
         (Some(shard), false) => line(&format!("the key is in shard {shard}, which is on:")),
         (Some(shard), true) => line(&format!("the key is in shard {shard}, which no node has now")),
     };
+
     let rows = nodes.iter().map(|row| {
+        let is_drained = row.details.is_some_and(|details| details.is_drained);
         [
             row.kind.clone(),
             row.node.clone(),
-            match row.details.is_some_and(|it| it.is_drained) {
-                true => "drained".into(),
-                false => row.role.to_string(),
-            },
+            if is_drained { "drained".into() } else { row.role.to_string() },
             row.proposed.to_string(),
             row.shards.len().to_string(),
             row.servers.to_string(),
