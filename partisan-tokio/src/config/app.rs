@@ -19,6 +19,8 @@ const MAX_ATTEMPTS: usize = 4_096;
 pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) {
     let Variables { settings, unknown, .. } = variables;
     let all_settings = settings.clone();
+    let variable_name = |setting: Setting| excerpt(&setting.variable);
+
     // A guess such as `timeout.unit` must not replace the value of `timeout`.
     let replaces_value = |setting: &mut Setting| {
         let parent = &setting.keys[..setting.keys.len() - 1];
@@ -27,7 +29,8 @@ pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) 
         let value = variable_value.or_else(|| get(base, parent));
         setting.shape.is_none() && value.is_some_and(|value| !value.is_table())
     };
-    unknown.extend(settings.extract_if(.., replaces_value).map(|it| excerpt(&it.variable)));
+    unknown.extend(settings.extract_if(.., replaces_value).map(variable_name));
+
     for setting in settings.iter_mut() {
         align_with_base::<T>(setting, &all_settings, base);
     }
@@ -35,6 +38,7 @@ pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) 
     if let Some(found) = search::<T>(settings.clone(), 0, base, &mut attempts) {
         *settings = found;
     }
+
     // If the type accepts even a nonsense value for a key, it must be ignoring that key.
     let merged = apply::<T>(settings, base);
     let is_ignored = |setting: &mut Setting| {
@@ -43,7 +47,7 @@ pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) 
         put::<T>(&mut table, &setting.keys, 0, nonsense);
         setting.shape.is_none() && error_of::<T>(&table).is_none()
     };
-    unknown.extend(settings.extract_if(.., is_ignored).map(|it| excerpt(&it.variable)));
+    unknown.extend(settings.extract_if(.., is_ignored).map(variable_name));
 }
 
 /// Matches a setting's keys to the spelling and nesting in `base`, so that it overrides that value.
@@ -77,8 +81,10 @@ fn is_alias<T: DeserializeOwned>(
     base: &Table,
 ) -> bool {
     let other = [&keys[..keys.len() - 1], &[other.into()]].concat();
-    let is_duplicate =
-        |table: &Table| error_of::<T>(table).is_some_and(|it| it.starts_with("duplicate field"));
+    let is_duplicate = |table: &Table| {
+        error_of::<T>(table).is_some_and(|error| error.starts_with("duplicate field"))
+    };
+
     // Serde may report a missing field before a duplicate one, so first add the fields that
     // variables supply.
     let mut completed = base.clone();
@@ -91,6 +97,7 @@ fn is_alias<T: DeserializeOwned>(
             }
         }
     }
+
     let mut values = [base, &completed].into_iter().filter_map(|table| get(table, &other));
     // The keys are aliases if setting both of them causes a "duplicate field" error.
     values.any(|value| {
@@ -118,8 +125,11 @@ fn search<T: DeserializeOwned>(
         return None;
     }
     let Some(error) = error_of::<T>(&apply::<T>(&settings, base)) else { return Some(settings) };
+
     // A variable may hold the missing field under another spelling or nesting.
-    if let Some(field) = error.strip_prefix("missing field `").and_then(|it| it.strip_suffix('`')) {
+    if let Some(rest) = error.strip_prefix("missing field `")
+        && let Some(field) = rest.strip_suffix('`')
+    {
         let mut has_moved = false;
         for setting in &mut settings {
             if let Some(moved) = moved_to(setting, field) {
@@ -129,12 +139,14 @@ fn search<T: DeserializeOwned>(
         }
         return if has_moved { search::<T>(settings, 0, base, attempts) } else { Some(settings) };
     }
+
     // An untagged enum does not say which value it rejects.
     let is_unattributed = error.contains("did not match any variant");
     if !is_unattributed && !error.starts_with("invalid type") {
         // Parsing a value differently cannot fix any other error.
         return Some(settings);
     }
+
     // Try the next interpretation of each value that may have caused the error.
     settings.iter().enumerate().find_map(|(index, setting)| {
         let is_suspect =

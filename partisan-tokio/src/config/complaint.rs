@@ -34,10 +34,15 @@ fn characters(bytes: &[u8]) -> io::Result<String> {
     let decode_utf16 = |rest: &[u8], read: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks::<2>();
         let text = char::decode_utf16(pairs.iter().copied().map(read)).collect::<Result<_, _>>();
-        text.ok().filter(|_| odd.is_empty()).ok_or_else(|| {
-            io::Error::new(ErrorKind::InvalidData, "it is damaged UTF-16; save it as UTF-8")
-        })
+        match text {
+            Ok(text) if odd.is_empty() => Ok(text),
+            _ => Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "it is damaged UTF-16; save it as UTF-8",
+            )),
+        }
     };
+
     match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
@@ -70,6 +75,7 @@ pub(crate) fn format_error<T: DeserializeOwned>(
     let Some(span) = error.span().filter(|span| text.get(span.clone()).is_some()) else {
         return format!("{file}: {}", excerpt(message));
     };
+
     let line_number = text[..span.start].matches('\n').count() + 1;
     let line = text.lines().nth(line_number - 1).unwrap_or("");
     let parsed = DeTable::parse(text);
@@ -77,24 +83,26 @@ pub(crate) fn format_error<T: DeserializeOwned>(
         Ok(table) => path(table.get_ref(), span.start).unwrap_or_default(),
         Err(_) => keys_of_line(text, line_number),
     };
+
     // Strip any comment, because it may contain an old secret.
     let code = line.split('#').next().unwrap_or("").trim_end();
     // A second `=` may belong to another setting, which could be a secret.
     let is_shown = is_safe_to_quote::<T>(&keys, code) && code.matches('=').count() == 1;
+
     let found = &text[span];
     let advice = match &parsed {
         Ok(table) => describe_invalid_value::<T>(table.get_ref(), &keys, message, found),
-        Err(_) => describe_syntax_error(
-            message,
-            line,
-            (is_shown && code.contains(found)).then_some(found),
-        ),
+        Err(_) => {
+            let can_quote = is_shown && code.contains(found);
+            describe_syntax_error(message, line, can_quote.then_some(found))
+        }
     };
+
     let key = excerpt(&keys.join("."));
     let key = if key.is_empty() { key } else { format!(", `{key}`") };
-    let line =
+    let quote =
         if is_shown { format!("\n  {line_number} | {}", excerpt(code)) } else { String::new() };
-    format!("{file}, line {line_number}{key}: {advice}{line}")
+    format!("{file}, line {line_number}{key}: {advice}{quote}")
 }
 
 /// Formats a parse error without a file and line, for settings that did not come from a file.
@@ -172,6 +180,7 @@ fn describe_invalid_value<T: DeserializeOwned>(
     let is_shown = is_safe_to_quote::<T>(keys, found);
     let is_table = found.contains('\n') || found.starts_with('{');
     let found = if is_shown { excerpt(found) } else { HIDDEN.into() };
+
     // Serde and toml report errors only as text, so recognize each kind by its message.
     if message.starts_with("wanted exactly 1 element") {
         let all = excerpt(&names_below(table, keys).join("` and `"));
@@ -191,8 +200,9 @@ fn describe_invalid_value<T: DeserializeOwned>(
         let known = known.strip_prefix("one of ").unwrap_or(known);
         return format!("found {}; write {known}", excerpt(name));
     }
-    let invalid = ["invalid type: ", "invalid value: "];
-    let invalid = invalid.iter().find_map(|start| message.strip_prefix(start));
+
+    let prefixes = ["invalid type: ", "invalid value: "];
+    let invalid = prefixes.iter().find_map(|prefix| message.strip_prefix(prefix));
     match invalid.and_then(|rest| rest.rsplit_once(", expected ")) {
         Some((kind, expected)) => {
             // The span of a table is its header.
@@ -239,13 +249,17 @@ fn describe_type(expected: &str) -> String {
 /// to quote.
 fn describe_syntax_error(message: &str, line: &str, found: Option<&str>) -> String {
     let found = found.map(excerpt);
-    let (shown, example) = found.as_deref().map_or((HIDDEN, "..."), |found| (found, found));
+    let shown = found.as_deref().unwrap_or(HIDDEN);
+    let example = found.as_deref().unwrap_or("...");
+
     if line.contains(CURLY_QUOTES) {
         return "found curly quotes; write straight ones: \"...\"".into();
     }
     if line.contains('\u{a0}') {
         return "found a non-breaking space; write a plain one".into();
     }
+
+    // The parser reports its errors only as text.
     if message.starts_with("string values must be quoted") {
         return format!("found {shown}; a text needs quotes: \"{example}\"");
     }

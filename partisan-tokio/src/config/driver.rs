@@ -149,6 +149,7 @@ impl DriverConfig {
         check_range("driver.delayed_messages", self.delayed_messages, 0, 1 << 20)?;
         check_range("driver.read_chunk", self.read_chunk, 1 << 10, 16 << 20)?;
         check_range("driver.event_queue", self.event_queue, 1, 1 << 20)?;
+
         for (key, span) in [
             ("driver.flush_deadline", self.flush_deadline),
             ("driver.shutdown_grace", self.shutdown_grace),

@@ -63,12 +63,14 @@ impl Variables {
             if text.is_empty() || is_service_link(name, text, variables) {
                 continue;
             }
+
             match find::<T>(&key.to_ascii_lowercase()) {
                 Some(place) => read.add::<T>(name, place, text)?,
                 None if may_be_service_link(key, text) => {}
                 None => read.unknown.push(excerpt(name)),
             }
         }
+
         // The environment is unordered, and a whole table must be applied before its single keys.
         read.unknown.sort_unstable();
         read.warnings.sort_unstable();
@@ -87,8 +89,9 @@ impl Variables {
             // Strip quotes only if the value is invalid with them. A path, a name or a secret is
             // valid with its quotes, so it keeps them.
             Some(shape) => parse::<T>(&keys, shape, text)
-                .or_else(|error| {
-                    unquoted(text).map_or(Err(error), |it| parse::<T>(&keys, shape, it))
+                .or_else(|error| match unquoted(text) {
+                    Some(inner) => parse::<T>(&keys, shape, inner),
+                    None => Err(error),
                 })
                 .map_err(|error| {
                     let cause = literal::warning("it", unquoted(text).unwrap_or(text));
@@ -103,6 +106,7 @@ impl Variables {
                 alternatives.remove(0)
             }
         };
+
         // Only text that is used as written can still contain stray quotes or references.
         let literal_text = if value == list_of_strings(text) { Some(text) } else { value.as_str() };
         self.warnings.extend(literal_text.and_then(|text| literal::warning(&excerpt(name), text)));
@@ -162,15 +166,17 @@ fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Pl
     if name.is_empty() {
         return Some((above.clone(), Some(found)));
     }
+
     let mut search_below = |key: &str, rest: &str| {
         above.push(key.to_owned());
-        let found = search::<T>(above, rest);
+        let place = search::<T>(above, rest);
         above.pop();
-        found
+        place
     };
     // Prefer a setting that is known to exist over a guess, and among guesses the one that matches
     // more of the name to known keys.
     let rank = |(keys, shape): &Place| shape.is_none().then(|| keys.last().map(String::len));
+
     match found {
         Shape::Table(keys) | Shape::Choice(keys) => {
             let places = keys.iter().filter_map(|key| {

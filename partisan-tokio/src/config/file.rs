@@ -114,6 +114,7 @@ impl Keys {
         let leases = self.leases.map(|keys| keys.into_options(&name)).transpose()?;
         driver.tls = self.tls.with_full_paths()?;
         driver.discovery = self.discovery.with_full_path()?;
+
         let expand_path =
             |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
         let expand_secret_path =
@@ -122,6 +123,7 @@ impl Keys {
         let control = expand_path(self.control)?;
         let secret_file = expand_secret_path(self.secret_file)?;
         let previous_secret_file = expand_secret_path(self.previous_secret_file)?;
+
         let mut settings = Settings { name, listen, advertise, tags, state_dir, config, driver };
         if let Some(path) = &secret_file {
             settings = settings.secret_file(path)?;
@@ -129,6 +131,7 @@ impl Keys {
         if let Some(path) = &previous_secret_file {
             settings = settings.previous_secret_file(path)?;
         }
+
         Ok(SettingsFile {
             settings,
             join: self.join,

@@ -67,6 +67,7 @@ impl Layers {
         unknown.sort_unstable();
         let literals =
             [self.check_texts(), variables.warnings.clone(), self.app_warnings.clone()].concat();
+
         let has_no_other_layer = self.base.is_none() && variables.is_empty();
         let (keys, written): (Keys, Table) = match &self.texts[..] {
             // Parse the text directly, because a `Table` cannot hold integers above `i64::MAX`.
@@ -81,6 +82,7 @@ impl Layers {
                 (self.convert(&merged, "the settings do not fit together")?, written)
             }
         };
+
         let nameless = || match &self.file {
             Some(path) => StartError::NoName { path: path.clone() },
             None => StartError::Nameless,
@@ -96,6 +98,7 @@ impl Layers {
             }
             error => error,
         })?;
+
         let unapplied = &mut file.settings.driver.unapplied;
         unapplied.literals = literals;
         // Serialization skips `unapplied` and `network`, so the merged table has lost their values
@@ -104,7 +107,8 @@ impl Layers {
             unapplied.secrets = base.driver.unapplied.secrets.clone();
         }
         unapplied.secrets.note(&self.variables);
-        file.settings.driver.network = self.base.as_ref().and_then(|it| it.driver.network.clone());
+        file.settings.driver.network =
+            self.base.as_ref().and_then(|base| base.driver.network.clone());
         Ok((file, written))
     }
 

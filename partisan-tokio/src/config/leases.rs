@@ -40,6 +40,7 @@ impl LeaseKeys {
             )));
         }
         self.check().map_err(|text| settings_error(text.into()))?;
+
         let with_length = |options: LeaseOptions, length| match length {
             Some(length) => options.length(length),
             None => options,
@@ -51,13 +52,12 @@ impl LeaseKeys {
         if !self.is_changing() {
             return Ok(options);
         }
+
         // During a reconfiguration, an omitted `previous_` key means that its value is unchanged.
         let voters =
             if self.previous_voters.is_empty() { self.voters } else { self.previous_voters };
-        Ok(options.previous(with_length(
-            LeaseOptions::new(&voters),
-            self.previous_length.or(self.length),
-        )))
+        let length = self.previous_length.or(self.length);
+        Ok(options.previous(with_length(LeaseOptions::new(&voters), length)))
     }
 
     fn check(&self) -> Result<(), &'static str> {

@@ -36,6 +36,7 @@ impl Settings {
         let tls = &self.driver.tls;
         // All of these warnings are about a configured certificate.
         tls.certificate.as_ref()?;
+
         let has_authority = tls.authority.is_some();
         let has_secret = self.config.secret.is_some();
         Some(match (tls.encryption, has_authority, has_secret) {
