@@ -173,6 +173,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
     };
     let targets: OrderedSet<(Name, u16)> =
         found.answers().iter().filter_map(target).take(MAX_FOUND).collect();
+
     // Most servers include the targets' addresses in the additional section.
     let mut glue: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
     for record in found.additionals() {
@@ -180,6 +181,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
             glue.entry(&record.name).or_default().push(ip);
         }
     }
+
     let mut addresses = OrderedSet::new();
     let mut ttl = min_ttl(found.answers());
     let mut lookups = JoinSet::new();
@@ -198,6 +200,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
             lookups
                 .spawn(async move { self::addresses(&resolver, &target.to_ascii(), port).await });
         }
+
         match lookups.join_next().await {
             Some(Ok(Ok((found, target_ttl)))) => {
                 addresses.extend(found);
@@ -209,6 +212,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
             None => break,
         }
     }
+
     // A partial result is a success, so that one bad target does not hide the others.
     match last_error {
         Some(error) if addresses.is_empty() => Err(error),

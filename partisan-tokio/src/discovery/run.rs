@@ -166,6 +166,7 @@ impl Task {
             self.driver.ask_loop(LoopRequest::Calls).await;
             return;
         }
+
         for step in self.policy.poll(self.driver.clock(), &state_of(&published)) {
             match step {
                 Step::LookUp { timeout } => {
@@ -179,6 +180,7 @@ impl Task {
                 _ => {}
             }
         }
+
         // Stop waiting for the replies to joins that the policy has abandoned.
         self.replies.retain(|(id, _)| self.policy.is_joining(*id));
     }
