@@ -70,8 +70,11 @@ impl EventLoop {
             LoopEvent::Answered { id, response } => self.feed(Event::Answered { id, response }),
             LoopEvent::Heard(connection) => self.feed(Event::Heard { connection }),
             LoopEvent::Room(connection) => {
-                let room = self.connections.get(&connection).and_then(|it| it.queue.report());
-                room.into_iter().for_each(|room| self.feed(Event::Room { connection, room }));
+                if let Some(open) = self.connections.get(&connection)
+                    && let Some(room) = open.queue.report()
+                {
+                    self.feed(Event::Room { connection, room });
+                }
                 // Wake blocked senders of relayed messages, which may use any lane.
                 self.driver.version.send_modify(|version| *version += 1);
             }

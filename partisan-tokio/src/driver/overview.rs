@@ -80,14 +80,16 @@ impl Overviews {
 impl Driver {
     pub(crate) async fn overview(&self) -> Overview {
         let mut cache = self.overviews.last.lock().await;
-        // The cache holds the last overview and the time at which it expires.
-        if cache.1.is_some_and(|expires_at| self.clock() < expires_at) {
-            return cache.0.clone();
+        let (cached, expires_at) = &*cache;
+        if expires_at.is_some_and(|expires_at| self.clock() < expires_at) {
+            return cached.clone();
         }
+
         let mut overview = Overview::default();
         self.mailboxes.count_inbox(&mut overview.mailboxes);
         self.count_named(&mut overview.mailboxes).await;
         self.count_processes(&mut overview.mailboxes).await;
+
         let servers: Vec<_> = self.overviews.servers.lock().values().cloned().collect();
         for server in servers.iter().filter_map(Weak::upgrade) {
             overview.add_server(self.clock(), &**server.lock());
@@ -95,6 +97,7 @@ impl Driver {
         for keyed in &mut overview.keyed {
             self.overviews.keyed_stats(&keyed.kind).add_to(keyed);
         }
+
         overview.warnings.extend(self.overviews.secret_error.lock().clone());
         overview.warnings.extend(self.overviews.lost_address.lock().clone());
         if self.overviews.has_had_concerns.load(Ordering::Relaxed) {
@@ -102,6 +105,7 @@ impl Driver {
             let concerns = tokio::time::timeout(EVENT_LOOP_TIMEOUT, asking).await;
             overview.warnings.extend(concerns.ok().flatten().unwrap_or_default());
         }
+
         // Cache a larger overview for longer, because it costs more to compute.
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
         *cache = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));

@@ -29,15 +29,16 @@ impl EventLoop {
     /// Publishes the changes of the core to handles and senders.
     pub(super) fn publish(&mut self) {
         let actions = &self.out.actions;
-        let members_changed = self.instance != self.core.instance()
+        let needs_all_members = self.instance != self.core.instance()
             || actions.iter().any(|action| self.may_change_members(action));
         let changed_members: Vec<NodeId> = actions.iter().filter_map(changed_member).collect();
         let routes_changed = self.core.routes().version() != self.routes_version;
-        if !routes_changed && !members_changed && changed_members.is_empty() {
+        if !routes_changed && !needs_all_members && changed_members.is_empty() {
             return;
         }
+
         let before = self.driver.published.load_full();
-        let changed = self.core.routes().changed_since(&before.routes);
+        let changed_peers = self.core.routes().changed_since(&before.routes);
         self.instance = self.core.instance();
         self.routes_version = self.core.routes().version();
         self.has_gates_to_open |= routes_changed;
@@ -45,18 +46,21 @@ impl EventLoop {
             if !before.partitions.is_empty() || !self.core.partitions().is_empty() {
                 self.update_partition_flags();
             }
-            self.assign(&changed);
+            self.assign(&changed_peers);
         }
+
+        // Rebuild only as much of the member list as may have changed.
         let neighbors = || self.core.neighbors().iter().collect();
-        let (members, neighbors) = match (members_changed, changed_members.is_empty()) {
+        let (members, neighbors) = match (needs_all_members, changed_members.is_empty()) {
             (true, _) => (Members::of(&self.core), neighbors()),
             (false, false) => (before.members.updated(&self.core, &changed_members), neighbors()),
             (false, true) => (Arc::clone(&before.members), Arc::clone(&before.neighbors)),
         };
-        let connections = self.lanes(&before, &changed);
+        let connections = self.lanes(&before, &changed_peers);
         let published = Published::new(&self.core, members, neighbors, connections);
+
         if routes_changed {
-            self.send_on_new_lanes(&before.routes, &changed, &published);
+            self.send_on_new_lanes(&before.routes, &changed_peers, &published);
         }
         match routes_changed && self.driver.config.on_demand.enabled {
             true => self.driver.publish_behind_calls(published),
@@ -101,16 +105,22 @@ impl EventLoop {
         if self.handshaking.is_empty() {
             return;
         }
+
         let channels = &self.driver.config.channels;
         let routes = self.core.routes();
         for peer in changed.iter().filter_map(|node| routes.session(*node)) {
             let node = peer.instance.node;
             let max_frame = peer.max_frame;
             let session = routes.controls_flow(node).then_some(peer.epoch);
+
             // Cache the name of a node that has a session but is not listed as a peer.
-            if routes.peer(node).is_none() && self.handshaking.contains(&peer.anchor) {
-                self.core.peer(node).inspect(|info| self.driver.names.learn(info.spec.name()));
+            if routes.peer(node).is_none()
+                && self.handshaking.contains(&peer.anchor)
+                && let Some(info) = self.core.peer(node)
+            {
+                self.driver.names.learn(info.spec.name());
             }
+
             for (channel, lanes) in (0..).map(ChannelId).zip(peer.channels.iter()) {
                 let compressed = peer.compresses(channels, channel);
                 let params = LaneParams { max_frame, compressed };
@@ -140,9 +150,10 @@ impl EventLoop {
         for connection in resumed.iter().filter_map(|id| self.connections.get(id)) {
             connection.queue.set_sealed(false);
         }
+
         let is_new = |id: &ConnectionId| {
-            let connection = self.connections.get(id).filter(|_| self.handshaking.contains(id));
-            connection.is_some_and(|connection| connection.lane().is_some())
+            self.handshaking.contains(id)
+                && self.connections.get(id).is_some_and(|connection| connection.lane().is_some())
         };
         let is_first = |action: &mut Action| match action {
             Action::Send { connection, .. } => is_new(connection) || resumed.contains(connection),
@@ -150,6 +161,7 @@ impl EventLoop {
             _ => false,
         };
         let first: Vec<Action> = self.out.actions.extract_if(.., is_first).collect();
+
         for action in first {
             match action {
                 Action::Reply { ticket, .. } => {

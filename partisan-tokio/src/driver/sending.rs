@@ -81,6 +81,7 @@ impl Driver {
         if self.has_stopped() {
             return Err(SendBlocked::Failed(SendError::Stopped));
         }
+
         let channels = &self.config.channels;
         // Most messages name a local channel, and need not load the routes for it.
         let channel = match envelope.channel {
@@ -88,6 +89,7 @@ impl Driver {
             local if channels.name(local).is_some() => local,
             other => self.published.load().routes.resolve_channel(self.me, to, other, channels),
         };
+
         match SendPath::of(self.me, to, channel, channels)? {
             SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
             SendPath::Local => {
@@ -116,6 +118,7 @@ impl Driver {
         if published.routes.awaits_session(to) {
             return Err(SendBlocked::NoSession);
         }
+
         let bytes = envelope.frame_bytes(payload.len());
         // The peer's limit does not count the four bytes of the length prefix.
         let pick = || published.lane(to, *channel, *key, bytes - 4);
@@ -123,18 +126,24 @@ impl Driver {
             self.enqueue_behind_calls(lane, Outgoing::App { header, payload }, Admit::IfRoom)
                 .map(drop)
         };
+
         let mut lane = pick().map_err(|error| published.routes.explain(error))?;
         if published.routes.is_held(to, &header.destination) {
             return Err(SendBlocked::Paused);
         }
+
         let mut result = enqueue(lane);
         if result == Err(EnqueueError::Full) {
             // Reset this thread's lane affinity, and retry if another lane is less loaded.
             PICKER.take();
-            if let Some(other) = pick().ok().filter(|other| other.id != lane.id) {
-                (lane, result) = (other, enqueue(other));
+            if let Ok(other) = pick()
+                && other.id != lane.id
+            {
+                lane = other;
+                result = enqueue(other);
             }
         }
+
         result.map_err(|error| match error {
             EnqueueError::Full => SendBlocked::Full(Arc::clone(lane)),
             EnqueueError::Closed => SendBlocked::LaneDown,

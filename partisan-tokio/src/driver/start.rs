@@ -50,6 +50,7 @@ pub(crate) async fn start(
     let Settings { name, listen, advertise, tags, state_dir, config, driver: limits, .. } =
         settings;
     let (encryption, tls) = tls::prepare(&machine, &name, &config, &limits.tls).await?.unzip();
+
     // Claim the state file. Only a built-in manager records its name there.
     let file = state_dir.as_deref().map(|directory| store::file_of(directory, name.id()));
     let claim = match &file {
@@ -58,9 +59,11 @@ pub(crate) async fn start(
         }
         None => Claim::default(),
     };
+
     let listeners = machine.bind(&listen, limits.accept_backlog).await?;
     let (addresses, derived) = addresses(&name, advertise, &listeners).await?;
     let spec = NodeSpec::new(name.clone(), addresses, &config.channels, tags)?;
+
     let loaded = file.as_deref().map(|file| store::load(file, &claim)).transpose()?;
     let Loaded { snapshot, incarnation: stored, recovered } = loaded.unwrap_or_default();
     let mut options = NodeOptions {
@@ -83,6 +86,7 @@ pub(crate) async fn start(
     if let Some(encryption) = encryption {
         core.encrypt(encryption);
     }
+
     let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir };
     let (driver, requests, queues) = Driver::new(&core, prepared);
     // Subscribe before spawning the tasks, so that their first events are not missed.
@@ -91,6 +95,7 @@ pub(crate) async fn start(
     let store = file.map(|file| spawn_store(&driver, file, claim));
     let spec = Arc::clone(core.spec());
     let helpers = spawn_helpers(&driver, listeners, &spec, derived);
+
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
     let machine = driver.machine.clone();
     let birth = driver.mailboxes.birth();
@@ -165,6 +170,7 @@ fn spawn_helpers(
     for listener in listeners {
         helpers.spawn(accept(listener, Arc::clone(&backlog), Arc::clone(driver)).in_current_span());
     }
+
     helpers.spawn(warn_of_loopback(Arc::clone(spec), driver.subscribe()).in_current_span());
     if !derived.is_empty() {
         let driver = Arc::clone(driver);
@@ -177,6 +183,7 @@ fn spawn_helpers(
         };
         helpers.spawn(reach::watch(derived, interfaces::has, on_change).in_current_span());
     }
+
     if let Some(tls) = &driver.tls {
         let driver = Arc::clone(driver);
         let warn = move |text| {
@@ -185,6 +192,7 @@ fn spawn_helpers(
         };
         helpers.spawn(tls::renew(Arc::clone(tls), warn).in_current_span());
     }
+
     helpers
 }
 

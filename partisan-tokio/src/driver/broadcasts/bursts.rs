@@ -4,8 +4,6 @@
 //! shared batch, the [`Burst`]. The loop passes the whole burst to the core, then publishes a new
 //! pace: fill another burst, or send single commands, which may meet backpressure.
 
-use std::mem;
-
 use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::{Broadcast, MessageId};
 use tokio::sync::Notify;
@@ -69,10 +67,9 @@ impl Driver {
                 AddOutcome::Single(broadcast) => return Err(broadcast),
                 // The next burst is full too. Fall back to a command, which is served in FIFO
                 // order, because many competing senders would keep waking up in vain.
-                AddOutcome::Full(broadcast) if mem::replace(&mut was_full, true) => {
-                    return Err(broadcast);
-                }
+                AddOutcome::Full(broadcast) if was_full => return Err(broadcast),
                 AddOutcome::Full(again) => {
+                    was_full = true;
                     broadcast = again;
                     changed.await;
                 }

@@ -84,20 +84,24 @@ impl EventLoop {
         // All buffered broadcasts have the same handler, so the first stands for all.
         let has_process = self.core.broadcast_deliveries(first).next().is_some();
         let handler = first.target_handler();
+
         let mut unreceived = 0;
-        for message in self.broadcasts.iter().take_while(|_| has_process) {
-            for delivery in self.core.broadcast_deliveries(message) {
-                let Delivery { from, channel, destination, payload, .. } = delivery;
-                let lane = PeerLane::local(from, channel);
-                if let Err(full) = mailboxes.deliver_local(lane, &destination, payload) {
-                    full.report_missed(handler, 1);
-                    unreceived += 1;
+        if has_process {
+            for message in &self.broadcasts {
+                for delivery in self.core.broadcast_deliveries(message) {
+                    let Delivery { from, channel, destination, payload, .. } = delivery;
+                    let lane = PeerLane::local(from, channel);
+                    if let Err(full) = mailboxes.deliver_local(lane, &destination, payload) {
+                        full.report_missed(handler, 1);
+                        unreceived += 1;
+                    }
                 }
             }
         }
+
         let count = self.broadcasts.iter().map(|message| message.message_count() as u64).sum();
-        match subscriptions.deliver(handler, self.broadcasts.drain(..), self.now, &config.broadcast)
-        {
+        let messages = self.broadcasts.drain(..);
+        match subscriptions.deliver(handler, messages, self.now, &config.broadcast) {
             // With neither a stream nor a process subscribed, every message is unreceived.
             None if !has_process => unreceived = count,
             None | Some(SubscriberState::Ready) => {}

@@ -324,6 +324,7 @@ async fn serve_store(
 ) {
     let mut exchanges = JoinSet::new();
     let mut running: OrderedMap<ExchangeId, AbortHandle> = OrderedMap::new();
+
     loop {
         let job = tokio::select! {
             biased;
@@ -335,6 +336,7 @@ async fn serve_store(
             }
             job = jobs.recv() => job,
         };
+
         match job {
             None => return,
             Some(Job::ExchangeEnded(exchange)) => {
@@ -343,14 +345,16 @@ async fn serve_store(
                 }
             }
             Some(Job::Ask(id, Question::Exchange { exchange, peer, .. })) => {
-                let started = Exchange { id: exchange, peer };
+                let request = Exchange { id: exchange, peer };
                 #[expect(clippy::async_yields_async, reason = "another task awaits the future")]
-                let started = catch_panic(async { store.exchange(started) }).await;
+                let started = catch_panic(async { store.exchange(request) }).await;
                 let Some(work) = started else {
                     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
                     responder.respond(id, failed).await;
                     continue;
                 };
+
+                // An exchange runs in its own task, so that the store still answers queries.
                 let responder = responder.clone();
                 let task = exchanges.spawn(async move {
                     let result = catch_panic(work).await.unwrap_or(ExchangeResult::Failed);

@@ -242,16 +242,19 @@ impl Queue {
             state.reader = reader.cloned().or_else(|| state.reader.take());
             return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
+
         let has_blocked_sender = mem::take(&mut state.has_blocked_sender);
         let has_recovered =
             state.subscription.has_recovered() && !mem::replace(&mut state.has_woken_loop, true);
         drop(state);
+
         if has_recovered {
             self.flow.wake_loop();
         }
         if has_blocked_sender {
             self.capacity_freed.notify_waiters();
         }
+
         Taken::Some(match next {
             Ok(message) => Broadcast::Message(ReceivedBroadcast(message)),
             Err(count) => Broadcast::Missed(count),
@@ -336,6 +339,7 @@ impl Subscriptions {
             }),
             capacity_freed: Notify::new(),
         });
+
         let mut queues = self.queues.lock();
         queues.as_mut()?.entry(handler).or_default().push(Arc::clone(&queue));
         Some(Broadcasts { queue, registry: Arc::clone(self), received: 0 })

@@ -141,6 +141,7 @@ impl CallMetrics {
     ) -> Option<Timing> {
         let stripe = &self.get(kind)?.stripes[stripe as usize % STRIPES];
         let count = stripe.calls.fetch_add(1, Relaxed);
+
         // Time the first calls of each second. After that, time one call per `SAMPLE_INTERVAL`, and
         // weight it accordingly.
         let weight = match count.saturating_sub(stripe.window_start_count.load(Relaxed)) {
@@ -150,14 +151,15 @@ impl CallMetrics {
             }
             _ => return None,
         };
+
         // Start a new sampling window every second.
         let began = now();
-        if began.since(Instant::from_nanos(stripe.window_start_nanos.load(Relaxed)))
-            >= Duration::from_secs(1)
-        {
+        let window_start = Instant::from_nanos(stripe.window_start_nanos.load(Relaxed));
+        if began.since(window_start) >= Duration::from_secs(1) {
             stripe.window_start_nanos.store(began.as_nanos(), Relaxed);
             stripe.window_start_count.store(count + 1, Relaxed);
         }
+
         Some(Timing { kind, method: None, weight, began })
     }
 

@@ -54,6 +54,7 @@ impl Driver {
         {
             return Some(frame);
         }
+
         let mut frame = Some(frame);
         // Hold the gate, so that a connection that is closed concurrently delivers nothing more.
         _ = from.while_open(|lane| {
@@ -74,24 +75,23 @@ impl Driver {
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
         // Usually no call is blocked on the lane, and the frame is queued directly.
-        let peer = lane.queue.has_calls_waiting().then(|| lane.lane()).flatten();
-        let Some((PeerLane { peer, .. }, frame)) =
-            peer.and_then(|it| Some((it, outgoing.to_frame()?)))
-        else {
+        let peer_lane = if lane.queue.has_calls_waiting() { lane.lane() } else { None };
+        let Some(PeerLane { peer, .. }) = peer_lane else {
             return self.enqueue(lane, outgoing, admit);
         };
+        let Some(frame) = outgoing.to_frame() else { return self.enqueue(lane, outgoing, admit) };
+
         let share = outgoing.share();
         let bytes = follower_bytes(&frame);
         if admit == Admit::IfRoom && lane.queue.is_full(share) {
             return Err(EnqueueError::Full);
         }
+
         // Count the frame against the queue's limit while it waits. `follow` returns the frame if
         // the calls were unblocked in the meantime, and it is then queued directly.
         lane.queue.update(|shares| shares.reserve(share, bytes));
-        if Calls(CallAdapter::new(self))
-            .follow(CallRoute { peer, connection: lane.id }, frame)
-            .is_some()
-        {
+        let route = CallRoute { peer, connection: lane.id };
+        if Calls(CallAdapter::new(self)).follow(route, frame).is_some() {
             let queued = self.enqueue(lane, outgoing, Admit::Always);
             lane.queue.update(|shares| shares.release(share, bytes));
             queued?;

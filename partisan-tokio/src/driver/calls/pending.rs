@@ -53,10 +53,12 @@ impl<'a> PendingCall<'a> {
             false => Deadline::At(driver.clock() + timeout),
         });
         let (caller, outcome) = oneshot::channel();
+
         let trace = driver.spans.current();
         let mut adapter = CallAdapter::new(&driver).on(shard).traced(trace);
         adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
+
         // Try a slot first, which bypasses the call table. `Err` returns the caller for the table.
         let opened = match shard.allows_slots() {
             true => shard.open_slot(request, |slot| {
@@ -66,7 +68,9 @@ impl<'a> PendingCall<'a> {
         };
         match opened {
             Ok(()) => {
-                deadline.into_iter().for_each(|deadline| adapter.on_deadline(deadline));
+                if let Some(deadline) = deadline {
+                    adapter.on_deadline(deadline);
+                }
                 let reply_to = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
                 if let Err(failure) = adapter.serve(Request { reply_to, servant, payload }) {
                     driver.reply_now(reply_to, Err(failure));
@@ -76,6 +80,7 @@ impl<'a> PendingCall<'a> {
                 Calls(adapter).call_local(request, servant, payload, deadline, caller.into())
             }
         }
+
         Self::new(driver, request, outcome, timeout)
     }
 
@@ -103,6 +108,7 @@ impl<'a> PendingCall<'a> {
         let request = call.request;
         let timeout = call.timeout;
         let (caller, outcome) = oneshot::channel();
+
         let adapter = || CallAdapter::new(&driver).traced(driver.spans.current());
         match &call.server {
             Server::Function(node, name) if *node == driver.me && name.is_reserved() => {
@@ -114,11 +120,14 @@ impl<'a> PendingCall<'a> {
             _ if is_cast => Calls(adapter()).cast(call, Caller::Task(caller)),
             _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
+
         // Detach an accepted cast, so that dropping `pending` does not cancel it.
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
         let is_detached = is_cast && !driver.table_of(&address).table().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
-        pending.outcome.take_if(|_| is_detached);
+        if is_detached {
+            pending.outcome = None;
+        }
         pending
     }
 

@@ -200,6 +200,7 @@ impl CallDriver for CallAdapter<'_> {
         let loaded = self.driver.published.load();
         let published = self.routes.unwrap_or(&loaded);
         let connection = published.connections.get(route.connection).ok_or_else(closed)?;
+
         let bytes = frame.payload_frame_len();
         let max_frame = connection.max_frame();
         if connection.is_cut() {
@@ -208,6 +209,7 @@ impl CallDriver for CallAdapter<'_> {
         if bytes > max_frame {
             return Err(CommandError::PayloadTooLarge { bytes, most: max_frame });
         }
+
         // A non-call frame that was queued behind blocked calls has already reserved its capacity.
         let share = Share::of(&frame);
         let admit = if share == Share::Calls { Admit::IfRoom } else { Admit::Always };
@@ -215,6 +217,7 @@ impl CallDriver for CallAdapter<'_> {
         if admit == Admit::Always {
             connection.queue.update(|shares| shares.release(share, follower_bytes(&frame)));
         }
+
         match queued {
             Ok(_) => Ok(()),
             Err(EnqueueError::Full) => Err(CommandError::QueueFull(route.peer)),

@@ -141,8 +141,10 @@ impl Spans {
     ) -> Span {
         let node = self.node.as_str();
         let Some((_, set_parent)) = self.propagator.get() else {
+            // Without a propagator, `names` runs only if debug spans are enabled.
             return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1, method = Empty);
         };
+
         let (kind, key) = names();
         let span = rpc_span!(parent: None, "call", "server",
             node,
@@ -152,7 +154,9 @@ impl Spans {
             otel.name = kind,
             rpc.method = Empty
         );
-        if let Some(parent) = parent.filter(|_| !span.is_disabled()) {
+        if let Some(parent) = parent
+            && !span.is_disabled()
+        {
             set_parent(&span, parent);
         }
         span

@@ -73,28 +73,32 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn put_frame(&mut self, frame: &Frame) {
-        if let Frame::App { destination, payload } = frame {
-            let destination = destination.clone();
-            return self.put_app(&AppHeader { destination }, Payload::Shared(payload));
+        match frame {
+            Frame::App { destination, payload } => {
+                let destination = destination.clone();
+                self.put_app(&AppHeader { destination }, Payload::Shared(payload));
+            }
+            Frame::Broadcast(message) => {
+                wire::encode_broadcast(message, &mut self.copied);
+                self.put_payload(Payload::Shared(&message.payload));
+            }
+            Frame::Relayed { header, payload } => {
+                wire::encode_relayed(header, payload.len(), &mut self.copied);
+                self.put_payload(Payload::Shared(payload));
+            }
+            Frame::Request { header, payload } => {
+                wire::encode_request(header, payload.len(), &mut self.copied);
+                self.put_payload(Payload::Shared(payload));
+            }
+            _ => {
+                // Keep a hello that offers TLS: the writer must decide on the upgrade after it.
+                if let Frame::Hello(hello) = frame {
+                    self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
+                }
+                wire::encode(frame, &mut self.copied);
+                self.frames += 1;
+            }
         }
-        if let Frame::Broadcast(message) = frame {
-            wire::encode_broadcast(message, &mut self.copied);
-            return self.put_payload(Payload::Shared(&message.payload));
-        }
-        if let Frame::Relayed { header, payload } = frame {
-            wire::encode_relayed(header, payload.len(), &mut self.copied);
-            return self.put_payload(Payload::Shared(payload));
-        }
-        if let Frame::Request { header, payload } = frame {
-            wire::encode_request(header, payload.len(), &mut self.copied);
-            return self.put_payload(Payload::Shared(payload));
-        }
-        if let Frame::Hello(hello) = frame {
-            // Keep a hello that offers TLS, because the writer must decide on the upgrade after it.
-            self.hello = (hello.features & wire::FEATURE_TLS != 0).then(|| hello.clone());
-        }
-        wire::encode(frame, &mut self.copied);
-        self.frames += 1;
     }
 
     pub(crate) fn put_app(&mut self, header: &AppHeader, payload: Payload<'_>) {
@@ -152,13 +156,11 @@ impl Batch {
             let now = Instant::now();
             if self.copied.len() > MAX_IDLE_CAPACITY {
                 self.last_large_at = Some(now);
-            } else if self
-                .last_large_at
-                .is_none_or(|last_large_at| now - last_large_at > SHRINK_DELAY)
-            {
+            } else if self.last_large_at.is_none_or(|at| now - at > SHRINK_DELAY) {
                 self.copied = Vec::new();
             }
         }
+
         self.copied.clear();
         self.shared.clear();
         self.shared_bytes = 0;

@@ -23,6 +23,7 @@ pub(super) fn watch(
     if !session.is_certified() {
         return None;
     }
+
     let (sender, renewals) = watch::channel(None);
     let connection = Arc::clone(connection);
     let driver = Arc::clone(driver);
@@ -32,6 +33,7 @@ pub(super) fn watch(
             // This fails only if the connection is closed or stalled.
             _ = driver.enqueue(&connection, Outgoing::Frame(&frame), Admit::Always);
         };
+
         connection.until_handshake_done().await;
         tokio::select! {
             biased;
@@ -41,6 +43,7 @@ pub(super) fn watch(
             }
         }
     };
+
     tokio::spawn(task.in_current_span());
     Some(sender)
 }

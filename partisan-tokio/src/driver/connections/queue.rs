@@ -130,6 +130,7 @@ impl Queue {
             waiters: OrderedMap::new(),
             arrival_count: 0,
         };
+
         Self {
             load: AtomicUsize::new(0),
             has_calls_waiting: AtomicBool::new(false),
@@ -184,7 +185,8 @@ impl Queue {
         let mut state = self.state.lock();
         let State { closed, frames, shares, app, control, gauge, .. } = &mut *state;
         let was_full = shares.is_full(share);
-        let before = app.bytes();
+        let app_bytes_before = app.bytes();
+
         match frame {
             _ if *closed => return Err(EnqueueError::Closed),
             // A sealed queue rejects messages as if it were closed, but still accepts other frames.
@@ -209,17 +211,20 @@ impl Queue {
                 }
             }
         }
+
         // Account for the bytes if the frame went into the application batch.
-        if let added @ 1.. = app.bytes() - before {
+        if let added @ 1.. = app.bytes() - app_bytes_before {
             shares.on_queued(share, added);
             *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);
         }
+
         let has_filled = shares.is_full(share) != was_full;
         let has_report = shares.has_report();
-        let wake = std::mem::take(&mut state.idle);
+        let was_writer_idle = std::mem::take(&mut state.idle);
         drop(state);
-        if wake {
+
+        if was_writer_idle {
             self.ready.notify_one();
         }
         if has_filled {
@@ -249,6 +254,7 @@ impl Queue {
         // Calls check this queue directly instead of the core, so they may be blocked on a share
         // that was never reported as full. They still need a wake-up when it drains.
         let has_changed = shares.has_report() || had_full_calls != shares.is_full(Share::Calls);
+
         let mut woken = Vec::new();
         // Waiters are sorted by share, then by arrival. Wake those of each share in FIFO order
         // until it is full, and then skip to the next share.
@@ -264,6 +270,7 @@ impl Queue {
             }
             next = waiters.range(after..).next().map(|(position, _)| *position);
         }
+
         let has_changed = has_changed || shares.has_report();
         drop(state);
         woken.into_iter().for_each(Waker::wake);
@@ -415,6 +422,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     if bytes < COMPRESS_FROM {
         return None;
     }
+
     // For `Outgoing::Frame`, `bytes` excludes the length prefix.
     let mut encoded = Vec::with_capacity(FRAME_PREFIX + bytes);
     let mut out = Vec::new();
@@ -426,6 +434,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
         Outgoing::Frame(frame) => wire::encode(frame, &mut encoded),
         Outgoing::Encoded(..) => {}
     }
+
     let shorter = wire::compress_frame(&encoded, &mut out);
     // `out` was allocated for the worst case.
     out.shrink_to_fit();

@@ -51,6 +51,7 @@ impl ReadBuffer {
     /// `MAX_PREALLOCATION`), so that it is not copied while it arrives.
     pub(super) fn reserve_for_read(&mut self, missing: usize, chunk: usize, established: bool) {
         let buffered = self.bytes.len();
+
         // Ask for at least a quarter chunk, or more for a partial frame or an expected long one.
         let mut wanted = chunk / 4;
         if buffered > 0 {
@@ -60,12 +61,14 @@ impl ReadBuffer {
         } else if self.expected_frame_len <= 4 * chunk {
             wanted = wanted.max(self.expected_frame_len);
         }
+
         let is_long = established && (chunk / 4..=4 * chunk).contains(&self.expected_frame_len);
         // A short read is cheaper than moving the start of a long frame.
         let needed = if is_long && buffered > 0 { missing.min(wanted) } else { wanted };
         if self.bytes.capacity() - buffered >= needed {
             return;
         }
+
         let mut more = wanted.max(if self.filled { 4 * chunk } else { chunk });
         if is_long {
             // Size the buffer so that equal-length frames, as in a stream, end where it ends.
@@ -101,12 +104,14 @@ impl ReadBuffer {
             }
             return;
         }
+
         // Most of a long frame is already here, so grow this buffer instead of switching to a
         // spare.
         if buffered > more {
             self.grown = true;
             return self.bytes.reserve(more);
         }
+
         // Prefer the most recently used spare, which is the most likely to be in the CPU cache.
         let needed = buffered + more + ALIGNMENT;
         let free = self.spares.iter_mut().rposition(|spare| spare.try_reclaim(needed));
@@ -118,15 +123,16 @@ impl ReadBuffer {
             align(&mut next);
         }
         next.extend_from_slice(&self.bytes);
+
         self.size = 0;
-        let mut last = std::mem::replace(&mut self.bytes, next);
+        let mut old = std::mem::replace(&mut self.bytes, next);
         // Keep the old buffer as a spare, unless it has grown for a long frame.
         if !std::mem::take(&mut self.grown) {
-            last.clear();
+            old.clear();
             if self.spares.len() == MAX_SPARES {
                 self.spares.remove(0);
             }
-            self.spares.push(last);
+            self.spares.push(old);
         }
     }
 }

@@ -119,16 +119,19 @@ impl Reader {
             if self.greeting.as_ref().is_some_and(|hello| hello.begins_tls()) {
                 return Ok(());
             }
+
             let established = connection.lane().is_some();
             // Tell the core that the peer is alive, since it sees no fast-path or partial frames.
             if established && (self.has_unreported_traffic || !self.buffer.bytes.is_empty()) {
                 self.report_heard(connection, driver);
             }
+
             if self.burst.is_long() && self.arrived.is_empty() {
                 // Let receivers handle the messages while they are in the CPU cache.
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
             }
+
             self.buffer.reserve_for_read(missing, driver.limits.read_chunk, established);
             let within_frame = !self.buffer.bytes.is_empty();
             let read = match self.read_ahead(connection, from, driver).await? {
@@ -228,11 +231,13 @@ impl Reader {
     ) -> Result<usize, CloseReason> {
         let limit = driver.config.connections.max_frame;
         let mut frames = 0;
+
         let missing = loop {
             if self.frames.is_empty() && self.is_handshake_done {
                 self.frames =
                     Frames::take_detached(&mut self.buffer.bytes, limit, self.buffer.size);
             }
+
             // Forward runs of frames in bulk, unless interposers must see each frame.
             if !driver.interception.is_active() {
                 if let Some(run) = take_run(&mut self.frames) {
@@ -246,6 +251,7 @@ impl Reader {
                     continue;
                 }
             }
+
             match self.next_frame(limit) {
                 Ok(Decoded::Frame(Frame::Hello(hello)))
                     if driver.tls.is_some() && !self.is_handshake_done =>
@@ -269,7 +275,7 @@ impl Reader {
                     if self.renewals.is_some() =>
                 {
                     frames += 1;
-                    self.renewals.as_ref().inspect(|to| to.send_replace(Some(renewal)));
+                    self.on_renewal(Some(renewal));
                 }
                 // Batches get here only if they were compressed, or if there are interposers.
                 Ok(Decoded::Frame(Frame::Broadcast(batch))) if batch.is_batch() => {
@@ -289,12 +295,20 @@ impl Reader {
                 Err(error) => break Err(CloseReason::Malformed(error)),
             }
         };
+
         connection.received.add_frames(frames);
         match missing.is_ok() && self.should_read_ahead() {
             true => self.reads_ahead += 1,
             false => self.deliver(connection, driver).await?,
         }
         missing
+    }
+
+    /// Passes the peer's renewed certificate to the task that watches its validity.
+    fn on_renewal(&self, renewal: Renewal) {
+        if let Some(renewals) = &self.renewals {
+            renewals.send_replace(renewal);
+        }
     }
 
     /// Whether to read more before delivering, so that publications can be grouped by topic.
@@ -339,10 +353,12 @@ impl Reader {
             self.buffer_message(Arrived { destination, payload });
             return Ok(());
         }
+
         // Deliver the buffered messages first, so that this frame does not overtake them.
         if (ReceiveOrder::is_ordered(&frame) || self.reads_ahead > 0) && !self.arrived.is_empty() {
             self.deliver(connection, driver).await?;
         }
+
         self.has_unreported_traffic |= is_fast;
         let is_request = matches!(frame, Frame::Request { .. });
         let unhandled = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
@@ -382,27 +398,27 @@ impl Reader {
         frame: Frame,
         driver: &Arc<Driver>,
     ) -> Result<(), CloseReason> {
-        match driver.interception.incoming(connection, frame) {
-            None => {}
-            Some((passage, None)) => {
+        let Some((passage, delay)) = driver.interception.incoming(connection, frame) else {
+            return Ok(());
+        };
+        let Some(delay) = delay else {
+            for frame in passage.into_frames() {
+                self.route(connection, frame, driver).await?;
+            }
+            return Ok(());
+        };
+
+        let connection = Arc::clone(connection);
+        let task_driver = Arc::clone(driver);
+        driver.interception.spawn(async move {
+            if delay.passes(&connection).await {
                 for frame in passage.into_frames() {
-                    self.route(connection, frame, driver).await?;
+                    let unordered = 0;
+                    // This fails when the node has stopped.
+                    _ = send_to_loop(&connection, frame, unordered, &task_driver).await;
                 }
             }
-            Some((passage, Some(delay))) => {
-                let connection = Arc::clone(connection);
-                let task_driver = Arc::clone(driver);
-                driver.interception.spawn(async move {
-                    if delay.passes(&connection).await {
-                        for frame in passage.into_frames() {
-                            let unordered = 0;
-                            // This fails when the node has stopped.
-                            _ = send_to_loop(&connection, frame, unordered, &task_driver).await;
-                        }
-                    }
-                });
-            }
-        }
+        });
         Ok(())
     }
 
@@ -490,10 +506,12 @@ async fn send_to_loop(
         }
         None => {}
     }
+
     let room = match frame.has_payload() && !connection.is_membership() {
         true => Some(driver.reserve_loop_capacity(frame.payload_frame_len()).await?),
         false => None,
     };
+
     let event = LoopEvent::Frame { connection: Arc::clone(connection), frame, number, room };
     driver.events.send(event).await.map_err(|_| CloseReason::Stopped)
 }

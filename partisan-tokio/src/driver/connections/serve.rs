@@ -52,10 +52,12 @@ async fn run_plain_then_encrypted(
         Outcome::UpgradeToTls => {}
         ended => return ended,
     }
+
     let stream = match secure(connection, stream, (&mut reader, &mut writer), driver).await {
         Ok(stream) => stream,
         Err(ended) => return ended,
     };
+
     match run(connection, tokio::io::split(stream), (&mut reader, &mut writer), driver).await {
         // The peer sent a second hello, inside TLS.
         Outcome::UpgradeToTls => Outcome::Closed(CloseReason::Tls(TlsError::Corrupt)),
@@ -89,7 +91,7 @@ async fn run(
     driver: &Arc<Driver>,
 ) -> Outcome {
     // `biased` starves no branch: all three normally stay pending, so each is polled every time.
-    let end = tokio::select! {
+    let cause = tokio::select! {
         biased;
         phase = closing(connection) => StopCause::Requested(phase),
         written = writer.run(connection, &mut to, driver) => match written {
@@ -101,12 +103,14 @@ async fn run(
             Err(reason) => StopCause::ReadFailed(reason),
         },
     };
+
     // Race: the reader may fail on the closed gate before `closing` sees the request to close.
-    let end = match connection.current_phase() {
-        Phase::Running => end,
+    let cause = match connection.current_phase() {
+        Phase::Running => cause,
         requested => StopCause::Requested(requested),
     };
-    match end {
+
+    match cause {
         StopCause::Requested(Phase::Flushing) => {
             // Best effort: errors and the timeout are ignored, because the connection closes
             // anyway.
@@ -157,9 +161,10 @@ async fn secure(
     let (Some(tls), Some(local_hello)) = (&driver.tls, writer.hello.take()) else {
         return Err(Outcome::Closed(CloseReason::Tls(TlsError::Corrupt)));
     };
+
     let is_dialed = connection.id.is_dialled();
     let greeting = Greeting::new(&local_hello, &peer_hello);
-    let secured = async {
+    let handshake = async {
         match is_dialed {
             true => tls.connect(stream, Some(&greeting)).await,
             false => tls.accept(stream, Some(&greeting)).await,
@@ -168,12 +173,14 @@ async fn secure(
     let (stream, session) = tokio::select! {
         biased;
         _ = closing(connection) => return Err(Outcome::OnRequest),
-        secured = secured => secured.map_err(|error| Outcome::Closed(close_reason(&error)))?,
+        secured = handshake => secured.map_err(|error| Outcome::Closed(close_reason(&error)))?,
     };
+
     connection.encrypted.store(true, Ordering::Relaxed);
-    let secured = LoopEvent::Secured { connection: connection.id, binding: session.binding };
+    let event = LoopEvent::Secured { connection: connection.id, binding: session.binding };
     reader.renewals = certified::watch(connection, session, driver);
-    driver.events.send(secured).await.map_err(|_| Outcome::OnRequest)?;
+    driver.events.send(event).await.map_err(|_| Outcome::OnRequest)?;
+
     // The connector's reader withheld the peer's hello from the core until now.
     if is_dialed {
         reader.resume(connection, peer_hello, driver).await.map_err(Outcome::Closed)?;

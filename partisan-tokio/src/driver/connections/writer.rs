@@ -48,6 +48,7 @@ impl Writer {
                 _ = driver.events.send(LoopEvent::Room(connection.id)).await;
             }
         };
+
         tokio::select! {
             biased;
             written = self.write_all(connection, to) => written,
@@ -66,6 +67,7 @@ impl Writer {
                 return Ok(());
             }
             connection.queue.ready().await;
+
             // Yield so that concurrent senders can fill the batch. With a single sender, yield only
             // rarely, because it has nothing to add and the yield would only increase its latency.
             self.single_frame_batches = if self.last_frames > 1 {
@@ -90,10 +92,12 @@ impl Writer {
             write(&mut self.control, to, usize::MAX, |_| {}).await?;
             let written = |bytes| connection.queue.written(bytes);
             write(&mut self.app, to, connection.queue.release_threshold(), written).await?;
+
             if self.is_tls_due || !connection.queue.take(&mut self.control, &mut self.app) {
                 // A TLS stream may still buffer part of the last record.
                 return to.flush().await;
             }
+
             let bytes = self.control.bytes() + self.app.bytes();
             self.last_frames = self.control.frames() + self.app.frames();
             connection.sent.add(bytes, self.last_frames);
@@ -118,9 +122,9 @@ async fn write(
     release_threshold: usize,
     written: impl Fn(usize),
 ) -> io::Result<()> {
-    let mut bytes = 0;
+    let mut unreported = 0;
     while !batch.is_written() {
-        let count = poll_fn(|context| {
+        let writing = poll_fn(|context| {
             let to = Pin::new(&mut *to);
             let polled = match batch.rest() {
                 Some(rest) => to.poll_write(context, rest),
@@ -130,25 +134,27 @@ async fn write(
                     to.poll_write_vectored(context, &slices[..used])
                 }
             };
-            if polled.is_pending() && bytes > 0 {
-                written(bytes);
-                bytes = 0;
+            if polled.is_pending() && unreported > 0 {
+                written(unreported);
+                unreported = 0;
             }
             polled
         });
-        let count = count.await?;
+        let count = writing.await?;
         if count == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
+
         batch.advance(count);
-        bytes += count;
-        if bytes >= release_threshold {
-            written(bytes);
-            bytes = 0;
+        unreported += count;
+        if unreported >= release_threshold {
+            written(unreported);
+            unreported = 0;
         }
     }
+
     if !batch.is_empty() {
-        written(bytes);
+        written(unreported);
         batch.clear();
     }
     Ok(())

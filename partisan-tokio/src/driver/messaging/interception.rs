@@ -120,11 +120,13 @@ impl Interception {
             Outgoing::Encoded(..) => None,
         };
         let fate = self.fate(connection, Side::Sending, shown);
+
         // Build an owned frame only if an interposer changes what happens to it.
-        let touched = (fate != Fate::UNTOUCHED).then(|| outgoing.to_frame());
-        let Some(frame) = touched.flatten() else {
+        let touched = if fate == Fate::UNTOUCHED { None } else { outgoing.to_frame() };
+        let Some(frame) = touched else {
             return connection.compress_and_enqueue(outgoing, Admit::Always);
         };
+
         match self.apply(fate, frame, connection.max_frame()) {
             None => Ok(false),
             Some((passage, None)) => enqueue(connection, passage),

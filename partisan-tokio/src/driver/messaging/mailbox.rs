@@ -242,17 +242,17 @@ impl MailboxQueue {
             waiters: None,
             offerers: Vec::new(),
         });
-        let (label, direct, prefetched, prefetched_in_runs, backlog) = Default::default();
+
         Self {
             owner,
             flow,
             state,
             room: Notify::new(),
-            label,
-            direct,
-            prefetched,
-            prefetched_in_runs,
-            backlog,
+            label: OnceLock::new(),
+            direct: OnceLock::new(),
+            prefetched: AtomicUsize::new(0),
+            prefetched_in_runs: AtomicUsize::new(0),
+            backlog: AtomicUsize::new(0),
         }
     }
 
@@ -426,20 +426,23 @@ impl MailboxQueue {
         self.set_prefetched(prefetched.len());
         self.prefetched_in_runs.store(mem::take(&mut state.in_runs), Ordering::Relaxed);
         state.waits_for_signal = false;
-        let closed = state.admission.is_closed();
-        if prefetched.is_empty() && state.admission.load() == held && !closed {
+
+        let is_closed = state.admission.is_closed();
+        if prefetched.is_empty() && state.admission.load() == held && !is_closed {
             // Nothing has changed since the receiver last took something.
             state.receiver = receiver.cloned();
             return Taken::Nothing;
         }
-        state.receiver = receiver.filter(|_| prefetched.is_empty()).cloned();
+
+        state.receiver = if prefetched.is_empty() { receiver.cloned() } else { None };
         state.admission.set_load(held, &mut &*self.flow);
         let releases_senders = state.releases_senders();
         drop(state);
         if releases_senders {
             self.on_room();
         }
-        match (prefetched.is_empty(), closed) {
+
+        match (prefetched.is_empty(), is_closed) {
             (false, _) => Taken::Some,
             (true, false) => Taken::Nothing,
             (true, true) => Taken::Closed,

@@ -186,6 +186,7 @@ impl Mailboxes {
                 arrived.pop_front();
                 continue;
             }
+
             match self.find(&next.destination) {
                 Some(mailbox) => {
                     if !mailbox.push_run(lane, arrived) {

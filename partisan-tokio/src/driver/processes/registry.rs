@@ -147,6 +147,7 @@ impl EventLoop {
             // Perform pending exits first, because they free names that this operation may claim.
             self.perform_all();
         }
+
         match operation {
             Operation::Act(process, act) => self.act(process, act),
             Operation::Command(command, reply) => {
@@ -190,6 +191,7 @@ impl EventLoop {
     pub(crate) fn spawn(&mut self, Spawn { state, begin, start }: Spawn) {
         let process = state.id.serial;
         let supervisor = None;
+
         match start {
             Start::Task(task, reply) => {
                 // Do not register the process if the caller has stopped waiting.
@@ -202,17 +204,19 @@ impl EventLoop {
             }
             // If the caller has stopped waiting, the notifier is dropped, which ends the process.
             Start::Attach(notifier, reply) => {
-                drop(reply.send(self.add_process(&state, begin, supervisor).map(|()| notifier)));
+                let added = self.add_process(&state, begin, supervisor);
+                drop(reply.send(added.map(|()| notifier)));
             }
             Start::For(task, spawn) => {
                 match self.add_process(&state, begin, supervisor) {
                     Ok(()) => self.feedback.extend(spawn.on_spawned(state.id)),
                     Err(error) => self.feedback.push(spawn.on_refused(&error)),
                 }
+
                 // A held process starts only when a signal from its spawner releases it.
-                match self.processes.entries.get_mut(&process).filter(|_| spawn.is_held()) {
-                    Some(entry) => entry.held = Some(Box::new((task, spawn))),
-                    None => self.run_process(process, task),
+                match self.processes.entries.get_mut(&process) {
+                    Some(entry) if spawn.is_held() => entry.held = Some(Box::new((task, spawn))),
+                    _ => self.run_process(process, task),
                 }
             }
         }
@@ -228,6 +232,7 @@ impl EventLoop {
         if self.processes.stops_at().is_some() || self.core.is_stopping() {
             return Err(CommandError::Stopping.into());
         }
+
         let process = state.id.serial;
         let name = options.name.as_ref();
         // The node's own process is not listed in the directory.
@@ -240,10 +245,14 @@ impl EventLoop {
                 self.driver.machine.observe(NodeActivity::Named(name, Some(process)));
             }
         }
+
         let entry = ProcessEntry { state: Arc::clone(state), task: None, held: None };
         self.processes.entries.insert(process, entry);
-        let spawned = self.execute(Command::Spawn { process, options });
-        Ok(spawned.inspect_err(|_| self.on_process_ended(process, &ExitReason::NoProcess))?)
+        if let Err(error) = self.execute(Command::Spawn { process, options }) {
+            self.on_process_ended(process, &ExitReason::NoProcess);
+            return Err(error.into());
+        }
+        Ok(())
     }
 
     /// Spawns a process's task, or drops it if the process was rejected or has already exited.
@@ -310,7 +319,10 @@ impl EventLoop {
 
         // A `Down` signal may deactivate the alias that is tied to its monitor.
         let alias = self.driver.mailboxes.directory.read().ended_by(process, &signal);
-        alias.inspect(|alias| self.update_name(alias));
+        if let Some(alias) = alias {
+            self.update_name(&alias);
+        }
+
         let Some(entry) = self.processes.entries.get_mut(&process) else { return };
         // A running process receives the signal. A held one is started or terminated by it.
         let Some((_, spawn)) = entry.held.as_deref() else {
@@ -320,7 +332,8 @@ impl EventLoop {
             Some(Release::Start(events)) => {
                 self.feedback.extend(events);
                 if let Some(held) = entry.held.take() {
-                    self.run_process(process, held.0);
+                    let (task, _) = *held;
+                    self.run_process(process, task);
                 }
             }
             Some(Release::End(reason)) => {

@@ -56,6 +56,8 @@ impl EventLoop {
         // Fence the fast path, so that one process cannot reach another before both are signaled.
         let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
         let _fence = operations.as_ref().map(OperationSender::fence);
+
+        // The processes' grace period starts only after the core's handover.
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
             && !self.core.is_handing_over()
         {
@@ -63,11 +65,13 @@ impl EventLoop {
             let grace = self.driver.limits.process_grace;
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
+
         let Some(stopping) = &mut self.processes.stopping else { return };
         // Wait one more turn after the last function returns, because its reply may be queued.
         let is_running = self.driver.functions.has_running();
-        let has_functions =
-            std::mem::replace(&mut stopping.had_functions, is_running) || is_running;
+        let has_functions = stopping.had_functions || is_running;
+        stopping.had_functions = is_running;
+
         while let Some(step) = self.poll_stop(has_functions) {
             match step {
                 StopStep::Ask(process) => self.ask_to_end(process),

@@ -16,33 +16,32 @@ impl EventLoop {
     /// Runs a built-in function. Requests for other servers never reach this method.
     pub(crate) fn serve(&mut self, Request { reply_to, servant, payload }: Request) {
         let Servant::Function(name) = servant else { return };
-        let waiting = |process| self.processes.state(process).map_or(0, |it| it.mailbox.len());
+        let waiting =
+            |process| self.processes.state(process).map_or(0, |state| state.mailbox.len());
         let served =
             built_in::serve(&self.core, &name, &payload, &self.driver.tags.lock(), waiting);
-        let result = match served {
-            Ok(Served::Answer(answer)) => Ok(answer),
-            Ok(Served::Spawn(request)) => match self.spawn_for(reply_to, &request) {
-                Ok(()) => return,
-                Err(failure) => Err(failure),
-            },
+
+        let started = match served {
+            Ok(Served::Answer(answer)) => {
+                return self.feedback.push(built_in::reply(reply_to, Ok(answer)));
+            }
+            Ok(Served::Spawn(request)) => self.spawn_for(reply_to, &request),
             Ok(Served::Overview) => {
                 let driver = &self.driver;
-                let function = overview_of(&self.driver, &name);
-                match driver.functions.start(&name, (function, None), payload, reply_to, driver) {
-                    Ok(()) => return,
-                    Err(failure) => Err(failure),
-                }
+                let function = overview_of(driver, &name);
+                driver.functions.start(&name, (function, None), payload, reply_to, driver)
             }
             // The core does not know the name, but the driver registers reserved functions too.
             Err(Failure::NoFunction) => {
-                match self.driver.functions.run(&name, payload, reply_to, &self.driver) {
-                    Ok(()) => return,
-                    Err(failure) => Err(failure),
-                }
+                self.driver.functions.run(&name, payload, reply_to, &self.driver)
             }
             Err(failure) => Err(failure),
         };
-        self.feedback.push(built_in::reply(reply_to, result));
+
+        // Work that has started sends its own reply.
+        if let Err(failure) = started {
+            self.feedback.push(built_in::reply(reply_to, Err(failure)));
+        }
     }
 
     /// Spawns a process for another node. If this returns `Ok`, the reply is sent later.

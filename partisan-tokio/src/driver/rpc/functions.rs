@@ -117,6 +117,7 @@ impl Functions {
     ) -> Result<(), Failure> {
         let mut functions = self.functions.lock();
         let (function, kind) = functions.get_mut(name).ok_or(Failure::NoFunction)?;
+
         let allows =
             if reply_to.node == driver.me { &self.allows_local } else { &self.allows_remote };
         // The library's reserved functions still run during shutdown, and have no call metrics.
@@ -126,6 +127,7 @@ impl Functions {
         if kind.is_none() && !name.is_reserved() {
             *kind = Some(driver.handled.kind(ServerKind::Function, name.as_str()));
         }
+
         let function = (Arc::clone(function), *kind);
         drop(functions);
         self.start(name, function, payload, reply_to, driver)
@@ -148,6 +150,7 @@ impl Functions {
         let need = u32::try_from(share.min(self.max_permits).max(1)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.permits).try_acquire_many_owned(need);
         let permit = permit.map_err(|_| Failure::Overloaded)?;
+
         self.runners.run(Job {
             name: name.clone(),
             function,

@@ -117,7 +117,11 @@ impl Job {
         let Self { name, function, kind, payload, reply_to, driver, permit } = self;
         let serving = Serving::new(ServerKind::Function, false);
         // Skip a request that is shed or no longer awaited.
-        let (true, trace) = driver.begins(reply_to, Serial::NODE, serving) else { return };
+        let (is_wanted, trace) = driver.begins(reply_to, Serial::NODE, serving);
+        if !is_wanted {
+            return;
+        }
+
         // Blocks of consecutive requests share one stripe of the call counters.
         let stripe = reply_to.request.number / 64;
         let timing = kind.and_then(|kind| driver.handled.begin(kind, stripe, || driver.clock()));
@@ -131,13 +135,17 @@ impl Job {
             async move { function(payload).await }.instrument(span.clone()).await
         });
         let result = REQUEST.scope(reply_to, running).await;
-        timing.into_iter().for_each(|timing| driver.handled.end(timing, driver.clock()));
+
+        if let Some(timing) = timing {
+            driver.handled.end(timing, driver.clock());
+        }
         match &result {
             Ok(Ok(_)) => {}
             Ok(Err(failure)) => record_error(&span, "error", failure),
             Err(text) => record_error(&span, "panic", text),
         }
         drop(span);
+
         let result = result.unwrap_or_else(|text| {
             tracing::error!(function = %name, panic = text, "a function panicked");
             Err(Failure::Exited(ExitReason::panicked(&text)))

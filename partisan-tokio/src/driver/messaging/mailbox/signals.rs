@@ -18,11 +18,12 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
+
         // Skip the scan if there is no signal, because each completed effect wakes the actor, and
         // its mailbox may be long.
-        let searched = if state.may_have_signal { usize::MAX } else { 0 };
+        let scan_limit = if state.may_have_signal { usize::MAX } else { 0 };
         let mut has_signal = false;
-        let queued = prefetched.iter().chain(&state.entries).take(searched);
+        let queued = prefetched.iter().chain(&state.entries).take(scan_limit);
         let queued = queued.inspect(|entry| has_signal |= matches!(entry, Entry::Signal(_)));
         let queued = queued.map(|entry| match entry {
             Entry::Message(message) => Queued::Work(message.from),
@@ -30,6 +31,7 @@ impl MailboxQueue {
             Entry::Run((from, _), _) => Queued::Work(*from),
             Entry::Signal(signal) => Queued::Signal(signal),
         });
+
         // The position counts through `prefetched` first, and then through the shared queue.
         let signal = urgent_signal(actor, queued).and_then(|position| {
             match position.checked_sub(prefetched.len()) {
@@ -38,6 +40,7 @@ impl MailboxQueue {
             }
         });
         state.may_have_signal = has_signal;
+
         match signal {
             Some(signal) => prefetched.push_front(signal),
             None if state.admission.is_closed() => return Poll::Ready(false),
