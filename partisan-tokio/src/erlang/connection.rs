@@ -144,17 +144,19 @@ async fn run(
         tokio::join!(read(id, from, max_frame, &driver), write(id, to, frames, &queue, &driver));
         return;
     };
-    let secured = async {
+
+    let handshake = async {
         if !id.is_dialled() {
             return tls.accept(stream, None).await;
         }
         tokio::time::sleep(TLS_START_DELAY).await;
         tls.connect(stream, None).await
     };
-    let Ok(secured) = tokio::time::timeout(TLS_TIMEOUT, secured).await else {
+    let Ok(secured) = tokio::time::timeout(TLS_TIMEOUT, handshake).await else {
         let _ = driver.inputs.send(Input::Closed(id, CloseReason::HandshakeTimeout)).await;
         return;
     };
+
     match secured {
         Ok((stream, session)) => {
             let _ = driver.inputs.send(Input::Encrypted(id, session.binding.0)).await;
@@ -187,6 +189,7 @@ async fn read(
     let mut reader = FrameReader::new(id);
     // The frame that waits for a full mailbox.
     let mut paused = None;
+
     let reason = loop {
         let Some(event) = paused.take().or_else(|| reader.take(&mut buffer, max_frame)) else {
             // Grow the buffer as data arrives, because the frame's length prefix is untrusted.
@@ -197,25 +200,30 @@ async fn read(
                 Err(error) => break close_reason(&error),
             }
         };
-        if matches!(event, Event::Skipped { length, .. } if length.to_be_bytes().starts_with(&TLS_HANDSHAKE))
+
+        if let Event::Skipped { length, .. } = event
+            && length.to_be_bytes().starts_with(&TLS_HANDSHAKE)
         {
             tracing::warn!(
                 "a peer begins TLS, and this node does not encrypt; set `Settings::tls`, or `tls` to \
                  `false` on the Erlang nodes"
             );
         }
+
         let (done, handled) = oneshot::channel();
         // An error means that the event loop has closed the connection or has stopped.
         let _ = driver.inputs.send(Input::Received(id, event.clone(), done)).await;
         let Ok(Handled { next_max_frame, pause }) = handled.await else {
             return discard(from).await;
         };
+
         max_frame = next_max_frame;
         if let Some(pause) = pause {
             pause.wait().await;
             paused = Some(event);
         }
     };
+
     let _ = driver.inputs.send(Input::Closed(id, reason)).await;
 }
 
@@ -234,22 +242,26 @@ async fn write(
 ) {
     let mut batch = Vec::new();
     while let Some(frame) = frames.recv().await {
+        // Combine the queued frames into one write.
         batch.extend_from_slice(&frame);
         while batch.len() < CHUNK
             && let Ok(frame) = frames.try_recv()
         {
             batch.extend_from_slice(&frame);
         }
+
         if to.write_all(&batch).await.is_err() || to.flush().await.is_err() {
             let _ = driver.inputs.send(Input::Closed(id, CloseReason::Broken)).await;
             return;
         }
-        let left = queue.queued.fetch_sub(batch.len(), SeqCst) - batch.len();
+
+        let still_queued = queue.queued.fetch_sub(batch.len(), SeqCst) - batch.len();
         batch.clear();
         batch.shrink_to(2 * CHUNK);
-        if left == 0 && queue.congested.swap(false, SeqCst) {
+        if still_queued == 0 && queue.congested.swap(false, SeqCst) {
             let _ = driver.inputs.send(Input::Drained(id)).await;
         }
     }
+
     let _ = to.shutdown().await;
 }

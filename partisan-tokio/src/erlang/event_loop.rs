@@ -184,6 +184,7 @@ impl EventLoop {
                 // Cap the sleep at one day. Waking early is harmless.
                 () = tokio::time::sleep(wait.min(Duration::from_secs(86_400))) => None,
             };
+
             let is_stop = matches!(input, Some(Input::Command(Command::Stop, _)));
             match input {
                 Some(input) => self.on_input(input),
@@ -197,6 +198,7 @@ impl EventLoop {
                 break;
             }
         }
+
         // Await the helpers, because the listening port is only free once they have stopped.
         helpers.shutdown().await;
         // Drop the receiver first, because connection tasks may be blocked sending to it.
@@ -272,8 +274,8 @@ impl EventLoop {
                 let pause = self.handle(event);
                 // If the frame closed the connection, drop `done` so the reader discards input.
                 if self.is_open(connection) {
-                    let _ = done
-                        .send(Handled { next_max_frame: self.node.max_frame(connection), pause });
+                    let next_max_frame = self.node.max_frame(connection);
+                    let _ = done.send(Handled { next_max_frame, pause });
                 }
             }
             Input::Drained(connection) if self.is_open(connection) => {
@@ -356,13 +358,18 @@ impl EventLoop {
                         let _ = closing.await;
                     });
                 }
+
+                // Reap the tasks of connections that have finished closing.
                 while self.state.closing.try_join_next().is_some() {}
             }
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Reply { ticket, result } => {
-                let result = result.map(|answer| (self.register_monitor(&answer), answer));
+                let result = result.map(|answer| {
+                    let down = self.register_monitor(&answer);
+                    (answer, down)
+                });
                 if let Some(reply) = self.state.replies.remove(&ticket) {
-                    let _ = reply.send(result.map(|(down, answer)| (answer, down)));
+                    let _ = reply.send(result);
                 }
             }
             Action::Down { monitor, reason } => {
@@ -416,6 +423,7 @@ impl EventLoop {
         let Some(mailbox) = self.state.mailboxes.get(&delivery.to) else {
             return;
         };
+
         let requests = self.requests.clone();
         let heap_size = delivery.message.heap_size();
         let content = match delivery.message {
@@ -432,6 +440,7 @@ impl EventLoop {
                 Content::Broadcast { handler, id, payload }
             }
         };
+
         mailbox.push(Received { from: delivery.from, content }, heap_size);
         if mailbox.load(&self.settings) != MailboxLoad::Low {
             self.state.backlogs.insert(delivery.to, 0);

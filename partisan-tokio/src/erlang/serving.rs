@@ -140,6 +140,7 @@ async fn serve<I: Value, P: Protocol>(
             },
         }
     };
+
     // The server may have replied just before it exited, so forward those replies before `DOWN`.
     while calls.join_next().await.is_some() {}
     // An error means that this node has stopped.
@@ -173,6 +174,7 @@ async fn forward<I: Value, P: Protocol>(
         Content::Rpc { call, .. } => return refuse(call, Term::atom("undef")).await,
         Content::Broadcast { .. } => return,
     };
+
     tracing::warn!(?server, error = %type_error, "a message from an Erlang node is of another type");
 }
 
@@ -184,22 +186,23 @@ async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: 
         Ok(request) => request,
         Err(error) => return refuse(call, tagged_text("badarg", &error)).await,
     };
+
     // No timeout is needed here, because the Erlang caller has its own.
-    match server.send_request(&request, server.options().no_timeout()).await {
-        Ok(pending) => {
-            calls.spawn(async move {
-                match pending.answer().await {
-                    Ok(reply) => {
-                        if let Err(error) = call.reply(&reply).await {
-                            tracing::warn!(%error, "a reply to an Erlang node was not sent");
-                        }
-                    }
-                    Err(error) => refuse(call, failure_term(&error)).await,
+    let pending = match server.send_request(&request, server.options().no_timeout()).await {
+        Ok(pending) => pending,
+        Err(error) => return refuse(call, failure_term(&error)).await,
+    };
+
+    calls.spawn(async move {
+        match pending.answer().await {
+            Ok(reply) => {
+                if let Err(error) = call.reply(&reply).await {
+                    tracing::warn!(%error, "a reply to an Erlang node was not sent");
                 }
-            });
+            }
+            Err(error) => refuse(call, failure_term(&error)).await,
         }
-        Err(error) => refuse(call, failure_term(&error)).await,
-    }
+    });
 }
 
 async fn refuse(call: Call, reason: Term) {

@@ -12,7 +12,7 @@ use super::connection::Driver;
 use super::error::StartError;
 use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared};
 use super::node::{Node, Running, View};
-use super::settings::{Settings, TlsFiles};
+use super::settings::Settings;
 use crate::io::{Machine, TaskKind, tls};
 use crate::types::send_gate::SendGate;
 use crate::types::watch;
@@ -87,9 +87,12 @@ impl Node {
         listening: Vec<SocketAddr>,
         accept: impl FnOnce(mpsc::Sender<Input>) -> A,
     ) -> Result<Self, StartError> {
-        let config = settings.tls.as_ref().map(TlsFiles::config);
-        let tls = config.map_or(Ok(None), |config| tls::prepare_unnamed(&machine, &config));
+        let tls = match &settings.tls {
+            Some(files) => tls::prepare_unnamed(&machine, &files.config()),
+            None => Ok(None),
+        };
         let tls = tls.map_err(|error| StartError::Tls(error.into()))?;
+
         let advertised =
             if settings.advertise.is_empty() { listening } else { settings.advertise.clone() };
         let spec = NodeSpec::new(&settings.name, advertised)?.with_channels(&settings.channels)?;
@@ -97,6 +100,8 @@ impl Node {
         let mut outbox = Outbox::default();
         let config = settings.config.clone();
         let node = erlang::Node::start(Instant::ZERO, spec, &seed, config, &mut outbox);
+
+        // The channels between the handle and the event loop.
         let (inputs, receiver) = mpsc::channel(INPUT_CAPACITY);
         let (view, published) = watch::channel(View::of(&node));
         let events = broadcast::Sender::new(EVENT_CAPACITY);
@@ -114,11 +119,13 @@ impl Node {
             view: published,
             events: events.downgrade(),
         };
+
         let mut helpers = JoinSet::new();
         helpers.spawn(accept(inputs.clone()));
         if let Some(tls) = &tls {
             helpers.spawn(tls::renew(Arc::clone(tls), |text| tracing::warn!("{text}")));
         }
+
         let driver = Driver { machine: machine.clone(), inputs, tls };
         let started = tokio::time::Instant::now();
         let state = State::default();
