@@ -131,6 +131,7 @@ impl PriorityTasks {
         if self.has_thread.swap(true, Ordering::Relaxed) {
             return Ok(());
         }
+
         let all = Arc::clone(&self.tasks);
         let max_stall = Arc::clone(&self.max_stall);
         let runtime = Handle::current();
@@ -143,6 +144,7 @@ impl PriorityTasks {
                 if tasks.is_empty() {
                     return;
                 }
+
                 let delays = progress.sample();
                 let help = if delays.stall >= *max_stall.lock() {
                     Help::Nothing
@@ -154,11 +156,15 @@ impl PriorityTasks {
                 } else {
                     Help::PollIfStuck
                 };
+
                 let lag = tasks.into_iter().filter_map(|task| task.help(help, &runtime)).max();
-                lag.into_iter().for_each(&mut on_lag);
+                if let Some(lag) = lag {
+                    on_lag(lag);
+                }
                 thread::park_timeout(if lag.is_some() { POLL_INTERVAL } else { CHECK_INTERVAL });
             }
         };
+
         thread::Builder::new().name("partisan-leases".into()).spawn(run).map(drop)
     }
 }
@@ -179,6 +185,7 @@ impl Shared {
         if help == Help::WakeAndPoll && (*self.has_priority)() {
             self.waker.wake_by_ref();
         }
+
         let mut queueing = self.wakeups.0.lock();
         if queueing.is_woken {
             queueing.waiting_since.get_or_insert_with(Instant::now);
@@ -189,6 +196,7 @@ impl Shared {
         if !needs_help || !(*self.has_priority)() {
             return None;
         }
+
         // `try_lock` fails if the runtime is polling the task right now.
         if help != Help::Nothing
             && queueing.is_woken
@@ -203,6 +211,7 @@ impl Shared {
                 *state = State::Panicked(panic);
             }
         }
+
         is_stuck.then_some(lag)
     }
 }

@@ -47,12 +47,14 @@ impl Claim {
             // No other program uses this disk.
             return Ok(Self { lock: OnceLock::new(), manager, disk });
         }
+
         if let Some(directory) = file.parent()
             && let Err(error) = create_directory(directory)
         {
             // Not fatal here: if the directory is missing, loading the membership fails the start.
             tracing::warn!(%error, "cannot create and sync the state directory");
         }
+
         let path = file.with_extension("lock");
         let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {

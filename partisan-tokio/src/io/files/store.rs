@@ -64,6 +64,7 @@ pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Loaded::default()),
         read => read.map_err(failed)?,
     };
+
     // A usable membership returns early. Otherwise `suffix` goes into the file's new name.
     let (incarnation, error, suffix) = match Snapshot::decode(&bytes) {
         Ok(snapshot) => {
@@ -75,6 +76,7 @@ pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
         }
         Err(error) => (Incarnation::NONE, error, "bad".into()),
     };
+
     let kept_as = set_aside(file, &claim.disk, &suffix).map_err(failed)?;
     tracing::warn!(
         %error, kept_as = %kept_as.display(),
@@ -227,6 +229,7 @@ async fn write_latest(
         } else {
             latest.changed().await.is_ok()
         };
+
         // If the sender is gone and the last write failed, retry it once before returning.
         if has_sender || needs_retry {
             let bytes = latest.borrow_and_update().clone();
@@ -245,9 +248,11 @@ async fn write_latest(
                 drop((claim, guard));
                 result
             };
+
             // A simulation writes inline, because another thread would make it nondeterministic.
             let result =
                 if is_simulated { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
+
             needs_retry = !matches!(result, Ok(Ok(())));
             if let Ok(Err(error)) = result {
                 failures.count.fetch_add(1, Ordering::Relaxed);
@@ -261,6 +266,7 @@ async fn write_latest(
                 failures.last.lock().take();
             }
         }
+
         if !has_sender {
             return;
         }

@@ -65,12 +65,14 @@ where
     let mut pending = PendingTargets::default();
     let mut lookups = JoinSet::new();
     let mut dials = JoinSet::new();
+    // An IP address can be dialed at once, and a name when its lookup ends.
     for address in addresses {
         match &address.host {
             Host::Ip(ip) => pending.add(SocketAddr::new(*ip, address.port)),
             Host::Name(_) => drop(lookups.spawn(timeout(LOOKUP_TIMEOUT, look_up(address.clone())))),
         }
     }
+
     let mut next_dial_at = Instant::now();
     let mut last_error = OpenError::NoAddress;
     loop {
@@ -78,7 +80,7 @@ where
             biased;
             Some(found) = lookups.join_next(), if !lookups.is_empty() => {
                 // A lookup that has panicked, timed out or failed counts as an empty result.
-                let mut found = found.ok().and_then(Result::ok).and_then(Result::ok).unwrap_or_default();
+                let mut found = if let Ok(Ok(Ok(found))) = found { found } else { Vec::new() };
                 if found.is_empty() {
                     last_error = OpenError::Unresolved;
                 }

@@ -28,6 +28,7 @@ pub(crate) async fn bind(
         groups.push((address, found));
     }
     let all: Vec<SocketAddr> = groups.iter().flat_map(|(_, found)| found.clone()).collect();
+
     let mut listeners = Vec::new();
     let mut bound_targets: Vec<SocketAddr> = Vec::new();
     for (address, mut found) in groups {
@@ -37,6 +38,7 @@ pub(crate) async fn bind(
             continue;
         }
         bound_targets.extend(&found);
+
         // The addresses that may share a port with this group. A port chosen by the operating
         // system is shared only within the group.
         let others = if address.port == 0 { &found } else { &all };
@@ -67,6 +69,7 @@ fn bind_group(
             if is_any_port && let Some(first) = listeners.first() {
                 target.set_port(first.local_addr()?.port());
             }
+
             // An IPv6 socket also occupies the IPv4 port, unless `IPV6_V6ONLY` is set.
             let shares_port = |other: &SocketAddr| other.port() == target.port() || is_any_port;
             let only_v6 = others.iter().any(|other| other.is_ipv4() && shares_port(other));
@@ -82,18 +85,19 @@ fn bind_group(
                 Err(error) => last_error = Some(error),
             }
         }
-        match last_error {
-            Some(error) if listeners.is_empty() => {
-                // A port that was free for the first target may be in use for another one.
-                let can_try_another_port = targets.len() > 1
-                    && targets[0].port() == 0
-                    && error.kind() == ErrorKind::AddrInUse
-                    && tries < MAX_PORTS_TRIED;
-                if !can_try_another_port {
-                    return Err(error);
-                }
-            }
+
+        let error = match last_error {
+            Some(error) if listeners.is_empty() => error,
             _ => return Ok(listeners),
+        };
+
+        // A port that was free for the first target may be in use for another one.
+        let can_try_another_port = targets.len() > 1
+            && targets[0].port() == 0
+            && error.kind() == ErrorKind::AddrInUse
+            && tries < MAX_PORTS_TRIED;
+        if !can_try_another_port {
+            return Err(error);
         }
     }
 }

@@ -48,9 +48,12 @@ async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
             // added.
             is_loopback_only = matches!(&address.host, Host::Name(name) if &**name != "localhost")
                 && records.iter().all(|record| record.ip().is_loopback());
-            found.extend((!records.is_empty()).then_some(address));
+            if !records.is_empty() {
+                found.push(address);
+            }
         }
     }
+
     if found.is_empty() || is_loopback_only {
         // A socket on 0.0.0.0 accepts only IPv4, while one on [::] may accept both families.
         let is_ipv4_only = matches!(bound.host, Host::Ip(IpAddr::V4(_)));

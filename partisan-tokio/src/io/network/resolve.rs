@@ -24,6 +24,7 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
         Host::Ip(ip) => return Ok(vec![SocketAddr::new(ip, port)]),
         Host::Name(name) => name,
     };
+
     // The semaphore is never closed.
     let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
     let (sender, found) = oneshot::channel();
@@ -41,6 +42,7 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
         // The caller may have stopped waiting.
         let _ = sender.send(found);
     };
+
     std::thread::Builder::new().name("partisan-lookup".into()).spawn(lookup)?;
     found.await.map_err(io::Error::other)?
 }

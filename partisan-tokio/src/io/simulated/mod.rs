@@ -455,6 +455,7 @@ impl SimulatedNetwork {
     ) -> Result<Vec<SimulatedListener>, StartError> {
         let mut state = self.0.lock();
         let ip = state.address(node.id());
+
         let mut listeners = Vec::new();
         for address in addresses {
             let mut port = address.port;
@@ -470,16 +471,20 @@ impl SimulatedNetwork {
             state.listeners.insert(at, to);
             listeners.push(SimulatedListener { at, accepted });
         }
+
         state.emit(NetworkEvent::Started(node));
         let host = state.host(node.id());
         host.name = Some(node.clone());
         let was_off = std::mem::take(&mut host.is_off);
         drop(state);
+
         // After a power failure, the rebooted machine resets the connections that it has lost.
-        for pipe in self.pipes().iter().filter(|_| was_off) {
-            let mut pipe = pipe.lock();
-            if pipe.is_lost && pipe.touches(ip) {
-                pipe.reset();
+        if was_off {
+            for pipe in &self.pipes() {
+                let mut pipe = pipe.lock();
+                if pipe.is_lost && pipe.touches(ip) {
+                    pipe.reset();
+                }
             }
         }
         Ok(listeners)

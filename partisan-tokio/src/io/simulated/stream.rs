@@ -194,6 +194,7 @@ impl SimulatedStream {
         if self.network.is_cut(pipe.from, pipe.to) || self.network.is_paused(pipe.to) {
             return Err(None);
         }
+
         // A sender that has lost power sends no FIN, so the reader sees no end of file.
         let has_ended = pipe.is_shut && !pipe.is_lost && pipe.unsent.is_empty();
         match pipe.in_flight.front_mut() {
@@ -206,12 +207,15 @@ impl SimulatedStream {
                 if access == Access::Peek {
                     return Ok(Ok(()));
                 }
+
                 bytes.advance(length);
                 if bytes.is_empty() {
                     pipe.in_flight.pop_front();
                 }
                 pipe.bytes -= length;
-                pipe.writer.take().into_iter().for_each(Waker::wake);
+                if let Some(writer) = pipe.writer.take() {
+                    writer.wake();
+                }
                 self.network.received(pipe.id, length);
                 Ok(Ok(()))
             }
@@ -240,6 +244,7 @@ impl AsyncWrite for SimulatedStream {
         if pipe.is_reset || pipe.is_shut || (pipe.is_closed && !pipe.is_lost) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
+
         let uplink = self.network.uplink(pipe.from);
         let is_throttled = uplink.is_some() || self.network.is_slow((pipe.from, pipe.to));
         let max_write = if is_throttled { MAX_THROTTLED_WRITE } else { CAPACITY };
@@ -249,12 +254,14 @@ impl AsyncWrite for SimulatedStream {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
+
         pipe.bytes += length;
         let data = &data[..length];
         if pipe.is_lost {
             self.network.lose(pipe.id, (pipe.from, pipe.to), data);
             return Poll::Ready(Ok(length));
         }
+
         self.network.send(pipe.id, (pipe.from, pipe.to), data);
         let data = Bytes::copy_from_slice(data);
         match uplink {

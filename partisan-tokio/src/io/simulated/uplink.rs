@@ -53,6 +53,8 @@ async fn transmit(
             turns.extend(new_pipes.recv().await);
         }
         let Some((shared, network)) = turns.pop_front().zip(network.upgrade()) else { return };
+
+        // The pipe whose turn it is sends at most `QUANTUM` bytes.
         let has_more = {
             let mut pipe = shared.lock();
             let network = SimulatedNetwork(network);
@@ -70,11 +72,16 @@ async fn transmit(
             }
             !pipe.unsent.is_empty()
         };
+
         if busy_until > Instant::now() + TIMER_RESOLUTION {
             sleep_until(busy_until - TIMER_RESOLUTION).await;
         }
+
+        // New pipes get their turn before this one gets another.
         turns.extend(std::iter::from_fn(|| new_pipes.try_recv().ok()));
-        turns.extend(has_more.then_some(shared));
+        if has_more {
+            turns.push_back(shared);
+        }
     }
 }
 

@@ -145,7 +145,8 @@ impl TlsConfig {
         if self.reload_interval.is_zero() {
             return Err(ConfigError::Zero { key: "tls.reload_interval" }.into());
         }
-        let required = self.encryption == EncryptionMode::Required;
+
+        let is_required = self.encryption == EncryptionMode::Required;
         let missing = match (&self.certificate, &self.key, &self.authority) {
             (Some(_), None, _) => {
                 "`tls.certificate` is set without `tls.key`; set both, or neither"
@@ -159,7 +160,7 @@ impl TlsConfig {
             (_, _, None) if self.revocation_list.is_some() => {
                 "`tls.revocation_list` is set without `tls.authority`; set both, or neither"
             }
-            (_, _, None) if required && !has_secret => {
+            (_, _, None) if is_required && !has_secret => {
                 "`tls.encryption` is \"required\", and there is neither a secret nor `tls.authority`; \
                  set one of them"
             }

@@ -53,6 +53,7 @@ impl Files {
             (self.authority.as_ref(), is_certificate, usize::MAX),
             (self.revocation_list.as_ref(), |kind| kind == Kind::RevocationList, usize::MAX),
         ];
+
         let mut used = OrderedSet::new();
         let mut others = Vec::new();
         for (file, is_wanted, mut remaining) in settings {
@@ -66,12 +67,12 @@ impl Files {
                 }
             }
         }
+
         // Do not warn about an item that another setting uses, as when both name one file.
         others.retain(|(_, item)| !used.contains(&item.der));
-        Ok(others
-            .iter()
-            .map(|(file, item)| file.warning(item.position, why_unused(item.kind)))
-            .collect())
+        let warnings =
+            others.iter().map(|(file, item)| file.warning(item.position, why_unused(item.kind)));
+        Ok(warnings.collect())
     }
 
     /// Yields every mix of these files and the `old` ones, those with the fewest old files first.

@@ -67,6 +67,7 @@ impl Identity {
         let mut unused = files.unused()?;
         unused.extend(unused_chain_warnings(&chain, &positions, &files.certificate, algorithms));
         let mut periods = chain.iter().map(|certificate| certificate.validity.clone());
+
         let Some(authority) = &files.authority else {
             // Without a CA the node presents its certificate, but verifies none.
             let own = Arc::clone(&own);
@@ -74,6 +75,7 @@ impl Identity {
             let unused = bounded(unused);
             return Ok(Self { own, validity, is_revoked: false, trust: None, unused });
         };
+
         let check = |trust: &Trust, usage| {
             trust.check(&own.cert[0], &own.cert[1..], name, usage, UnixTime::now())
         };
@@ -86,6 +88,8 @@ impl Identity {
             .map_err(|error| {
                 files.certificate.unusable(explain_rejection(error, &own.cert, &certificates, name))
             })?;
+
+        // Load the CRLs, and warn about each authority that cannot be used.
         let authorities = &read_all(&certificates);
         let signers = Signers { algorithms, authorities, intermediates: &chain[1..] };
         if let Some(file) = &files.revocation_list {
@@ -102,6 +106,7 @@ impl Identity {
                 unused.push(authority.warning(position, &text));
             }
         }
+
         // Check again, now with the CRLs.
         let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
         let validity = periods.find(|period| *period.end() == earliest_expiry);
@@ -156,16 +161,15 @@ fn add_lists(
             first.describe(&lists[0])
         )));
     }
-    let warnings =
-        problems.iter().zip(&lists).zip(positions).filter_map(|((problem, list), position)| {
-            Some(
-                file.warning(
-                    position,
-                    &format!("this revocation list {}", (*problem)?.describe(list)),
-                ),
-            )
-        });
-    let warnings = warnings.collect();
+
+    let mut warnings = Vec::new();
+    for ((problem, list), position) in problems.iter().zip(&lists).zip(positions) {
+        if let Some(problem) = problem {
+            let text = format!("this revocation list {}", problem.describe(list));
+            warnings.push(file.warning(position, &text));
+        }
+    }
+
     let statuses = trust.authorities.iter().zip(signers.revoked(&lists));
     // A CA stays trusted if it has a second, unrevoked certificate for the same key.
     let (revoked, unrevoked): (Vec<_>, Vec<_>) = statuses.partition(|(_, is_revoked)| *is_revoked);

@@ -84,6 +84,7 @@ pub(super) fn items(file: &[u8]) -> Result<Vec<Item>, Position> {
             }
             &rest[end..]
         };
+
         line += rest[..rest.len() - after.len()].iter().filter(|byte| **byte == b'\n').count();
         rest = after;
     }
@@ -95,16 +96,19 @@ fn read_block<'a>(block: &'a [u8], position: Position, items: &mut Vec<Item>) ->
     let (label, rest) = until_dashes(block)?;
     let (mut body, rest) = until_dashes(rest)?;
     let rest = strip(rest, &[b"END ", &label[..], DASHES].concat())?;
+
     let mut add = |kind, der| items.push(Item { position, kind, der });
     // PKCS #8 marks an encrypted key in its label, and legacy PEM in a `Proc-Type` header.
     if label.starts_with(b"ENCRYPTED") || contains(&body, b"4,ENCRYPTED") {
         add(Kind::EncryptedKey, Vec::new());
         return Some(rest);
     }
+
     // Rebuild the block in canonical form, so that rustls can decode it.
     body.retain(|byte| !byte.is_ascii_whitespace());
     let pem = [b"-----BEGIN ", &label[..], b"-----\n", &body, b"\n-----END ", &label, DASHES];
     let decode = || <(SectionKind, Vec<u8>)>::from_pem_slice(&pem.concat()).ok();
+
     match &label[..] {
         b"CERTIFICATE" | b"X509 CRL" => {
             // One block may hold several DER values, if a concatenated file was Base64-encoded.

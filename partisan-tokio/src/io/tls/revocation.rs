@@ -50,13 +50,17 @@ impl Signers<'_> {
         };
         // Certificates are identified by their index in `all`.
         let issuers: Vec<_> = all.iter().map(issuers_of).collect();
+
         let is_listed = |at: usize| {
             let key_of = |issuer: &usize| all[*issuer].public_key;
             let Certificate { issuer, serial, .. } = all[at];
             let mut keys = issuers[at].iter().map(key_of);
-            keys.any(|key| lists.iter().any(|it| it.revokes(issuer, serial, key, self.algorithms)))
+            keys.any(|key| {
+                lists.iter().any(|list| list.revokes(issuer, serial, key, self.algorithms))
+            })
         };
         let mut revoked: Vec<_> = (0..all.len()).map(is_listed).collect();
+
         // Propagate until nothing changes: a certificate is revoked if all its issuers are.
         while let Some(orphan) = (0..all.len()).find(|at| {
             let issuers = &issuers[*at];
@@ -64,6 +68,7 @@ impl Signers<'_> {
         }) {
             revoked[orphan] = true;
         }
+
         // Drop the results for the intermediates, which follow the authorities in `all`.
         revoked.truncate(self.authorities.len());
         revoked

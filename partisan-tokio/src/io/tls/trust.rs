@@ -67,6 +67,7 @@ impl Trust {
             true => Err(Error::CertRevoked),
             false => Ok(()),
         };
+
         // `webpki` gets no CRLs, because the `not_revoked` callback checks them instead.
         let revocation = None;
         let verify_path: Option<&dyn Fn(&VerifiedPath<'_>) -> _> = Some(&not_revoked);
@@ -84,10 +85,11 @@ impl Trust {
         if node.is_some_and(|node| !identifies_node(&certificate, node)) {
             return Err(TlsError::WrongName);
         }
+
         let used = path.intermediate_certificates().chain([&*certificate]);
-        let ends = used.map(|used| Some(*Certificate::read(&used.der())?.validity.end()));
+        let expiries = used.map(|link| Some(*Certificate::read(&link.der())?.validity.end()));
         // `None` sorts first, so an unreadable certificate makes this fail.
-        ends.min().flatten().ok_or(TlsError::BadCertificate)
+        expiries.min().flatten().ok_or(TlsError::BadCertificate)
     }
 
     /// Whether the path's trust anchor is revoked, or a certificate on it is in its issuer's CRL.

@@ -78,8 +78,11 @@ impl Session {
             let identity = Arc::clone(&self.identities.borrow_and_update());
             if self.supports_renewals && identity.own.cert != self.own.cert {
                 self.own = Arc::clone(&identity.own);
-                self.sign().into_iter().for_each(&mut send);
+                if let Some(own_renewal) = self.sign() {
+                    send(own_renewal);
+                }
             }
+
             let renewal = renewals.borrow_and_update().clone();
             let expiry = match &identity.trust {
                 Some(trust) => self.check(trust, renewal.as_deref()),
@@ -90,6 +93,7 @@ impl Session {
                 Ok(expiry) => expiry,
                 Err(error) => return error,
             };
+
             tokio::select! {
                 biased;
                 Ok(()) = self.identities.changed() => {}
@@ -116,6 +120,7 @@ impl Session {
                 chain.split_first().ok_or(TlsError::NoCertificate)?;
             trust.check(certificate, intermediates, self.peer.as_ref(), usage, UnixTime::now())
         };
+
         let Some(renewed) = renewal.and_then(|renewal| self.verified_chain(trust, renewal)) else {
             return check(&self.chain);
         };

@@ -251,6 +251,7 @@ impl<'a> Der<'a> {
         let text = self.take(UTC_TIME).or_else(|| self.take(GENERALIZED_TIME))?;
         let digits = text.strip_suffix(b"Z").filter(|text| text.iter().all(u8::is_ascii_digit))?;
         let (pairs, []) = digits.as_chunks() else { return None };
+
         let number = |[tens, ones]: &[u8; 2]| i64::from((tens - b'0') * 10 + (ones - b'0'));
         let (year, rest) = pairs.split_last_chunk::<5>()?;
         let year = match year {
@@ -264,6 +265,7 @@ impl<'a> Der<'a> {
         else {
             return None;
         };
+
         // Count years from March, so that the leap day is the last day of the year.
         let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
         let leap_days = year / 4 - year / 100 + year / 400;
