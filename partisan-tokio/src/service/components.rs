@@ -75,6 +75,7 @@ impl Components {
     pub(crate) async fn change(&mut self, host: &Host, old: &mut Plan, new: &Plan) -> Vec<String> {
         let mut changes = Vec::new();
         self.names.retain(|(address, _)| new.join.contains(address));
+
         if old.control != new.control {
             let opened = new.control.as_deref().map(|path| Control::open(path, host.clone()));
             changes.push(match opened.transpose() {
@@ -89,9 +90,11 @@ impl Components {
                 Err(failure) => format!("the control socket stays: {failure}"),
             });
         }
+
         if old.http != new.http {
             changes.push(self.change_http(&host.node, old, new).await);
         }
+
         let before = &mut old.settings.driver.discovery;
         let after = &new.settings.driver.discovery;
         if *before != *after {
@@ -115,6 +118,7 @@ impl Components {
         if let Some(server) = self.http.take_if(|_| is_same_port) {
             server.close().await;
         }
+
         match &new.http {
             None => self.http = None,
             Some(options) => match serve(node, options).await {
@@ -130,6 +134,7 @@ impl Components {
                 }
             },
         }
+
         old.http.clone_from(&new.http);
         match self.http_addresses().first() {
             Some(address) => format!("http://{address}/ shows this node"),

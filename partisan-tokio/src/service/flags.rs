@@ -51,6 +51,7 @@ impl Flags {
             ManagerName::deserialize(StrDeserializer::<Error>::new(text)).map_err(|_| names.into())
         };
         let providers = |text: &str| text.split(',').map(|one| one.trim().parse()).collect();
+
         let config = take(variables, "PARTISAN_CONFIG").map(PathBuf::from);
         self.config = self.config.take().or(config);
         self.manager = self.manager.or(take_variable(variables, "PARTISAN_MANAGER", manager)?);
@@ -60,13 +61,16 @@ impl Flags {
         }
         // Remove the variable even if the flag overrides it, so that it is not reported as unknown.
         take(variables, "PARTISAN_DISCOVER");
+
         // A secret flag overrides the settings' secret file, so that file must not be read. Setting
         // the secret's variable to a placeholder has that effect.
         for (flag, variable) in [
             (&self.secret_file, "PARTISAN_SECRET"),
             (&self.previous_secret_file, "PARTISAN_PREVIOUS_SECRET"),
         ] {
-            variables.extend(flag.as_ref().map(|_| (variable.into(), SECRET_PLACEHOLDER.into())));
+            if flag.is_some() {
+                variables.push((variable.into(), SECRET_PLACEHOLDER.into()));
+            }
         }
         Ok(())
     }
@@ -80,6 +84,7 @@ impl Flags {
             let warning = path.as_ref().and_then(|path| literal::warning(flag, path.to_str()?));
             settings.driver.unapplied.literals.extend(warning);
         }
+
         replace(&mut settings.listen, self.listen);
         replace(&mut settings.advertise, self.advertise);
         replace(&mut settings.tags, self.tags);
@@ -91,6 +96,7 @@ impl Flags {
         if !self.discover.is_empty() {
             discover(&mut settings.driver.discovery, &self.discover)?;
         }
+
         if let Some(cluster) = self.cluster {
             settings.config.cluster = cluster;
         }
@@ -100,6 +106,7 @@ impl Flags {
         {
             settings.config.manager = manager(name);
         }
+
         if let Some(path) = &self.secret_file {
             settings = settings.secret_file(path).map_err(ServiceError::from_secret_file)?;
         }

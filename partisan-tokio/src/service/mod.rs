@@ -257,6 +257,7 @@ impl Service {
         let mut signals = owns_process.then(Signals::new).transpose()?;
         let manager = owns_process.then(ServiceManager::find).transpose();
         let manager = manager.map_err(ServiceError::ServiceManager)?.unwrap_or_default();
+
         let mut settings = plan.settings.clone();
         // `Components` runs discovery instead of the node, so that a reload can replace it.
         settings.driver.discovery = DiscoveryConfig::default();
@@ -267,6 +268,7 @@ impl Service {
         };
         let starting = Some(node.delay_ready());
         let started = on_start(&node, events);
+
         let host = Host::new(node.clone(), operator);
         let (leases, components) = match open(&host, &plan).await {
             Ok(opened) => opened,
@@ -275,6 +277,7 @@ impl Service {
                 return Err(error);
             }
         };
+
         let warnings = plan.warnings.clone();
         let http_addresses = components.http_addresses().to_vec();
         let work = Work::default();
@@ -289,10 +292,10 @@ impl Service {
         };
         let task = tokio::spawn(machine.task(TaskKind::Node, task.run()));
         machine.on_start(Terminable { task: task.abort_handle(), stop: host.stop.clone() });
-        Ok((
-            Self { host, leases, warnings, http_addresses, starting, manager, work, task },
-            started,
-        ))
+
+        let service =
+            Self { host, leases, warnings, http_addresses, starting, manager, work, task };
+        Ok((service, started))
     }
 
     /// Not generic, so that the task is compiled in this crate: see [`Boxed`].

@@ -85,7 +85,9 @@ impl Plan {
             file.unknown_variables.iter().map(|name| unknown_variable_warning(name)).collect();
         warnings.extend(layers.base.iter().flat_map(|base| base.driver.unapplied.warnings()));
         warnings.extend(file.leases.iter().filter_map(|leases| leases.warning(&settings.name)));
-        if let Some(deadline) = options.exit_deadline.filter(|it| *it <= file.stop_grace) {
+        if let Some(deadline) = options.exit_deadline
+            && deadline <= file.stop_grace
+        {
             warnings.push(format!(
                 "this program exits {deadline:?} after it is told to stop, so `stop_grace` leaves no \
                  time for a graceful shutdown; lower it"
@@ -99,11 +101,13 @@ impl Plan {
             let warning = |key| format!("`{key}` is not used on a simulated machine");
             warnings.extend(keys.into_iter().flatten().map(warning));
         }
+
         // The later warnings are also logged when the secrets are read or the node starts.
         let unlogged = warnings.len();
         let secrets = Vec::from_iter(file.secret_file.into_iter().chain(file.previous_secret_file));
         warnings.extend(secrets.iter().filter_map(|path| SettingsFile::secret_warning(path)));
         warnings.extend(settings.warnings());
+
         Ok(Self {
             options,
             files: layers.file.into_iter().chain(secrets).collect(),

@@ -38,6 +38,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
         });
     }
     plan.join.clone_from(&new.join);
+
     if plan.stop_grace != new.stop_grace {
         plan.stop_grace = new.stop_grace;
         notes.push("new stop_grace".into());
@@ -51,6 +52,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
         });
         plan.settings.tags.clone_from(&new.settings.tags);
     }
+
     // The remaining settings are not copied into `plan`, so that the next reload lists them again.
     let mut changed = changes(&plan.settings, &new.settings);
     changed.extend((plan.leases != new.leases).then(|| "leases".into()));
@@ -58,7 +60,9 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     if !changed.is_empty() {
         notes.push(format!("a restart is needed for {}", changed.join(", ")));
     }
-    notes.extend(new.warnings.iter().filter(|new| !plan.warnings.contains(new)).cloned());
+
+    let new_warnings = new.warnings.iter().filter(|warning| !plan.warnings.contains(warning));
+    notes.extend(new_warnings.cloned());
     plan.warnings = new.warnings;
     if notes.is_empty() {
         notes.push("nothing has changed".into());

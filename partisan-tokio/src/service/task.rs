@@ -36,10 +36,12 @@ impl Task {
     pub(super) async fn run(mut self) {
         let is_signaled = self.serve().await;
         let Self { host, plan, components, mut signals, manager, work } = self;
+
         // The node is not ready from now on.
         host.node.driver.is_stopping.store(true, Ordering::Release);
         host.stop.cancel();
         manager.stopping();
+
         let graceful_shutdown = async {
             // Give the application's work `stop_grace` to finish, and then cancel it.
             let _ = timeout(plan.stop_grace, work.is_finished.cancelled()).await;
@@ -56,6 +58,7 @@ impl Task {
             }
         }
         drop(components);
+
         // The service has replaced the default signal handler, which would have terminated the
         // process. Exit here, so that an application that hangs during startup does not survive.
         if is_signaled && !work.has_begun.is_cancelled() {

@@ -30,17 +30,24 @@ pub(super) async fn overview(node: &Node, of: NodeId) -> Result<OverviewRow, Str
 pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
     let (replies, skipped) = query_hosts(node).await;
     let shard = key.map(shard_of);
+
     let mut rows = Vec::new();
     let mut missing = Vec::new();
     for (id, reply) in replies {
-        // A node that has not replied is listed in `missing`, and contributes no rows.
-        let kinds = reply.map_err(|error| missing.push(error)).unwrap_or_default().keyed;
-        let kinds = kinds.into_iter().filter(|it| shard.is_none_or(|one| it.shards.contains(&one)));
+        let overview = match reply {
+            Ok(overview) => overview,
+            Err(error) => {
+                missing.push(error);
+                continue;
+            }
+        };
+        let kinds = overview.keyed.into_iter();
+        let kinds = kinds.filter(|keyed| shard.is_none_or(|shard| keyed.shards.contains(&shard)));
         rows.extend(kinds.map(|keyed| ShardRow {
             kind: keyed.kind,
             node: name(node, id),
             role: keyed.role,
-            proposed: keyed.routers.iter().find(|it| it.node == id).map_or(0, |it| it.proposed),
+            proposed: keyed.routers.iter().find(|own| own.node == id).map_or(0, |own| own.proposed),
             shards: keyed.shards,
             servers: keyed.servers,
             waiting: keyed.waiting,
@@ -48,7 +55,10 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
             details: keyed.details,
         }));
     }
-    missing.extend((skipped > 0).then(|| format!("{skipped} more nodes were not asked")));
+
+    if skipped > 0 {
+        missing.push(format!("{skipped} more nodes were not asked"));
+    }
     rows.sort_by(|a, b| (&a.kind, &a.node).cmp(&(&b.kind, &b.node)));
     ShardsRow { shard, nodes: rows, missing }
 }
@@ -89,6 +99,7 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
     if kinds.iter().any(|keyed| keyed.details.is_none()) {
         return Err(format!("{name} runs 0.1.2, which cannot be drained; stop it instead"));
     }
+
     let drain_kind = async |kind: &str| {
         let options = KeyedOptions::new(kind).map_err(|error| error.to_string())?;
         let is_done = match undo {
@@ -104,6 +115,7 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
             Err(error) => Err(format!("{name} does not answer: {error}")),
         }
     };
+
     let requests: Vec<_> = kinds.iter().map(|keyed| drain_kind(&keyed.kind)).collect();
     join_all(requests).await.into_iter().collect::<Result<(), String>>()?;
     // An overview lists at most `MAX_KINDS` kinds, so the node may have more.

@@ -33,6 +33,7 @@ pub(crate) async fn monitor(
         }
         Ok(())
     };
+
     tokio::select! {
         biased;
         ended = watching => ended,

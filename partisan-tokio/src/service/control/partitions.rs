@@ -56,16 +56,12 @@ pub(super) async fn inject(
     ttl: u8,
     duration: Option<Duration>,
 ) -> Result<String, String> {
-    let end = duration.map(|duration| Instant::now().checked_add(duration));
-    let end = match end {
-        // The deadline overflows `Instant`.
-        Some(None) => {
-            return Err(
-                "the duration is too long; omit it for a partition without a time limit".into()
-            );
-        }
-        end => end.flatten(),
+    let too_long = "the duration is too long; omit it for a partition without a time limit";
+    let end = match duration {
+        Some(duration) => Some(Instant::now().checked_add(duration).ok_or(too_long)?),
+        None => None,
     };
+
     let id = node.inject_partition(ttl).await.map_err(|error| error.to_string())?;
     if let Some(end) = end {
         heal_deadlines.lock().insert(id, end);
@@ -114,6 +110,7 @@ pub(crate) async fn remind(
             () = tokio::time::sleep(interval) => {}
             () = node.stopped() => return,
         }
+
         for PartitionRow { id, nothing_to, ends_in_ms } in list(&node, &heal_deadlines) {
             let end = match ends_in_ms {
                 Some(left) => format!(

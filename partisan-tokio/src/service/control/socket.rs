@@ -154,9 +154,10 @@ mod unix {
             if tokio::time::timeout(CLIENT_TIMEOUT, read).await?? == 0 {
                 return Ok(());
             }
+
             // A line without a newline has exceeded the size limit, or the client has closed early.
             let is_complete = line.last() == Some(&b'\n');
-            let mut stop = false;
+            let mut should_stop = false;
             let reply = if is_complete {
                 match serde_json::from_slice(&line) {
                     Ok(Request::Monitor) => match monitors.try_acquire() {
@@ -166,7 +167,7 @@ mod unix {
                         )),
                     },
                     Ok(request) => {
-                        stop = matches!(request, Request::Shutdown | Request::Retire);
+                        should_stop = matches!(request, Request::Shutdown | Request::Retire);
                         perform(host, request).await
                     }
                     Err(error) => Reply::Error(format!("that is no request: {error}")),
@@ -175,10 +176,12 @@ mod unix {
                 let max = MAX_REQUEST_SIZE;
                 Reply::Error(format!("a request is one line of at most {max} bytes"))
             };
+
             let mut response = serde_json::to_vec(&reply)?;
             response.push(b'\n');
             tokio::time::timeout(CLIENT_TIMEOUT, writer.write_all(&response)).await??;
-            if stop {
+
+            if should_stop {
                 // Stop only after the reply has been sent.
                 host.stop.cancel();
             }
