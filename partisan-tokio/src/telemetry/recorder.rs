@@ -34,6 +34,7 @@ impl Node {
             let labels = labels.into_iter().map(|(key, value)| Label::new(key, value));
             [Label::new("node", node.clone())].into_iter().chain(labels).collect()
         };
+
         let named_peers = 0;
         for Metric { name, help, kind, values } in metrics_of(&sample, &overview, named_peers) {
             match kind {
@@ -41,13 +42,14 @@ impl Node {
                 Kind::Gauge => describe_gauge!(name.clone(), help),
             }
             for (labels, value) in values {
-                let all = with_node(labels);
+                let labels = with_node(labels);
                 match kind {
-                    Kind::Counter => counter!(name.clone(), all).absolute(value as u64),
-                    Kind::Gauge => gauge!(name.clone(), all).set(value),
+                    Kind::Counter => counter!(name.clone(), labels).absolute(value as u64),
+                    Kind::Gauge => gauge!(name.clone(), labels).set(value),
                 }
             }
         }
+
         // A recorder accepts only samples, so record each bucket's increase since the last call.
         let mut recorded = self.driver.counters.recorded.lock();
         for Histogram { name, help, bounds, values } in histograms(&sample) {

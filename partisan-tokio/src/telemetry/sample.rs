@@ -79,12 +79,14 @@ impl Sample {
         let is_starting = Arc::strong_count(&driver.ready_guards) > 1;
         let view = node.view();
         let config = Arc::clone(&driver.config);
+
         let connected = view.routes().peers().map(|peer| peer.instance.node);
         let members = view.members.iter().map(|member| member.spec.id());
         let mut others: Vec<NodeId> = members.chain(connected).collect();
         others.sort_unstable();
         others.dedup();
         others.retain(|id| *id != node.id());
+
         let (status, stopped) = match timeout(EVENT_LOOP_TIMEOUT, node.status(others.clone())).await
         {
             Ok(Ok(status)) => (Some(status), false),
@@ -93,6 +95,7 @@ impl Sample {
             // The event loop is running, but has not responded in time.
             Err(_) => (None, false),
         };
+
         let (mut traffic, queued) = driver.traffic.read();
         let channel = |(id, name): (ChannelId, &ChannelName)| {
             (name.to_string(), traffic.remove(&id).unwrap_or_default())
@@ -103,6 +106,7 @@ impl Sample {
             Some(name) => name.to_string(),
             None => format!("node {id}"),
         };
+
         Self {
             broadcasts_held_back_by: flow.held_back_by.map(name),
             broadcasts_skip: flow.skipped.into_iter().map(name).collect(),
@@ -170,6 +174,7 @@ fn peers(
             last_failure: info.and_then(|info| info.last_failure).map(|error| error.to_string()),
         }
     };
+
     let mut peers: Vec<Peer> = others.into_iter().map(peer).collect();
     peers.sort_by(|a, b| a.name.cmp(&b.name));
     peers

@@ -35,10 +35,11 @@ pub(super) async fn fetch(node: &Node) -> Vec<Row> {
     routers.sort_by_key(|router| router.proposed == 0);
     let mut unique = OrderedSet::new();
     let nodes = routers.iter().map(|router| router.node).filter(|node| unique.insert(*node));
+
     let fetch = |id| async move { (id, node.overview_on(id, PEER_TIMEOUT).await) };
-    let replies: Vec<_> = nodes.take(MAX_NODES).map(fetch).collect();
+    let queries: Vec<_> = nodes.take(MAX_NODES).map(fetch).collect();
     let mut rows = Vec::new();
-    for (id, answer) in join_all(replies).await {
+    for (id, answer) in join_all(queries).await {
         let Ok(overview) = answer else { continue };
         let behind = overview.mailboxes.fullest.into_iter().find(Mailbox::is_behind);
         rows.extend(overview.keyed.into_iter().map(|keyed| Row {

@@ -125,6 +125,7 @@ pub(super) async fn state(
     peers.sort_by_key(|peer| (!is_missing(sample, peer), !peer.connected));
     let more_peers = peers.len().saturating_sub(MAX_PEERS);
     peers.truncate(MAX_PEERS);
+
     let failures = counters::failures(&sample.counters).into_iter();
     let failures =
         failures.map(|(reason, _, count)| (reason, count)).filter(|(_, count)| *count > 0);
@@ -133,6 +134,9 @@ pub(super) async fn state(
     let partial_view = partial_view(node).await;
     let overview = node.overview().await.with_names(|id| name_of(node, id));
     let events = recent.list().into_iter();
+    let events = events.map(|(age, text)| EventRow { age_ms: age.as_millis() as u64, text });
+    let has_on_demand = sample.config.on_demand.enabled;
+
     serde_json::to_string(&State {
         name: spec.name().as_str(),
         cluster: sample.config.cluster.to_string(),
@@ -147,20 +151,14 @@ pub(super) async fn state(
         knows_all_hosts: KeyRouter::needs_groups(node.config()),
         members: sample.view.members.len(),
         connected: sample.connected(),
-        on_demand: sample
-            .config
-            .on_demand
-            .enabled
-            .then(|| sample.view.routes().on_demand().count()),
+        on_demand: has_on_demand.then(|| sample.view.routes().on_demand().count()),
         joins: sample.status.as_ref().map_or(0, |status| status.joins),
         peers: peers.into_iter().map(|row| peer(sample, row)).collect(),
         more_peers,
         channels: sample.channels.iter().map(|(name, traffic)| channel(name, traffic)).collect(),
         mailboxes: by_kind(&overview.mailboxes).map(mailbox).collect(),
         failures: failures.collect(),
-        events: events
-            .map(|(age, text)| EventRow { age_ms: age.as_millis() as u64, text })
-            .collect(),
+        events: events.collect(),
         verdicts: verdicts(&overview),
         overview: &overview,
     })

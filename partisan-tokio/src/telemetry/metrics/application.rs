@@ -28,6 +28,7 @@ pub(crate) fn lists(Overview { mailboxes, groups, topics, .. }: &Overview) -> Ve
     let groups = groups.iter().flat_map(|groups| &groups.largest);
     let largest = topics.iter().flat_map(|topics| &topics.largest);
     let losses = topics.iter().flat_map(|topics| &topics.losses).filter(|loss| loss.is_recent());
+
     let all = [
         list(
             "behind_messages",

@@ -13,12 +13,14 @@ pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
         sample.peers.iter().filter(|peer| predicate(peer)).map(|peer| &*peer.name).collect()
     };
     let mut all = Vec::new();
+
     let missing = named(&|peer| is_missing(sample, peer));
     if !missing.is_empty() {
         let count = missing.len();
         let members = sample.view.members.len();
         all.push(format!("{count} of {members} members not connected: {}", list(&missing)));
     }
+
     if sample.config.manager.has_partial_view() {
         // A partial view drops a dead node, so no other part of the page would show it.
         let is_unlisted = |name: &&str| sample.peers.iter().all(|peer| peer.name != *name);
@@ -27,11 +29,13 @@ pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
             all.push(format!("lost in the last minutes: {}", list(&lost)));
         }
     }
+
     let unencrypted = named(&|peer| peer.connected && !peer.encrypted);
     if !unencrypted.is_empty() && has_keys(sample) {
         all.push(format!("not encrypted: {}", list(&unencrypted)));
     }
     all.extend(sample.certificate.iter().flat_map(|status| status.warnings.iter().cloned()));
+
     if !sample.view.partitions.is_empty() {
         all.push("an injected partition stops messages; `partisan ctl partitions` lists it".into());
     }
