@@ -488,11 +488,13 @@ impl Cluster {
         let sizes = self.nodes.as_ref().unwrap_or(sizes);
         let spread = sizes.end - sizes.start;
         let nodes = sizes.start + (draw(seed, Label::Size, 0, 0) % spread as u64) as usize;
+
         let has_faults = !self.faults.0.is_empty();
         let formed = self.bootstrap.or_else(|| self.scenario.map(Story::bootstrap));
         let load = if has_faults { Load::Churn } else { Load::Traffic };
         let encoded =
             self.wire.map_or(nodes <= MAX_ENCODED_NODES, |wire| wire == WireChoice::Encoded);
+
         Scenario {
             seed,
             nodes,
@@ -517,6 +519,7 @@ impl Cluster {
             Some(_) => String::new(),
             None => format!(" --manager {}", self.manager()),
         };
+
         let mut arguments = std::env::args().skip(2);
         let forwarded = [
             "for",
@@ -537,6 +540,7 @@ impl Cluster {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (name, None),
             };
+
             if forwarded.contains(&name) {
                 let value = value.or_else(|| arguments.next()).unwrap_or_default();
                 let value = if name == "settings" { quoted(&value) } else { value };

@@ -48,6 +48,7 @@ pub(crate) fn bench(
         "bytes/node",
         "peak MB"
     );
+
     let sizes = if sizes.is_empty() { shape.sizes() } else { sizes };
     let mut rows = Vec::new();
     for nodes in sizes {
@@ -68,6 +69,7 @@ pub(crate) fn bench(
                 Sparse { seed, nodes: *nodes, span, memory: Some(memory::PROBE) }.run()
             }
         };
+
         print_row(*nodes, &report);
         if shape != Shape::Mesh
             && let Some(target) = TARGETS.iter().find(|target| target.nodes == *nodes)
@@ -76,6 +78,7 @@ pub(crate) fn bench(
         }
         rows.push(to_json(&scenario, &report));
     }
+
     let shape = format!("{shape:?}").to_lowercase();
     (0, json!({ "shape": shape, "sizes": rows }))
 }

@@ -112,6 +112,7 @@ fn show_examples() -> (u8, Value) {
         "s",
         "Filibuster runs"
     );
+
     let mut objects = Vec::new();
     let mut code = 0;
     for example in examples() {
@@ -128,6 +129,7 @@ fn show_examples() -> (u8, Value) {
             explored.seconds,
             text(example.filibuster_runs.map(|runs| runs as usize)),
         );
+
         objects.push(to_json(example.name, &explored));
         if faults != example.faults {
             outln!("  expected {} faults", text(example.faults));
