@@ -189,12 +189,15 @@ impl Simulation {
             machine.settings.name.id() == node && machine.running.is_none()
         };
         let Some(machine) = machines.iter_mut().find(is_down) else { return };
+
         let running = (machine.program)(machine.settings.clone());
         // `pausable` is called inside the task, because the network assigns addresses to machines
         // in the order in which it first sees them.
         let network = self.0.network.clone();
         let running = tokio::spawn(async move { network.pausable(node, running).await });
         machine.running = Some(running.abort_handle());
+
+        // An error or a panic of the program fails the run.
         let name = machine.settings.name.clone();
         let failed = self.0.machines.failed.clone();
         tokio::spawn(async move {
