@@ -164,13 +164,14 @@ pub(crate) fn actor_task(
     if let Some(direct) = actor.direct_delivery() {
         process.state().mailbox.set_direct_delivery(direct);
     }
+
     let actor = match name.is_some_and(|name| is_service(name.as_str())) {
         true => driver.overviews.inspected(actor),
         false => actor,
     };
+
     let about = (process.id(), process.operations().clone());
     let mut runner = Runner::new(actor, process.id(), name);
-    let effects = Vec::new();
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
@@ -179,17 +180,19 @@ pub(crate) fn actor_task(
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
     let mailbox = Arc::clone(&process.state().mailbox);
     runner.observe(Box::new(ActorObserver::new(Arc::clone(driver), mailbox)));
+
     let is_lease_server = name.is_some_and(|name| name.as_str() == LEASE_SERVER);
     let prioritizing = is_lease_server.then(|| Arc::clone(driver));
     let mut actor = Box::new(ActorTask {
         process,
         runner,
-        effects,
+        effects: Vec::new(),
         waits: None,
         needs_loop: false,
         is_lease_server,
         end: None,
     });
+
     let code = async move {
         actor.step(Runner::start);
         loop {
@@ -201,6 +204,7 @@ pub(crate) fn actor_task(
             actor = back;
         }
     };
+
     let task = task(about, Box::pin(code));
     match prioritizing {
         Some(driver) => driver.prioritize_leases(task),
@@ -225,6 +229,7 @@ impl ActorTask {
             if !self.runner.output().is_idle() || self.waits.is_some() {
                 self.poll_output(task);
             }
+
             if self.process.state().is_gone() {
                 return Poll::Ready(Some(ExitReason::Shutdown));
             }
@@ -236,6 +241,7 @@ impl ActorTask {
             if self.runner.output().is_ending() {
                 return Poll::Pending;
             }
+
             if !ready!(self.poll_step(task)) {
                 return Poll::Ready(Some(ExitReason::Shutdown));
             }
@@ -252,6 +258,7 @@ impl ActorTask {
             self.step(|runner, step| runner.shut_down(step, task));
             return Poll::Ready(true);
         }
+
         // Resume an actor that waits for a future, before receiving more input.
         if self.runner.is_waiting() && self.runner.actor().needs_resume(task) {
             self.step(|runner, step| runner.resume(step, task));
@@ -259,6 +266,7 @@ impl ActorTask {
                 return Poll::Ready(true);
             }
         }
+
         let polled = match self.runner.intake() {
             Intake::All => self.process.poll_entry(task),
             Intake::Urgent => self.process.poll_urgent(self.runner.actor(), task),
@@ -390,6 +398,7 @@ impl ActorTask {
             if self.runner.output().is_idle() {
                 return self.waits = None;
             }
+
             if self.runner.output().has_retries() {
                 // A retry from this task could overtake queued operations, so use the loop then.
                 match self.process.node().is_behind() {
@@ -398,6 +407,7 @@ impl ActorTask {
                 }
                 continue;
             }
+
             let waits = self.waits.get_or_insert_default();
             match waits.effects.poll_next_unpin(task) {
                 Poll::Ready(Some((place, Waited::Done(result)))) => {
@@ -411,11 +421,13 @@ impl ActorTask {
                     // No effect is ready. Arm the timer for the next deadline, and loop if it has
                     // fired.
                     let Some(at) = self.runner.output().wake_at() else { return };
-                    if waits.timer.as_ref().is_none_or(|(set, _)| *set != at) {
+                    if waits.timer.as_ref().is_none_or(|(armed_at, _)| *armed_at != at) {
                         let span = at.since(self.process.node().driver.clock());
                         waits.timer = Some((at, Box::pin(tokio::time::sleep(span))));
                     }
-                    if waits.timer.take_if(|(_, it)| it.as_mut().poll(task).is_ready()).is_none() {
+                    let fired =
+                        waits.timer.take_if(|(_, sleep)| sleep.as_mut().poll(task).is_ready());
+                    if fired.is_none() {
                         return;
                     }
                 }
