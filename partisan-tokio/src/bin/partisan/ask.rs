@@ -17,17 +17,15 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends the request and prints the reply.
 pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
-    let socket = arguments
-        .control
-        .or_else(|| {
-            std::env::var_os("PARTISAN_CONTROL").filter(|path| !path.is_empty()).map(Into::into)
-        })
-        .ok_or_else(|| {
-            let advice = "use --control SOCKET, or set PARTISAN_CONTROL";
-            Failure::usage(format!("no control socket given; {advice}"))
-        })?;
+    let from_environment =
+        || std::env::var_os("PARTISAN_CONTROL").filter(|path| !path.is_empty()).map(Into::into);
+    let Some(socket) = arguments.control.or_else(from_environment) else {
+        let advice = "use --control SOCKET, or set PARTISAN_CONTROL";
+        return Err(Failure::usage(format!("no control socket given; {advice}")));
+    };
     let socket = SettingsFile::full_path(&socket);
     let socket = socket.map_err(|error| Failure::usage(error.to_string()))?;
+
     let command = arguments.command;
     let request = command.request();
     let wait = if let CtlCommand::Join { wait, .. } = command { wait } else { Duration::ZERO };
@@ -45,15 +43,18 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     })??;
     let (mut raw_reply, mut reply) = raw_reply
         .ok_or_else(|| Failure::no_reply("the node closed the connection without replying"))?;
+
     // `--json` prints the raw line, so encode it again if the reply was changed here.
     if command.filter(&mut reply) || explain_unknown_command(&mut reply) {
         raw_reply = serde_json::to_string(&reply).unwrap_or(raw_reply) + "\n";
     }
+
     let needs_ready = matches!(command, CtlCommand::Health { ready: true });
     let problem = problem(&reply, needs_ready);
     if request == Request::Monitor && problem.is_none() {
         return watch(connection, &reply, arguments.json).await;
     }
+
     if arguments.json {
         print(&raw_reply)?;
     } else if problem.is_none() {

@@ -36,6 +36,7 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     })?;
     let mailbox = node.register(&arguments.register).await;
     let mailbox = mailbox.map_err(|error| Failure::usage(error.to_string()))?;
+
     let log = Log::start(node.name().clone(), LogFormat::Text, None, None);
     let (console, lines) = Console::open(node.name(), log);
     let name = node.name();
@@ -44,16 +45,19 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
         .print(&format!("{name} listens at {address}; messages to {} appear here", mailbox.name()));
     tokio::spawn(print_events(node.clone(), console.clone()));
     tokio::spawn(print_messages(mailbox, console.clone()));
+
     for address in arguments.join {
         if let Err(error) = node.join(address).await {
             console.print(&format!("cannot join {address}: {error}"));
         }
     }
+
     tokio::select! {
         biased;
         () = run_commands(&node, &console, lines) => {}
         () = signals.stop() => {}
     }
+
     console.print("leaving; a second signal stops at once");
     tokio::select! {
         biased;

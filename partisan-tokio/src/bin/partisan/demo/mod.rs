@@ -74,6 +74,7 @@ async fn form_cluster(report: &mut DemoReport, cluster: &DemoCluster) -> Result<
         ));
         report.pause(150).await;
     }
+
     cluster.await_mesh().await?;
     let connections: usize =
         cluster.running().map(|participant| participant.node.connections().len()).sum();
@@ -82,6 +83,7 @@ async fn form_cluster(report: &mut DemoReport, cluster: &DemoCluster) -> Result<
         report::format_duration(began.elapsed()),
         connections / 2
     ));
+
     matrix::draw(report, cluster);
     report.passed("every node knows all the others and has every lane to them");
     report.pause(700).await;

@@ -46,15 +46,17 @@ impl Console {
         let (sender, lines) = mpsc::channel(16);
         #[cfg(unix)]
         let saved_termios = rustix::termios::tcgetattr(std::io::stdin()).ok();
-        let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let editor = (terminal && !log.is_json()).then(|| prompt(name, &sender)).flatten();
+        let is_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let editor = if is_terminal && !log.is_json() { prompt(name, &sender) } else { None };
         let has_editor = editor.is_some();
+
         // Write errors are ignored, because the node must keep running if its output is closed.
         let print_to_stdout =
             || -> Print { Box::new(|text| drop(std::io::stdout().write_all(text.as_bytes()))) };
         let print = editor.unwrap_or_else(print_to_stdout);
         let output = Output::new(print);
         log.print_to(output.clone());
+
         let console = Self {
             started: Instant::now(),
             output,
@@ -62,6 +64,7 @@ impl Console {
             #[cfg(unix)]
             saved_termios,
         };
+
         if !has_editor {
             let console = console.clone();
             std::thread::spawn(move || read_pipe(&sender, &console));

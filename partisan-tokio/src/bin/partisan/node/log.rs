@@ -119,6 +119,7 @@ impl Log {
             // Serializing strings, numbers and maps of them cannot fail.
             return serde_json::to_string(&line).unwrap_or_default() + "\n";
         }
+
         let seconds = self.0.started.elapsed().as_secs_f64();
         let layer = core_layer(metadata.target());
         // Each event of the core names its node, but this process runs only one.
@@ -126,6 +127,7 @@ impl Log {
         let others: Vec<String> = others.map(|(name, value)| format!("{name}={value}")).collect();
         let others =
             if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
+
         let level = level.as_str();
         let layer = layer.map(|name| format!(" {name}")).unwrap_or_default();
         format!("[{seconds:9.3}] {level}{layer}: {}\n", harmless(&format!("{message}{others}")))

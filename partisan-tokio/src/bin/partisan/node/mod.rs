@@ -55,10 +55,12 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     let subscribe =
         |node: &Node, events| (events, node.broadcasts(HANDLER, Overflow::DropOldest).ok());
     let (service, host, (events, broadcasts)) = program::start(plan, terminal, subscribe).await?;
+
     let node = service.node().clone();
     let banner = banner(&service);
     let stopping = service.stopping();
     let (console, lines) = Console::open(&node.name(), log);
+
     let mut event_printer = None;
     let work = async {
         banner.iter().for_each(|line| console.print(line));
@@ -78,6 +80,7 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
         _ = service.run_with(work) => {}
         () = events::print_notices(&mut notices, &console) => {}
     }
+
     // Print the notices that were still queued when the service stopped.
     while let Ok(text) = notices.try_recv() {
         console.print_timed(&text);

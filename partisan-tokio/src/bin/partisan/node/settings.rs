@@ -15,6 +15,7 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
     let components = take_variable(&mut variables, "PARTISAN_LOG_COMPONENTS", |list| {
         list.split(',').map(str::trim).map(one_of).collect()
     })?;
+
     let flags = Flags {
         name: arguments.name,
         config: arguments.config,
@@ -33,6 +34,7 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
         http_hosts: arguments.http_hosts,
     };
     let plan = Plan::read(options(variables, flags))?;
+
     let format = arguments.log_format.or(format).unwrap_or_default();
     let components = arguments.log_components.or(components);
     let log = Log::start(plan.name().clone(), format, arguments.log_level.or(level), components);
