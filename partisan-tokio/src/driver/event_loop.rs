@@ -251,10 +251,12 @@ impl EventLoop {
         let mut work = Work::default();
         let mut has_handles = true;
         let mut lag = LagMonitor::default();
+
         self.now = self.driver.clock();
         self.spawn_node_process();
         self.start_inbox_timer();
         self.settle();
+
         loop {
             let wake_at = self.wake_at();
             // The order is fixed to keep simulations deterministic. Rare events come first. The
@@ -284,6 +286,7 @@ impl EventLoop {
                 _ = operations.recv_many(&mut work.operations, MAX_OPERATIONS_PER_RECV) => {}
                 _ = events.recv_many(&mut work.events, MAX_EVENTS_PER_TURN) => {}
             }
+
             top_up(&mut events, &mut work.events, MAX_EVENTS_PER_TURN);
             top_up(&mut requests, &mut work.requests, MAX_REQUESTS_PER_TURN);
             // Dequeued after the requests but handled before them, to keep each task's order.
@@ -294,9 +297,11 @@ impl EventLoop {
             while let Ok(next) = operations.try_recv() {
                 work.operations.push(next);
             }
+
             let due = self.out.wake_at.map(|(at, _)| at.max(self.now));
             self.now = self.driver.clock();
             lag.on_turn(self.now, due.unwrap_or(self.now), &self.driver.counters.runtime_lags);
+
             let is_aborted = self.turn(&mut work);
             if is_aborted || self.core.is_stopping() {
                 // Close the queues first, so that no task blocks on a loop that no longer receives.
@@ -330,6 +335,7 @@ impl EventLoop {
     /// Handles one batch of work. Returns `true` if the node must abort.
     fn turn(&mut self, work: &mut Work) -> bool {
         let mut handled = HandledFrames::default();
+
         // A wake only asks for this turn. Timers must not fire before the burst is sent.
         for event in work.flow.drain(..).filter(|event| !matches!(event, Event::Wake)) {
             self.feed(event);
@@ -350,12 +356,15 @@ impl EventLoop {
                 return true;
             }
         }
+
         if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
             self.feed(Event::Wake);
         }
+
         self.settle();
         self.continue_calls();
         self.continue_stop();
+
         self.processes.complete_barriers();
         self.reservations.clear();
         handled.notify();
@@ -434,12 +443,14 @@ impl EventLoop {
             // message is delivered.
             self.establish();
             self.report_subscribers();
+
             if self.feedback.is_empty()
                 && self.processes.requested.is_empty()
                 && self.out.actions.is_empty()
             {
                 return;
             }
+
             for spawn in std::mem::take(&mut self.processes.requested) {
                 self.spawn(spawn);
             }
@@ -542,6 +553,7 @@ impl Drop for EventLoop {
             connection.abort();
         }
         self.publish_disconnected();
+
         self.processes.close();
         self.driver.calls.clear();
         self.driver.loop_capacity.close();
@@ -552,6 +564,7 @@ impl Drop for EventLoop {
         self.driver.mailboxes.close();
         self.driver.subscriptions.close();
         self.driver.subscribers.lock().take();
+
         self.driver.has_stopped.store(true, Ordering::Release);
         self.driver.stopped.send_replace(true);
         self.driver.version.send_modify(|version| *version += 1);

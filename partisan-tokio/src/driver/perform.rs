@@ -42,6 +42,7 @@ impl EventLoop {
         if Downs::concerns(self.driver.me, &action) {
             self.driver.services.downs.lock().on_action(self.driver.clock(), &action);
         }
+
         match action {
             Action::Open { connection, addresses, timeout } => {
                 let events = self.driver.events.clone();
@@ -62,8 +63,8 @@ impl EventLoop {
                 self.deliver_broadcasts();
             }
             Action::Reply { ticket, result } => {
-                let of_message = self.message_tickets.remove(ticket);
-                match of_message.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {
+                let sink = self.message_tickets.remove(ticket);
+                match sink.or_else(|| self.tickets.remove(&ticket).map(ReplySink::Command)) {
                     Some(sink) => sink.answer(result),
                     None => self.on_reply(ticket, result),
                 }
@@ -108,6 +109,7 @@ impl EventLoop {
         if self.driver.config.on_demand.enabled {
             self.seal_for(connection, frame);
         }
+
         match self.driver.enqueue_behind_calls(connection, Outgoing::Frame(frame), Admit::Always) {
             Ok(false) | Err(EnqueueError::Closed) => {}
             // The queue's congestion has changed, which the core must learn.
@@ -121,8 +123,7 @@ impl EventLoop {
                 self.driver.counters.stalled.fetch_add(1, Ordering::Relaxed);
                 let flush = false;
                 self.close(id, reason, flush);
-                let connection = id;
-                self.feedback.push(Event::Closed { connection, reason });
+                self.feedback.push(Event::Closed { connection: id, reason });
             }
         }
     }
@@ -159,6 +160,7 @@ impl EventLoop {
         {
             self.driver.names.learn(spec.name());
         }
+
         let text = self.driver.describe(notification);
         match notification {
             Notification::DuplicateName { .. }
