@@ -17,6 +17,7 @@ pub struct Described {
 /// Describes an event. Channel and lane events are skipped, because `connections` covers them.
 pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
     let warning = |kind, text| Described { mark: '!', kind, node: None, text };
+
     Some(match event {
         NodeEvent::Notification(notification) if notification.is_repetition() => return None,
         NodeEvent::Notification(notification) => {

@@ -71,6 +71,7 @@ pub async fn perform(host: &Host, request: Request) -> Reply {
             Ok(Reply::Done("retiring".into()))
         }
     };
+
     result.unwrap_or_else(Reply::Error)
 }
 
@@ -264,14 +265,15 @@ async fn send(
 ) -> Result<String, String> {
     let name = member_or_full_name(node, name)?;
     let channels = &node.config().channels;
-    let channel = channel.map_or(Ok(ChannelId::DEFAULT), |wanted| {
-        let all: Vec<&str> = channels.iter().map(|(_, name, _)| name.as_str()).collect();
-        let all = all.join(", ");
-        let unknown_channel =
-            || format!("channel `{wanted}` is not configured; the channels are {all}");
-        channels.id(wanted).ok_or_else(unknown_channel)
-    })?;
+    let channel = match channel {
+        None => ChannelId::DEFAULT,
+        Some(wanted) => channels.id(wanted).ok_or_else(|| {
+            let all: Vec<&str> = channels.iter().map(|(_, name, _)| name.as_str()).collect();
+            format!("channel `{wanted}` is not configured; the channels are {}", all.join(", "))
+        })?,
+    };
     let with_name = |error: String| replace_id_with_name(&error, &name);
+
     // A monotonic channel may replace the message with a later one, so this only queues it.
     if channels.iter().any(|(id, _, options)| id == channel && options.monotonic) {
         let options = SendOptions::default().channel(channel);
@@ -280,6 +282,7 @@ async fn send(
         sent.map_err(|_| timed_out())?.map_err(|error| with_name(error.to_string()))?;
         return Ok(format!("queued for {name}; a later message on this channel may replace it"));
     }
+
     // Fail fast rather than wait for the timeout if the message has no route.
     let id = name.id();
     if node.partitions().iter().any(|(_, blocked)| *blocked == id) {
@@ -288,6 +291,7 @@ async fn send(
     if !node.is_connected(id) && node.neighbors().is_empty() {
         return Err(with_name(CommandError::NoRelay(id).to_string()));
     }
+
     let payload = postcard::to_allocvec(text).map_err(|error| error.to_string())?;
     let expires = Some(SEND_TIMEOUT);
     let send = SendReliable { channel, relay: true, expires, ..SendReliable::new(id, payload) };
