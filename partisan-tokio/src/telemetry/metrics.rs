@@ -72,12 +72,14 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     all.extend(broadcasts(sample, named));
     all.extend(application::sums(overview));
     all.extend(requests(&sample.counters.protocol.calls));
+
     if !sample.handled.is_empty() {
         let calls = sample.handled.iter().map(|kind| (kind_labels(kind), kind.calls as f64));
         let help = "Calls whose handlers have started.";
         all.push(Metric::new(Kind::Counter, "handler_calls", help, calls.collect()));
     }
     all.extend(methods::calls(&sample.handled));
+
     let failures = counters::failures(&sample.counters);
     let reason = |(reason, _, count): (&'static str, _, u64)| {
         (vec![("reason", Cow::Borrowed(reason))], count as f64)
@@ -88,6 +90,7 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
         "Connections that could not be made, or that were closed because of a fault.",
         failures.into_iter().map(reason).collect(),
     ));
+
     all.extend(counters::all(&sample.counters).into_iter().map(counter));
     all
 }
@@ -134,6 +137,7 @@ fn node(sample: &Sample) -> Vec<Metric> {
     ];
     let healthy = sample.health().is_ok();
     let ready = sample.ready().is_ok();
+
     let mut all = vec![
         Metric::new(
             Kind::Gauge,
@@ -161,6 +165,8 @@ fn node(sample: &Sample) -> Vec<Metric> {
             sample.view.neighbors.len() as f64,
         ),
     ];
+
+    // These values are missing if the event loop did not respond.
     if let Some(status) = &sample.status {
         let (outgoing, incoming) = status.calls;
         all.push(Metric::gauge("joins", "Joins in progress.", status.joins as f64));

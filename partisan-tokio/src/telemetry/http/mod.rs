@@ -149,6 +149,7 @@ impl Node {
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
         let HttpOptions { listen, mut hosts } = options;
         let listeners = bind(std::slice::from_ref(&listen), BACKLOG).await?;
+
         if let Host::Name(name) = listen.host {
             hosts.push(name.to_string());
         }
@@ -163,6 +164,7 @@ impl Node {
             shards: Cache::default(),
         };
         let site = Arc::new(site);
+
         let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
         let addresses = addresses.collect();
         let mut tasks = JoinSet::new();
@@ -182,6 +184,7 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
     let mut tasks = JoinSet::new();
     let mut open = OrderedMap::new();
     let mut id = 0_u64;
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -196,12 +199,15 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             }
             accepted = listener.accept() => accepted,
         };
-        let Ok((stream, from)) = accepted.inspect_err(|error| {
-            tracing::debug!(%error, "an HTTP connection was not accepted");
-        }) else {
-            tokio::time::sleep(ACCEPT_BACKOFF).await;
-            continue;
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::debug!(%error, "an HTTP connection was not accepted");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
+            }
         };
+
         id += 1;
         let now = site.node.driver.clock();
         let source = from.ip();
@@ -213,13 +219,17 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             id
         });
         open.insert(id, task);
+
         // The listener is at its limit, so evict the connection that `admit` has chosen.
         if let Some(overflow) = overflow {
-            open.remove(&overflow.close).inspect(|task| task.abort());
+            if let Some(evicted) = open.remove(&overflow.close) {
+                evicted.abort();
+            }
             if overflow.is_news {
                 warn_of_overflow(&site.node, overflow.source.unwrap_or(source));
             }
         }
+
         // Yield, so that a request that has already arrived is read before a new connection evicts
         // it.
         tokio::task::yield_now().await;

@@ -26,6 +26,7 @@ pub(super) fn page() -> Response<String> {
         let _ = write!(text, "{byte:02x}");
         text
     });
+
     let document = DOCUMENT
         .replace("NONCE", &nonce)
         .replace("/* STYLE */", STYLE)
@@ -34,6 +35,7 @@ pub(super) fn page() -> Response<String> {
         "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; \
          connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
+
     let mut response = content("text/html; charset=utf-8", document);
     if let Ok(policy) = HeaderValue::try_from(policy) {
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
