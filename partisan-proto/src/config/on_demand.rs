@@ -13,6 +13,16 @@ use crate::types::ConfigError;
 /// Messages, calls, streams, monitors, links, leases and keyed servers then work between any two
 /// nodes, under every manager. Such a session is not part of the overlay: it does not make the peer
 /// a member or a neighbor, carries no broadcasts, and causes no up or down event.
+///
+/// # Opening a session
+///
+/// The sender looks up the address if necessary, by a broadcast on the membership connections, so
+/// that busy channels do not delay it.
+///
+/// **If the destination cannot be reached**, requests fail with `CommandError::Unreachable` within
+/// `on_demand.timeout`, and then immediately for 1 to 4 s. Monitors fire with `NoConnection`, and
+/// `Notification::MessagesDropped` counts the lost messages. Acknowledged messages are retried
+/// until they expire, except causal ones, because later causal messages would wait behind them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OnDemandConfig {

@@ -60,6 +60,31 @@
 //!
 //! Once its key is located, a call goes straight to the keyed server, unless it could overtake an
 //! earlier call, or too many are open. Other calls go through the node's router.
+//!
+//! # Bounds of queues
+//!
+//! | Condition | Behavior | Bound |
+//! |---|---|---|
+//! | A lane's send queue is full, or the receiver has paused it. | `send` fails with `QueueFull`, and a `Writable` event says when to retry. The output of actors waits automatically. | `limits.queue` |
+//! | A mailbox is full. | The endpoint stops reading that socket for up to 100 ms, and then pauses only that mailbox's senders. | `host.mailbox` |
+//! | The total overflow of all mailboxes is too large. | `read_buffer` returns `None` until the next `Io::Read`. | `host.overflow_bytes` |
+//! | Keyed servers do not answer. | Calls fail with `TooManyWaiting`. | 16,384 calls or 16 MiB per kind, and as much again in the node's router |
+//! | A group member does not read. | Each message waits for up to 5 s. At the bound, sends fail with `Full`. | 4,096 messages or 16 MiB per group |
+//! | The application does not drain `poll_event`. | Notifications, questions, reports and exit events are dropped, and `Missed` counts them. | `limits.events` |
+//!
+//! `broadcast` accepts up to one cache of messages that the neighbors or a lossless subscription
+//! have not taken. It then fails with `QueueFull` until `Writable`.
+//!
+//! # Without clocks
+//!
+//! Without `EndpointOptions::set_clocks`, keyed servers and lease holders handle only one input per
+//! clock reading, so repeat the loop until `wake_at` is in the future. Also, `limits.turn_time` has
+//! no effect within a call, and a suspended machine goes undetected.
+//!
+//! # Batches of broadcasts
+//!
+//! The driver of a `Node` can call `Node::enable_broadcast_batches` so that a burst of broadcasts
+//! travels as one batch, which `Endpoint` and `Overlay` do not do.
 
 mod connection;
 mod discovery;

@@ -11,6 +11,117 @@
 //!
 //! A manager is a boxed trait object, so that custom and built-in managers start in the same way.
 //! This costs a virtual call, and states have to be compared by fingerprint, not `derive(Hash)`.
+//!
+//! # Joins
+//!
+//! A node joins each address of a host name in its `join` setting, until that address first
+//! succeeds or belongs to a member. A node that is removed also gives up the entries of `join` that
+//! it has not reached.
+//!
+//! A node whose contacts all have another cluster name, secret or manager warns, and is not ready.
+//! Another manager shows only after the handshake, so the node is ready for one round trip, once.
+//! Two mistakes can go unnoticed, because no message shows them: a `static` node that joins
+//! HyParView, and a mesh mixed with client-server if its nodes have role tags.
+//!
+//! # Discovery after a leave or removal
+//!
+//! Discovery stops when its node leaves, or is removed while it runs. The node then warns, and
+//! needs attention until it has a peer. A node that was removed while it was down joins again when
+//! it starts.
+//!
+//! A node that left or was removed is not added again, even by the discovery of a member that
+//! starts later. It can rejoin on its own initiative. `node.join` brings it back, and so does an
+//! entry of `join` that reaches it at the first attempt. So does a new node that finds it first, or
+//! under a partial view finds no other. Therefore stop it or take it off the list. Once it has
+//! restarted, the discovery of a member that did not see it go joins it within about five minutes.
+//! Under a partial view, that member must have it as its successor.
+//!
+//! **A load balancer cannot tell who has left.** Once a member has left or was removed, the nodes
+//! that saw it go stop rechecking unadvertised addresses until it returns. Prefer a name that lists
+//! each node.
+//!
+//! # Addresses that lead to another node
+//!
+//! In a full mesh, a node joins a member's address again when a different node answers there. Every
+//! 10 s, it also rechecks one of the addresses that no member advertises, such as that of a load
+//! balancer. Partial clusters therefore merge within about two minutes. Other overlays recheck such
+//! an address once an hour. A cluster that is listed by its members' own addresses makes no extra
+//! dials; with host names, it may first recheck each of them twelve times. A node that is alone
+//! keeps rechecking. Each recheck follows a fresh lookup, so take a stopped node off the list
+//! before another cluster gets its address. Under a partial view, the manager itself may still
+//! connect to the newcomer.
+//!
+//! # Joins under a partial view
+//!
+//! Under HyParView and SCAMP, a node sorts its contacts into a ring. Its *successor* is the first
+//! reachable contact after its own address.
+//!
+//! | Source of contacts | A node joins | Does a split overlay merge? |
+//! |---|---|---|
+//! | Discovery | Its successor, and again when that changes or fails | Yes, while lookups succeed: within two minutes after a scale-in, and otherwise in an hour |
+//! | More than 8 entries in `join` | Its successor, and the next entry if that fails, but each entry only once | After a scale-in, and otherwise by the manager's own repair |
+//! | A name in `join` | Whichever node answers, and its successor at the start | Only by the manager's own repair |
+//! | Up to 8 entries in `join` | Each of them, once | Only by the manager's own repair |
+//!
+//! **With a name or a few entries in `join`, SCAMP can stay split after a large scale-in**, such as
+//! from 100 nodes to 20. It repairs its views only through nodes that it knows, and all of those
+//! may be gone. Each part stays healthy. Use discovery, or connect the parts with `partisan ctl
+//! join`.
+//!
+//! Nodes that do not advertise a listed address have no place in the ring, so they all join the
+//! same contact. In a ring of more than 64 contacts, discovery first joins a random one, which
+//! keeps paths short. Behind a load balancer, each hourly recheck can add one node to a SCAMP view.
+//!
+//! # Restarts
+//!
+//! | A node restarts | Same address | New address |
+//! |---|---|---|
+//! | With `state_dir` | The node reconnects. | The node reconnects if a member is at one of the stored addresses, or at the node's own former address. |
+//! | Without `state_dir` | Join again, because members redial the node only while they remember it. | Join again. |
+//!
+//! - **Swapped addresses.** Nodes may come back at each other's addresses. Under HyParView and
+//!   SCAMP, a node then connects even to unknown nodes, so give clusters that share an address
+//!   range different names or secrets.
+//! - **Static lists.** A peer that you delete from `peers` is no longer a member after a restart,
+//!   unless the application joined it. State stored before 0.1.5 keeps all its peers. The node
+//!   warns about each unlisted one (`Notification::UnconfiguredPeer`) until you list it, or remove
+//!   it with `partisan ctl remove` or `node.remove`.
+//! - **State files.** The node renames a corrupt file to `<file>.bad-<n>`, and another manager's
+//!   file to `<file>.<manager>-<n>`. It then starts without state. A second node with the same name
+//!   and `state_dir` fails with `StartError::StateInUse`.
+//! - **Duplicate names.** A peer rejects a second node with the same name, as long as the first one
+//!   answers a ping. Otherwise the newcomer takes over, typically after 0.5 s.
+//! - **A clock that was set back.** Without stored state, a node derives its incarnation from the
+//!   clock. If peers remember a higher one, the node raises its own. A node with stored state can
+//!   be evicted by an old removal, and must then join again.
+//!
+//! # Suspected nodes
+//!
+//! Among the nodes that use groups, topics or keyed servers, one that loses a session suspects its
+//! peer, and challenges it by broadcast. A live peer answers over its other links, so one broken
+//! link moves no shard. A silent peer is declared dead. Leases are not affected, because a quorum
+//! must not shrink when voters seem dead.
+//!
+//! # Running your own manager
+//!
+//! To run and test your manager, write two functions: `create` builds the manager from
+//! `&NodeOptions`, and `check` verifies a converged overlay, given as `&[&Node]`. Set
+//! `Config::manager` to `ManagerConfig::Custom`, unless your overlay is a full mesh.
+//!
+//! | Where to run it | Entry point |
+//! |---|---|
+//! | On tokio, or in the service simulator | `Node::start_with(settings, create)` |
+//! | In your own event loop | `Endpoint::start_with(now, options, create)`, or `NodeOptions::manager` |
+//! | Alone, on your own transport | `Overlay::with_manager(now, options, create)` |
+//! | Under a fuzzer | `Harness::manager(create)` |
+//! | In the protocol simulator | `World::add_custom(config, create)` |
+//! | In sweeps, with shrinking and reports | `CustomOverlay::new(name, create, check).scenario()`, with `run::sweep`, `run::shrink::shrink` and `picture::report::Recording` |
+//! | In the model checker | `explore::cluster::Cluster::custom(nodes, overlay, load)` |
+//!
+//! A *sweep* simulates your overlay with many seeds and random faults. The overlay must then pass
+//! your check, and heal by itself from a cut link and a crash. If it is not designed to, use
+//! `CustomOverlay::with_operator`, which removes dead nodes and helps after every fault. A failed
+//! sweep prints a command that replays the seed in your own program.
 
 pub mod client_server;
 mod commands;

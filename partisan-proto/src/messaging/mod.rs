@@ -1,4 +1,19 @@
 //! Messaging between nodes: broadcast, reliable delivery, relaying and fault injection.
+//!
+//! # Sharing a lane
+//!
+//! When senders outpace a lane, its send queue (`driver.lane_queue_bytes`) is shared fairly between
+//! traffic classes, such as plain messages, calls and broadcasts. A message of a quiet class waits
+//! only for what is already queued. Blocked senders resume in FIFO order, and `try_send` fails
+//! while any of them waits.
+//!
+//! Fair sharing does not reorder the messages, signals, requests and replies that you send to a
+//! process on one lane. Messages to the inbox and calls to functions have no such guarantee.
+//!
+//! # Monotonic channels
+//!
+//! A graceful shutdown sends the last values, and waits up to a second for a session that they
+//! need. [`delivery`] has the other rules.
 
 pub mod broadcast;
 pub mod delivery;

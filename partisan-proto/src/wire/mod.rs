@@ -23,6 +23,78 @@
 //! The decoder validates every length before it allocates, so a peer can cause allocations only in
 //! proportion to the bytes that it has sent. Every collection has a maximum length in its type
 //! ([`Bounded`]).
+//!
+//! # Limits of message types
+//!
+//! In a plain message, if you implement `Serialize` by hand and a struct's first field is a `str`,
+//! pass it as `&&str`. Otherwise the encoder mistakes it for an enum tag, which serde passes as
+//! `str`.
+//!
+//! Nesting is limited, so that malformed input for a recursive type cannot overflow the stack. Send
+//! long chains as a `Vec`, not as a linked list.
+//!
+//! | Limit | What counts | Enforced |
+//! |---|---|---|
+//! | 512 levels in any message, and in `from_term` | Each struct, tuple, sequence, map, `Some` and variant with fields | When sending and decoding |
+//! | 127 levels in a self-describing message | Each CBOR array and map. A tuple or struct variant counts twice. | When sending and decoding |
+//! | 1 MiB of stack | Stack use from level 16 on. Only types with kilobytes per level reach it. | When decoding |
+//!
+//! A byte string that begins like a self-describing message (`d9 d9 f7`) counts with the levels of
+//! that message. So send untrusted content as a `Vec<u8>` argument of an interface, which has no
+//! such limit, rather than as `Bytes`.
+//!
+//! # Clusters with nodes before 0.1.4
+//!
+//! Nodes of all releases can form one cluster. While an old node runs, follow each table that
+//! covers its release, both here and in the manual's page "Messages and upgrades".
+//!
+//! ## Nodes before 0.1.4
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Final writes | Upgrade while few keys are active. Old hosts do not pace their work, so their final writes can overload the database and be killed. |
+//! | Partial views | Expect calls to hosts that have left, and shard moves after one cut link, because old nodes ignore the directory. |
+//! | Startup | Expect old hosts to take shards before they are ready. |
+//! | Slow links | Expect lost publications and needless gaps from about 50 ms one way, because old nodes have fixed timeouts and drop overtaken messages. |
+//! | Keys with timers | Do not rely on `restart_for_timers`. Keys that move to or from an old host may start only at their next call. |
+//! | Suspends | Use fencing tokens, because an old holder can continue after a suspend that outlasted its lease. |
+//! | Fencing tokens | Give old voters a `state_dir`, or request at most 1,000 tokens per second. Otherwise tokens can decrease after a restart. |
+//! | Settings | Set `require_secret` only on upgraded nodes, because old ones reject it. |
+//! | Monitoring | Expect no reports of failing or slow keys from old nodes. |
+//!
+//! ## Nodes before 0.1.3
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Overlays | Use old nodes as voters or hosts only in a full mesh, because they reach only their neighbors. |
+//! | Overload | Avoid load spikes, because old servers shed no load and recover slowly. A newer server may skip an old caller's canceled request, or shed one that has no timeout. |
+//! | Lease options | Upgrade old nodes before or during the first rollout of a change, because they lack `previous`. They also ignore conflicts, so their holders can outlive a shortened lease. A newer node stops using leases if two old nodes disagree with it. |
+//! | Keyed servers | A host of 0.1.2 cannot be drained. Avoid nested calls through it, which can block a moving shard for the grace period. While one is connected, expect less even placement on all hosts, and `Unreachable` or `NotRunning` instead of `Starting` and `Stopping`. |
+//! | Topics | Stop a stalled node of 0.1.2, because publishers wait for it as long as it is connected. Expect a `Gap` at each of its restarts. |
+//! | Group names | Use valid `ProcessName`s that neither look reserved nor begin with `partisan~`, because old nodes see other names escaped. Ignore their group `partisan.topics`. |
+//! | Monitoring | Expect more control traffic, broadcasts that old nodes count as unhandled, and no trace context in calls to them. They show a drained node as a client. |
+//!
+//! ## Nodes before 0.1.2
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Features | Use topics, presence values, keyed servers, `send_custom` and overviews only among upgraded nodes. On connecting, an old node receives one empty call per kind of keyed server. |
+//! | Leases | Hold leases only on upgraded nodes, because a holder on 0.1.1 can outlive its lease. Wait one lease length after restarting an old voter, which reports ready too early. Old voters use the `default` channel, so keep it uncongested. |
+//! | Fencing tokens | Upgrade a majority of the voters before you request a token. |
+//! | Group messages | Do not rely on `offer` to skip a slow member on 0.1.1. Each such member gets its own copy. |
+//! | Acknowledged messages | Start receivers first, because old nodes acknowledge and drop a message that has none. Old senders notice an exit only when the message expires, and their causal messages can wait forever for a failed one. |
+//! | Broadcasts | Expect a node before 0.1.6 with an old neighbor to be limited to 100,000 broadcasts per second. |
+//! | Self-describing messages | Do not put types such as `IpAddr` under `tag`, `untagged` or `flatten`. |
+//! | Certificates | **Also set a secret**, because with 0.1.1 certificates alone do not protect the hellos from an on-path attacker, who could lock a node out or make it join a cluster of another name. |
+//! | Certificate renewal | Expect a reconnect when an old node's previous certificate expires, because it cannot renew on open connections. Monitors fire, and plain messages can be lost. |
+//!
+//! ## Nodes of 0.1.0
+//!
+//! | Area | What to do |
+//! |---|---|
+//! | Features | Use groups, cluster names, leases, streams and changes of tags only among upgraded nodes. |
+//! | Encryption | Upgrade all nodes, because old ones do not encrypt. Check on each that `partisan ctl peers` shows `yes` under `ENCRYPTED` for every peer, and then roll out `encryption = "required"`. |
+//! | Signal order | Do not rely on the relative order of messages, calls and signals to or from a process on an old node. |
 
 mod app;
 mod batch;

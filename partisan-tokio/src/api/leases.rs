@@ -134,6 +134,9 @@ impl Node {
     /// `multi_thread` runtime reaches these counts only at the start of an overload, and only if
     /// all workers do so at once. It then shortens its interval by itself.
     ///
+    /// The helper thread does not open or accept connections, so a connection that breaks during an
+    /// overload may return too late. The service simulator has no helper thread.
+    ///
     /// # Errors
     /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {

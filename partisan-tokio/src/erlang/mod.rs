@@ -60,6 +60,73 @@
 //!
 //! A monitor is bound to the channel in its `{channel, C}` option, or to the default channel. It
 //! fires with `noconnection` when the Erlang node loses a connection of that channel.
+//!
+//! If only the connection *from* the Rust node is down, an Erlang watcher may miss the exit of a
+//! Rust process.
+//!
+//! # Channels
+//!
+//! The Rust node always sends on one connection. If it declares no channels, Erlang nodes also send
+//! to it on one connection, provided that `channel_fallback` is `true` (the default).
+//!
+//! The Rust node cannot match an Erlang channel that sets `parallelism` and `monotonic` but omits
+//! `compression`. Add `compression => false` on the Erlang side.
+//!
+//! # Declined names
+//!
+//! By default, `Config::declined` has `plum_db_partition_*_hashtree`, so plum_db's exchange with a
+//! Rust node ends normally, without data. According to plum_db's source, that empty exchange also
+//! satisfies `wait_for_aae_exchange`, so a starting node may stop waiting before it has any data.
+//!
+//! # Calls that fail
+//!
+//! | What happens to a call on the Rust node | The caller exits with |
+//! |---|---|
+//! | The task that owns the `Mailbox` or the `Call` panics. | `{panic, Text}`, which monitors get too |
+//! | The `Call` is dropped without a reply. | `no_reply` |
+//! | The reply cannot be encoded, such as NaN or one above `max_frame`. `Call::reply` fails too. | `{badarg, Text}` |
+//! | The call is dropped at a full mailbox. | `{system_limit, mailbox_full}` |
+//!
+//! A caller learns this through its monitor, so under HyParView it times out instead. A reply to a
+//! caller that has gone is no error. A Rust caller gets `Unreadable` for a reply of over 1,048,576
+//! terms, such as a long `Vec<u8>`.
+//!
+//! # Terms that need care
+//!
+//! | Erlang term | Rust representation |
+//! |---|---|
+//! | `undefined`, `nil` | `None`. A `String` refuses both, except as a map key. Under `tag`, `untagged` and `flatten`, so does an enum with a variant of that name: make the field an `Option`. `None` is written as `undefined`, which is true in Elixir, so set `Settings::dialect` to `Dialect::Elixir` there to write `nil`. |
+//! | Binary | `String`, `Bytes`, or outside `flatten` and `untagged` a `Vec<u8>`. That is written as a list, so reply with `Bytes` or `Term::Binary`. |
+//! | Map, Elixir struct | A struct, which ignores the keys that it does not declare |
+//! | Pid, also a plain one (`pid_encoding` off, as in Bondy and plum_db) | `RemoteRef::from_term_of(&term, &sender)`, with the sender from `Received::from` |
+//! | Fun, port, plain reference, native record of OTP 29 | `Term::Opaque`, which you can store, compare and send back, but not inspect |
+//! | Integer | A Rust integer up to 128 bits, and `Term::BigInteger` up to 65,536 bits. A message with a larger one is dropped. |
+//!
+//! # A full mailbox
+//!
+//! A mailbox holds 262,144 messages or 256 MiB (`Settings::mailbox`, `mailbox_bytes`). Beyond that,
+//! the node stops reading the sender's connection until the mailbox takes a message. That holds up
+//! all other names too, so the mailbox must take 512 messages or half of its own, or admit 16 MiB
+//! of new ones, every 5 seconds (`mailbox_patience`). Otherwise the node drops what does not fit,
+//! without further pauses, until the mailbox is half empty. Each dropped retransmission counts
+//! again. Senders on the node itself wait as long as the mailbox takes anything, unless it has
+//! remote senders too; the first message that waits decides which rule applies.
+//!
+//! # What the node drops
+//!
+//! The Rust node counts dropped input in `View::counters`, and reports it in the log and through
+//! `Node::events`:
+//!
+//! | Input | Notification | Effect |
+//! |---|---|---|
+//! | A frame that is malformed, or exceeds `Config::max_frame` (`--max-frame`) | `FrameRefused`, every time | The connection stays open. A call fails with `{badarg, Text}`. An acknowledged message from Erlang is still acknowledged, to stop its retransmission. |
+//! | Such a frame with the reply to a call | `FrameRefused` | The local call fails with `Unreadable`. The sender is not told. |
+//! | A message for a mailbox that stays full | `MailboxOverflow`, with the count | A call fails. The message is not acknowledged. |
+//! | A message for an unregistered name | `Undeliverable`, once per peer and name | A call fails with `noproc`. As in Erlang, the message is acknowledged. |
+//! | A frame or request of an unknown form | `NotUnderstood`, once per peer and form | The sender is not told. |
+//!
+//! `max_frame` is 64 MiB by default, like `max_message_size` in Partisan 6, which closes the
+//! connection on a larger frame. Partisan 5 has no limit.
 
 mod connection;
 mod error;

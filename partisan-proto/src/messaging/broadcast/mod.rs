@@ -44,6 +44,95 @@
 //!
 //! Erlang's Partisan repeats each IHAVE until it is acknowledged, and grafts at once. Here an IHAVE
 //! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper.
+//!
+//! # Bursts
+//!
+//! A node that starts a large burst after being idle waits about one round trip for a tree of its
+//! own. A burst travels as one batch between tokio nodes, while subscribers, interposers and all
+//! other nodes still see single messages.
+//!
+//! # Slow receivers
+//!
+//! A node keeps each broadcast until all its neighbors have acknowledged it, and accepts only as
+//! many as it has room for. So backpressure travels from the slowest node to the senders. Only
+//! senders wait: a node that forwards never blocks.
+//!
+//! A full subscriber or store paces only the nodes that fill it. Each other node may be 1 MiB ahead
+//! of it, or more if that was already in flight, and then gets an equal share of what it takes.
+//! Healthy subscribers then receive those senders' messages at about its speed. While it works off
+//! a large burst, they get half of that or less. They can pause for as long as the slow subscriber
+//! needs for a few dozen messages, or for a whole window if the overlay moves them behind it. Its
+//! backlog is kept by the nodes that were its neighbors when it built up, so it loses that backlog,
+//! and is told so, if all of them crash.
+//!
+//! A sender's own backlog can delay its other handlers. They overtake it only until their messages
+//! add up to a sixteenth of it, and then they wait too. That is about 1 MiB, where each message
+//! counts 256 bytes extra. If a node sends both bulk data and urgent messages, publish the urgent
+//! ones to a topic, or subscribe to the bulk data with `Overflow::DropOldest`.
+//!
+//! A skipped receiver still gets what it can take, and all that its neighbors' caches hold when it
+//! catches up. The nodes behind a skipped neighbor lose nothing if another path reaches them. If
+//! all links of a node are slow, its own uplink may be the cause, so they need only reach the
+//! minimum rate together. The core's `Overlay` hears from a neighbor only after the payloads that
+//! it has queued, so with a minimum rate of 0 it waits up to a minute for a neighbor that hangs.
+//!
+//! # Losses
+//!
+//! A node whose `connections.max_frame` is too small for a broadcast never gets it, and neither do
+//! nodes that only it can reach.
+//!
+//! A loss is reported within 10 s of the node being connected and reading again. If no later
+//! message reveals it, the report takes one `graft_timeout` (0.5 s) longer for each further hop. On
+//! a slow link, the report follows the messages that were already in flight. A node that is left
+//! without neighbors reports nothing, because the messages may still turn up.
+//!
+//! The reported count is an upper bound, because a node cannot see the handler of a message that it
+//! never got. It tells the subscribers of each handler that the sender has used since the gap
+//! began. A message that was reported is still delivered if it turns up, for example when a network
+//! partition heals.
+//!
+//! Nothing is reported from before the node got its first neighbor, unless that neighbor was still
+//! missing it. When two clusters merge, each reports what the other has sent. A node that
+//! reconnects learns of the 2,048 most recent senders at once, and of others with their next
+//! broadcast.
+//!
+//! Under client-server, restart the servers one at a time: a client does not know the senders that
+//! stopped before it joined, so their lost messages may otherwise go unreported.
+//!
+//! # Graceful shutdown
+//!
+//! `shutdown` and `retire` hand broadcasts over to the neighbors that keep running: the node's own,
+//! what it holds of busy senders, and those of which it may hold the last copy. They wait up to a
+//! second for acknowledgments, and then flush the rest within `driver.shutdown_grace`. What is
+//! flushed to a node that stops at the same moment is lost, and a node that stops soon after has
+//! only its own grace period to pass it on. `leave` and the core's `Overlay` only flush, so do not
+//! use them to stop many senders at once.
+//!
+//! # Memory
+//!
+//! A node holds its cache, plus a *window* of unacknowledged messages for each sender. A full cache
+//! takes `cache.bytes` + 256 bytes × `cache.messages`, which is 18 MiB by default.
+//!
+//! | Part | Memory |
+//! |---|---|
+//! | The cache | 18 MiB, or twice that while a new neighbor fetches it |
+//! | The window of each of n busy senders | 18 MiB / n, but at least 16 KiB, plus one message. A sender that starts has 1 MiB for the first round trip. When more senders start, the earlier windows shrink gradually. A node that joins far ahead of a slow subscriber can gradually hold up to 38 MiB of a sender. |
+//! | The node's own unacknowledged broadcasts | 19 MiB, plus one message |
+//! | A full `Overflow::Wait` subscriber or store | Its own limit (for a subscriber, `driver.mailbox_bytes`), plus the windows of its senders, up to 1 MiB for each quiet one, and what neighbors flush at their shutdown. Keep `driver.overflow_bytes` above that, because connections otherwise stop reading. |
+//!
+//! With 1,000 busy senders of 1 kB messages, each has a window of 19 kB, so a node that forwards
+//! for them holds 18 + 19 MiB. If all start a large burst in the same instant, it can briefly hold
+//! 1 MiB for each. A sender moves at most about half a window per round trip of its slowest hop, so
+//! raise `cache.bytes` for many fast senders on long links.
+//!
+//! # Application stores
+//!
+//! For a store that is skipped, the node keeps the newest broadcasts that fit into a cache, and
+//! reports the others.
+//!
+//! A node forwards a broadcast only after its store has checked it. It omits that check after
+//! `question_timeout`, when more than `max_questions` broadcasts or a quarter of a cache wait,
+//! while the store is skipped, and when the node stops with what may be the last copy.
 
 mod burst;
 mod consumers;

@@ -66,6 +66,16 @@ impl<'a> arbitrary::Arbitrary<'a> for Never {
 /// The channel is encoded as a number. A decoded reference uses it only if this node and the
 /// server's node have the same channels up to that number, and uses `default` otherwise. To choose
 /// a channel of this node instead, call [`ServerRef::on`].
+///
+/// # Nodes with different channels
+///
+/// Channels are numbered by name. If the number is a monotonic channel on the caller's node, and
+/// that node does not know the server's node yet, a cast never waits: when the queue for a session
+/// on demand is full, it replaces the older ones.
+///
+/// The number does not say which node chose it. If a third node with other channels made the
+/// reference, it can select the wrong channel, and a monotonic one drops all but the newest casts.
+/// In such a cluster, choose the channel again with `.on(..)` after decoding.
 pub struct ServerRef<P> {
     target: Target,
     lane: Lane,

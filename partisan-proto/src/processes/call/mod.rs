@@ -78,6 +78,15 @@
 //! request is being sent, so `Calls` checks the table again after sending.
 //!
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
+//!
+//! # What is never skipped or shed
+//!
+//! A server never skips a call without a timeout, an `rpc_cast`, or a system request such as
+//! `stop`, once that request has reached it. Supervisors and the servers of groups, topics and
+//! leases skip nothing.
+//!
+//! Frames in the send queue or the socket buffers cannot be dropped. So on a slow link, expect one
+//! latency spike at the start of an overload.
 
 mod backlog;
 mod callers;

@@ -87,6 +87,29 @@
 //! members needs its own copy of a group message. Nodes before 0.1.3 do not keep the library's
 //! names apart. They also broadcast whenever a session begins or ends, and fetch missing changes
 //! from each owner.
+//!
+//! # Names, and limits on each node
+//!
+//! - **A new or reconnected node catches up first**, for at most 3 s (4.5 s on slow links), before
+//!   it answers about names.
+//! - **A group's name** is any text of at most 255 bytes. `Group::name` and `Node::groups` may show
+//!   it escaped, which `ProcessName::unescape` reverses.
+//! - **Limits.** A node has at most 1,048,576 group memberships and names, as many watches, and
+//!   65,536 waiting requests about names. Beyond that the error is `GroupError::Full`.
+//!
+//! A process that registers `partisan-groups`, `partisan-topics`, `partisan-leases` or
+//! `partisan-keyed-<kind>` replaces that built-in server on its node.
+//!
+//! In the protocol simulator or on a bare `ProcessHost`, spawn the group server yourself, with
+//! `Service::Groups.program()` from `partisan_proto::driver::host`.
+//!
+//! # Routing of group messages
+//!
+//! A group message travels once to each node that has members, and a later direct message may
+//! overtake it. It waits for a session on demand, for at most half of its deadline. It is relayed
+//! if the dial fails, if an earlier one has failed, or at `max_sessions`. A disconnected node that
+//! does not reply by relay within 300 ms is skipped, and reported as unconfirmed. A canceled send
+//! may have reached only some nodes.
 
 mod catch_up;
 mod digests;

@@ -125,6 +125,78 @@
 //! **There are no casts.** A location may be out of date, and only the answer to a call tells the
 //! caller so. A cast to a server that has stopped would be lost silently. So every request costs a
 //! reply.
+//!
+//! # Hosts that are not ready
+//!
+//! The shards of a crashed host are unavailable until their leases expire. So a host that may be
+//! about to fail takes no shards, and appears as a client in `partisan ctl shards`:
+//!
+//! - **A host is still starting** until `Service::run` or `run_with` begins, and you have dropped
+//!   any guard from `Node::delay_ready`.
+//! - **A host is in a crash loop** if it has crashed within 30 s of its start twice in a row. It
+//!   gets shards again after it has run for 30 s.
+//! - **A host's network is unreliable** if it loses a newly acquired lease, or a check of its
+//!   quorum fails, within 30 s after it has recovered from an outage. A lost lease counts as an
+//!   outage too. The host gets shards again once it has kept its quorum and its new leases for 30
+//!   s. A single outage, such as a restart of all voters, does not count. A rolling restart that
+//!   does not wait for each voter to be ready can count as several.
+//!
+//! In the last two cases the host is on *probation*, which `partisan ctl overview` shows on every
+//! node while the host is kept without shards.
+//!
+//! If no host is ready, as in a cold start, all hosts take shards. Your startup code can therefore
+//! call keyed servers. Hosts with an unreliable network also take shards if they outnumber the
+//! ready ones.
+//!
+//! # Detours
+//!
+//! If the link between a caller and a host is dead, calls take a *detour* through one other node
+//! that runs this kind and reaches both. The caller's node finds such a node as soon as it detects
+//! the failure, or two seconds after it has started, and `partisan ctl overview` names it.
+//! Timeouts, cancellation and traces work as usual. If the node in between fails, the calls in
+//! flight fail, and `may_have_run` is true.
+//!
+//! A call takes at most one detour, and only if it has not been sent yet. Once the link works
+//! again, a later call can overtake one that is still on its detour. Only keyed calls and the
+//! restarts of `restart_for_timers` take detours: plain calls, monitors and the votes for leases do
+//! not. Nodes that only call need no link with each other.
+//!
+//! A lane can also stall while its session lives, for example in a long backoff of TCP. If a
+//! connected host leaves a lookup unanswered for five seconds, and then a probe for five more,
+//! calls take the detour until it answers directly again. Only a call that times out causes that
+//! lookup, so the host's keys are away for the call's timeout plus about 12 s. A call that you drop
+//! earlier detects nothing, so pass your deadline to `call_with`.
+//!
+//! A congested lane looks the same, and its load must not spread to other links. So detours to
+//! neighbors that are still connected carry only about 32 KiB of requests and replies at a time, or
+//! one larger call. Each reply counts as much as the largest recent one. Further calls wait if they
+//! have more than five seconds left. Otherwise they fail with `Unreachable`, and have not run.
+//!
+//! # Log reports
+//!
+//! These events have the `tracing` target `partisan::reports`. For totals, use `Keyed::counts` or
+//! the metrics.
+//!
+//! | Report | Level | Meaning |
+//! |---|---|---|
+//! | `shard_moved` | info | The node has handed a shard over to another host. |
+//! | `shard_waits` | warning | A shard gets no votes or no fencing token. It is not logged in a kind's first 20 s. |
+//! | `key_hangs` | warning | A handler has run for 5 s without a caller. |
+//! | `keys_at_limit` | warning | A kind sheds load at its stated limit. |
+//! | `keys_overloaded` | warning | An automatic limit sheds load. |
+//! | `keys_need_limit` | warning | Calls to a kind without a stated limit keep timing out in its handlers or starts. |
+//! | `limit_bypassed` | warning | Calls from keyed servers exceed the stated limit of a kind. |
+//! | `timers_dropped` | warning | The node stopped before another host took the keys that had a timer set. |
+//! | `key_crashed` | error | A server crashed, failed to start or was killed. |
+//! | `keys_killed` | error | A shutdown, drain or move has ended, and killed this many servers after their grace period. |
+//!
+//! `shard_waits`, `keys_at_limit` and `keys_overloaded` appear at most once in 10 s for each kind,
+//! and `keys_need_limit` and `limit_bypassed` once a minute.
+//!
+//! # Idle servers
+//!
+//! A first call that is still on a slow link keeps an idle server running. A later call that misses
+//! the server is sent again.
 
 mod activation;
 mod activity;
@@ -427,6 +499,15 @@ impl KeyedOptions {
     /// let accounts = KeyedOptions::new("accounts")?.max_concurrency(10);
     /// # Ok::<_, partisan_proto::types::NameError>(())
     /// ```
+    ///
+    /// # Timers and long polls
+    ///
+    /// Timers and plain messages count toward the limit, run before calls, and are never shed. So
+    /// their load alone must stay below the capacity of the database, or their backlog grows and
+    /// all calls fail.
+    ///
+    /// Long polls and handlers that hang are not canceled. Serve polls from a separate kind, give
+    /// your pool and queries a timeout, and do not let keys with different stores share a limit.
     #[doc(alias("bulkhead", "concurrency_limit"))]
     #[must_use]
     pub fn max_concurrency(mut self, limit: usize) -> Self {
@@ -523,6 +604,9 @@ impl KeyedOptions {
     /// When no thread has been free for 30 ms, new handlers wait up to 30 ms for the runtime to
     /// service its timers and sockets, at some cost in peak throughput. Without the tokio driver,
     /// the host detects blocked threads only if you set [`KeyedOptions::clocks`].
+    ///
+    /// The counter `runtime_lags` counts runtime delays of 20 ms or more, and the node logs a
+    /// warning for a delay of 1 s or more.
     #[must_use]
     pub const fn automatic_limits(mut self, are_on: bool) -> Self {
         self.automatic_limits = Some(are_on);

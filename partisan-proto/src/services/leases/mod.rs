@@ -135,6 +135,29 @@
 //! have a quorum of their own, and so could elect a second holder. A single misconfigured node never contradicts a
 //! cluster. A contradicted node kills its holders, and does not vote until those peers have been gone for one
 //! lease length. [`LeaseStatus`] reports it. Nodes that are not connected cannot detect a conflict.
+//!
+//! # Rare cases
+//!
+//! A node that is not a voter is ready once it has heard from a voter, or after one lease length.
+//! If it is asked to vote during a change of the voters, it waits like a voter.
+//!
+//! If a voter is unreachable while a lease is released, the holder's node repeats the release when
+//! the voter returns. If that node has stopped by then, the vote expires.
+//!
+//! If a voter's name *looks mistyped*, the node warns, and is not ready until it has reached a
+//! quorum. That applies to a name with a quote, comma, semicolon or `$`. On a node that is not a
+//! voter, it also applies to a near match of its own name, such as `Ada` or `ada@host` for `ada`.
+//!
+//! # Conflicting options
+//!
+//! | In a conflict | What the node does |
+//! |---|---|
+//! | The disagreeing peers have a quorum of their own voters. | The node kills its holders, gives no votes, hosts no shard and is not ready. It resumes one lease length after these peers have changed or gone. |
+//! | Neither side has a quorum. | The node gets no lease, hosts no shard and is not ready. |
+//! | Only the node's own side has a quorum. | The node keeps working, and logs a warning. |
+//!
+//! If two nodes meet that each name themselves as the only voter, the one that started first keeps
+//! working.
 
 mod backoff;
 mod bids;

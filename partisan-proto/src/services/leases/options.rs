@@ -100,6 +100,22 @@ impl LeaseOptions {
     /// ```
     ///
     /// The options of a [single node](Self::single_node) count here as those of `new` with that voter.
+    ///
+    /// # Special cases
+    ///
+    /// Here `old` and `new` are the options before and after the change, and `both` is
+    /// `new.previous(old)`.
+    ///
+    /// | Special case | What to do |
+    /// |---|---|
+    /// | a voter is gone for good | Leave it out of `new`, and follow the same steps. If only one or two old voters are left, the restart of any of them loses the quorum. All holders then end, and leases and keyed servers are unavailable for that restart plus the longer of the two lengths. Voters need their `state_dir` for this. |
+    /// | all nodes are down during the change | Start the voters together, without waiting for each to be ready. |
+    /// | you roll back during the first rollout | Restart the changed nodes with `old`. |
+    /// | you roll back during the second rollout | Restart the changed nodes with `both`, wait for the length of a lease, check that every node has `both` and is healthy, and then restart all with `old`. |
+    /// | a node was down during the rollouts | Start it with the options that the others have now. **No node may run with `old` once the second rollout has begun.** Such a node stops when it or the old voters see the new ones, but during a network partition it can elect a second holder. |
+    /// | the service has `single_node` | `single_node` cannot serve as `old` or `new`. To grow, restart the node with `LeaseOptions::new` and the same voter first. To shrink, change to one voter, stop all other nodes, and only then restart with `single_node`. |
+    /// | more than half of the voters are gone for good | Stop all nodes, and start them with `new`. The fencing tokens then depend on the clocks. |
+    /// | the machine of a voter is replaced under the same node name | No change is needed. Make sure that the old machine stays off, since two machines with one name could vote twice. Start the new one with an empty `state_dir` while the other voters are ready. |
     #[must_use]
     #[doc(alias("reconfiguration", "joint consensus"))]
     pub fn previous(mut self, previous: Self) -> Self {

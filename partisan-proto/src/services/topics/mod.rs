@@ -142,6 +142,45 @@
 //! **Mixed clusters.** Nodes before 0.1.2 have no topics. They get one call at the start of each
 //! session, and relay publications like any message. Nodes of 0.1.2 do not report their
 //! subscribers' [`WhenFull`], so publishers wait for them as long as they are connected.
+//!
+//! # Slow and dead nodes
+//!
+//! | State of the subscribing node | By default | If it has a subscriber with `WhenFull::Wait` |
+//! |---|---|---|
+//! | It makes progress, however slowly. | Publishers wait. | Publishers wait. |
+//! | It makes no progress for 0.7 s. | Publishers skip it until it makes progress. | Publishers wait until its session ends. |
+//! | It is disconnected, or cannot be dialed. | Publishers wait up to 300 ms for a relayed reply, then skip it. | Publishers wait up to 5 s. |
+//! | It is reached by relay, and is silent for 0.7 s. | Publishers skip it until it replies. | Publishers wait up to 5 s. |
+//!
+//! Actors and endpoints publish through their node's topic server, which judges progress only by
+//! acknowledgments. It may therefore skip a healthy node whose lane is congested with other
+//! traffic.
+//!
+//! A node has one estimate for all its peers, so its timeouts can be too short for a single peer
+//! that is much farther away than the rest.
+//!
+//! # More subscribers than sessions
+//!
+//! A publisher opens a session only while both nodes have less than three quarters of their
+//! `on_demand.max_sessions`, which leaves room for calls. It relays to the remaining nodes, and
+//! subscribers can then get `Missed` for three more reasons:
+//!
+//! - A burst overflows a relay, because relays apply no backpressure. This can also cause a `Gap`.
+//! - A relay shuts down, and the previous hop has no other way forward, as in a ring.
+//! - A session opens, and more than 2 MiB of direct messages overtake the relayed ones.
+//!
+//! For a subscriber with `WhenFull::Wait`, `Topic::publish` evicts another session, and relays only
+//! if that fails. Evicting is slow if there are more such nodes than `max_sessions`.
+//!
+//! # Batching
+//!
+//! Small messages that are queued together are batched, so counters and interposers see fewer
+//! messages than you publish.
+//!
+//! # The order of a gap
+//!
+//! The gap for a node that comes back or is removed follows everything that it published in the
+//! meantime.
 
 mod absent;
 mod aggregation;

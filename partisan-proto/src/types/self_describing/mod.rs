@@ -105,6 +105,11 @@ const OPTION: &str = "core::option::Option<";
 /// idiom works here too, and is needed under `tag`, `untagged` and `flatten`. Elsewhere, avoid it for
 /// types such as `Option<Box<Option<T>>>` and `Option<Option<Option<T>>>`: the receiver may lose the
 /// other such values of the message, or refuse it.
+///
+/// # Ambiguous forms
+///
+/// `untagged` variants that look alike, or a flattened `Option` whose fields are all optional, are
+/// read as the first form that fits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SelfDescribing<T>(pub T);
 

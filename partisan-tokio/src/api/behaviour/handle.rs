@@ -226,6 +226,24 @@ impl<P: Protocol> ServerHandle<P> {
     /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
     /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
     /// another session waits while `on_demand.max_sessions` allows no further dial.
+    ///
+    /// # Limits
+    ///
+    /// The casts that wait for sessions are limited to 16 MiB for all nodes together. A cast waits
+    /// if its queue is full. While `on_demand.max_sessions - 1` sessions are opening, one that
+    /// needs another waits until its dial ends. A relayed send may overtake queued casts.
+    ///
+    /// To reach more nodes than `max_sessions`, use a loop or `node.servers(..).cast(..)`. Casts
+    /// from concurrent tasks do not take turns, and are lost if their session does not open within
+    /// `on_demand.timeout`.
+    ///
+    /// A server that is suspended or starting buffers as much as its mailbox would, and at least
+    /// 1,024 inputs, unless you set `max_held`. Beyond that, it drops casts with a warning and
+    /// refuses calls, but still handles system requests. A full mailbox still accepts up to eight
+    /// system requests.
+    ///
+    /// `resume` returns before the buffered casts are handled, and a node shutdown can discard
+    /// them. To wait for them, call the server or `stop` it first.
     pub async fn cast(&self, cast: &P::Cast) {
         let is_for_group = false;
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {

@@ -60,6 +60,34 @@
 //! killed meanwhile, the work still runs to completion, and its result is discarded.
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
+//!
+//! **Cancellation.** If you drop the future of a spawn, the process may still run. In contrast,
+//! nothing is left behind if you drop the future of `monitor`, `link`, `alias` or `attach`.
+//!
+//! # Graceful shutdown
+//!
+//! `Node::shutdown` and `Node::retire` first hand over the node's shards. Running functions and
+//! `AsyncServer` handlers then finish, within 5 s (`driver.process_grace`). In that time, queued
+//! casts also wait for their sessions. They are lost if the dial outlasts the grace period. The
+//! node refuses new processes, and answers function calls from peers with `Overloaded`. Existing
+//! processes still serve. After half of that time, and 2.5 s at most, the next phase begins even if
+//! handlers still run, because a long poll may be waiting for a process to end.
+//!
+//! Next, processes end, within a `driver.process_grace` of their own. The node keeps renewing
+//! leases, and releases each as soon as its holder has ended.
+//!
+//! - A supervisor ends its children in reverse order.
+//! - A process that traps exits gets an exit signal.
+//! - Any other actor finishes its running handler, flushes its output and ends. Its queued requests
+//!   fail with `Exited(Shutdown)`.
+//! - Any other task of `Node::spawn` is canceled at once.
+//!
+//! The servers of groups, topics and leases end last, and outgoing keyed calls finish. By default,
+//! all this takes at most 10 s after the handover. Queued answers are then sent, within a second.
+//!
+//! `Node::leave` stops only keyed servers and lease holders, and only if the node has peers to hand
+//! over to. A holder that its supervisor restarts meanwhile gets `Unavailable`, because the node
+//! grants no new leases.
 
 mod effects;
 pub(crate) mod handle;

@@ -99,6 +99,19 @@ impl Node {
     /// Dropping this future cancels the request. If a reader has already accepted the stream, it
     /// gets [`StreamError::Dropped`].
     ///
+    /// # Throughput and ordering
+    ///
+    /// The window counts chunks of up to 64 KiB. While it is full, a `StreamWriter` coalesces
+    /// flushed writes, and buffers up to one more window of them.
+    ///
+    /// Openings, acknowledgments and other traffic overtake the chunks that wait for a congested
+    /// lane, but not those in its send queue and socket. Socket buffers can hold megabytes, so over
+    /// TCP a download that shares its lane with 16 uploads may get only a fifth of its bandwidth.
+    ///
+    /// To keep FIFO order, a message to the receiver of a stream waits for the queued chunks. With
+    /// an `OutgoingStream`, so does a message to any name on that node, because the name may belong
+    /// to the receiver. Later traffic on the lane waits behind that message.
+    ///
     /// # Errors
     /// [`StreamError`].
     pub async fn open_stream<H: Serialize + ?Sized>(
