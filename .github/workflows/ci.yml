@@ -6,7 +6,7 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
-  # Advisories appear without a commit.
+  # For the job `nightly`, and because advisories appear without a commit.
   schedule:
     - cron: "17 5 * * 1"
 
@@ -14,7 +14,8 @@ permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  # A push must not wait for the weekly run, which takes hours.
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
@@ -32,6 +33,20 @@ jobs:
       - run: .ci/run
         env:
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
+          PARTISAN_DEPLOYMENTS: required
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
+      - run: .ci/run nightly
+        env:
           PARTISAN_DEPLOYMENTS: required
 
   packages:
@@ -63,6 +78,7 @@ jobs:
           rustup target add --toolchain stable i686-unknown-linux-gnu aarch64-apple-darwin \
             x86_64-pc-windows-msvc wasm32-unknown-unknown thumbv7em-none-eabihf
       - run: .ci/run platforms
+      - run: .ci/features
 
   dependencies:
     runs-on: ubuntu-latest
