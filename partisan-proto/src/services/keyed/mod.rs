@@ -45,7 +45,7 @@
 //! }
 //! ```
 //!
-//! **Guarantees**, under any node or network failure:
+//! **Guarantees**, under any node or network failure, provided that those of leases hold:
 //! 1. At most one server of a key handles inputs at a time. This relies on [leases](super::leases):
 //!    a server checks its lease before each step. After its machine was suspended, it waits for a
 //!    renewal, and is killed if the lease may have expired ([`KeyedOptions::clocks`]).

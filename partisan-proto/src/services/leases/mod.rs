@@ -79,6 +79,8 @@
 //!
 //! # Limits
 //!
+//! - A lease can have two holders after a suspend that stops both clocks, with conflicting options during a
+//!   network partition, or if two machines vote under one name.
 //! - A kill cannot stop a process that does not yield, nor precede its first step after a suspend. So compare the
 //!   time with that of [`LeaseReply::Held`] in each step that must not happen twice. A driver must also check
 //!   for a suspend ([`Clocks`]).
