@@ -122,6 +122,11 @@
 //! your check, and heal by itself from a cut link and a crash. If it is not designed to, use
 //! `CustomOverlay::with_operator`, which removes dead nodes and helps after every fault. A failed
 //! sweep prints a command that replays the seed in your own program.
+//!
+//! # Replacing the members
+//!
+//! `update_members` joins the listed nodes and removes all others. An empty list is ignored.
+//! HyParView only adds nodes, and SCAMP ignores the call once it knows another member.
 
 pub mod client_server;
 mod commands;

@@ -64,6 +64,19 @@
 //! session. Built for x86-64 with `opt-level = "s"`, LTO, `panic = "abort"` and no symbols, its
 //! binary has 1.0 MB, against 3.1 MB for the `std_net` example, which uses an `Endpoint`, and 0.3
 //! MB for an empty program.
+//!
+//! # Compared with other libraries
+//!
+//! | | `Overlay` | foca | iroh-gossip's `proto` |
+//! |---|---|---|---|
+//! | Membership | HyParView, X-BOT, SCAMP, full mesh, client-server, static, or your own | SWIM | HyParView |
+//! | Broadcast | Plumtree | Piggybacked on SWIM's messages | Plumtree, with one swarm for each topic |
+//! | Transport | Reliable and ordered | Datagrams | Reliable and ordered |
+//! | A peer is | A name | Your type | Your type |
+//! | Messages are | Bytes | Bytes, in a codec that you choose | Serde values |
+//! | Outputs | You poll a queue. | It calls your `Runtime`. | Each input returns an iterator. |
+//! | Timers | One deadline | You schedule each timer. | You schedule each timer. |
+//! | `no_std` | Yes | Yes | No |
 
 pub(crate) mod address;
 pub(crate) mod links;

@@ -127,6 +127,29 @@
 //!
 //! `max_frame` is 64 MiB by default, like `max_message_size` in Partisan 6, which closes the
 //! connection on a larger frame. Partisan 5 has no limit.
+//!
+//! # Authentication
+//!
+//! - Each key file of `partisan erlang` contains one key. If it is text, the trailing newline is
+//!   stripped.
+//! - If the methods or keys do not match, `sync_join` fails at once, and the node reports
+//!   `Notification::AuthenticationFailed`.
+//! - A node without keys can join only where `anonymous` is allowed. A node with keys cannot
+//!   connect to Partisan before 6.4.
+//! - With TLS, the proofs are bound to the TLS session. Without it, nothing protects the frames
+//!   after the handshake.
+//!
+//! # Differences under HyParView
+//!
+//! | Feature | Full mesh | HyParView |
+//! |---|---|---|
+//! | `members` | Lists all nodes | Lists the node and its neighbors, as in Erlang |
+//! | Calls and RPC | Reach all nodes | Reach only neighbors, and otherwise fail with `NotConnected` |
+//! | Monitors | Work for all processes | Work only for processes on Rust nodes, because Erlang's monitors do nothing with this manager. A call to a missing Erlang process therefore ends with `Timeout`. |
+//! | `send`, `cast` | Sent directly | Relayed to nodes that are not neighbors, with possible loss or duplication |
+//! | `send_acknowledged`, `remove` | Supported | Fail with `NotInHyParView`, because Erlang's manager lacks both |
+//! | Broadcasts from other nodes | Not forwarded | Forwarded to all neighbors |
+//! | `leave` | Notifies all members | Closes all connections, and the neighbors find replacements |
 
 mod connection;
 mod error;

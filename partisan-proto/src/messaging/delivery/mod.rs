@@ -125,6 +125,15 @@
 //! This module corresponds to `partisan_acknowledgement_backend` and `partisan_causality_backend`.
 //! Unlike them, it drops duplicates, preserves causality through third nodes, for many labels and
 //! across restarts, and bounds its tables.
+//!
+//! # What the sender sees
+//!
+//! | State of the receiver | Result |
+//! |---|---|
+//! | Its name is not registered, or its inbox is full and was never opened. | The sender retries with backoff, and fails with `NotAcknowledged` when the message expires. Messages that are ordered after it wait. |
+//! | The process has exited, or is missing on the sending node itself. | The send fails at once with `NoReceiver`. Later messages proceed. |
+//! | Its node restarts. | Unacknowledged messages are delivered again, even if the previous incarnation processed them. Those with a label fail with `PeerRestarted` instead. |
+//! | Its node leaves or is removed. | Unacknowledged messages fail with `PeerLeft` when the sender finds out. Later ones wait for the node to return until they expire. |
 
 mod ascending;
 mod causal;

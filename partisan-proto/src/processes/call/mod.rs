@@ -77,8 +77,6 @@
 //! interposers run outside that lock. As a result, another thread may complete a call while its
 //! request is being sent, so `Calls` checks the table again after sending.
 //!
-//! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
-//!
 //! # What is never skipped or shed
 //!
 //! A server never skips a call without a timeout, an `rpc_cast`, or a system request such as
@@ -87,6 +85,8 @@
 //!
 //! Frames in the send queue or the socket buffers cannot be dropped. So on a slow link, expect one
 //! latency spike at the start of an overload.
+//!
+//! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
 mod backlog;
 mod callers;

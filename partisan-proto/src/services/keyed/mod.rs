@@ -432,6 +432,10 @@ impl KeyedOptions {
     ///   from another node waits for the next host, because it could be killed at the deadline.
     /// - If no other host is left, a call to a shard that has already stopped fails with
     ///   [`KeyedError::NoHost`].
+    ///
+    /// # Writes that hang
+    ///
+    /// A final write that hangs is killed, and does not block a drain.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));

@@ -177,10 +177,21 @@
 //! Small messages that are queued together are batched, so counters and interposers see fewer
 //! messages than you publish.
 //!
-//! # The order of a gap
+//! # Gaps for a node that returns
 //!
 //! The gap for a node that comes back or is removed follows everything that it published in the
 //! meantime.
+//!
+//! # Sizes
+//!
+//! | Limit | Error (`TopicRefusal`) |
+//! |---|---|
+//! | A topic name is any text of up to 255 bytes. | `NameTooLong` |
+//! | A message has up to 1 MiB. | `MessageTooLong` |
+//! | A node tracks up to 100,000 topics across the cluster. | `TooManyTopics` |
+//! | A node has up to 1,048,576 subscriptions. | `TooManySubscriptions` |
+//! | A node queues up to 65,536 requests or 64 MiB of messages. The same amount again is reserved for topics with short queues. | `Busy` |
+//! | Each forwarder and each `Subscriber` counts toward `processes.max_processes`. | `NoCourier`, or `TopicError::Node` |
 
 mod absent;
 mod aggregation;
