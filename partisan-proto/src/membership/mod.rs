@@ -127,6 +127,24 @@
 //!
 //! `update_members` joins the listed nodes and removes all others. An empty list is ignored.
 //! HyParView only adds nodes, and SCAMP ignores the call once it knows another member.
+//!
+//! # Memory under churn
+//!
+//! Under churn, a node's memory grows until these tables are full or their entries expire. A peer
+//! that restarts under the same name adds an entry only to the last one.
+//!
+//! | Table | Default limit | An entry is dropped |
+//! |---|---|---|
+//! | members that are down | `max_members`: 10,000 | after `forget_after`: an hour to a day |
+//! | forgotten members, and removals | `max_removals`: 10,000 each; 1,000 removals under HyParView | after `removal_memory`: a day; an hour under HyParView |
+//! | node names, kept to describe events | 20,000 | when the table is full |
+//! | senders of broadcasts, one entry per incarnation | `broadcast.max_origins`: 65,536 | when the table is full |
+//!
+//! # Redialing
+//!
+//! With the defaults of a full mesh, repaired links are back within 5 s and one dial, or within 30
+//! s if their connections were being reset. A member that stays dead costs each peer about 13 dials
+//! a minute, until it is removed or forgotten.
 
 pub mod client_server;
 mod commands;

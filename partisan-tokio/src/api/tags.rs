@@ -23,6 +23,8 @@ impl Node {
     /// with. Those still decide which nodes are servers or clients under the client-server manager,
     /// and for which nodes HyParView reserves slots in the active view.
     ///
+    /// Other nodes also list the original tags while this node is disconnected.
+    ///
     /// # Errors
     /// [`SpecError::TooManyTags`].
     pub fn set_tags(&self, tags: impl IntoIterator<Item = Tag>) -> Result<(), SpecError> {

@@ -41,6 +41,13 @@ pub struct Settings {
     /// with an empty list accepts no connections, but it can dial others. Default `127.0.0.1:0`.
     pub listen: Vec<Address>,
     /// The addresses to advertise to other nodes instead of those in `listen`. Needed behind NAT.
+    ///
+    /// If the machine loses an address that the node has derived, the node warns but keeps
+    /// advertising it: restart the node, or advertise a host name.
+    ///
+    /// Lanes first dial the address that opened their session, and so does the next session. So in
+    /// a full mesh, a node with a wrong advertised address still works with the peers that join or
+    /// discover it at its real one.
     pub advertise: Vec<Address>,
     /// Tags that other nodes see.
     pub tags: Vec<Tag>,

@@ -17,6 +17,33 @@
 //! would add a cost to each message.
 //!
 //! Names and labels come from the application. Escape them before you display them.
+//!
+//! # Failing and slow keys
+//!
+//! | List | Recorded on | Contents |
+//! |---|---|---|
+//! | Failing keys | the caller's node | The keys with the most failed calls, each with its last error, until a minute after their last failure. Counts are lower bounds if more than 32 keys fail. |
+//! | Slowest keys | the host | The keys whose finished handlers took longest in the last minute, if at least 10 ms. Above 1,000 calls a second, only a sample is timed. |
+//!
+//! # Reading an overview
+//!
+//! - **Processes appear with their name and label.** A keyed server's label is its kind and key, as
+//!   in `rooms/lobby`, and a subscriber's label is its topic. Other processes show their type or
+//!   function, unless you set `SpawnOptions::label` or `Actor::label`.
+//! - **A receiver is *behind*** if its mailbox is full or has 100 unhandled messages. The count
+//!   includes deferred requests, and may be up to 15 too high.
+//! - **Lost publications are counted on the subscriber's node**, once per subscriber. A *gap* is a
+//!   possible loss of unknown size.
+//! - **A node holds a shard only while one of its keys is in use**, so it may hold fewer than
+//!   placement has *proposed* for it.
+//! - **A keyed call counts as *waiting*** only if its server had to be located. Later calls appear
+//!   in the server's mailbox instead.
+//! - **A connected voter might not be voting yet**, because of its startup wait. Check its own
+//!   overview.
+//! - **The size is bounded** to 10 entries per list and 32 kinds of keyed servers. The live page
+//!   queries up to 100 nodes.
+//! - **An overview is cached** for 2 ms per 1,024 mailboxes, groups and topics. Taking one neither
+//!   starts a server nor waits for one.
 
 mod calls;
 mod concerns;

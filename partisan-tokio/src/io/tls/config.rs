@@ -37,6 +37,38 @@ use crate::types::error::StartError;
 /// certificates, or with one of more than 8 KiB. The peer then closes the connection when the old
 /// certificate expires, and the nodes reconnect. Acknowledged messages are retransmitted, but plain
 /// messages in flight may be lost, and monitors see the node go down.
+///
+/// # Warnings
+///
+/// At its start, a node warns about these insecure settings:
+///
+/// | Settings | Risk |
+/// |---|---|
+/// | Neither a secret nor a CA is in use, and the node listens beyond loopback. | Anyone can join. |
+/// | `certificate` or `authority` is set, with `encryption = "off"`. | The certificates are unused, and nothing is encrypted. |
+/// | `certificate` is set without `authority`. | The node verifies no certificates. Without a secret, it does not encrypt either. |
+/// | `revocation_list` is set, with a secret and `"preferred"`. | A revoked node that knows the secret can reconnect without encryption. |
+///
+/// While it runs, it warns about its certificate and files:
+///
+/// | Warning | When the node logs it |
+/// |---|---|
+/// | The certificate expires soon. | In the last quarter of its lifetime, but at most 30 days before expiry. It repeats whenever the remaining time has halved. |
+/// | The certificate has expired or is revoked. | Once. |
+/// | A reload has failed, so the old files stay in use. | Once per error, when two consecutive reloads have hit it. |
+/// | A revocation list is past its next update time. | Once. The list stays in use. |
+/// | An entry in a file is unused. | Once for each of the first 8 entries, with a count of the rest. |
+///
+/// # Algorithms and formats
+///
+/// | | Supported | Not supported |
+/// |---|---|---|
+/// | keys of nodes | P-256, P-384, Ed25519, RSA of 2048 to 4096 bits | P-521, secp256k1, Ed448, other RSA sizes |
+/// | keys of authorities | the same, and RSA up to 8192 bits | P-521, secp256k1, Ed448, RSA below 2048 bits |
+/// | signatures | ECDSA with SHA-256 or SHA-384; RSA with SHA-256, SHA-384 or SHA-512; Ed25519 | ECDSA with SHA-512; SHA-1, SHA-224, MD5 |
+/// | key files | PEM: PKCS #8, SEC 1, PKCS #1 | a key with a password; DER; PKCS #12 |
+/// | certificates | version 3, in PEM or DER | PKCS #7; `TRUSTED CERTIFICATE` |
+/// | revocation lists | version 1 and 2, in PEM or DER | indirect CRLs, which the issuer does not sign itself |
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -72,6 +104,9 @@ pub struct TlsConfig {
     /// - If the signer has the name of a root in `authority` but another key, or uses an
     ///   unsupported algorithm, the node ignores the CRL and warns. If the file has only such CRLs,
     ///   startup fails, and a running node keeps its previous CRLs.
+    ///
+    /// Revoking an intermediate also revokes those below it, even if they are in `authority`. To
+    /// detect that, the node needs every issuer in between, in `authority` or in its own chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_list: Option<PathBuf>,
     /// How often the files are reloaded. Default 5 s.

@@ -144,6 +144,26 @@ impl Node {
     /// # }
     /// ```
     ///
+    /// # The live page
+    ///
+    /// Cluster-wide totals are marked "at least" or "none seen" if a node has not answered or is
+    /// unknown.
+    ///
+    /// The status line is green if all is well, and red if the node is unhealthy or does not
+    /// answer. It is amber if a healthy node needs attention:
+    ///
+    /// - **Security:** the secret is empty or a placeholder, there is a certificate warning, or a
+    ///   peer is unencrypted although the node has a secret or a certificate.
+    /// - **Cluster:** a member is disconnected, a lane is failing, an advertised address is lost,
+    ///   discovery has ended without peers, a voter is missing or starting, a partition was
+    ///   injected, or this node is drained or not ready.
+    /// - **Application:** keys are failing or slow, keyed servers lack a quorum or a host, a topic
+    ///   has lost messages in the last minute, or a receiver is behind.
+    ///
+    /// With a partial view, the page counts only the nodes in this node's views. It cannot show
+    /// which members are down, so the status stays amber for five minutes after the node loses a
+    /// peer.
+    ///
     /// # Errors
     /// [`StartError`] `AddressInUse`, `Unresolved` or `Bind`.
     pub async fn serve_http(&self, options: HttpOptions) -> Result<HttpServer, StartError> {
