@@ -285,6 +285,7 @@ fn nodes_that_join_one_by_one_form_one_overlay_of_full_views() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nodes_that_join_one_contact_at_once_form_one_overlay() {
     let mut mesh = isolated_nodes(60, &config());
     (1..60).for_each(|node| mesh.join(node, 0));

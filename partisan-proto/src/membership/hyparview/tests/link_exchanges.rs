@@ -171,6 +171,7 @@ fn run_with_fault(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_overlay_recovers_if_any_participant_fails_at_any_step() {
     assert!(steps() >= 6, "at least three requests and three answers");
     for after in 0..=steps() {
@@ -181,6 +182,7 @@ fn the_overlay_recovers_if_any_participant_fails_at_any_step() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_overlay_recovers_if_any_session_breaks_at_any_step() {
     for after in 0..=steps() {
         for one in 0..4 {
@@ -192,6 +194,7 @@ fn the_overlay_recovers_if_any_session_breaks_at_any_step() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_overlay_recovers_if_any_participant_leaves_at_any_step() {
     for after in 0..=steps() {
         for gone in [INITIATOR, OLD, CANDIDATE, FOURTH] {

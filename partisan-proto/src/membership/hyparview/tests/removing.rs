@@ -351,6 +351,7 @@ fn a_node_without_stored_state_admits_peers_that_know_its_earlier_incarnation() 
 }
 
 #[test]
+#[ignore = "long tier"]
 fn all_nodes_forget_a_node_that_left() {
     let mut mesh = joined(20, &config());
     mesh.pass(Duration::from_secs(100));

@@ -263,6 +263,7 @@ fn a_stopping_node_sends_no_requests() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_live_nodes_find_each_other_after_most_have_failed() {
     let mut mesh = joined(40, &config());
     mesh.pass(Duration::from_secs(100));
@@ -275,6 +276,7 @@ fn the_live_nodes_find_each_other_after_most_have_failed() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_overlay_reconnects_after_a_partition_heals() {
     let config = HyParViewConfig { remembered: 50, ..config() };
     let mut mesh = joined(16, &config);
@@ -292,6 +294,7 @@ fn the_overlay_reconnects_after_a_partition_heals() {
 /// A new node that loses all of its first neighbors at once must find the cluster by itself. It
 /// knew no node before the join, and it cannot rely on a live node dialing it.
 #[test]
+#[ignore = "long tier"]
 fn a_new_node_survives_the_loss_of_all_its_neighbors() {
     for new_member in 8..24 {
         let mut mesh = isolated_nodes(new_member + 1, &config());

@@ -191,6 +191,7 @@ fn the_sample_includes_neighbors_in_a_decline_but_not_in_an_accept() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn twenty_nodes_all_know_each_other_after_a_while() {
     let mesh = {
         let mut mesh = joined(20, &config());
