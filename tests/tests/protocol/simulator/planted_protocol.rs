@@ -1,6 +1,5 @@
 //! Mutation tests: an ordinary sweep over seeds must find each bug that is planted in the protocol
-//! or its driver, and shrink the failing run. With `--nocapture`, each test prints a row of the
-//! table in `docs/verification.md`.
+//! or its driver, and shrink the failing run. With `--nocapture`, each test prints what it found.
 
 use std::time::Instant;
 
