@@ -43,6 +43,7 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
     let mut inbox = b.inbox().unwrap();
     let options = SendOptions::default().key(1);
     let payload = Bytes::from(vec![7; 64]);
+
     let mut rounds = Vec::new();
     for _ in 0..20 {
         let before = ALLOCATIONS.get();
@@ -58,6 +59,7 @@ async fn plain_messages_do_not_allocate_after_the_first_rounds() {
         }
         rounds.push(ALLOCATIONS.get() - before);
     }
+
     // There are two allocations for each read buffer of 64 KiB, which holds several hundred
     // messages, and sometimes one for a timer of the protocol.
     let warm = rounds[10..].iter().max().unwrap();
@@ -78,6 +80,7 @@ async fn heap_size_after(visits: usize) -> isize {
         settings.driver.event_queue = 16;
         Node::start(settings).await.unwrap()
     };
+
     let node = start("idle@host").await;
     for visit in 0..visits {
         let visitor = start(&format!("visitor{visit}@host{visit}")).await;
@@ -92,6 +95,8 @@ async fn heap_size_after(visits: usize) -> isize {
         visitor.abort().await;
         pass(Duration::from_secs(10)).await;
     }
+
+    // The node's size is the memory that dropping it frees.
     let before = BYTES.get();
     node.abort().await;
     drop(node);

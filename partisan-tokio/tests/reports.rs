@@ -109,6 +109,7 @@ async fn run_supervisor(node: &Node) {
     let supervisor = Supervisor::new(Strategy::OneForOne).child(child.restart(Restart::Transient));
     let tree = node.start_supervisor(supervisor).await.unwrap();
     let mortal: ServerHandle<Mortal> = node.server((node.id(), name.clone()));
+
     let first = node.whereis(name.as_str());
     mortal.cast(&ExitReason::panicked("boom\nforged")).await;
     eventually(|| {
@@ -116,8 +117,10 @@ async fn run_supervisor(node: &Node) {
         now.is_some() && now != first
     })
     .await;
+
     node.cast(node.whereis(name.as_str()).unwrap(), "what is this?").await;
     mortal.call(&()).await.unwrap();
+
     mortal.cast(&ExitReason::Shutdown).await;
     eventually(|| node.whereis(name.as_str()).is_none()).await;
     tree.stop(ExitReason::Shutdown, None).await.unwrap();
@@ -129,7 +132,9 @@ async fn reports_are_logged_at_their_levels_and_counted() {
     // The whole test runs on this thread.
     let _guard = tracing::subscriber::set_default(log.clone());
     let node = start("alice").await;
+
     run_supervisor(&node).await;
+
     let expected = [
         "INFO child_started m -",
         r"ERROR terminating - panicked: boom\nforged",
@@ -146,6 +151,7 @@ async fn reports_are_logged_at_their_levels_and_counted() {
             .flat_map(|line| &line.1)
             .all(|(_, value)| !value.contains('\n'))
     );
+
     let counters = node.counters();
     assert_eq!((counters.reported_errors, counters.reported_warnings), (2, 1));
     node.shutdown().await;
@@ -214,11 +220,14 @@ async fn incompatible_calls_are_logged_at_a_bounded_rate_and_without_values() {
     let _guard = tracing::subscriber::set_default(log.clone());
     let node = start("alice").await;
     let server = node.start_async_server(Hop(Arc::default())).await.unwrap().process().unwrap();
+
     for _ in 0..20 {
         node.server::<LaterProtocol>(server).client().pass("secret".into()).await.unwrap_err();
         node.server::<Messages<String, ()>>(server).call(&"secret".into()).await.unwrap_err();
     }
+
     let messages = log.messages();
+    // All 40 failed calls are counted, but only 10 are logged.
     assert_eq!((messages.len(), node.counters().reported_warnings), (10, 40));
     assert!(messages[0].contains("`Relay.pass.path` has another type"), "{messages:?}");
     assert!(messages[1].contains("is no `reports::RelayCall`"), "{messages:?}");

@@ -47,6 +47,7 @@ async fn line(count: usize, config: &Config, network: Option<&SimulatedNetwork>)
         }
         nodes.push(node);
     }
+
     for (number, node) in nodes.iter().enumerate() {
         let expected = usize::from(number > 0) + usize::from(number + 1 < count);
         node.wait_until(DEADLINE, |view| view.neighbors.len() == expected).await.unwrap();
@@ -58,12 +59,15 @@ async fn line(count: usize, config: &Config, network: Option<&SimulatedNetwork>)
 async fn typed_and_raw_broadcasts_reach_every_node_once() {
     let nodes = line(3, &config(), None).await;
     let mut all: Vec<Broadcasts> = nodes.iter().map(subscribe).collect();
+
     let typed = nodes[0].broadcast("default", &("hi", 7_u32)).await.unwrap();
     let key = Bytes::from_static(b"key");
     let payload = Bytes::from_static(b"\xff\0");
     let raw = nodes[2].broadcast_bytes("default", key.clone(), payload.clone()).await.unwrap();
+
     for (number, received) in all.iter_mut().enumerate() {
         let mut both = [next(received).await, next(received).await];
+        // They may arrive in either order, so put the typed one first.
         both.sort_by_key(|message| message.id() == raw);
         let [first, second] = both;
         assert_eq!((first.id(), first.from()), (typed, nodes[0].id()));
@@ -83,9 +87,11 @@ async fn invalid_broadcasts_are_refused_with_the_reason() {
     assert_eq!(unknown, Err(SendError::UnknownHandler("nobody".into())));
     let unknown = a.broadcasts("nobody", Overflow::Wait).unwrap_err();
     assert_eq!(unknown, NodeError::UnknownHandler("nobody".into()));
+
     let long = Bytes::from(vec![0; (1 << 20) + 1]);
     let long = a.broadcast_bytes("default", Bytes::new(), long).await;
     assert!(matches!(long, Err(SendError::Command(CommandError::BroadcastTooLarge { .. }))));
+
     let store = a.keep_broadcasts("default", FailingStore::new().0).unwrap_err();
     assert!(matches!(store, NodeError::NotAStore(_)), "{store}");
 }
@@ -145,13 +151,17 @@ async fn a_subscriber_with_overflow_drop_oldest_learns_how_many_it_missed() {
     let small = DriverConfig { mailbox_messages: 3, ..driver() };
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(small)).await;
     let mut slow = b.broadcasts("default", Overflow::DropOldest).unwrap();
+
     for number in 0..50_u32 {
         a.broadcast("default", &number).await.unwrap();
     }
     eventually(|| b.counters().protocol.broadcast.delivered == 50).await;
+
     let mut inbox = b.inbox().unwrap();
     a.send(b.id(), "after all", &SendOptions::default()).await.unwrap();
     soon(inbox.recv()).await.unwrap();
+
+    // The queue holds 3 of the 50 broadcasts.
     assert_eq!(slow.try_recv(), Some(Broadcast::Missed(47)));
     for _ in 47..50 {
         next(&mut slow).await;
@@ -173,10 +183,12 @@ async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
             sent
         })
     });
+
     let mut sent = Vec::new();
     for task in tasks {
         sent.extend(soon(task).await.unwrap());
     }
+
     for mut subscriber in subscribers {
         let mut arrived = Vec::new();
         while arrived.len() < sent.len() {
@@ -207,10 +219,12 @@ async fn fast_senders_do_not_overflow_the_caches_of_their_neighbors() {
 async fn a_burst_is_sent_before_the_node_stops_and_later_broadcasts_fail() {
     let (a, b) = pair().await;
     let mut heard = subscribe(&b);
+
     for number in 0..100_u32 {
         a.broadcast("default", &number).await.unwrap();
     }
     a.shutdown().await;
+
     assert!(matches!(a.broadcast("default", "x").await, Err(SendError::Stopped)));
     for _ in 0..100 {
         next(&mut heard).await;
@@ -289,6 +303,7 @@ async fn put(node: &Node, text: &'static str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
+    // Node 0 sends. Its broadcasts reach node 2 only through node 1, whose store fails.
     let nodes = line(3, &with_store(), Some(&SimulatedNetwork::new(1))).await;
     let (failing, asked) = FailingStore::new();
     let kept = Merged::default();
@@ -296,6 +311,7 @@ async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
     let _working = nodes[2].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept))).unwrap();
     let again = nodes[2].keep_broadcasts("kv", WorkingStore(Merged::default()));
     assert!(matches!(again, Err(NodeError::Registered(_))), "one at a time");
+
     let mut plain = subscribe(&nodes[2]);
     for text in ["before", "panic", "between", "stall", "after"] {
         put(&nodes[0], text).await;
@@ -303,6 +319,7 @@ async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
     // Broadcasts of other handlers pass through the same node without waiting for the store.
     nodes[0].broadcast("default", "plain").await.unwrap();
     assert_eq!(next(&mut plain).await.decode::<String>().unwrap(), "plain");
+
     eventually(|| {
         let kept = kept.lock().unwrap();
         ["before", "between", "after"].iter().all(|text| kept.iter().any(|found| found == text))
@@ -312,7 +329,9 @@ async fn a_store_that_panics_or_stalls_does_not_affect_other_nodes() {
     for text in ["before", "panic", "between", "stall", "after"] {
         assert!(asked.iter().any(|found| found == text), "never asked about {text}: {asked:?}");
     }
+    // At least one failure each for "panic" and "stall".
     assert!(nodes[1].counters().protocol.broadcast.failed_questions >= 2);
+
     let mut inbox = nodes[1].inbox().unwrap();
     nodes[0].send(nodes[1].id(), "as ever", &SendOptions::default()).await.unwrap();
     soon(inbox.recv()).await.unwrap();
@@ -325,9 +344,11 @@ async fn a_store_gets_broadcasts_until_its_registration_is_dropped() {
     let registration = nodes[1].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept))).unwrap();
     put(&nodes[0], "one").await;
     eventually(|| *kept.lock().unwrap() == ["one"]).await;
+
     drop(registration);
     put(&nodes[0], "two").await;
     eventually(|| nodes[1].counters().protocol.broadcast.failed_questions > 0).await;
+
     let again = nodes[1].keep_broadcasts("kv", WorkingStore(Arc::clone(&kept)));
     let _again = again.expect("its place is free");
     put(&nodes[0], "three").await;
@@ -345,6 +366,7 @@ async fn broadcasts_survive_backpressure_from_a_slow_link_and_a_paused_subscribe
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         network.slow(sender.id(), receiver.id(), Some(10 << 20));
         let mut heard = subscribe(receiver);
+
         let payload = Bytes::from(vec![0; 24 << 10]);
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..TASKS {
@@ -356,6 +378,7 @@ async fn broadcasts_survive_backpressure_from_a_slow_link_and_a_paused_subscribe
                 }
             });
         }
+
         if pauses {
             crate::support::pass(Duration::from_secs(3)).await;
         }
@@ -374,6 +397,7 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
         let unknown = process.subscribe("orders").await;
         assert_eq!(unknown, Err(NodeError::UnknownHandler("orders".into())));
         process.subscribe("default").await.unwrap();
+        // Tells the test that the subscription exists.
         sender.send((process.node().id(), String::new())).unwrap();
         while let Some(Input::Message(message)) = process.receive().await {
             sender.send((message.from, message.decode().unwrap())).unwrap();
@@ -381,9 +405,11 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
     });
     process.await.unwrap();
     soon(heard.recv()).await.unwrap();
+
     a.broadcast("default", "news").await.unwrap();
     assert_eq!(soon(heard.recv()).await.unwrap(), (a.id(), "news".to_owned()));
     assert_eq!(b.counters().unreceived, 0);
+
     a.shutdown().await;
     b.shutdown().await;
 }

@@ -58,6 +58,7 @@ async fn every_valid_topic_name_also_names_a_distinct_group() {
     let escaped = "partisan~tea%20room";
     let texts =
         ["partisan.topics", "partisan~partisan.topics", "", "*", "tea room", escaped, &spaces];
+
     let mut members = Vec::new();
     for text in texts {
         soon(a.topic::<()>(text).await.unwrap().subscribe()).await.unwrap();
@@ -66,6 +67,7 @@ async fn every_valid_topic_name_also_names_a_distinct_group() {
         a.group(text).await.unwrap().join_with(member, text).await.unwrap();
         members.push((text, member, heard));
     }
+
     for (text, member, mut heard) in members {
         let group = b.group(text).await.unwrap();
         let mut changes = group.changes().await.unwrap();
@@ -81,6 +83,7 @@ async fn every_valid_topic_name_also_names_a_distinct_group() {
         assert!(b.groups().await.unwrap().contains(group.name()));
         assert_eq!(group.name().unescape().as_deref(), (text != spaces).then_some(text));
     }
+
     assert_eq!((b.group_counts().groups, b.topic_counts().nodes), (texts.len(), 1));
     assert!(matches!(a.group(&" ".repeat(256)).await, Err(GroupError::Name(_))));
     tokio::join!(a.shutdown(), b.shutdown());
@@ -94,16 +97,21 @@ async fn followers_on_other_nodes_get_the_values_of_members() {
     let mut changes = there.changes().await.unwrap();
     let alice = listener(&a).await.0;
     let value = |text: &str| Value::new(text).unwrap();
+
     here.join_with(alice, "here").await.unwrap();
     assert_eq!(here.value(alice).await, Ok(Some("here".to_owned())));
     assert_eq!(soon(changes.recv()).await, Some(MemberChange::Joined(alice, None)));
     assert_eq!(soon(changes.recv()).await, Some(MemberChange::Changed(alice, value("here"))));
+
     let too_long = here.join_with(alice, &"x".repeat(5_000)).await;
+    // The encoding adds a length prefix of 2 bytes.
     assert_eq!(too_long, Err(GroupError::Value(ValueError::TooLong(5_002))));
+
     here.join_with(alice, "away").await.unwrap();
     assert_eq!(soon(changes.recv()).await, Some(MemberChange::Changed(alice, value("away"))));
     assert_eq!(there.values().await, Ok(vec![(alice, "away".to_owned())]));
     assert_eq!((there.count().await, b.group_counts().followers), (Ok(1), 1));
+
     a.exit(alice, ExitReason::Kill).await.unwrap();
     assert_eq!(soon(changes.recv()).await, Some(MemberChange::Left(alice)));
     assert_eq!(there.value::<String>(alice).await, Ok(None));
@@ -125,6 +133,8 @@ async fn offer_skips_a_member_whose_mailbox_is_full() {
     let stuck = member(&b, &there, 1).await;
     let mut reader = member(&b, &there, 10).await;
     eventually(|| a.group_counts().members == 2).await;
+
+    // `stuck` never reads, so the first offer fills its mailbox.
     for (sent, passed_over) in [(2, vec![]), (1, vec![stuck.id()])] {
         let outcome = here.offer(&sent, &SendOptions::default()).await.unwrap();
         assert_eq!((outcome.sent, outcome.passed_over), (sent, passed_over));
@@ -148,6 +158,8 @@ async fn a_group_send_goes_once_to_each_node_and_stops_waiting_at_its_deadline()
         members.push(member(b, &there, 4).await);
     }
     pass(Duration::from_secs(1)).await;
+
+    // No member reads, so backpressure eventually makes a send miss its deadline.
     let options = SendOptions::default().deadline(Duration::from_secs(1));
     let mut sent = 0_u32;
     while here.send_with(&sent, &options).await.unwrap().sent == 3 {
@@ -156,6 +168,7 @@ async fn a_group_send_goes_once_to_each_node_and_stops_waiting_at_its_deadline()
     }
     assert_eq!(here.send_with(&0, &options).await.unwrap().unconfirmed, [b.id()].into());
     assert!(sent > 16, "the forwarder's mailbox has held {sent} for all members");
+
     for number in 0..sent {
         for member in &mut members {
             let Some(Input::Message(message)) = soon(member.receive()).await else { panic!() };
@@ -171,6 +184,7 @@ async fn groups_work_with_a_server_that_the_application_has_started() {
     node.start_named_server(GROUP_SERVER.parse().unwrap(), GroupServer::default()).await.unwrap();
     let group = node.group("all").await.unwrap();
     let (one, mut heard) = listener(node).await;
+
     group.join(one).await.unwrap();
     assert_eq!((group.processes().await, group.pick().await), (Ok(vec![one]), Ok(Some(one))));
     assert_eq!((group.send("hello").await, node.groups().await.unwrap().len()), (Ok(1), 1));
@@ -192,12 +206,14 @@ async fn only_one_process_keeps_a_cluster_name_after_a_conflict() {
         });
         processes.push(process.await.unwrap());
     }
+
     // Neither node knows the other's registration yet.
     let (one, two) = tokio::join!(
         a.register_in_cluster("leader", processes[0]),
         b.register_in_cluster("leader", processes[1])
     );
     assert_eq!((one, two), (Ok(()), Ok(())));
+
     let (loser, reason) = soon(ends.recv()).await.unwrap();
     processes.sort();
     assert_eq!(loser, processes[1], "the greater identifier loses the name");
@@ -205,6 +221,7 @@ async fn only_one_process_keeps_a_cluster_name_after_a_conflict() {
     for node in [&a, &b] {
         assert_eq!(node.whereis_in_cluster("leader").await.unwrap(), Some(processes[0]));
     }
+
     let other = a.spawn(|mut process| async move { while process.receive().await.is_some() {} });
     let late = a.register_in_cluster("leader", other.await.unwrap()).await;
     assert_eq!(late, Err(GroupError::Taken(processes[0])));
@@ -230,12 +247,14 @@ async fn a_joining_node_does_not_take_the_name_of_a_running_process() {
             }
         }
         pass(Duration::from_secs(5)).await;
+
         if waits {
             joiner.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
             assert_eq!(joiner.whereis_in_cluster("scheduler").await, Ok(Some(old)), "{case}");
         } else {
             joiner.join(cluster.contact(0)).await.unwrap();
         }
+
         let result = joiner.register_in_cluster("scheduler", new).await;
         assert_eq!(result, Err(GroupError::Taken(old)), "{case}");
     }
@@ -243,6 +262,7 @@ async fn a_joining_node_does_not_take_the_name_of_a_running_process() {
 
 #[tokio::test(start_paused = true)]
 async fn a_supervisor_that_loses_its_cluster_name_exits_with_its_children() {
+    // The nodes have not joined each other yet, so both can register the name.
     let cluster = simulated(1, 2, Config::default()).await;
     let mut supervisors = Vec::new();
     for node in cluster.nodes() {
@@ -252,13 +272,18 @@ async fn a_supervisor_that_loses_its_cluster_name_exits_with_its_children() {
         node.register_in_cluster("tree", supervisor).await.unwrap();
         supervisors.push((supervisor, node));
     }
+
+    // The greater identifier loses the name.
     supervisors.sort_by_key(|(supervisor, _)| *supervisor);
     let [(winner, there), (loser, here)] = supervisors[..] else { unreachable!() };
     let before = here.processes().len();
     let mut end = here.monitor(loser).await.unwrap();
+
     cluster.join_all(DEADLINE).await.unwrap();
+
     let lost = ExitReason::shutdown_with(NAME_LOST.as_bytes()).unwrap();
     assert_eq!(soon(end.down()).await.reason, lost);
+    // The supervisor and its child are gone.
     assert_eq!(here.processes().len(), before - 2);
     assert!(there.processes().contains(&winner));
 }
@@ -276,9 +301,11 @@ async fn groups_do_not_count_against_the_limit_of_monitors() {
         group.join(process).await.unwrap();
         joined.push(process);
     }
+
     let mut end = node.monitor(joined[9]).await.unwrap();
     pass(Duration::from_secs(1)).await;
     assert_eq!(group.processes().await.unwrap(), joined);
+
     node.exit(joined[9], ExitReason::Kill).await.unwrap();
     assert_eq!(soon(end.down()).await.reason, ExitReason::Killed);
     pass(Duration::from_secs(1)).await;

@@ -19,6 +19,7 @@ async fn each_port_that_the_system_chose_is_advertised() {
     let spec = node.spec();
     assert_eq!(spec.addresses().len(), 1);
     assert_ne!(spec.addresses()[0].port, 0);
+
     let two = [address("127.0.0.1:0"), address("127.0.0.1:0")];
     let other = Node::start(settings("b@127.0.0.1").listen(two)).await.unwrap();
     assert_eq!(other.spec().addresses().len(), 2);
@@ -71,11 +72,14 @@ async fn a_join_in_progress_shows_why_its_last_attempt_failed() {
     let a = start("a@127.0.0.1").await;
     let mut events = a.events();
     let nobody = partisan_tokio::Contact::at(closed.into());
+
     a.join(nobody.clone()).await.unwrap();
     notified(&mut events, |event| matches!(event, Notification::DialFailed { .. })).await;
+
     let joins = a.joins().await.unwrap();
     assert_eq!((joins.len(), &joins[0].contact), (1, &nobody));
     assert!(joins[0].attempts > 1 && joins[0].last_failure.is_some(), "{joins:?}");
+
     a.leave().await.unwrap();
     assert_eq!(a.joins().await.unwrap(), []);
 }
@@ -95,6 +99,7 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
     let mut events = cluster.node(0).events();
     let gone = cluster.node(2).id();
     let before = cluster.address(2);
+
     soon(cluster.kill(2)).await;
     notified(
         &mut events,
@@ -102,10 +107,12 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
     )
     .await;
     assert!(cluster.node(0).view().is_member(gone), "still a member");
+
     cluster.restart(2).await.unwrap();
     let after = cluster.address(2);
     assert_ne!(before, after);
     cluster.node(2).join(cluster.contact(0)).await.unwrap();
+
     for node in &cluster.nodes()[..2] {
         let replaced = |view: &partisan_tokio::View| {
             let found: Vec<_> = view.members.iter().filter(|m| m.spec.id() == gone).collect();
@@ -127,6 +134,7 @@ async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
         let told = told.clone();
         move |_| told.send(text).unwrap()
     };
+
     let panics = Arc::new(AtomicUsize::new(0));
     let panics_here = Arc::clone(&panics);
     let _panicking = a.on_down(None, move |_| {
@@ -138,6 +146,7 @@ async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
     let _channel = a.on_channel_down(bulk, None, tell("channel down"));
     drop(a.on_down(None, tell("never")));
     let _other = a.on_down(Some(a.id()), tell("never"));
+
     let mut all = Vec::new();
     for round in 1..=2 {
         let mut events = a.events();
@@ -145,6 +154,7 @@ async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
         let full = |event: &Notification| matches!(event, Notification::FullyConnected { .. });
         notified(&mut events, full).await;
         soon(async {
+            // Each round reports "down", "channel down" and "up".
             while all.len() < 3 * round {
                 all.extend(heard.try_iter());
                 tokio::task::yield_now().await;
@@ -153,6 +163,7 @@ async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
         .await;
         assert_eq!(panics.load(Ordering::SeqCst), round);
     }
+
     all.sort_unstable();
     assert_eq!(all, ["channel down", "channel down", "down", "down", "up", "up"]);
 }
@@ -164,9 +175,11 @@ async fn a_slow_subscriber_learns_how_many_events_it_missed() {
     let (a, b) = crate::support::pair_of(settings, crate::support::settings("b@127.0.0.1")).await;
     let mut events = a.events();
     let id = b.id();
+
     a.disconnect(id).await.unwrap();
     a.wait_until(DEADLINE, |view| view.is_fully_connected(id)).await.unwrap();
     assert!(matches!(soon(events.next()).await, Some(NodeEvent::Missed(1..))));
+
     soon(a.shutdown()).await;
     soon(async { while events.next().await.is_some() {} }).await;
 }
@@ -176,7 +189,9 @@ async fn a_corrupt_state_file_is_renamed_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let file = format!("membership-{}.state", name("a@127.0.0.1").id());
     fs::write(directory.path().join(&file), b"garbage").unwrap();
+
     let node = Node::start(settings("a@127.0.0.1").state_dir(directory.path())).await.unwrap();
+
     let kept = directory.path().join(file + ".bad-1");
     assert_eq!(node.recovered().unwrap().kept_as, kept);
     assert_eq!(fs::read(kept).unwrap(), b"garbage");
@@ -207,12 +222,15 @@ async fn reserved_names_are_refused_for_mailboxes_and_processes() {
     let node = start("a@127.0.0.1").await;
     let reserved = NodeError::ReservedName("partisan.shop".into());
     let name = ProcessName::new("partisan.shop").unwrap();
+
     assert_eq!(node.register("partisan.shop").unwrap_err(), reserved);
     let options = SpawnOptions::default().name(name.clone());
     assert_eq!(node.attach(options).await.unwrap_err(), reserved);
     let process = node.attach(SpawnOptions::default()).await.unwrap();
     assert_eq!(process.register(name.clone()).await.unwrap_err(), reserved);
     assert_eq!(node.register_process(name, process.id()).await.unwrap_err(), reserved);
+
+    // A name that only resembles the prefix `partisan.` is allowed.
     drop(node.register("partisans").unwrap());
 }
 
@@ -243,6 +261,7 @@ async fn a_process_that_starts_while_its_node_stops_gets_an_exit_signal() {
                 }
             }
         });
+
         tokio::time::timeout(DEADLINE, node.shutdown()).await.expect("all processes end at once");
         spawner.await.unwrap();
     }

@@ -75,6 +75,7 @@ async fn dead_nodes_delay_no_cast_and_each_loss_is_counted() {
     let [here, there, _hub] = distant_star().await;
     let mut server = me(&there).await;
     server.register(named("server")).await.unwrap();
+    // The first two nodes do not exist.
     let nodes = [NodeId::from_u64(1), NodeId::from_u64(2), there.id()];
     let group = here.servers::<Numbers>(nodes, named("server"));
     let _parked = group.each().next().unwrap().send_request(&(), DEADLINE).await.unwrap();
@@ -89,9 +90,11 @@ async fn dead_nodes_delay_no_cast_and_each_loss_is_counted() {
 
     pass(Duration::from_secs(10)).await;
     let counters = here.counters();
+    // 40 casts to each of the two dead nodes.
     assert_eq!(counters.casts_lost + counters.protocol.on_demand.dropped, 80);
 }
 
+/// Checks that casts, calls and an exit signal arrive in order if they precede the session.
 async fn check_order([here, there, _hub]: [Node; 3]) {
     let mut server = trapping(&there).await;
     let handle = here.server::<Numbers>(server.id());
@@ -145,6 +148,7 @@ async fn a_shutdown_or_a_leave_sends_queued_casts() {
     for is_leave in [false, true] {
         let [here, there, _hub] = distant_star().await;
         let mut server = me(&there).await;
+
         here.server::<Numbers>(server.id()).cast(&7).await;
         match is_leave {
             true => here.leave().await.unwrap(),
@@ -195,6 +199,7 @@ async fn check_decoded_reference(
 
 #[tokio::test(start_paused = true)]
 async fn a_decoded_reference_keeps_its_channel_only_where_the_number_agrees() {
+    // The caller's channels, and the channel on which its casts must arrive.
     for (names, expected) in [
         (&["bulk"][..], "bulk"),
         (&["bulk", "video"], "bulk"),
@@ -269,6 +274,7 @@ async fn a_decoded_reference_is_monotonic_while_its_session_opens() {
             network.heal();
         }
 
+        // The last cast of the burst has replaced all earlier ones.
         expect_cast(&mut server, 4_999).await;
         assert_eq!(here.counters().protocol.on_demand.dropped, 0);
     }

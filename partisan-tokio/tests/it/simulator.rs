@@ -44,6 +44,7 @@ async fn run_scenario(seed: u64) -> (u64, Vec<String>) {
     for number in 1..8 {
         cluster.node(number).join(cluster.contact(0)).await.unwrap();
     }
+
     for round in 0..8 {
         let one = cluster.node(round % 8);
         let other = cluster.node((round * 3 + 1) % 8);
@@ -61,6 +62,7 @@ async fn run_scenario(seed: u64) -> (u64, Vec<String>) {
         }
         pass(Duration::from_secs(8)).await;
     }
+
     cluster.shutdown().await;
     let mut all = Vec::new();
     for seen in watched {
@@ -74,6 +76,7 @@ async fn run_scenario(seed: u64) -> (u64, Vec<String>) {
 async fn a_simulated_cluster_run_is_deterministic() {
     let (first, events) = run_scenario(1).await;
     let (again, same) = run_scenario(1).await;
+
     assert!(events.len() > 50);
     let differ = events.iter().zip(&same).find(|(one, other)| one != other);
     assert_eq!(differ, None);
@@ -103,9 +106,11 @@ async fn what_a_node_sends_does_not_depend_on_earlier_runs() {
             }
         });
         let front = front.await.unwrap();
+
         assert_eq!(here.call::<_, u8>(front, &(), MINUTE).await, Ok(7));
         network.fingerprint()
     }
+
     assert_eq!(passed_on(1).await, passed_on(1).await);
 }
 
@@ -116,6 +121,7 @@ async fn a_short_partition_loses_no_messages_and_a_long_one_is_detected() {
     cluster.join_all(MINUTE).await.unwrap();
     let (here, there) = (cluster.node(0), cluster.node(1));
     let mut inbox = there.inbox().unwrap();
+
     for number in 0..1_000 {
         if number == 500 {
             network.cut(here.id(), there.id());
@@ -124,13 +130,17 @@ async fn a_short_partition_loses_no_messages_and_a_long_one_is_detected() {
     }
     pass(Duration::from_secs(2)).await;
     network.heal();
+
     for number in 0..1_000 {
         assert_eq!(inbox.recv().await.unwrap().decode::<i32>().unwrap(), number);
     }
+
+    // This partition lasts until failure detection ends the session.
     network.cut(here.id(), there.id());
     here.wait_until(MINUTE, |view| !view.is_connected(there.id())).await.unwrap();
     network.heal();
     here.wait_until(MINUTE, |view| view.is_connected(there.id())).await.unwrap();
+
     network.reset(here.id(), there.id());
     here.wait_until(MINUTE, |view| !view.is_connected(there.id())).await.unwrap();
     here.wait_until(MINUTE, |view| view.is_connected(there.id())).await.unwrap();
@@ -158,6 +168,7 @@ async fn a_race_between_two_callers_depends_on_the_seed_alone() {
             async { Ok::<_, ()>(()) }
         })
         .unwrap();
+
         let add = async |node: &Node, after: u64| {
             pass(Duration::from_millis(after)).await;
             let options = CallOptions::default();
@@ -168,11 +179,13 @@ async fn a_race_between_two_callers_depends_on_the_seed_alone() {
         let value = *value.lock().unwrap();
         value == 1
     }
+
     let mut outcomes = Vec::new();
     for seed in 0..20 {
         outcomes.push(lost(seed).await);
     }
     assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
+
     for (seed, outcome) in outcomes.iter().enumerate() {
         assert_eq!(lost(seed as u64).await, *outcome, "seed {seed}");
     }

@@ -57,6 +57,7 @@ async fn transfer(mut writer: StreamWriter, mut reader: StreamReader, length: us
         reader.read_to_end(&mut received).await.unwrap();
         reader.confirm().unwrap();
     };
+
     soon(async { tokio::join!(send, receive) }).await;
     assert!(received == sent);
 }
@@ -71,6 +72,7 @@ async fn a_stream_larger_than_the_maximum_frame_arrives_intact() {
     let (a, b) =
         pair_of(settings("a@127.0.0.1").config(config()), settings("b@127.0.0.1").config(config()))
             .await;
+
     for (from, to) in [(&a, &b), (&a, &a)] {
         let (writer, reader) = open(from, to).await;
         assert_eq!(reader.header::<String>().unwrap(), "header");
@@ -93,6 +95,7 @@ async fn write_to_a_paused_reader(window: StreamWindow) -> usize {
     let (mut writer, mut reader) = open_with(&a, &b, window).await;
     let mut written = 0;
     let block = data(10_000);
+
     // The writer counts as blocked once it has accepted nothing for 20 round trips.
     let mut quiet = 0;
     while quiet < 20 {
@@ -104,6 +107,7 @@ async fn write_to_a_paused_reader(window: StreamWindow) -> usize {
             }
         }
     }
+
     let read = async {
         let mut read = 0;
         while let Some(piece) = reader.next().await.unwrap() {
@@ -224,6 +228,7 @@ async fn the_outcome_of_a_stream_is_sticky_at_both_ends() {
     for _ in 0..2 {
         assert_eq!(reader.next().await, Err(StreamError::Dropped));
     }
+
     let (mut writer, reader) = open(&a, &b).await;
     drop(reader);
     let write = async { while writer.write_all(&data(100_000)).await.is_ok() {} };
@@ -243,10 +248,12 @@ async fn a_sender_that_ignores_the_window_is_refused() {
     let (node, _) = simulated_pair().await;
     let mut listener = listen(&node).await;
     listener.set_window(StreamWindow::new(1).unwrap());
+    // Open the stream by hand, because a `StreamWriter` would respect the window.
     let opening = vec![0xFF, b's', b't', 1].into();
     let opening = node.call_bytes((node.id(), depot()), opening, CallOptions::default());
     let (acceptance, _reader) = tokio::join!(opening, listener.accept());
     let (receiver, _window): (ProcessId, u32) = read_whole(&acceptance.unwrap()).unwrap();
+
     // Each call times out and is canceled, so only the window can reject a chunk, not a call limit.
     for offset in 0..10_u64 {
         let piece = [&offset.to_le_bytes()[..], b"x"].concat().into();
@@ -337,6 +344,7 @@ async fn bytes_that_are_flushed_into_a_full_window_arrive_without_a_further_writ
 #[tokio::test(start_paused = true)]
 async fn monitors_follow_calls_that_look_like_chunks() {
     let (a, b) = simulated_pair().await;
+    // The server exits at call 60 of 100, so a monitor that follows all calls finds no process.
     let exit_early = |mut process: Process| async move {
         let mut requests = Vec::new();
         for _ in 0..60 {

@@ -38,11 +38,13 @@ async fn publications_to_many_topics_in_turn_keep_their_order() {
             }
         }));
     }
+
     for number in 0..200 {
         for topic in &topics {
             topic.publish(&(number, "x".repeat(2_000))).await.unwrap();
         }
     }
+
     for reader in readers {
         reader.await.unwrap();
     }
@@ -60,6 +62,7 @@ async fn connections_and_a_forwarder_on_different_threads_lose_and_reorder_nothi
     let mut subscriber = local.subscribe_with(WhenFull::Wait, small).await.unwrap();
     let remote = a.topic("t").await.unwrap();
     let topics = [remote.clone().on(a.channel("bulk").unwrap()).unwrap(), remote, local];
+
     let mut next = [0; 3];
     for length in (0..BURSTS).map(|burst| 1 + burst % 7) {
         for (feed, topic) in topics.iter().cloned().enumerate() {
@@ -99,6 +102,7 @@ async fn publications_right_after_a_subscription_arrive_in_order() {
         }
         assert_eq!((a.groups().await, b.topic_counts().nodes), (Ok(vec![]), 1));
     }
+
     eventually(|| a.topic_counts().topics == 0 && b.topic_counts().subscribers == 0).await;
     tokio::join!(a.shutdown(), b.shutdown());
 }
@@ -110,6 +114,7 @@ async fn a_process_can_subscribe_and_invalid_input_is_rejected() {
     let here = b.topic::<String>("t").await.unwrap();
     let mut process = b.attach(SpawnOptions::default()).await.unwrap();
     here.feed(process.id(), WhenFull::Miss).await.unwrap();
+
     let refused = |refusal| Some(TopicError::Refused(refusal));
     let far = there.feed(process.id(), WhenFull::Miss).await;
     assert_eq!(far.err(), refused(TopicRefusal::NotHere(process.id())));
@@ -118,12 +123,15 @@ async fn a_process_can_subscribe_and_invalid_input_is_rejected() {
         refused(TopicRefusal::NameTooLong(256))
     );
     let long = there.publish(&"x".repeat(1 << 20)).await;
+    // The encoding adds a length prefix of 3 bytes.
     assert_eq!(long.err(), refused(TopicRefusal::MessageTooLong((1 << 20) + 3)));
     assert!(there.clone().on(ChannelId(99)).is_err());
+
     there.publish(&"hello".to_owned()).await.unwrap();
     let input = soon(process.receive()).await.unwrap();
     let event = TopicEvent::read(input.payload().unwrap());
     assert_eq!(event, Some(("t", Message("hello".to_owned()))));
+
     here.unsubscribe(process.id()).await.unwrap();
     eventually(|| a.topic_counts().topics == 0).await;
     tokio::join!(a.shutdown(), b.shutdown());
@@ -137,13 +145,17 @@ async fn a_stalled_subscriber_blocks_nobody_and_learns_how_many_messages_it_miss
     let small = SpawnOptions::default().mailbox(2, 1 << 20);
     let mut stuck = here.subscribe_with(WhenFull::Miss, small).await.unwrap();
     let mut reader = here.subscribe().await.unwrap();
+
     for number in 0..100 {
         there.publish(&number).await.unwrap();
         assert_eq!(soon(reader.recv()).await, Some(Message(number)));
     }
+
+    // The mailbox holds 2 of the 100 messages.
     for event in [Message(0), Message(1), Missed(98)] {
         assert_eq!(soon(stuck.recv()).await, Some(event));
     }
+
     tokio::join!(a.shutdown(), b.shutdown());
     assert_eq!(soon(reader.recv()).await, None);
 }
@@ -153,20 +165,24 @@ async fn a_subscriber_can_apply_backpressure_to_the_publishers_of_its_topic() {
     let network = Some(SimulatedNetwork::new(1));
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
     let cluster = joined(2, driver).await;
+    // Node 0 publishes, and node 1 subscribes.
     let topic = async |node, name| cluster.node(node).topic::<u32>(name).await.unwrap();
     let slow = topic(0, "slow").await;
     let other = topic(0, "other").await;
     let options = SpawnOptions::default();
     let mut waiting = topic(1, "slow").await.subscribe_with(WhenFull::Wait, options).await.unwrap();
     let mut reader = topic(1, "other").await.subscribe().await.unwrap();
+
     let mut sent = 0;
     while timeout(5 * SECOND, slow.publish(&sent)).await.is_ok() {
         sent += 1;
         assert!(sent < 1_000, "the publisher never waits");
         pass(Duration::from_millis(50)).await;
     }
+
     other.publish(&7).await.unwrap();
     assert_eq!(soon(reader.recv()).await, Some(Message(7)));
+
     for number in 0..sent {
         assert_eq!(soon(waiting.recv()).await, Some(Message(number)));
     }
@@ -179,12 +195,15 @@ async fn a_subscriber_can_apply_backpressure_to_the_publishers_of_its_topic() {
 
 #[tokio::test(start_paused = true)]
 async fn nodes_without_topics_and_nodes_that_stop_leave_no_gap() {
+    // Node 0 subscribes, node 1 publishes and stops, and node 2 never uses topics.
     let cluster = simulated(1, 3, Config::default()).await;
     cluster.join_all(DEADLINE).await.unwrap();
     let mut subscriber =
         cluster.node(0).topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+
     cluster.node(1).topic("t").await.unwrap().publish(&1_u32).await.unwrap();
     cluster.node(1).shutdown().await;
+
     assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
     assert_eq!(timeout(30 * SECOND, subscriber.recv()).await.ok(), None);
     assert_eq!(cluster.node(0).topic_counts().nodes, 0);
@@ -197,6 +216,7 @@ async fn a_graceful_restart_with_stored_state_causes_no_gap() {
     let mut cluster = cluster.start().await.unwrap();
     let mut subscriber =
         cluster.node(0).topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
+
     for number in 0..3 {
         cluster.join_all(DEADLINE).await.unwrap();
         cluster.node(1).topic("t").await.unwrap().publish(&number).await.unwrap();
@@ -216,10 +236,12 @@ async fn a_graceful_shutdown_causes_a_gap_if_an_unseen_incarnation_ran_afterward
     b.topic("t").await.unwrap().publish(&0_u32).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, Some(Message(0)));
     b.shutdown().await;
+
     // `a` never sees this incarnation, because it belongs to another cluster.
     let mut apart = stored.clone();
     apart.config.cluster = "apart".parse().unwrap();
     Node::start(apart).await.unwrap().shutdown().await;
+
     let b = Node::start(stored).await.unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, Some(TopicEvent::Gap));
@@ -233,10 +255,12 @@ async fn killing_the_topic_server_stops_its_forwarders_and_topics_work_again() {
     let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
     b.group("room").await.unwrap().join(subscriber.id()).await.unwrap();
     let before = b.processes().len();
+
     b.exit(b.whereis(TOPIC_SERVER).unwrap(), ExitReason::Kill).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, None);
     // The server, the forwarder and the subscriber.
     eventually(|| b.processes().len() == before - 3 && b.group_counts().members == 0).await;
+
     let mut subscriber = b.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
     there.publish(&7).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, Some(Message(7)));
@@ -248,6 +272,8 @@ async fn a_task_that_publishes_to_nobody_lets_other_tasks_run() {
     let (a, b) = pair().await;
     let topic = a.topic::<u32>("t").await.unwrap();
     topic.publish(&0).await.unwrap();
+
+    // The runtime has one thread, so this task runs only if `publish` yields.
     let other = tokio::spawn(async {});
     for number in 0..1_000 {
         topic.publish(&number).await.unwrap();
@@ -262,9 +288,12 @@ async fn a_node_that_uses_topics_shuts_down_gracefully_when_its_last_handle_is_d
     let mut subscriber = a.topic::<u32>("t").await.unwrap().subscribe().await.unwrap();
     let topic = b.topic::<u32>("t").await.unwrap();
     let own = topic.subscribe().await.unwrap();
+
+    // `topic` and `own` outlive the node's handle.
     drop(b);
     topic.publish(&1).await.unwrap();
     assert_eq!(soon(subscriber.recv()).await, Some(Message(1)));
+
     drop((topic, own));
     eventually(|| a.peers().is_empty() && a.topic_counts().nodes == 0).await;
     a.shutdown().await;
@@ -280,10 +309,13 @@ async fn a_peer_with_stalled_connections_blocks_neither_publishing_nor_subscribi
     let topic = a.topic::<String>("t").await.unwrap();
     let mut here = topic.subscribe().await.unwrap();
     let mut there = b.topic::<String>("t").await.unwrap().subscribe().await.unwrap();
+
+    // Publish until the remote subscription is known to work.
     while timeout(SECOND / 10, there.recv()).await.is_err() {
         topic.publish(&String::new()).await.unwrap();
         soon(here.recv()).await;
     }
+
     proxy.cut(Cut { there: true, back: true });
     // Publish more than the socket buffers can hold.
     let text = "x".repeat(1 << 19);
@@ -291,6 +323,7 @@ async fn a_peer_with_stalled_connections_blocks_neither_publishing_nor_subscribi
         soon(topic.publish(&text)).await.unwrap();
         assert!(matches!(soon(here.recv()).await, Some(Message(_))));
     }
+
     soon(a.topic::<()>("new").await.unwrap().subscribe()).await.unwrap();
     assert!(a.is_connected(b.id()));
 }

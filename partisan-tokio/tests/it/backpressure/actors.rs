@@ -104,6 +104,7 @@ async fn messages_of_an_actor_to_itself_are_exempt_from_backpressure() {
     let mut left = 5_000;
     let mut watcher = slow(&node).await;
     let done = watcher.id();
+
     let actor = spawn(&node, move |cx, input| {
         if input.is_none() {
             return (0..left).for_each(|_| cx.send(&cx.me().into(), Bytes::new()));
@@ -114,6 +115,7 @@ async fn messages_of_an_actor_to_itself_are_exempt_from_backpressure() {
         }
     });
     actor.await;
+
     assert_eq!(next_number(&mut watcher).await, 1);
 }
 
@@ -123,6 +125,7 @@ async fn an_actor_with_unbounded_pending_output_is_killed_and_reported() {
     let receiver = slow(&node).await;
     let long = numbered(0, OUTPUT_BYTES_MAX / 64);
     let to = receiver.id();
+    // From its first input on, a timer makes the actor send forever to a process that never reads.
     let actor = spawn(&node, move |cx, input| {
         if input.is_some() {
             cx.send(&to.into(), long.clone());
@@ -130,9 +133,11 @@ async fn an_actor_with_unbounded_pending_output_is_killed_and_reported() {
         }
     });
     let actor = actor.await;
+
     let mut watcher = slow(&node).await;
     watcher.monitor(actor).await;
     watcher.send(actor, &()).await.unwrap();
+
     let down = soon(watcher.receive()).await.unwrap();
     let partisan_tokio::Input::Signal(Signal::Down { reason, .. }) = down else { panic!() };
     assert_eq!((reason, node.counters().reported_errors), (ExitReason::SystemLimit, 1));
@@ -146,7 +151,9 @@ async fn calls_of_an_actor_wait_for_a_full_lane_and_keep_their_order_with_messag
     let (a, b) = pair_of(small, settings("b@127.0.0.1")).await;
     let mut server = b.attach(SpawnOptions::default().mailbox(COUNT, usize::MAX)).await.unwrap();
     let to = server.id();
+
     let caller = spawn(&a, move |cx, input| {
+        // Only when the actor starts: nine large calls, then a small message, repeatedly.
         for number in (0..COUNT).filter(|_| input.is_none()) {
             match number % 10 {
                 9 => cx.send(&to.into(), numbered(number, 8)),
@@ -155,6 +162,7 @@ async fn calls_of_an_actor_wait_for_a_full_lane_and_keep_their_order_with_messag
         }
     });
     caller.await;
+
     for number in 0..COUNT {
         assert_eq!(next_number(&mut server).await, number);
     }
@@ -173,6 +181,7 @@ async fn new_streams_open_while_other_streams_saturate_their_lane() {
             });
         }
     });
+
     let copy_files = |_| async {
         for _ in 0..4 {
             let opened = a.open_stream((b.id(), name.clone()), &(), Duration::from_secs(30));
@@ -191,6 +200,7 @@ async fn a_deadline_does_not_refuse_a_message_on_a_monotonic_channel() {
     let [mut a, mut b] = ["a@127.0.0.1", "b@127.0.0.1"].map(settings);
     (a.config.channels, b.config.channels) = (channels.clone(), channels);
     let (a, b) = pair_of(a, b).await;
+
     let options = SendOptions::default().channel(a.channel("state").unwrap());
     for number in 0..200_u32 {
         a.send(b.id(), &number, &options.clone().deadline(Duration::ZERO)).await.unwrap();
@@ -208,7 +218,9 @@ async fn shutdown_lets_supervisors_terminate_their_children_in_reverse_order() {
         tree = tree.child(ChildSpec::new(id, child).trap_exit());
     }
     node.start_supervisor(tree).await.unwrap();
+
     node.shutdown().await;
+
     let order: Vec<_> = std::iter::from_fn(|| ends.try_recv().ok()).map(|(id, _)| id).collect();
     assert_eq!(order, ["e", "d", "c", "b", "a"]);
     assert_eq!(node.counters().reported_errors, 0);
@@ -219,6 +231,7 @@ async fn a_stream_confirmation_is_flushed_before_shutdown() {
     let (a, b) = pair().await;
     let name = ProcessName::new("files").unwrap();
     let mut listener = b.listen_for_streams(name.clone()).await.unwrap();
+
     let write = async {
         let stream = a.open_stream((b.id(), name), &(), CallOptions::default()).await;
         stream.unwrap().finish().await
@@ -229,6 +242,7 @@ async fn a_stream_confirmation_is_flushed_before_shutdown() {
         stream.confirm().unwrap();
         b.shutdown().await;
     };
+
     assert_eq!(soon(async { tokio::join!(write, read) }).await.0, Ok(()));
 }
 
@@ -242,12 +256,14 @@ async fn the_output_of_an_actor_is_flushed_before_shutdown() {
         (0..COUNT).for_each(|number| cx.send(&to.into(), numbered(number, 8 << 10)));
     });
     sender.await;
+
     let read = async {
         for number in 0..COUNT {
             assert_eq!(next_number(&mut receiver).await, number);
         }
     };
     tokio::join!(a.shutdown(), read);
+
     eventually(|| !b.is_connected(a.id())).await;
     assert_eq!(a.counters().reported_warnings, 0);
 }
@@ -256,6 +272,7 @@ async fn the_output_of_an_actor_is_flushed_before_shutdown() {
 async fn a_message_of_an_actor_that_can_never_be_sent_is_reported() {
     let node = start("a@127.0.0.1").await;
     spawn(&node, |cx, _| {
+        // The node has no such channel.
         let lane = Lane { channel: ChannelId(99), key: None };
         cx.send_on(&cx.me().into(), lane, Bytes::new());
     })

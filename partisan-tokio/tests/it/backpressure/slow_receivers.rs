@@ -66,6 +66,7 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
         }
     })
     .await;
+
     let mut busy = b.register("busy").unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
     let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
@@ -77,6 +78,7 @@ async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
     }
     a.broadcast("default", "to all").await.unwrap();
     assert_eq!(next_broadcast(&mut heard).await.decode::<String>().unwrap(), "to all");
+
     for mailbox in &mut paused {
         expect(mailbox, 0..MAILBOX_CAPACITY).await;
     }
@@ -112,6 +114,8 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
     let (a, b) = simulated_pair().await;
     let mut heard = b.broadcasts("default", partisan_tokio::Overflow::Wait).unwrap();
     b.register_function("double", |n: u32| async move { Ok::<_, ()>(2 * n) }).unwrap();
+
+    // Broadcast until backpressure blocks one. Calls must keep working meanwhile.
     let mut sent = 0_u64;
     let waiting = loop {
         let sender = a.clone();
@@ -126,6 +130,7 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
         outcome.unwrap().unwrap();
         sent += 1;
     };
+
     assert!(sent >= MAILBOX_CAPACITY, "waits after {sent}");
     for number in 0..sent {
         assert_eq!(next_broadcast(&mut heard).await.decode::<(u64, String)>().unwrap().0, number);
@@ -144,12 +149,14 @@ async fn reliable_messages_are_blocked_only_by_their_own_receiver() {
         destination: Destination::name(name).unwrap(),
         ..SendReliable::new(b.id(), postcard::to_allocvec(&(sent, vec![7_u8])).unwrap())
     };
+
     let sender = a.clone();
     let held = reliable("paused");
     let waiting = tokio::spawn(async move { sender.send_reliable(held).await });
     soon(a.send_reliable(reliable("busy"))).await.unwrap();
     expect(&mut busy, sent..sent + 1).await;
     assert!(!waiting.is_finished());
+
     expect(&mut paused, 0..sent + 1).await;
     soon(waiting).await.unwrap().unwrap();
 }

@@ -65,12 +65,14 @@ async fn a_local_or_remote_process_can_be_called_by_id_and_by_name() {
     let (a, b) = pair().await;
     let server = a.spawn_with(SpawnOptions::default().name(named("echo")), echo).await.unwrap();
     let caller = me(&b).await;
+
     for node in [&a, &b] {
         let answer: String = node.call(server, "hi", DEADLINE).await.unwrap();
         assert_eq!(answer, "hi");
         let name = (a.id(), named("echo"));
         assert_eq!(node.call::<_, u64>(name, &7_u64, DEADLINE).await.unwrap(), 7);
     }
+
     let payload = Bytes::from(vec![9; 3 << 20]);
     let bulk = CallOptions::from(DEADLINE).channel(b.channel("bulk").unwrap()).key(5);
     assert!(caller.call_bytes(server, payload.clone(), bulk).await.unwrap() == payload);
@@ -85,13 +87,16 @@ async fn every_failure_has_its_own_error() {
         let b = b.clone();
         async move { b.call::<_, String>(server, "x", DEADLINE).await.unwrap_err() }
     };
+
     let gone = me(&a).await.id();
     eventually(|| a.processes().is_empty()).await;
     assert_eq!(call(gone.into()).await, failed(Failure::NoProcess));
     assert_eq!(call((a.id(), named("no")).into()).await, failed(Failure::NoProcess));
+
     let stranger = ProcessId { node: crate::support::name("c@h").id(), ..gone };
     let unknown = CommandError::UnknownNode(stranger.node);
     assert_eq!(call(stranger.into()).await, CallError::NotSent(unknown).into());
+
     let ends = |mut process: Process| async move {
         process.receive().await;
         ExitReason::other(b"why").unwrap()
@@ -99,18 +104,22 @@ async fn every_failure_has_its_own_error() {
     let ending = a.spawn(ends).await.unwrap();
     let exited = Failure::Exited(ExitReason::other(b"why").unwrap());
     assert_eq!(call(ending.into()).await, failed(exited));
+
     let refusing = a.spawn(|mut process: Process| async move {
         let Some(Input::Request(request)) = process.receive().await else { return };
         request.refuse(Failure::Overloaded).await.unwrap();
         process.receive().await;
     });
     assert_eq!(call(refusing.await.unwrap().into()).await, failed(Failure::Overloaded));
+
     let server = a.spawn(echo).await.unwrap();
     let decode = b.call::<_, u64>(server, &[0xff_u8; 0], DEADLINE).await;
     assert!(matches!(decode, Err(RequestError::Decode(_))), "{decode:?}");
+
     let (silent, _requests) = spawn_silent_server(&a).await;
     let late = b.call::<_, u64>(silent, "x", Duration::from_millis(20)).await.unwrap_err();
     assert!(late.is_timeout());
+
     let process = me(&a).await;
     let itself = process.call::<_, u64>(process.id(), "x", DEADLINE).await.unwrap_err();
     assert_eq!(itself, CallError::CallingItself.into());
@@ -126,12 +135,14 @@ async fn pending_calls_fail_when_the_calling_node_shuts_down() {
     let of_process = me(&b).await;
     let other = of_process.send_request::<_, u64>(silent, "x", forever).await.unwrap();
     soon(requests.recv()).await.unwrap();
+
     soon(b.shutdown()).await;
     let lost = RequestError::from(CallError::NoConnection);
     let over = [RequestError::Stopped, lost.clone()];
     assert!(over.contains(&soon(handle.answer()).await.unwrap_err()));
     let over = [RequestError::Ended, lost];
     assert!(over.contains(&soon(other.answer()).await.unwrap_err()));
+
     // The error says that the node has stopped, not that the process does not exist.
     let late = b.call::<_, u64>(silent, "x", forever);
     assert_eq!(soon(late).await.unwrap_err(), RequestError::Stopped);
@@ -146,6 +157,7 @@ async fn a_late_reply_never_reaches_another_call() {
     let (a, b) = simulated_pair().await;
     let (slow, mut requests) = spawn_silent_server(&a).await;
     let caller = me(&b).await;
+
     for round in 0..20_u64 {
         let late = caller.call::<_, u64>(slow, &round, Duration::from_millis(50)).await;
         assert!(late.unwrap_err().is_timeout());
@@ -156,6 +168,7 @@ async fn a_late_reply_never_reaches_another_call() {
         new.reply(&2_u64).await.unwrap();
         assert_eq!(handle.answer().await.unwrap(), 2);
     }
+
     // Each request was canceled when it timed out, or its reply arrived and was counted as late.
     await_no_pending_calls(&[&a, &b]).await;
     let mut caller = caller;
@@ -172,10 +185,12 @@ async fn a_request_can_be_awaited_again_or_canceled() {
     soon(requests.recv()).await.unwrap().reply(&5_u64).await.unwrap();
     assert_eq!(soon(handle.wait(DEADLINE)).await, Some(Ok(5)));
     assert_eq!(handle.check(), Some(Err(RequestError::Taken)));
+
     let abandoned = b.send_request::<_, u64>(silent, "x", DEADLINE).await.unwrap();
     let timeout = abandoned.receive(Duration::from_millis(5)).await.unwrap_err();
     assert!(timeout.is_timeout());
     await_no_pending_calls(&[&b]).await;
+
     // Dropping the future cancels a request as well.
     let call = b.call::<_, u64>(silent, "x", DEADLINE);
     let _ = tokio::time::timeout(Duration::from_millis(5), call).await.unwrap_err();
@@ -203,11 +218,13 @@ async fn check_returns_a_reply_that_has_arrived() {
 
 #[tokio::test]
 async fn any_process_on_any_node_may_reply() {
+    // `b` calls a process on `a`, which delegates the reply to a process on `c`.
     let (a, b) = pair().await;
     let c = start("c@127.0.0.1").await;
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     fully_connected(&c, &b).await;
     fully_connected(&b, &c).await;
+
     let answerer = c
         .spawn(|mut process: Process| async move {
             while let Some(Input::Message(message)) = process.receive().await {
@@ -220,6 +237,7 @@ async fn any_process_on_any_node_may_reply() {
         })
         .await
         .unwrap();
+
     let delegating = a
         .spawn(move |mut process: Process| async move {
             while let Some(Input::Request(request)) = process.receive().await {
@@ -229,10 +247,12 @@ async fn any_process_on_any_node_may_reply() {
         })
         .await
         .unwrap();
+
     for _ in 0..3 {
         let answer: String = b.call(delegating, "who?", DEADLINE).await.unwrap();
         assert_eq!(answer, "from the third");
     }
+    // The second reply to each of the three calls.
     eventually(|| b.counters().protocol.calls.late == 3).await;
     await_no_pending_calls(&[&a, &b, &c]).await;
 }
@@ -257,9 +277,11 @@ async fn a_call_to_several_nodes_reports_those_that_failed() {
     .await
     .unwrap();
     c.spawn_with(options(), answering(3)).await.unwrap();
+
     let stranger = crate::support::name("d@h").id();
     let nodes = [c.id(), b.id(), stranger, a.id(), c.id()];
     let asked = a.multi_call::<_, u64>(nodes, &named("s"), "x", Duration::from_millis(200)).await;
+
     assert_eq!(asked.replies, [(c.id(), 3), (a.id(), 1), (c.id(), 3)]);
     let [(first, timeout), (second, unsent)] = &asked.bad_nodes[..] else { panic!() };
     assert_eq!((*first, *second), (b.id(), stranger));
@@ -274,6 +296,7 @@ async fn an_abcast_reaches_all_given_nodes() {
     let mut here = a.attach(options()).await.unwrap();
     let mut there = b.attach(options()).await.unwrap();
     let nodes = [a.id(), crate::support::name("nobody@h").id(), b.id()];
+
     a.abcast(nodes, &named("s"), "all").await;
     for process in [&mut here, &mut there] {
         let Some(Input::Message(message)) = soon(process.receive()).await else { panic!() };
@@ -296,6 +319,7 @@ async fn a_call_does_not_overtake_earlier_messages_with_its_ordering_key() {
         }
     });
     let server = server.await.unwrap();
+
     let mut sent = 0;
     for round in 0..50 {
         for _ in 0..=round * 3 {
@@ -315,6 +339,7 @@ async fn a_request_for_a_full_mailbox_is_refused() {
     let id = server.id();
     let one = b.send_request::<_, u64>(id, "1", DEADLINE).await.unwrap();
     let two = b.send_request::<_, u64>(id, "2", DEADLINE).await.unwrap();
+
     let refused = b.call::<_, u64>(id, "3", DEADLINE).await.unwrap_err();
     assert_eq!(refused, failed(Failure::Overloaded));
     drop((one, two));
@@ -327,6 +352,7 @@ async fn requests_to_a_process_that_exits_fail_with_its_exit_reason() {
     let server = me(&a).await;
     let waiting = b.send_request::<_, u64>(server.id(), "x", DEADLINE).await.unwrap();
     await_pending_calls(&a, (0, 1)).await;
+
     drop(server);
     let exited = failed(Failure::Exited(ExitReason::Normal));
     assert_eq!(soon(waiting.answer()).await.unwrap_err(), exited);
@@ -344,8 +370,10 @@ async fn a_caller_that_exits_leaks_no_pending_call() {
         .unwrap();
     let request = soon(requests.recv()).await.unwrap();
     assert_eq!(request.reply_to.caller(), caller);
+
     b.exit(caller, ExitReason::Kill).await.unwrap();
     await_no_pending_calls(&[&a, &b]).await;
+
     request.reply(&1_u64).await.unwrap();
     eventually(|| a.counters().protocol.calls.unsent == 1).await;
     assert_eq!(b.counters().protocol.calls.late, 0);
@@ -356,6 +384,7 @@ async fn concurrent_large_calls_wait_for_lane_capacity_and_all_succeed() {
     let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..driver() };
     let (a, b) = pair_with(tight).await;
     let server = a.spawn(echo).await.unwrap();
+
     let mut callers = tokio::task::JoinSet::new();
     for number in 0..64_u8 {
         let b = b.clone();
@@ -368,6 +397,7 @@ async fn concurrent_large_calls_wait_for_lane_capacity_and_all_succeed() {
         });
     }
     soon(callers.join_all()).await;
+
     await_no_pending_calls(&[&a, &b]).await;
     let counters = (a.counters().protocol.calls, b.counters().protocol.calls);
     assert_eq!((counters.0.unsent, counters.1.timeouts, counters.1.late), (0, 0, 0));
@@ -383,11 +413,13 @@ async fn concurrent_large_replies_wait_for_lane_capacity_and_all_arrive() {
         let request = Bytes::copy_from_slice(&[number]);
         calls.push(b.send_request_bytes(server, request, DEADLINE).await.unwrap());
     }
+
     for _ in 0..64 {
         let request = soon(requests.recv()).await.unwrap();
         let answer = vec![request.payload[0]; 100_000];
         request.reply_bytes(answer.into()).await.unwrap();
     }
+
     for (number, call) in (0..).zip(calls) {
         assert!(soon(call.answer()).await.unwrap() == vec![number; 100_000]);
     }
@@ -401,11 +433,13 @@ async fn a_reply_is_deferred_until_an_injected_partition_is_resolved() {
     let (server, mut requests) = spawn_silent_server(&a).await;
     let mut call = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let request = soon(requests.recv()).await.unwrap();
+
     let partition = a.inject_partition(1).await.unwrap();
     request.reply(&7_u64).await.unwrap();
     // If the reply had been sent, it would arrive before this query completes.
     assert!(b.process_info(server).await.is_err());
     assert_eq!(call.check(), None);
+
     a.resolve_partition(partition).await.unwrap();
     assert_eq!(soon(call.answer()).await, Ok(7));
     await_no_pending_calls(&[&a, &b]).await;
@@ -416,12 +450,15 @@ async fn a_timeout_also_expires_calls_that_nobody_awaits() {
     let (a, b) = simulated_pair().await;
     let never = |(): ()| async { std::future::pending::<Result<(), ()>>().await };
     a.register_function("never", never).unwrap();
+
     let limit = Duration::from_millis(50);
     b.rpc_cast(a.id(), "never", &(), limit).await.unwrap();
     let (silent, _requests) = spawn_silent_server(&a).await;
     let call = b.send_request::<_, u64>(silent, "", limit).await.unwrap();
+
     await_no_pending_calls(&[&a, &b]).await;
     assert_eq!(call.answer().await, Err(CallError::Timeout.into()));
+    // The cast and the request.
     assert_eq!(b.counters().protocol.calls.timeouts, 2);
 }
 
@@ -437,11 +474,14 @@ async fn limited_pair() -> (Node, Node) {
 async fn calls_between_nodes_are_limited() {
     let (a, b) = limited_pair().await;
     let (server, mut requests) = spawn_silent_server(&a).await;
+
+    // The second call exceeds the incoming limit of `a`, and the third the outgoing limit of `b`.
     let first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let second = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let third = b.call::<_, u64>(server, "", DEADLINE).await;
     assert_eq!(third, Err(CallError::TooManyCalls { limit: 2 }.into()));
     assert_eq!(soon(second.answer()).await, Err(failed(Failure::Overloaded)));
+
     soon(requests.recv()).await.unwrap().reply(&1_u64).await.unwrap();
     assert_eq!(soon(first.answer()).await, Ok(1));
     assert_eq!(a.counters().protocol.calls.overloaded, 1);
@@ -451,11 +491,15 @@ async fn calls_between_nodes_are_limited() {
 async fn calls_through_the_event_loop_share_the_limits_of_other_calls() {
     let (a, b) = limited_pair().await;
     let (server, _requests) = spawn_silent_server(&a).await;
+    // This call takes the only incoming slot of `a`, and one of the two outgoing slots of `b`.
     let _first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     assert_eq!(b.is_alive(server).await, Err(failed(Failure::Overloaded)));
+
     b.register_function("never", |(): ()| std::future::pending::<Result<(), ()>>()).unwrap();
     let _second = b.rpc_async::<_, ()>(b.id(), "never", &(), DEADLINE).await.unwrap();
     assert_eq!(b.is_alive(server).await, Err(CallError::TooManyCalls { limit: 2 }.into()));
+
+    // A call to a local process is not subject to these limits.
     let local = b.spawn(echo).await.unwrap();
     assert_eq!(b.call(local, &7_u64, DEADLINE).await, Ok(7_u64));
 }
@@ -464,6 +508,8 @@ async fn calls_through_the_event_loop_share_the_limits_of_other_calls() {
 async fn a_local_call_times_out_on_time_and_never_early() {
     let node = start_simulated("a@127.0.0.1").await;
     let (silent, _requests) = spawn_silent_server(&node).await;
+
+    // The timeout, and how many milliseconds late it may fire.
     for (millis, slack) in [(0, 0), (999, 1), (5_000, 102), (20, 1), (1_000, 102)] {
         let began = tokio::time::Instant::now();
         let outcome = node.call::<_, u64>(silent, "", Duration::from_millis(millis)).await;
@@ -471,6 +517,7 @@ async fn a_local_call_times_out_on_time_and_never_early() {
         let waited = began.elapsed().as_millis() as u64;
         assert!((millis..=millis + slack).contains(&waited), "{waited} ms for {millis}");
     }
+
     assert_eq!(node.calls_under_way().await, Ok((0, 0)));
     assert_eq!(node.counters().protocol.calls.timeouts, 5);
 }
@@ -480,7 +527,9 @@ async fn calls_that_fail_immediately_yield_to_other_tasks() {
     let node = start("a@127.0.0.1").await;
     let other = node.clone();
     let options = SpawnOptions::default().name(named("late"));
+    // The runtime has one thread, so this task runs only if the failing calls yield.
     tokio::spawn(async move { other.spawn_with(options, echo).await });
+
     for _ in 0..10_000 {
         if node.call::<_, u64>((node.id(), named("late")), &1_u64, DEADLINE).await.is_ok() {
             return;
@@ -501,6 +550,7 @@ async fn pair_with_short_keep_alive(network: &SimulatedNetwork) -> (Node, Node) 
 
 #[tokio::test(start_paused = true)]
 async fn a_half_open_connection_fires_monitors_and_fails_calls_once_on_both_sides() {
+    // Cut both directions, then each one alone. 0 stands for `a`, and 1 for `b`.
     for cuts in [&[(0, 1), (1, 0)][..], &[(1, 0)], &[(0, 1)]] {
         let network = SimulatedNetwork::new(1);
         let (a, b) = pair_with_short_keep_alive(&network).await;
@@ -560,6 +610,7 @@ async fn a_process_can_make_a_call_while_another_one_waits() {
         .unwrap();
     let quick = node.spawn(echo).await.unwrap();
     let caller = me(&node).await;
+
     let (first, second) = tokio::join!(caller.call::<_, String>(slow, "x", DEADLINE), async {
         let answer = caller.call::<_, String>(quick, "quick", DEADLINE).await;
         gate.notify_one();
@@ -630,6 +681,7 @@ async fn dropping_a_collection_cancels_all_its_requests() {
         soon(requests.recv()).await.unwrap();
     }
     assert_eq!(asked.len(), 3);
+
     drop(asked);
     await_no_pending_calls(&[&a, &b]).await;
 }
@@ -639,10 +691,12 @@ async fn a_call_with_a_deferred_reply_counts_as_one_pending_call() {
     let node = start("a@127.0.0.1").await;
     let mut server = node.attach(SpawnOptions::default()).await.unwrap();
     let options = CallOptions::default();
+
     let call = node.send_request::<_, u8>(server.id(), "later?", options).await.unwrap();
     assert_eq!(node.calls_under_way().await, Ok((1, 1)));
     let Some(Input::Request(request)) = soon(server.receive()).await else { panic!() };
     assert_eq!(node.calls_under_way().await, Ok((1, 1)));
+
     request.reply(&7_u8).await.unwrap();
     assert_eq!(call.answer().await, Ok(7));
     assert_eq!(node.calls_under_way().await, Ok((0, 0)));

@@ -53,6 +53,7 @@ async fn a_function_can_be_called_from_every_node() {
         let error = node.rpc::<_, u64>(a.id(), "halve", &1_u64, DEADLINE).await.unwrap_err();
         assert_eq!(error.thrown::<Refusal>(), Some(Refusal::TooSmall(1)));
     }
+
     a.register_function_bytes("reverse", |bytes: Bytes| async move {
         Ok(bytes.iter().rev().copied().collect())
     })
@@ -70,6 +71,7 @@ async fn each_kind_of_rpc_failure_has_its_own_error() {
         Ok::<_, ()>(())
     })
     .unwrap();
+    // A name with spaces is refused.
     a.register_function("panic at once", |()| -> std::future::Ready<Result<(), ()>> {
         panic!("at once")
     })
@@ -83,6 +85,7 @@ async fn each_kind_of_rpc_failure_has_its_own_error() {
         let to = a.id();
         async move { b.rpc::<_, ()>(to, name, "oh", DEADLINE).await.unwrap_err() }
     };
+
     assert_eq!(failure(call("panic").await), Failure::Exited(ExitReason::panicked("oh")));
     let at_once = b.rpc::<_, ()>(a.id(), "panic_at_once", &(), DEADLINE).await.unwrap_err();
     assert_eq!(failure(at_once), Failure::Exited(ExitReason::panicked("at once")));
@@ -93,6 +96,7 @@ async fn each_kind_of_rpc_failure_has_its_own_error() {
     let decode = b.rpc::<_, (u64, u64)>(&a.name(), "halve", &4_u64, DEADLINE).await.unwrap_err();
     assert!(matches!(decode, RequestError::Decode(_)));
     assert!(matches!(call("white space").await, RequestError::Name(_)));
+
     // None of the failures affects later calls.
     assert_eq!(b.rpc::<_, u64>(a.id(), "halve", &4_u64, DEADLINE).await.unwrap(), 2);
 }
@@ -115,11 +119,13 @@ async fn oversized_requests_and_replies_fail_with_the_reason() {
         .unwrap();
     a.register_function("refuse", |count: usize| async move { Err::<(), _>(vec![0_u8; count]) })
         .unwrap();
+
     let long = 100_000_usize;
     let answer = b.rpc::<_, Vec<u8>>(a.id(), "zeros", &long, DEADLINE).await.unwrap_err();
     assert_eq!(failure(answer), Failure::AnswerTooLarge);
     let error = b.rpc::<_, ()>(a.id(), "refuse", &long, DEADLINE).await.unwrap_err();
     assert!(matches!(failure(error), Failure::Exited(_)));
+
     b.register_function("length", |bytes: Vec<u8>| async move { Ok::<_, ()>(bytes.len()) })
         .unwrap();
     let ask = a.rpc::<_, usize>(b.id(), "length", &vec![0_u8; long], DEADLINE).await.unwrap_err();
@@ -135,6 +141,7 @@ async fn a_slow_call_does_not_delay_others() {
     let gate = register_gated(&a, "slow");
     a.register_function("halve", halve).unwrap();
     let slow = b.rpc_async::<_, ()>(a.id(), "slow", &(), DEADLINE).await.unwrap();
+
     let mut fast = tokio::task::JoinSet::new();
     for number in 0..100_u64 {
         let b = b.clone();
@@ -145,6 +152,7 @@ async fn a_slow_call_does_not_delay_others() {
         soon(fast.join_all()).await.into_iter().map(Result::unwrap).collect();
     answers.sort_unstable();
     assert_eq!(answers, (1..=100).collect::<Vec<_>>());
+
     gate.add_permits(1);
     soon(slow.answer()).await.unwrap();
 }
@@ -158,8 +166,11 @@ async fn the_number_of_running_functions_is_limited() {
     for _ in 0..2 {
         running.push(b.rpc_async::<_, ()>(a.id(), "wait", &(), DEADLINE).await.unwrap());
     }
+
     let refused = b.rpc::<_, ()>(a.id(), "wait", &(), DEADLINE).await.unwrap_err();
     assert_eq!(failure(refused), Failure::Overloaded);
+
+    // One permit is enough, because each function returns it at once.
     gate.add_permits(1);
     for handle in running {
         soon(handle.answer()).await.unwrap();
@@ -176,6 +187,7 @@ async fn a_multicall_returns_its_results_in_the_order_of_the_nodes() {
     let stranger = crate::support::name("c@h").id();
     let nodes = [b.id(), a.id(), stranger, a.id()];
     let timeout = Duration::from_millis(100);
+
     let outcomes = a.rpc_multicall::<_, String>(nodes, "who", &(), timeout).await;
     let order: Vec<_> = outcomes.iter().map(|(node, _)| *node).collect();
     assert_eq!(order, nodes);
@@ -184,6 +196,7 @@ async fn a_multicall_returns_its_results_in_the_order_of_the_nodes() {
     assert_eq!((second.as_deref(), fourth.as_deref()), (Ok("a"), Ok("a")));
     let unknown = CommandError::UnknownNode(stranger);
     assert_eq!(third, &Err(CallError::NotSent(unknown).into()));
+
     let bad = a.rpc_multicall::<_, String>(nodes, "white space", &(), timeout).await;
     assert!(bad.iter().all(|(_, outcome)| matches!(outcome, Err(RequestError::Name(_)))));
 }
@@ -198,9 +211,11 @@ async fn a_cast_runs_the_function_and_ignores_its_result() {
         async { Err::<(), _>("nobody hears this".to_owned()) }
     })
     .unwrap();
+
     for _ in 0..20 {
         b.rpc_cast(a.id(), "count", &(), CallOptions::default()).await.unwrap();
     }
+
     eventually(|| count.load(Ordering::Relaxed) == 20).await;
     soon(async { while b.calls_under_way().await.unwrap() != (0, 0) {} }).await;
     assert_eq!(count.load(Ordering::Relaxed), 20, "each once");
@@ -219,6 +234,7 @@ async fn zero_and_maximum_timeouts_are_allowed() {
 async fn functions_can_be_removed_and_have_their_own_set_of_names() {
     let (a, b) = pair().await;
     a.register_function("halve", halve).unwrap();
+
     let taken = a.register_function("halve", halve).unwrap_err();
     assert_eq!(taken, NodeError::Registered("halve".into()));
     let reserved = a.register_function("partisan.halve", halve).unwrap_err();
@@ -226,6 +242,7 @@ async fn functions_can_be_removed_and_have_their_own_set_of_names() {
     assert!(matches!(a.register_function("", halve), Err(NodeError::BadName(_))));
     // Mailboxes use another set of names.
     drop(a.register("halve").unwrap());
+
     assert!(a.unregister_function("halve") && !a.unregister_function("halve"));
     let gone = b.rpc::<_, u64>(a.id(), "halve", &2_u64, DEADLINE).await.unwrap_err();
     assert_eq!(failure(gone), Failure::NoFunction);
@@ -246,6 +263,7 @@ async fn shutdown_cancels_functions_that_outlast_the_grace_period() {
     let options = CallOptions::default().no_timeout();
     let handle = b.rpc_async::<_, ()>(a.id(), "forever", &(), options).await.unwrap();
     soon(running.acquire()).await.unwrap().forget();
+
     soon(a.shutdown()).await;
     assert_eq!(soon(handle.answer()).await.unwrap_err(), CallError::NoConnection.into());
     assert_eq!(Arc::strong_count(&running), 1, "nothing of it is left");
@@ -273,17 +291,21 @@ async fn a_process_is_spawned_on_another_node_by_name() {
     let mut process = trapping(&b).await;
     let argument = (process.id(), "hello");
     let options = SpawnOptions::default().name(named("g")).mailbox(10, 1000);
+
     let spawned = b.spawn_on(a.id(), "greeter", &argument, options.clone()).await.unwrap();
     assert_eq!(greeting(&mut process).await, "hello");
     assert_eq!((spawned.node, a.whereis("g")), (a.id(), Some(spawned)));
+
     let taken = b.spawn_on(a.id(), "greeter", &argument, options).await.unwrap_err();
     let Failure::Exited(reason) = failure(taken) else { panic!() };
     assert!(reason.to_string().contains("already registered"), "{reason}");
+
     let plain = SpawnOptions::default;
     let nobody = b.spawn_on(a.id(), "nobody", &argument, plain()).await.unwrap_err();
     assert_eq!(failure(nobody), Failure::NoFunction);
     let bad = b.spawn_on(a.id(), "greeter", &(), plain()).await.unwrap_err();
     assert_eq!(failure(bad), Failure::NotUnderstood);
+
     assert!(a.unregister_spawnable("greeter"));
     assert!(a.is_alive(spawned).await.unwrap());
 }
@@ -296,6 +318,7 @@ async fn spawning_remotely_with_monitors_or_links_reports_every_exit_reason() {
     a.register_spawnable("at_once", at_once).unwrap();
     let mut process = trapping(&b).await;
     let reason = ExitReason::other(b"at once").unwrap();
+
     for _ in 0..50 {
         let options = SpawnOptions::default();
         let spawned = process.spawn_monitor_on(a.id(), "at_once", "at once", options).await;
@@ -306,6 +329,7 @@ async fn spawning_remotely_with_monitors_or_links_reports_every_exit_reason() {
             }
             other => panic!("{other:?}"),
         }
+
         let options = SpawnOptions::default();
         let spawned = process.spawn_link_on(a.id(), "at_once", "at once", options).await.unwrap();
         match signal(&mut process).await {
@@ -315,6 +339,7 @@ async fn spawning_remotely_with_monitors_or_links_reports_every_exit_reason() {
             other => panic!("{other:?}"),
         }
     }
+
     assert!(a.processes().is_empty());
     assert!(process.try_receive().is_none());
 }
@@ -372,6 +397,7 @@ async fn a_stopping_node_spawns_nothing_for_others() {
     let (entered, mut stopping) = tokio::sync::mpsc::unbounded_channel::<()>();
     let gate = Arc::new(Semaphore::new(0));
     let opened = Arc::clone(&gate);
+    // This process delays the shutdown until the gate opens.
     a.spawn_with(SpawnOptions::default().trap_exit(), move |mut process: Process| async move {
         process.receive().await;
         entered.send(()).unwrap();
@@ -384,12 +410,14 @@ async fn a_stopping_node_spawns_nothing_for_others() {
         async move { a.shutdown().await }
     });
     soon(stopping.recv()).await.unwrap();
+
     let process = trapping(&b).await;
     let argument = (process.id(), "hello");
     let refused = b.spawn_on(a.id(), "greeter", &argument, SpawnOptions::default()).await;
     assert!(matches!(failure(refused.unwrap_err()), Failure::Exited(_)));
     let refused = a.spawn(|_| async {}).await.unwrap_err();
     assert_eq!(refused, NodeError::Command(CommandError::Stopping));
+
     gate.add_permits(1);
     soon(stops).await.unwrap();
 }
@@ -398,6 +426,7 @@ async fn a_stopping_node_spawns_nothing_for_others() {
 async fn functions_are_dropped_when_their_node_stops() {
     let node = start("a@127.0.0.1").await;
     let held = Arc::new(());
+    // The function holds a handle of its own node, which is a reference cycle.
     let other = node.clone();
     let token = Arc::clone(&held);
     node.register_function("members", move |()| {
@@ -407,6 +436,7 @@ async fn functions_are_dropped_when_their_node_stops() {
     })
     .unwrap();
     assert_eq!(node.rpc::<_, usize>(node.id(), "members", &(), DEADLINE).await.unwrap(), 1);
+
     soon(node.shutdown()).await;
     eventually(|| Arc::strong_count(&held) == 1).await;
 }
@@ -416,6 +446,7 @@ async fn arguments_and_results_with_extra_bytes_are_errors() {
     let node = start("a@127.0.0.1").await;
     node.register_function("double", |number: u32| async move { Ok::<_, ()>(number * 2) }).unwrap();
     node.register_function("pair", |(): ()| async move { Ok::<_, ()>((1_u32, "text")) }).unwrap();
+
     let asked = node.rpc::<_, u32>(node.id(), "double", "hello there", DEADLINE).await;
     assert!(asked.is_err(), "{asked:?}");
     let answered = node.rpc::<_, u32>(node.id(), "pair", &(), DEADLINE).await;

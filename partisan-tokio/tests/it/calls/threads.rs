@@ -36,6 +36,7 @@ async fn every_local_call_ends_and_is_counted_once_despite_scans_and_the_exit_of
         // Reading the counters moves all calls into the table.
         let asked = || node.counters().protocol.calls.asked;
         let before = asked();
+
         let callers: JoinSet<_> = (0..CALLERS).map(|_| call_repeatedly(server.clone())).collect();
         soon(async {
             while asked() < before + CALLERS * CALLS_EACH / 2 {
@@ -46,6 +47,7 @@ async fn every_local_call_ends_and_is_counted_once_despite_scans_and_the_exit_of
         if is_killed {
             node.exit(server.process().unwrap(), ExitReason::Kill).await.unwrap();
         }
+
         let failed: u64 = soon(callers.join_all()).await.into_iter().sum();
         assert!(is_killed || failed == 0, "{failed} calls failed");
         assert_eq!(asked() - before, CALLERS * CALLS_EACH);

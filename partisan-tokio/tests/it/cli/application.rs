@@ -65,6 +65,7 @@ fn ctl_names_the_command_that_an_older_node_does_not_support() {
             "that is no request: unknown variant `shards`, expected one of `members`, `peers`";
         writeln!(stream, "{}", json!({ "error": error })).unwrap();
     });
+
     let answer = output(&["ctl", "--control", path.to_str().unwrap(), "shards"]);
     let expected =
         "partisan: the node runs an earlier release, which has no `shards`; upgrade it\n";

@@ -9,16 +9,21 @@ use crate::support::program::{Process, errors, output, partisan};
 fn an_invalid_input_line_gets_a_short_error_and_the_next_line_is_executed() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &[]);
+
     // The error is printed before the line ends.
     a.child.stdin.as_ref().unwrap().write_all(&vec![b'x'; 2 << 20]).unwrap();
     a.await_line("longer than 1 MiB");
+
+    // `quit` is the end of the overlong line, so it must not be executed.
     a.child.stdin.as_ref().unwrap().write_all(b"quit\n\xff\n").unwrap();
     a.await_line("not UTF-8");
+
     a.type_line(&"\u{e9}".repeat(100_000));
     a.await_line("is not a command");
     a.type_line(&format!("remove {}", "y".repeat(100_000)));
     a.type_line("members");
     a.await_line("self");
+
     assert!(a.seen.iter().all(|line| line.chars().count() < 500));
 }
 
@@ -32,6 +37,7 @@ fn a_node_that_starts_on_a_full_disk_still_locks_its_state() {
     limited.args(["-c", r#"trap "" XFSZ; ulimit -f 0; exec "$@""#, "sh"]);
     limited.arg(env!("CARGO_BIN_EXE_partisan")).args(arguments);
     let _first = Process::run(limited, directory.path().join("unused"));
+
     let mut second = partisan(&arguments);
     let mut second = second.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // Stops the second node in case it has wrongly started.
@@ -45,6 +51,7 @@ fn a_node_that_starts_on_a_full_disk_still_locks_its_state() {
 fn ctl_fails_when_it_cannot_write_its_output() {
     let directory = tempfile::tempdir().unwrap();
     let a = Process::start(directory.path(), "a", &[]);
+
     for words in [&["members"][..], &["health", "--json"]] {
         let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
         let mut ctl = partisan(&["ctl", "--control"]);
@@ -61,6 +68,7 @@ fn a_missing_certificate_exits_with_the_retryable_code_1() {
     let late = directory.path().join("late.pem");
     let text = format!("[tls]\ncertificate = {late:?}\nkey = {late:?}\nauthority = {late:?}\n");
     std::fs::write(&settings, text).unwrap();
+
     let ended = output(&["node", "--name", "a", "--config", settings.to_str().unwrap()]);
     assert_eq!(ended.status.code(), Some(1), "{}", errors(&ended));
     assert!(errors(&ended).contains("late.pem"), "{}", errors(&ended));

@@ -72,6 +72,7 @@ fn variables_take_precedence_over_the_file_and_keep_its_other_settings() {
         ("PARTISAN_LISTN", "127.0.0.1:1"),
         ("PATH", "/bin"),
     ];
+
     let read_file = read(file, &set).unwrap();
     let same = "name = 'a'\n[config]\nsecret = '0123456789abcdef'\ncluster = '5'\n\
                 [config.manager.hyparview]\nactive_size = 7\npassive_size = 40\n\
@@ -80,6 +81,7 @@ fn variables_take_precedence_over_the_file_and_keep_its_other_settings() {
     assert_eq!(read_file.secret_file, None);
     assert_eq!(read_file.http_hosts, ["a.example", "b.example"]);
     assert_eq!(read_file.unknown_variables, ["PARTISAN_HTTP_PORT", "PARTISAN_LISTN"]);
+
     // Another manager replaces the one of the file.
     let file = file.replace("secret_file = 's'", "");
     let other = read(&file, &[("PARTISAN_MANAGER_CLIENT_SERVER_SERVERS", "3")]).unwrap();
@@ -116,6 +118,7 @@ fn a_node_runs_from_its_environment_alone() {
         .env("PARTISAN_CONTROL", &socket)
         .env("PARTISAN_LISTN", "127.0.0.1:1");
     let mut b = Process::run(command, socket.clone());
+
     b.await_line("PARTISAN_LISTN is no setting");
     b.await_line("joined through a@127.0.0.1");
     let asked = partisan(&["ctl", "health"]).env("PARTISAN_CONTROL", &socket).output().unwrap();
@@ -144,6 +147,7 @@ fn an_empty_secret_is_logged_as_an_error_and_shown_in_the_overview() {
     let mut command = partisan(&["node", "--name", "a"]);
     command.env("PARTISAN_SECRET", "").env("PARTISAN_CONTROL", &socket);
     let mut node = Process::run(command, socket);
+
     node.await_line("error: PARTISAN_SECRET is empty");
     node.await_answer(&["overview"], "! PARTISAN_SECRET is empty");
 }

@@ -16,12 +16,15 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
     let mut a = Process::start(directory.path(), "a", &[]);
     // A node that never had a cluster does not count as isolated, so it is healthy.
     assert!(a.ctl(&["health"]).status.success());
+
     let contact = a.address();
     let mut b = Process::start(directory.path(), "b", &["--join", &contact]);
     b.await_answer(&["health"], "healthy  yes");
+
     a.child.kill().unwrap();
     a.child.wait().unwrap();
     b.await_line("a@127.0.0.1 is down");
+
     let sick = b.ctl(&["health"]);
     assert_eq!(sick.status.code(), Some(3));
     assert!(errors(&sick).contains("not healthy: the node is alone"), "{}", errors(&sick));
@@ -30,6 +33,7 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
         (&answer["health"]["healthy"], &answer["health"]["ready"]),
         (&false.into(), &true.into())
     );
+
     // It was connected once, so it stays ready.
     assert!(b.ctl(&["health", "--ready"]).status.success());
 }
@@ -40,6 +44,7 @@ fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
     let missing = format!("file:{}", directory.path().join("missing").display());
     let gone = reserved_address().to_string();
     let unreached = format!("the contact at {gone} cannot be reached");
+
     for format in ["text", "json"] {
         for (flag, value, message) in
             [("--discover", &missing, "missing"), ("--join", &gone, &unreached)]
@@ -64,6 +69,7 @@ fn a_monitor_prints_events_until_the_node_stops() {
         .unwrap();
     let mut messages = BufReader::new(monitor.stderr.take().unwrap()).lines();
     assert_eq!(messages.next().unwrap().unwrap(), "watching a@127.0.0.1");
+
     let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
     let mut lines = BufReader::new(monitor.stdout.take().unwrap()).lines();
     let mut until = |kind: &str| loop {
@@ -76,8 +82,10 @@ fn a_monitor_prints_events_until_the_node_stops() {
     let up = until("node-up");
     assert_eq!((&up["node"], &up["text"]), (&"b@127.0.0.1".into(), &"b@127.0.0.1 is up".into()));
     assert!(up["at"].as_str().unwrap().ends_with('Z'));
+
     assert!(b.ctl(&["leave"]).status.success());
     assert_eq!(until("member-left")["node"], "b@127.0.0.1");
+
     a.type_line("quit");
     assert_eq!(a.await_exit(), Some(0));
     assert_eq!(monitor.wait().unwrap().code(), Some(4));
@@ -94,6 +102,7 @@ fn a_slow_monitor_is_notified_of_missed_events() {
     let mut b = Process::start(directory.path(), "b", &["--join", &a.address()]);
     b.await_answer(&["neighbors"], "a@127.0.0.1");
     a.await_answer(&["neighbors"], "b@127.0.0.1");
+
     let connect = || {
         let stream = UnixStream::connect(&a.socket).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -105,6 +114,7 @@ fn a_slow_monitor_is_notified_of_missed_events() {
         connection.read_line(&mut answer).unwrap();
         answer
     };
+
     let mut monitor = connect();
     assert!(ask(&mut monitor, r#"{"do":"monitor"}"#).contains("watching"));
     let mut other = connect();
@@ -115,6 +125,7 @@ fn a_slow_monitor_is_notified_of_missed_events() {
         let id = injected["done"].as_str().unwrap().strip_prefix("injected ").unwrap();
         ask(&mut other, &format!(r#"{{"do":"resolve","id":"{id}"}}"#));
     }
+
     let missed = monitor.lines().find(|line| line.as_ref().unwrap().contains("events-missed"));
     assert!(missed.unwrap().unwrap().contains("the reader was too slow"));
 }

@@ -13,16 +13,20 @@ fn each_line_of_a_json_log_has_a_time_a_level_and_the_node() {
     let directory = tempfile::tempdir().unwrap();
     let mut a = Process::start(directory.path(), "a", &["--log-format", "json"]);
     let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
+
     let joined = json(&a.await_line("b@127.0.0.1"));
     assert_eq!((&joined["level"], &joined["node"]), (&"info".into(), &"a@127.0.0.1".into()));
     assert_eq!(joined["target"], "partisan::cluster");
+
     assert!(b.ctl(&["send", "a@127.0.0.1", "tab\there"]).status.success());
     let message = json(&a.await_line("here"));
     assert!(message["message"].as_str().unwrap().starts_with("b@127.0.0.1 on default: tab"));
+
     a.type_line("members");
     a.await_line("ADDRESS");
     for line in &a.seen {
         let time = json(line)["time"].as_str().unwrap().to_owned();
+        // RFC 3339 with milliseconds has 24 characters.
         assert!(time.starts_with("20") && time.ends_with('Z') && time.len() == 24, "{line}");
     }
 }
@@ -36,8 +40,10 @@ fn the_level_of_the_log_changes_while_the_node_runs() {
         assert!(output.status.success(), "{}", errors(&output));
         String::from_utf8(output.stdout).unwrap()
     };
+
     assert_eq!(level(&a, &[]), "info\n");
     assert_eq!(level(&a, &["debug"]), "debug\n");
+
     // Nothing listens there.
     a.ctl(&["join", "127.0.0.1:1", "--wait", "0s"]);
     assert_eq!(json(&a.await_line("127.0.0.1:1"))["level"], "debug");

@@ -70,10 +70,13 @@ fn a_cluster_changes_its_secret_without_a_restart() {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         Process::start(directory.path(), name, &arguments)
     };
+
     let mut a = start("a", "secret", None);
     let contact = a.address();
     let mut b = start("b", "secret", Some(&contact));
     b.await_line("joined through a@127.0.0.1");
+
+    // First switch to the new secret, and keep the old one as the previous secret.
     write("secret", new);
     write("previous", old);
     for node in [&mut a, &mut b] {
@@ -81,11 +84,14 @@ fn a_cluster_changes_its_secret_without_a_restart() {
         node.await_line("new connections use the new secret");
         node.seen.clear();
     }
+
+    // Then retire the old secret.
     write("previous", "");
     for node in [&mut a, &mut b] {
         node.signal("HUP");
         node.await_line("new connections use the new secret");
     }
+
     let _c = start("c", "new", Some(&contact));
     b.await_answer(&["members", "--name", "c", "--state", "connected"], "c@127.0.0.1");
     let _d = start("d", "old", Some(&contact));
@@ -101,6 +107,7 @@ fn http_rebinds_to_an_overlapping_address_and_survives_a_failed_bind() {
     let write = |host| fs::write(&file, format!("http = '{host}:{}'", address.port())).unwrap();
     write("127.0.0.1");
     let mut node = Process::start(directory.path(), "a", &["--config", file.to_str().unwrap()]);
+
     // No machine has the second address, so it cannot be bound.
     for (host, expected) in [("0.0.0.0", "http://0.0.0.0:"), ("192.0.2.1", "cannot serve HTTP")] {
         write(host);

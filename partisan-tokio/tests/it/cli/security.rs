@@ -33,6 +33,8 @@ fn no_output_of_a_running_node_contains_the_secret() {
     let flags = ["--log-format", "json", "--log-level", "trace", "--http", &port, "--config"];
     let mut a =
         Process::start(directory.path(), "a", &[&flags[..], &[file.to_str().unwrap()]].concat());
+
+    // Reload settings that contain the secret in place of `S`. Only the last ones are valid.
     for (content, expected) in [
         ("[config]\nsecret = S", "`config.secret`"),
         ("[config]\nprevious-secret = 'S'", "there is no key `previous-secret`"),
@@ -43,6 +45,7 @@ fn no_output_of_a_running_node_contains_the_secret() {
         a.signal("HUP");
         a.await_line(expected);
     }
+
     let mut all = a.seen.concat();
     for request in ["members", "peers", "connections", "counters", "health", "joins", "tags"] {
         all += &format!("{:?}", a.ctl(&[request, "--json"]));
@@ -57,6 +60,7 @@ fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
     let secret = "c0ffee".repeat(10);
     let file = directory.path().join("secret");
     fs::write(&file, &secret).unwrap();
+    // The flags, and an environment variable that is set to the secret.
     let cases: [(&[&str], &str); 8] = [
         (&["--secret-file", &secret], "UNUSED"),
         (&["--secret", &secret], "UNUSED"),
@@ -67,6 +71,7 @@ fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
         (&[], "PARTISAN_TLS_ENCRYPTION"),
         (&[], "PARTISAN_MANAGER"),
     ];
+
     for (flags, variable) in cases {
         let mut command = partisan(&["node", "--name", "a"]);
         let output = command.args(flags).env(variable, &secret).output().unwrap();
@@ -83,9 +88,11 @@ fn the_configured_secret_file_must_exist_unless_a_flag_overrides_it() {
     fs::write(at("a.toml"), format!("secret_file = '{}'\n", at("missing"))).unwrap();
     fs::write(at("b.toml"), format!("secret_file = '{}'\n", at("secret"))).unwrap();
     fs::write(at("secret"), SECRET).unwrap();
+
     let output = partisan(&["node", "--name", "a", "--config", &at("a.toml")]).output().unwrap();
     let expected = format!("the secret file {} cannot be read", at("missing"));
     assert!(errors(&output).contains(&expected), "{}", errors(&output));
+
     let flags = ["--config", &at("a.toml"), "--secret-file", &at("secret")];
     let a = Process::start(directory.path(), "a", &flags);
     let flags = ["--config", &at("b.toml"), "--join", &a.address()];
@@ -109,6 +116,7 @@ fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
     authority.write("a.toml", settings(""));
     authority.write("b.toml", settings("encryption = 'off'"));
     let directory = authority.path("");
+
     let mut a = Process::start(&directory, "a", &["--config", &at("a.toml"), "--http", &port]);
     let mut b =
         Process::start(&directory, "b", &["--config", &at("b.toml"), "--join", &a.address()]);
@@ -116,6 +124,7 @@ fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
     a.await_line("! this node's certificate expires in 3 hours");
     a.await_answer(&["peers", "--json"], "\"encrypted\":false");
     a.await_answer(&["health"], "certificate  expires 2");
+
     authority.write("a.pem", "broken");
     a.await_line("! the old certificates stay in use");
     let metrics = get(&port, "/metrics");

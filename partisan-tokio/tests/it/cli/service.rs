@@ -69,15 +69,19 @@ fn completions_manual_pages_and_the_version_are_printed() {
         let text = String::from_utf8_lossy(&printed.stdout);
         assert!(text.contains(expected), "{text}{}", errors(&printed));
     }
+
     let page = output(&["man"]);
     assert!(String::from_utf8_lossy(&page.stdout).contains(".TH partisan 1"), "{}", errors(&page));
+
     let directory = tempfile::tempdir().unwrap();
     let pages = directory.path().to_str().unwrap();
     assert!(output(&["man", pages]).status.success());
     let page = std::fs::read_to_string(directory.path().join("partisan-node.1")).unwrap();
     assert!(page.contains("PARTISAN"), "{page}");
+
     let nowhere = output(&["man", "/nowhere"]);
     assert!(errors(&nowhere).contains("/nowhere"), "{}", errors(&nowhere));
+
     let version = output(&["--version"]);
     let expected = concat!("partisan ", env!("CARGO_PKG_VERSION"));
     assert!(String::from_utf8_lossy(&version.stdout).starts_with(expected));

@@ -40,6 +40,7 @@ async fn garbage_before_the_handshake_closes_that_connection() {
     let (a, b) = pair().await;
     let garbage: [&[u8]; 4] =
         [b"GET / HTTP/1.1\r\n\r\n", &[0, 0, 0, 0], &[0, 0, 0, 2, 77, 0], &[0xff; 64]];
+
     for (before, bytes) in garbage.into_iter().enumerate() {
         let mut raw = RawPeer::connect(&a).await;
         raw.write(bytes).await;
@@ -51,6 +52,7 @@ async fn garbage_before_the_handshake_closes_that_connection() {
         })
         .await;
     }
+
     assert_unaffected(&a, &b).await;
 }
 
@@ -105,11 +107,13 @@ async fn messages_during_the_handshake_are_not_delivered_and_count_as_misbehavio
     let (a, b) = pair().await;
     let mut raw = RawPeer::connect(&a).await;
     raw.send(&Frame::Hello(Box::new(hello(cluster_name().as_str())))).await;
+
     let message = Frame::App {
         destination: Destination::Inbox,
         payload: bytes::Bytes::from_static(b"smuggled"),
     };
     raw.send(&message).await;
+
     let frames = raw.frames_until_closed().await;
     assert!(!frames.iter().any(|frame| matches!(frame, Frame::App { .. })));
     soon(async {
@@ -126,7 +130,9 @@ async fn another_cluster_is_refused_with_the_reason() {
     let (a, b) = pair().await;
     let mut events = a.events();
     let mut raw = RawPeer::connect(&a).await;
+
     raw.send(&Frame::Hello(Box::new(hello("elsewhere")))).await;
+
     let frames = raw.frames_until_closed().await;
     assert!(frames.contains(&Frame::Refuse(Refusal::Cluster.into())), "{frames:?}");
     let is_refusal = |event: &Notification| {
@@ -185,6 +191,7 @@ async fn broadcasts_and_relayed_messages_on_the_membership_channel_end_the_sessi
     let (a, b) = pair().await;
     let frames = [broadcast(|_| {}), relayed(b.id(), |_| {})];
     let mut epoch = Epoch(0);
+
     for (before, frame) in frames.iter().enumerate() {
         let (mut raw, session) = RawPeer::open(&a, "membership", epoch).await;
         epoch = session;
@@ -192,6 +199,7 @@ async fn broadcasts_and_relayed_messages_on_the_membership_channel_end_the_sessi
         raw.frames_until_closed().await;
         eventually(|| a.counters().protocol.misbehaved > before as u64).await;
     }
+
     assert_delivery_works(&a, &b).await;
 }
 
@@ -199,12 +207,14 @@ async fn broadcasts_and_relayed_messages_on_the_membership_channel_end_the_sessi
 async fn invalid_headers_close_only_their_own_connection() {
     let (a, b) = pair().await;
     let (membership, epoch) = RawPeer::open(&a, "membership", Epoch(0)).await;
+
     // Invalid flags of a broadcast; then invalid values of a relayed message.
     let mut flags = encoded(&broadcast(|_| {}));
     flags[5] = 0xff;
     let cut = |frame: &Frame| {
         let mut bytes = encoded(frame);
         bytes.truncate(20);
+        // The length prefix: the 20 bytes that remain, without its own 4.
         bytes[3] = 16;
         bytes
     };
@@ -216,12 +226,14 @@ async fn invalid_headers_close_only_their_own_connection() {
         encoded(&relayed(b.id(), |header| header.id.sequence = 0)),
         cut(&relayed(b.id(), |_| {})),
     ];
+
     for (before, bytes) in impossible.iter().enumerate() {
         let (mut lane, _) = RawPeer::open(&a, "default", epoch).await;
         lane.write(bytes).await;
         lane.frames_until_closed().await;
         eventually(|| a.counters().protocol.malformed > before as u64).await;
     }
+
     assert!(a.is_connected(&name("raw@h")), "its session continues");
     drop(membership);
     assert_delivery_works(&a, &b).await;
@@ -234,9 +246,11 @@ async fn forged_broadcasts_are_counted_and_not_delivered() {
     let (mut lane, _) = RawPeer::open(&a, "default", epoch).await;
     let mut received = b.broadcasts("default", Overflow::Wait).unwrap();
     let me = a.instance();
+
     lane.send(&broadcast(|message| message.id.origin = me)).await;
     lane.send(&broadcast(|message| message.id.sequence = 0)).await;
     eventually(|| a.counters().protocol.broadcast.forged == 2).await;
+
     // A valid broadcast after them arrives, so they have been handled on every node.
     lane.send(&broadcast(|_| {})).await;
     let message = next_broadcast(&mut received).await;
@@ -251,12 +265,15 @@ async fn repeated_relayed_messages_are_forwarded_once() {
     let (_membership, epoch) = RawPeer::open(&a, "membership", Epoch(0)).await;
     let (mut lane, _) = RawPeer::open(&a, "default", epoch).await;
     let mut inbox = b.inbox().unwrap();
+
     for _ in 0..100 {
         lane.send(&relayed(b.id(), |_| {})).await;
     }
     // To an unknown node, and back to its own origin.
     lane.send(&relayed(NodeId::from_u64(7), |header| header.id.sequence = 2)).await;
     lane.send(&relayed(a.id(), |header| header.id.origin = a.id())).await;
+
+    // The 99 repetitions, and the message that came back to its origin.
     eventually(|| a.counters().protocol.relay.duplicates == 100).await;
     let message = soon(inbox.recv()).await.unwrap();
     assert!(message.relayed);
@@ -275,16 +292,20 @@ async fn partitions_beyond_the_limit_are_refused() {
             .await;
     let (mut raw, _) = RawPeer::open(&a, "membership", Epoch(0)).await;
     let id = |number| PartitionId { origin: b.id(), incarnation: Incarnation(1), number };
+
     for number in 1..=100 {
         let inject = PartitionMessage::Inject { id: id(number), ttl: 0 };
         raw.send(&control(ControlMessage::Partition(inject))).await;
     }
+    // All but the 4 that the limit allows.
     eventually(|| a.counters().protocol.partitions_refused == 96).await;
+
     for number in 1..=100 {
         let resolve = PartitionMessage::Resolve { id: id(number), ttl: 0 };
         raw.send(&control(ControlMessage::Partition(resolve))).await;
     }
     a.wait_until(DEADLINE, |view| view.partitions.is_empty()).await.unwrap();
+
     // Notices about messages that were never sent.
     let mut events = a.events();
     let notice = |origin| RelayNotice {

@@ -22,12 +22,15 @@ async fn a_node_joins_despite_idle_connections_from_its_own_address() {
     let a = small().await;
     let mut events = a.events();
     let mut idle = Vec::new();
+    // Twice the node's `max_pending`.
     for _ in 0..16 {
         idle.push(RawPeer::connect(&a).await);
     }
+
     let told = Notification::TooManyPending { source: Some([127, 0, 0, 1].into()) };
     notified(&mut events, |event| *event == told).await;
     assert_eq!(idle[0].frames_until_closed().await, [], "the oldest one is closed");
+
     start("b@127.0.0.1").await.sync_join(contact(&a), DEADLINE).await.unwrap();
 }
 
@@ -35,6 +38,7 @@ async fn a_node_joins_despite_idle_connections_from_its_own_address() {
 async fn a_node_joins_despite_rejected_clients_that_stay_connected() {
     let a = small().await;
     let mut refused = Vec::new();
+    // More than the node's `accept_backlog` of 20.
     for _ in 0..30 {
         let mut raw = RawPeer::connect(&a).await;
         let cluster = "other".parse().unwrap();
@@ -44,6 +48,7 @@ async fn a_node_joins_despite_rejected_clients_that_stay_connected() {
         assert!(matches!(raw.next_frame().await, Some(Frame::Refuse(_))));
         refused.push(raw);
     }
+
     start("b@127.0.0.1").await.sync_join(contact(&a), DEADLINE).await.unwrap();
 }
 
@@ -65,6 +70,7 @@ async fn a_health_probe_succeeds_despite_idle_http_connections() {
         stream.write_all(b"GET /health HT").await.unwrap();
         idle.push(stream);
     }
+
     let mut probe = TcpStream::connect(at).await.unwrap();
     let mut answer = String::new();
     probe.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
@@ -73,6 +79,7 @@ async fn a_health_probe_succeeds_despite_idle_http_connections() {
     // The newest idle connection is still open, so the probe's slot was not freed by a timeout.
     let error = idle[139].try_read(&mut [0]).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+
     a.shutdown().await;
     let mut told = 0;
     while let Some(event) = events.next().await {

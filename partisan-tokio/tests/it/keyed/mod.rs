@@ -240,6 +240,7 @@ async fn a_timer_outlasts_the_idle_timeout_and_fires_at_its_wall_clock_time() {
         failed,
         Err(KeyedError::Start(ExitReason::from_text("invalid digit found in string")))
     );
+
     let now = || UNIX_EPOCH.elapsed().unwrap();
     let time = now() + Duration::from_millis(300);
     bells.call_with("1", &time, DEADLINE).await.unwrap();

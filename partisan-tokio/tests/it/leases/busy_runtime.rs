@@ -160,6 +160,7 @@ async fn no_server_is_lost_while_long_tasks_saturate_the_runtime() {
         (Some(3), Load::Yielding, config()),
         (Some(3), Load::Spawning, config()),
     ];
+
     let run = async |(workers, load, config)| {
         (!survives(workers, load, config).await).then_some((workers, load))
     };
@@ -184,6 +185,7 @@ async fn the_keys_of_a_blocked_runtime_fail_over() {
                 }
             });
         }
+
         // The helper thread keeps renewing for one lease length, and the last votes expire one
         // lease length later.
         sleep_until(Instant::now() + LENGTH * 2).await;

@@ -83,6 +83,7 @@ async fn conflicting_lease_options_are_rejected_with_the_id_of_the_node() {
     let options = LeaseOptions::new(&[node.name()]);
     node.leases(options.clone()).await.unwrap();
     node.leases(options.clone()).await.unwrap();
+
     let longer = options.length(Duration::from_secs(60));
     assert_eq!(node.leases(longer).await.unwrap_err(), LeaseError::OtherOptions(node.id()));
 }
@@ -105,6 +106,8 @@ impl Voters {
         for node in cluster.nodes() {
             leases.push(node.leases(options.clone()).await.unwrap());
         }
+
+        // A new voter does not vote for one lease length.
         pass(LENGTH).await;
         Self { network, cluster, options, leases }
     }
@@ -156,6 +159,7 @@ async fn bulk_traffic_neither_blocks_renewals_nor_delays_killing_a_partitioned_h
     let node = voters.cluster.node(0);
     let holder = voters.holder().await;
     let mut events = node.events();
+
     voters.flood();
     pass(LENGTH * 3).await;
     assert!(voters.is_alive(holder));
@@ -176,11 +180,13 @@ async fn a_holder_is_killed_even_if_its_lease_server_is_suspended_or_dead() {
         let node = voters.cluster.node(0);
         let holder = voters.holder().await;
         let mut events = node.events();
+
         let server = (node.id(), ProcessName::new(LEASE_SERVER).unwrap());
         match reason {
             LeaseLoss::NotRenewed => node.server::<LeaseServer>(server).suspend().await.unwrap(),
             _ => node.exit(server, ExitReason::Kill).await.unwrap(),
         }
+
         voters.take_over_from(holder).await;
         let lost = Notification::LeaseLost { name: "writer".parse().unwrap(), holder, reason };
         notified(&mut events, |notification| *notification == lost).await;
@@ -190,10 +196,12 @@ async fn a_holder_is_killed_even_if_its_lease_server_is_suspended_or_dead() {
 #[tokio::test(start_paused = true)]
 #[ignore = "long tier"]
 async fn one_concurrent_candidate_wins_and_the_others_learn_the_winner() {
+    // The number of voters, and how many of them have crashed.
     for (count, silent) in [(2, 0), (3, 0), (5, 0), (3, 1), (5, 2)] {
         let voters = Voters::start(3, count).await;
         let (live, gone) = voters.cluster.nodes().split_at(count - silent);
         gone.iter().for_each(|node| voters.network.crash(node.id()));
+
         for round in 0..100 {
             let name = format!("job-{round}");
             // Two candidates on each node.
@@ -201,6 +209,7 @@ async fn one_concurrent_candidate_wins_and_the_others_learn_the_winner() {
             let leases = voters.leases[..live.len()].iter().cycle();
             let asking = leases.zip(&candidates).map(|(leases, it)| leases.acquire(&name, *it));
             let results = join_all(asking).await;
+
             let winner = results.iter().position(Result::is_ok).expect("one wins");
             let taken = Err(LeaseError::Taken(candidates[winner]));
             let losers = results.iter().filter(|result| **result == taken).count();
@@ -213,12 +222,15 @@ async fn one_concurrent_candidate_wins_and_the_others_learn_the_winner() {
 async fn a_rolling_restart_that_waits_for_readiness_kills_no_holder() {
     let mut voters = Voters::start(4, 3).await;
     let holder = voters.holder().await;
+
+    // Restart each voter except node 0, which runs the holder.
     for number in [1, 2] {
         voters.cluster.node(number).shutdown().await;
         voters.cluster.restart(number).await.unwrap();
         let node = voters.cluster.node(number);
         node.leases(voters.options.clone()).await.unwrap();
         node.sync_join(voters.cluster.contact(0), DEADLINE).await.unwrap();
+
         assert!(matches!(node.ready().await, Err(HealthError::NotVoting { .. })));
         soon(async {
             while node.ready().await.is_err() {
@@ -227,6 +239,7 @@ async fn a_rolling_restart_that_waits_for_readiness_kills_no_holder() {
         })
         .await;
     }
+
     pass(LENGTH).await;
     assert!(voters.is_alive(holder));
 }
@@ -238,6 +251,7 @@ async fn lease_validity_follows_virtual_time() {
     let holder = worker(voters.cluster.node(0)).await;
     let mut lease = voters.leases[0].hold("writer", holder).await.unwrap();
     assert!(lease.is_valid() && lease.remaining() < LENGTH);
+
     pass(LENGTH).await;
     assert!(!lease.is_valid());
     assert_eq!(lease.check().await, Ok(()), "it was renewed meanwhile");
@@ -259,6 +273,7 @@ async fn many_leases_are_renewed_and_released_in_batches() {
             join_all(names.iter().map(|name| voters.leases[0].acquire(name, holder))).await;
         assert_eq!(results.into_iter().find_map(Result::err), None);
     }
+
     let calls = node.counters().protocol.calls.asked;
     pass(LENGTH).await;
     assert!(voters.is_alive(holder));
@@ -280,6 +295,7 @@ async fn a_holder_keeps_its_lease_during_the_shutdown_grace_period_and_releases_
     let mut holder = node.attach(trapping).await.unwrap();
     let id = holder.id();
     voters.leases[0].acquire("writer", id).await.unwrap();
+
     let finish = async {
         holder.receive().await.expect("the exit signal of the node");
         assert!(node.ready().await.is_err());
@@ -290,6 +306,7 @@ async fn a_holder_keeps_its_lease_during_the_shutdown_grace_period_and_releases_
         assert_eq!(voters.leases[2].holder("writer").await, Ok(Some(id)));
         drop(holder);
     };
+
     tokio::join!(node.shutdown(), finish);
     assert_eq!(node.counters().named()["leases_lost"], 0);
     voters.leases[2].acquire("writer", worker(last).await).await.unwrap();

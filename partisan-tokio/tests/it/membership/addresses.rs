@@ -16,11 +16,13 @@ async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {
         Err(StartError::NothingToAdvertise { .. }) => return,
         Err(error) => panic!("{error}"),
     };
+
     let advertised = a.spec().addresses().to_vec();
     assert!(
         !advertised.is_empty()
             && advertised.iter().all(|advertised| !advertised.to_string().starts_with("127."))
     );
+
     let b = start("b@127.0.0.1").await;
     assert_eq!(b.sync_join(Contact::at(advertised[0].clone()), DEADLINE).await.unwrap(), a.id());
 }
@@ -31,6 +33,7 @@ async fn a_node_is_reachable_by_host_name_and_at_every_address_it_resolves_to() 
     let advertised = a.spec().addresses().to_vec();
     let port = advertised[0].port;
     assert!(advertised.iter().all(|advertised| advertised.port == port), "{advertised:?}");
+
     let by_name = address(&format!("localhost:{port}"));
     for (number, contact) in advertised.into_iter().chain([by_name]).enumerate() {
         let b = start(&format!("b{number}@127.0.0.1")).await;
@@ -60,6 +63,7 @@ async fn a_link_local_address_is_reached_with_its_zone_and_without() {
         format!("[{ip}]:{}", advertised.port),
         "a zone has no meaning on other machines"
     );
+
     let zoned = address(&format!("[{ip}%{zone}]:{}", advertised.port));
     for (name, contact) in [("b@127.0.0.1", zoned), ("c@127.0.0.1", advertised)] {
         let node = start(name).await;

@@ -19,6 +19,7 @@ async fn only_the_canceled_join_ends() {
             settings.config.manager = manager.clone();
             Node::start(settings).await.unwrap()
         };
+
         let node = start("a@one").await;
         for contact in ["two:9000", "three:9000"] {
             node.join(Contact::at(address(contact))).await.unwrap();
@@ -30,6 +31,7 @@ async fn only_the_canceled_join_ends() {
         pass(WAIT).await;
         let wanted = start("c@three").await;
         pass(WAIT).await;
+        // `stranger` stays alone, and `wanted` forms a cluster with `node`.
         assert_eq!((stranger.members().len(), wanted.members().len()), (1, 2), "{manager:?}");
     }
 }

@@ -46,14 +46,17 @@ async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
     let server = DnsServer::start().await;
     let port = reserved_address().port();
     server.host(NAME, (2..=7).map(ip));
+
     let mut starting = tokio::task::JoinSet::new();
     for last in 2..=7 {
         starting.spawn(Node::start(at(last, port).discovery(by_name(&server, port))));
     }
     let nodes: Vec<Node> = starting.join_all().await.into_iter().map(Result::unwrap).collect();
+
     for node in &nodes {
         node.wait_until(DEADLINE, connects(6)).await.unwrap();
     }
+
     for node in nodes {
         node.shutdown().await;
     }
@@ -69,10 +72,12 @@ async fn clusters_merge_when_a_dns_record_changes_to_list_both() {
     let c = Node::start(at(4, port)).await.unwrap();
     c.sync_join(contact(&b), DEADLINE).await.unwrap();
     assert_eq!(a.members().len(), 1);
+
     server.host(NAME, [ip(2), ip(3)]);
     for node in [&a, &b, &c] {
         node.wait_until(DEADLINE, connects(3)).await.unwrap();
     }
+
     // Deleting a record removes no member, and a new record for a known node changes nothing.
     server.host(NAME, [ip(4)]);
     let d = Node::start(at(5, port).discovery(by_name(&server, port))).await.unwrap();
@@ -115,12 +120,14 @@ async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itse
     let port = reserved_address().port();
     let settings = at(2, port).discovery(by_name(&server, port));
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
+
     let first = soon(events.next()).await;
     assert!(matches!(first, Some(NodeEvent::DiscoveryFailed { .. })), "{first:?}");
     for verdict in [node.ready().await, node.health().await] {
         let Err(HealthError::NotDiscovered { reason }) = verdict else { panic!("{verdict:?}") };
         assert!(reason.contains(NAME) && reason.contains("does not exist"), "{reason}");
     }
+
     server.host(NAME, [ip(2)]);
     soon(async {
         while node.ready().await.is_err() {
@@ -139,10 +146,12 @@ async fn a_node_whose_discovery_provider_hangs_is_never_ready() {
             Box::pin(std::future::pending())
         }
     }
+
     let mut settings = Settings::new("a@one".parse().unwrap());
     settings.driver.network = Some(SimulatedNetwork::new(1));
     let node = Node::start(settings).await.unwrap();
     let _discovery = node.discover(Silent);
+
     let mut seconds = tokio::time::interval(std::time::Duration::from_secs(1));
     for _ in 0..200 {
         seconds.tick().await;
@@ -166,6 +175,7 @@ async fn srv_records_provide_hosts_and_ports() {
     server.host("one.example.", [ip(1)]);
     let targets = [("one.example.", port(&a)), ("gone.example.", 9), ("one.example.", port(&b))];
     server.service("_partisan._tcp.example.", &targets);
+
     let c = start("c@127.0.0.1").await;
     let service = Dns::service("_partisan._tcp.example.").unwrap().resolvers([server.address]);
     let _discovery = c.discover(service);
@@ -180,6 +190,7 @@ async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported(
     std::fs::write(&path, "10.0.0.1\n").unwrap();
     let mut events = a.events();
     let interval = std::time::Duration::from_secs(1);
+
     let _discovery = a.discover(ContactFile::new(&path).every(interval));
     let told = soon(async {
         loop {
@@ -189,6 +200,7 @@ async fn a_contact_file_is_reloaded_when_it_changes_and_its_errors_are_reported(
         }
     });
     assert!(told.await.contains("nodes, line 1: \"10.0.0.1\" is not a valid address"));
+
     std::fs::write(&path, format!("{} # b\r\n", b.spec().addresses()[0])).unwrap();
     a.wait_until(DEADLINE, connects(2)).await.unwrap();
 }
@@ -224,9 +236,11 @@ async fn a_paused_simulated_node_does_not_poll_its_discovery_provider() {
     settings.driver.network = Some(network.clone());
     let node = Node::start(settings).await.unwrap();
     let (lookup, mut lookups) = tokio::sync::mpsc::unbounded_channel();
+
     network.pause(node.id());
     node.discover(Counts(lookup)).detach();
     assert!(tokio::time::timeout(DEADLINE, lookups.recv()).await.is_err());
+
     network.resume(node.id());
     assert_eq!(soon(lookups.recv()).await, Some(()));
 }

@@ -23,10 +23,12 @@ async fn neighbors_are_reported_and_listed() {
     let mut events = a.events();
     a.wait_until(DEADLINE, |view| view.neighbors.len() == 1).await.unwrap();
     assert_eq!(*a.neighbors(), [b.instance()]);
+
     b.abort().await;
     let gone = Notification::NeighborDown { node: b.id() };
     notified(&mut events, |note| *note == gone).await;
     a.wait_until(DEADLINE, |view| view.neighbors.is_empty()).await.unwrap();
+
     let c = Node::start(settings("c@127.0.0.1")).await.unwrap();
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     let here = Notification::NeighborUp { instance: c.instance() };
@@ -37,6 +39,7 @@ async fn neighbors_are_reported_and_listed() {
 async fn check_manager(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig) -> bool) {
     let mut nodes = Vec::new();
     for (name, tag) in ["a@127.0.0.1", "b@127.0.0.1"].into_iter().zip(tags) {
+        // `manager` continues the TOML table header, so it includes the closing bracket.
         let settings = Settings::from_toml(&format!("name = '{name}'\n[config.manager.{manager}"));
         let mut settings = settings.unwrap();
         assert!(is_it(&settings.config.manager), "{manager}");
@@ -44,19 +47,23 @@ async fn check_manager(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig)
         settings.tags = (!tag.is_empty()).then(|| Tag::new(tag).unwrap()).into_iter().collect();
         nodes.push(Node::start(settings).await.unwrap());
     }
+
     let [a, b] = nodes.try_into().unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await.unwrap();
+
     let mut inbox = a.inbox().unwrap();
     let mut told = a.broadcasts("default", Overflow::Wait).unwrap();
     b.send(a.id(), "to you", &SendOptions::default().relay()).await.unwrap();
     assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "to you");
     b.broadcast("default", "to all").await.unwrap();
     assert_eq!(next_broadcast(&mut told).await.decode::<String>().unwrap(), "to all");
+
     let views = b.views().await.unwrap();
     // These two managers have no views.
     let plain = manager.starts_with("pluggable]") || manager == "static]";
     assert_eq!(views.active.contains(&a.id()), !plain, "{manager}: {views:?}");
+
     b.shutdown().await;
     a.shutdown().await;
 }
@@ -67,6 +74,7 @@ async fn every_manager_can_be_chosen_in_the_settings() {
     check_manager("pluggable]\nfanout = 2", ["", ""], pluggable).await;
     check_manager("pluggable.strategy.scamp-v1]\ncopies = 2", ["", ""], pluggable).await;
     check_manager("pluggable.strategy.scamp-v2]", ["", ""], pluggable).await;
+
     let hyparview = |config: &ManagerConfig| matches!(config, ManagerConfig::HyParView(_));
     check_manager(
         "hyparview]\nactive_size = 3\n[config.manager.hyparview.xbot]",
@@ -74,8 +82,10 @@ async fn every_manager_can_be_chosen_in_the_settings() {
         hyparview,
     )
     .await;
+
     let star = |config: &ManagerConfig| matches!(config, ManagerConfig::ClientServer(_));
     check_manager("client-server]\nservers = 1", ["server", "client"], star).await;
+
     let fixed = |config: &ManagerConfig| matches!(config, ManagerConfig::Static(_));
     check_manager("static]", ["", ""], fixed).await;
 }
@@ -169,8 +179,10 @@ async fn a_custom_manager_runs_and_the_cost_oracle_answers_its_queries() {
     let a = a.await.unwrap();
     let oracle = a.tell_costs(Seven).unwrap();
     assert!(a.tell_costs(Seven).is_err(), "one at a time");
+
     let mut expected = 0;
     let mut nodes = Vec::new();
+    // The costs to `c` and `d` are unknown, which the manager counts as 1,000.
     for (name, answer) in [("b", 7), ("c", 1_000), ("d", 1_000), ("e", 7)] {
         let node = Node::start(settings(&format!("{name}@127.0.0.1"))).await.unwrap();
         node.sync_join(contact(&a), DEADLINE).await.unwrap();
@@ -178,6 +190,8 @@ async fn a_custom_manager_runs_and_the_cost_oracle_answers_its_queries() {
         crate::support::eventually(|| cost.load(Ordering::SeqCst) == expected).await;
         nodes.push(node);
     }
+
+    // Without an oracle, every cost is unknown.
     drop(oracle);
     let f = Node::start(settings("f@127.0.0.1")).await.unwrap();
     f.sync_join(contact(&a), DEADLINE).await.unwrap();

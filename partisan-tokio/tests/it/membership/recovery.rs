@@ -53,8 +53,10 @@ async fn all_are_neighbors(nodes: &[Node]) {
 async fn a_hyparview_seed_that_lost_its_state_is_found_by_its_cluster() {
     let mut nodes = cluster((0..NODES).map(hyparview)).await;
     let address = address_of(&nodes[0]);
+
     nodes[0].abort().await;
     nodes[1].wait_until(DEADLINE, |view| view.neighbors.len() == NODES - 2).await.unwrap();
+
     nodes[0] = Node::start(hyparview(0).listen([address])).await.unwrap();
     let joiner = Node::start(hyparview(NODES)).await.unwrap();
     joiner.sync_join(contact(&nodes[0]), DEADLINE).await.unwrap();
@@ -69,9 +71,11 @@ async fn hyparview_nodes_that_return_at_each_others_addresses_find_each_other() 
     let nodes = cluster((0..NODES).map(stored)).await;
     let mut addresses: Vec<Address> = nodes.iter().map(address_of).collect();
     addresses.rotate_left(1);
+
     for node in nodes {
         soon(node.shutdown()).await;
     }
+
     let mut nodes = Vec::new();
     for (number, address) in addresses.into_iter().enumerate() {
         nodes.push(Node::start(stored(number).listen([address])).await.unwrap());
@@ -87,6 +91,7 @@ async fn a_join_is_retried_until_the_contact_is_in_the_right_cluster() {
     let node = Node::start(settings("b@127.0.0.1")).await.unwrap();
     let address = address_of(&wrong);
     let mut events = node.events();
+
     node.join(contact(&wrong)).await.unwrap();
     let refused = DialError::Closed(CloseReason::Refused(Refusal::Cluster));
     notified(
@@ -96,6 +101,7 @@ async fn a_join_is_retried_until_the_contact_is_in_the_right_cluster() {
     .await;
     let joins = node.joins().await.unwrap();
     assert_eq!(joins[0].last_failure, Some(JoinError::Refused(Refusal::Cluster)));
+
     soon(wrong.shutdown()).await;
     let right = Node::start(settings("a@127.0.0.1").listen([address])).await.unwrap();
     notified(&mut events, |event| matches!(event, Notification::JoinEnded { result: Ok(_) })).await;

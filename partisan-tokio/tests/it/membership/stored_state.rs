@@ -16,14 +16,19 @@ async fn a_second_node_with_the_same_name_is_refused_and_the_first_one_continues
     let directory = tempfile::tempdir().unwrap();
     let mine = settings("a@127.0.0.1").state_dir(directory.path());
     let a = Node::start(mine.clone()).await.unwrap();
+
     let error = Node::start(mine.clone()).await.unwrap_err();
     let StartError::StateInUse { path, process } = &error else { panic!("{error}") };
     assert_eq!(path, &file(directory.path(), "a@127.0.0.1", "lock"));
     assert_eq!(*process, Some(std::process::id()));
+
     let b = start("b@127.0.0.1").await;
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
+
     // A node with another name has its own state.
     Node::start(settings("c@127.0.0.1").state_dir(directory.path())).await.unwrap();
+
+    // A shutdown and a crash both release the lock.
     soon(a.shutdown()).await;
     let again = Node::start(mine.clone()).await.unwrap();
     again.abort().await;
@@ -66,6 +71,7 @@ async fn membership_state_stays_compatible_with_the_released_version() {
     let directory = tempfile::tempdir().unwrap();
     let before = stored(directory.path(), config()).await;
     let note = file(directory.path(), "n2@127.0.0.1", "manager");
+
     // The released version neither creates nor updates the `.manager` file, so it may be missing or
     // stale.
     for change in [|note: &Path| fs::remove_file(note), |note: &Path| fs::write(note, "static 00")]
@@ -76,6 +82,7 @@ async fn membership_state_stays_compatible_with_the_released_version() {
         assert_eq!(node.members().len(), 2);
         node.shutdown().await;
     }
+
     let bytes = fs::read(file(directory.path(), "n2@127.0.0.1", "state")).unwrap();
     assert_eq!(bytes[..10], *b"partisan\0\x01", "format 1");
 }

@@ -24,6 +24,7 @@ fn message(to: &Node, number: u32) -> SendReliable {
     SendReliable::new(to.id(), Bytes::copy_from_slice(&number.to_be_bytes()))
 }
 
+/// Receives `count` messages, and returns the number that each one carries.
 async fn numbers(inbox: &mut partisan_tokio::Mailbox, count: u32) -> Vec<u32> {
     let mut got = Vec::new();
     for _ in 0..count {
@@ -42,12 +43,14 @@ async fn reliable_messages_arrive_once_even_if_connections_are_lost() {
         .into_iter()
         .map(|(a, message)| tokio::spawn(async move { a.send_reliable(message).await }))
         .collect();
+
     for _ in 0..3 {
         // An error means that the nodes are not connected at the moment, so there is nothing to
         // close.
         let _ = a.disconnect(b.id()).await;
         a.wait_until(DEADLINE, |view| view.is_fully_connected(b.id())).await.unwrap();
     }
+
     for sent in sent {
         soon(sent).await.unwrap().unwrap();
     }
@@ -92,8 +95,10 @@ async fn a_command_takes_effect_after_earlier_reliable_sends_of_its_task() {
     let label = LabelId::of(&label());
     let nothing = a.causal_past(label).await.unwrap();
     let causal = |number| SendReliable { label: Some(label), ..message(&b, number) };
+
     drop(a.begin_reliable(causal(0)).await.unwrap());
     assert_ne!(a.causal_past(label).await.unwrap(), nothing);
+
     for number in 1..10 {
         drop(a.begin_reliable(causal(number)).await.unwrap());
     }
@@ -108,6 +113,7 @@ async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another
     let mut inbox = b.inbox().unwrap();
     let mut unread = b.register("unread").unwrap();
     let destination = Destination::name("unread").unwrap();
+
     for round in 0..60 {
         let mut begun = Vec::new();
         let sent = round * 50..(round + 1) * 50;
@@ -123,6 +129,8 @@ async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another
         got.sort_unstable();
         assert!(got.into_iter().eq(sent));
     }
+
+    // None of the 60 rounds of 50 messages for the full mailbox is lost.
     let mut got = numbers(&mut unread, 3_000).await;
     got.sort_unstable();
     assert!(got.into_iter().eq(0..3_000));
@@ -140,16 +148,19 @@ async fn a_monotonic_channel_delivers_the_last_message_and_never_an_older_one() 
     let (a, b) = pair_of(monotonic("a@127.0.0.1"), monotonic("b@127.0.0.1")).await;
     let mut inbox = b.inbox().unwrap();
     let options = SendOptions::default().channel(a.channel("state").unwrap());
+
     for number in 0..20_000_u32 {
         let payload = Bytes::copy_from_slice(&number.to_be_bytes());
         a.send_bytes(b.id(), payload, &options).await.unwrap();
     }
+
     let mut last = None;
     while last != Some(19_999) {
         let next = numbers(&mut inbox, 1).await.pop();
         assert!(next > last, "{next:?} after {last:?}");
         last = next;
     }
+
     let refused = a.try_send_bytes(b.id(), &Bytes::new(), &options).unwrap_err();
     assert!(matches!(refused, SendError::Command(CommandError::NotSupported(_))), "{refused}");
 }
@@ -167,6 +178,7 @@ async fn a_label_is_found_by_its_name() {
 async fn ordered_messages_arrive_once_and_in_order_even_if_connections_are_lost() {
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
     let mut inbox = b.inbox().unwrap();
+
     let mut sent = Vec::new();
     for number in 0..200_u32 {
         // Each message is sent twice, as by an application that does not know whether the first one
@@ -187,6 +199,7 @@ async fn ordered_messages_arrive_once_and_in_order_even_if_connections_are_lost(
             let _ = a.disconnect(b.id()).await;
         }
     }
+
     for sent in sent {
         soon(sent).await.unwrap().unwrap();
     }
@@ -207,6 +220,7 @@ async fn simulated_pair(network: &SimulatedNetwork) -> LocalCluster {
 #[tokio::test(start_paused = true)]
 async fn messages_wait_for_a_name_that_is_registered_after_a_restart() {
     let mut cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
+
     cluster.kill(1).await;
     let mut handles = Vec::new();
     for number in 0..20 {
@@ -214,9 +228,11 @@ async fn messages_wait_for_a_name_that_is_registered_after_a_restart() {
         let send = SendReliable { destination, ordered: true, ..message(cluster.node(1), number) };
         handles.push(cluster.node(0).begin_reliable(send).await.unwrap());
     }
+
     cluster.restart(1).await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     pass(Duration::from_millis(200)).await;
+
     let mut orders = cluster.node(1).register("orders").unwrap();
     assert!(numbers(&mut orders, 20).await.into_iter().eq(0..20));
     for handle in handles {
@@ -231,8 +247,10 @@ async fn a_reliable_send_to_an_exited_process_fails_with_no_receiver() {
     let process = receiver.spawn(|mut process| async move { _ = process.receive().await });
     let destination = Destination::of(&process.await.unwrap().into());
     let send = SendReliable { destination, ..message(receiver, 1) };
+    // The process exits on this first message.
     cluster.node(0).send_reliable(send.clone()).await.unwrap();
     pass(Duration::from_secs(1)).await;
+
     for sender in cluster.nodes() {
         let failed = sender.send_reliable(send.clone()).await;
         assert_eq!(failed, Err(CommandError::NoReceiver(receiver.id()).into()));
@@ -243,18 +261,22 @@ async fn a_reliable_send_to_an_exited_process_fails_with_no_receiver() {
 async fn an_unopened_inbox_retains_every_message_that_it_acknowledges() {
     let cluster = simulated_pair(&SimulatedNetwork::new(1)).await;
     pass(Duration::from_secs(61)).await;
+
     let mut handles = Vec::new();
     for number in 0..1_500 {
         let expires = Some(Duration::from_secs(2));
         let send = SendReliable { expires, ..message(cluster.node(1), number) };
         handles.push(cluster.node(0).begin_reliable(send).await.unwrap());
     }
+
     let mut acknowledged = 0;
     for handle in handles {
         acknowledged += usize::from(handle.await.is_ok());
     }
+
     let mut inbox = cluster.node(1).inbox().unwrap();
     assert_eq!(std::iter::from_fn(|| inbox.try_recv()).count(), acknowledged);
+    // The inbox has a capacity of 64.
     assert!((64..1_500).contains(&acknowledged), "{acknowledged}");
 }
 
@@ -266,11 +288,13 @@ async fn causal_delivery_resumes_after_a_partition_that_outlasts_message_expiry(
     let mut inbox = receiver.inbox().unwrap();
     let label = Some(LabelId::of(&label()));
     let causal = |number| SendReliable { label, ..message(receiver, number) };
+
     network.cut(sender.id(), receiver.id());
     for number in 100..172 {
         drop(sender.begin_reliable(causal(number)).await.unwrap());
         pass(Duration::from_secs(1)).await;
     }
+
     network.heal();
     sender.wait_until(DEADLINE, |view| view.is_fully_connected(receiver.id())).await.unwrap();
     for number in 0..10 {

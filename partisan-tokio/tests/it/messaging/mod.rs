@@ -34,12 +34,15 @@ async fn named_destinations_and_the_node_itself_are_reached() {
     let (a, b) = pair().await;
     let mut store = b.register("store").unwrap();
     let to_store = options().destination("store").unwrap();
+
     a.send(b.id(), "remote", &to_store).await.unwrap();
     assert_eq!(next(&mut store).await.decode::<String>().unwrap(), "remote");
     b.send(b.id(), "local", &to_store).await.unwrap();
     assert_eq!(next(&mut store).await.from, b.id());
+
     let nobody = options().destination("nobody").unwrap();
     a.send(b.id(), "lost", &nobody).await.unwrap();
+    // Once this later message arrives, the lost one has been handled.
     a.send(b.id(), "after", &to_store).await.unwrap();
     assert_eq!(next(&mut store).await.decode::<String>().unwrap(), "after");
     assert_eq!(b.counters().undeliverable, 1);
@@ -50,6 +53,7 @@ async fn messages_with_the_same_ordering_key_stay_in_order_on_four_lanes() {
     let (a, b) = pair().await;
     let bulk = a.channel("bulk").unwrap();
     let mut inbox = b.inbox().unwrap();
+
     let sending = tokio::spawn({
         let a = a.clone();
         let to = b.id();
@@ -62,7 +66,9 @@ async fn messages_with_the_same_ordering_key_stay_in_order_on_four_lanes() {
             }
         }
     });
+
     let mut expected = [0_u64; 8];
+    // 5,000 messages for each of the 8 ordering keys.
     for _ in 0..40_000 {
         let (key, number): (u64, u64) = next(&mut inbox).await.decode().unwrap();
         assert_eq!(number, expected[key as usize], "key {key}");
@@ -77,6 +83,7 @@ async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
     let (a, b) = pair_with(tight).await;
     let mut inbox = b.inbox().unwrap();
     let payload = Bytes::from(vec![1; 8 << 10]);
+
     let mut sent = 0_u32;
     // These settings do not limit the socket buffers, but those fill up eventually.
     soon(async {
@@ -93,11 +100,13 @@ async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
         }
     })
     .await;
+
     // Another receiver is not affected.
     let mut other = b.register("other").unwrap();
     let to_other = options().destination("other").unwrap();
     a.send_bytes(b.id(), Bytes::from_static(b"other"), &to_other).await.unwrap();
     assert_eq!(next(&mut other).await.payload, "other");
+
     let waiting = tokio::spawn({
         let a = a.clone();
         let to = b.id();
@@ -121,6 +130,7 @@ async fn a_shutdown_delivers_everything_that_was_queued_even_to_a_slow_receiver(
         a.try_send_bytes(b.id(), &payload, &options().channel(bulk)).unwrap();
         a.try_send_bytes(b.id(), &payload, &options()).unwrap();
     }
+
     let stopping = tokio::spawn(async move { a.shutdown().await });
     for _ in 0..4_000 {
         // Read slowly, so that a premature goodbye would arrive long before the last message.
@@ -138,14 +148,17 @@ async fn each_reason_why_a_message_cannot_be_sent_has_its_own_error() {
     let stranger = &crate::support::name("x@h");
     let error = a.send(stranger, "x", &options()).await.unwrap_err();
     assert_eq!(error, CommandError::UnknownNode(stranger.id()).into());
+
     let channel = partisan_tokio::ChannelId(9);
     for to in [a.id(), b.id()] {
         let error = a.try_send(to, "x", &options().channel(channel)).unwrap_err();
         assert_eq!(error, CommandError::UnknownChannel(9).into());
     }
+
     let long = Bytes::from(vec![0; 17 << 20]);
     let error = a.try_send_bytes(b.id(), &long, &options()).unwrap_err();
     assert!(matches!(error, SendError::Command(CommandError::PayloadTooLarge { .. })));
+
     soon(a.shutdown()).await;
     let error = a.try_send(b.id(), "x", &options()).unwrap_err();
     assert_eq!(error, SendError::Stopped);
@@ -169,6 +182,7 @@ async fn a_waiting_sender_fails_when_the_session_ends() {
             }
         }
     });
+
     soon(b.abort()).await;
     let error = soon(waiting).await.unwrap();
     assert_eq!(error, CommandError::Disconnected(b.id()).into());
@@ -179,6 +193,7 @@ async fn two_nodes_in_one_process_share_nothing() {
     let (a, b): (Node, Node) = (start("same@127.0.0.1").await, start("same@127.0.0.1").await);
     let mut inbox = a.inbox().unwrap();
     let mut other = b.inbox().unwrap();
+
     a.send(a.id(), "a", &options()).await.unwrap();
     assert_eq!(next(&mut inbox).await.decode::<String>().unwrap(), "a");
     assert!(other.try_recv().is_none());
@@ -197,6 +212,7 @@ async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
         }
     });
     let server = server.await.unwrap();
+
     let long = Bytes::from(vec![0; 60_000]);
     let callers = futures_util::future::join_all(
         (0..100).map(async |_| while a.call_bytes(server, long.clone(), DEADLINE).await.is_ok() {}),
@@ -211,6 +227,7 @@ async fn other_traffic_is_not_starved_on_a_lane_that_calls_saturate() {
             assert!(named.recv().await.is_some() && heard.recv().await.is_some());
         }
     };
+
     tokio::select! {
         biased;
         _ = callers => panic!("the calls failed"),

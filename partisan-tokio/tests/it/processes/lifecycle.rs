@@ -19,7 +19,9 @@ async fn shutdown_terminates_processes_with_a_grace_period_for_those_that_trap_e
         .unwrap();
     let mut watched = [b.monitor(plain).await.unwrap(), b.monitor(patient).await.unwrap()];
     eventually_watched(&a, patient).await;
+
     soon(a.shutdown()).await;
+
     assert_eq!(soon(received.recv()).await, Some((ExitReason::Shutdown, 2)));
     assert_eq!(soon(watched[0].down()).await.reason, ExitReason::Shutdown);
     assert_eq!(soon(watched[1].down()).await.reason, exit_reason("cleaned up"));
@@ -41,10 +43,13 @@ async fn a_process_that_outlasts_the_grace_period_is_killed() {
     let mut seen = b.monitor(stubborn).await.unwrap();
     eventually_watched(&a, stubborn).await;
     let mut mine = a.monitor(ProcessId { node: b.id(), ..stubborn }).await.unwrap();
+
     soon(a.shutdown()).await;
+
     assert_eq!(soon(seen.down()).await.reason, ExitReason::Killed);
     assert!(matches!(exit_of(&mut attached).await, (_, ExitReason::Shutdown)));
     assert!(soon(attached.receive()).await.is_none());
+
     // Every operation on a stopped node returns.
     soon(mine.down()).await;
     soon(attached.monitor(stubborn)).await;
@@ -63,7 +68,9 @@ async fn a_crash_of_the_node_drops_its_processes() {
     })
     .await
     .unwrap();
+
     soon(node.abort()).await;
+    // The process has been dropped with its sender.
     soon(gone).await.unwrap_err();
 }
 
@@ -72,8 +79,10 @@ async fn a_node_without_handles_runs_until_its_processes_have_exited() {
     let (a, b) = pair().await;
     let process = a.spawn_with(SpawnOptions::default(), exit_on_message).await.unwrap();
     let id = a.id();
+
     drop(a);
     assert!(b.is_alive(process).await.unwrap());
+
     b.cast(process, "end").await;
     b.wait_until(DEADLINE, |view| !view.is_connected(id)).await.unwrap();
 }
@@ -92,11 +101,13 @@ async fn blocking_work_does_not_delay_other_processes() {
         .unwrap();
     let mut seen = node.monitor(worker).await.unwrap();
     eventually_watched(&node, worker).await;
+
     node.cast(worker, "go").await;
     let other = node.spawn(exit_on_message).await.unwrap();
     node.cast(other, "end").await;
     // The process may have ended by now.
     soon(node.monitor(other).await.unwrap().down()).await;
+
     begin.send(()).unwrap();
     assert_eq!(soon(seen.down()).await.reason, ExitReason::Normal);
 }
@@ -105,9 +116,11 @@ async fn blocking_work_does_not_delay_other_processes() {
 async fn a_process_keeps_running_when_its_node_leaves_and_joins_again() {
     let (a, b) = pair().await;
     let mut process = me(&a).await;
+
     a.leave().await.unwrap();
     a.sync_join(contact(&b), DEADLINE).await.unwrap();
     fully_connected(&b, &a).await;
+
     b.send_to(process.id(), "still here", &SendOptions::default()).await.unwrap();
     assert_eq!(text(&mut process).await, "still here");
 }
@@ -119,8 +132,11 @@ async fn the_number_of_processes_is_limited() {
     let node = Node::start(settings("a@127.0.0.1").config(config)).await.unwrap();
     let _one = me(&node).await;
     let two = me(&node).await;
+
+    // The node's own process takes the third slot.
     let full = CommandError::TooManyProcesses { limit: 3 };
     assert_eq!(node.spawn(exit_on_message).await.unwrap_err(), NodeError::Command(full));
+
     drop(two);
     eventually(|| node.processes().len() == 1).await;
     node.spawn(exit_on_message).await.unwrap();

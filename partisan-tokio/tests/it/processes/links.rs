@@ -9,11 +9,13 @@ async fn linked_processes_exit_together_unless_they_trap_exits() {
     let child = parent.spawn_link(exit_on_message).await.unwrap();
     parent.send(child, "by itself").await.unwrap();
     assert_eq!(exit_of(&mut parent).await, (child, exit_reason("by itself")));
+
     // Links also work over the network, in both directions.
     let far = a.spawn(exit_on_message).await.unwrap();
     parent.link(far).await;
     parent.exit(far, exit_reason("told to")).await;
     assert_eq!(exit_of(&mut parent).await, (far, exit_reason("told to")));
+
     let far = a.spawn(exit_on_message).await.unwrap();
     let mut seen = b.monitor(far).await.unwrap();
     eventually_watched(&a, far).await;
@@ -27,6 +29,7 @@ async fn linked_processes_exit_together_unless_they_trap_exits() {
         .unwrap();
     parent.send(near, "end").await.unwrap();
     assert_eq!(soon(seen.down()).await.reason, exit_reason("near"));
+
     // A normal exit does not terminate linked processes.
     let quiet = b.spawn_with(SpawnOptions::default().linked_to(&parent), |_| async {}).await;
     assert_eq!(exit_of(&mut parent).await, (quiet.unwrap(), ExitReason::Normal));
@@ -44,16 +47,19 @@ async fn a_process_that_unlinks_or_traps_exits_keeps_running() {
             process.send(child, "end").await.unwrap();
             let mut seen = process.node().monitor(child).await.unwrap();
             seen.down().await;
+
             process.trap_exit(true).await;
             let child = process.spawn_link(exit_on_message).await.unwrap();
             process.send(child, "end").await.unwrap();
             sender.send(signal(&mut process).await).unwrap();
+
             process.trap_exit(false).await;
             process.spawn_link(|_| async { exit_reason("the last") }).await.unwrap();
             process.receive().await;
         })
         .await
         .unwrap();
+
     let mut seen = node.monitor(process).await.unwrap();
     eventually_watched(&node, process).await;
     node.cast(process, "go").await;
@@ -67,10 +73,12 @@ async fn exit_signals_follow_the_rules_of_erlang() {
     let node = start("a@127.0.0.1").await;
     let mut other = trapping(&node).await;
     let from = me(&node).await;
+
     from.exit(other.id(), ExitReason::Normal).await;
     assert_eq!(exit_of(&mut other).await, (from.id(), ExitReason::Normal));
     from.exit(other.id(), exit_reason("x")).await;
     assert_eq!(exit_of(&mut other).await, (from.id(), exit_reason("x")));
+
     // A normal exit signal does not terminate another process. `Kill` cannot be trapped.
     let plain = node.spawn(exit_on_message).await.unwrap();
     let mut seen = node.monitor(plain).await.unwrap();
@@ -79,14 +87,17 @@ async fn exit_signals_follow_the_rules_of_erlang() {
     assert!(node.is_alive(plain).await.unwrap());
     node.exit(plain, exit_reason("x")).await.unwrap();
     assert_eq!(soon(seen.down()).await.reason, exit_reason("x"));
+
     let mut seen = node.monitor(other.id()).await.unwrap();
     from.exit(other.id(), ExitReason::Kill).await;
     assert_eq!(soon(seen.down()).await.reason, ExitReason::Killed);
     assert!(soon(other.receive()).await.is_none(), "it has been ended");
+
     // The node's own process cannot be killed, because `Node` handles make their calls through it.
     let itself = ProcessId { serial: Serial::NODE, ..plain };
     from.exit(itself, ExitReason::Kill).await;
     assert!(!node.processes().contains(&itself));
+
     // Operations of a process that has exited have no effect.
     other.exit(from.id(), exit_reason("never")).await;
     assert_eq!(other.monitor(from.id()).await, 1);

@@ -75,6 +75,7 @@ async fn a_down_signal_does_not_overtake_earlier_messages() {
         let talker = talker.await.unwrap();
         watcher.monitor_on(talker, lane).await;
         eventually_watched(&a, talker).await;
+
         watcher.send(talker, "go").await.unwrap();
         for number in 0..500_u64 {
             let Some(Input::Message(message)) = soon(watcher.receive()).await else { panic!() };
@@ -88,6 +89,7 @@ async fn a_down_signal_does_not_overtake_earlier_messages() {
 async fn a_removed_monitor_sends_no_signal() {
     let (a, b) = pair().await;
     let mut watcher = me(&b).await;
+
     // The monitor is removed before, while and after the process exits.
     for round in 0..60 {
         let process = a.spawn(exit_on_message).await.unwrap();
@@ -103,10 +105,12 @@ async fn a_removed_monitor_sends_no_signal() {
             };
             soon(watcher.receive_match(is)).await.unwrap();
         }
+
         let had_not_fired = watcher.demonitor(number);
         assert!(had_not_fired || round % 3 > 0);
         assert!(!watcher.demonitor(number), "the monitor has ended already");
     }
+
     // Any signal that was still in flight would arrive before this one.
     let last = watcher.monitor((a.id(), named("nobody"))).await;
     assert_eq!(down(&mut watcher).await.0, last);
@@ -123,6 +127,7 @@ async fn many_monitors_of_one_process_each_fire_once_and_keep_the_session() {
     for _ in 0..MANY {
         open.push(watcher.monitor(process).await);
     }
+
     watcher.send(process, "end").await.unwrap();
     let mut told = Vec::new();
     for _ in 0..MANY {
@@ -134,6 +139,7 @@ async fn many_monitors_of_one_process_each_fire_once_and_keep_the_session() {
     assert_eq!(told, open);
     settled(&watcher).await;
     assert!(watcher.try_receive().is_none());
+
     // When the monitoring process exits, all its monitors are removed at once.
     let process = a.spawn(exit_on_message).await.unwrap();
     for _ in 0..MANY {
@@ -164,7 +170,9 @@ async fn killing_a_node_fires_monitors_and_links_before_node_down() {
     let node_number = watcher.monitor_node(a.id()).await;
     watcher.link(process).await;
     eventually_watched(&a, process).await;
+
     a.abort().await;
+
     let mut reasons = Vec::new();
     for _ in 0..4 {
         match signal(&mut watcher).await {
@@ -185,6 +193,7 @@ async fn killing_a_node_fires_monitors_and_links_before_node_down() {
             other => panic!("{other:?}"),
         }
     }
+
     assert_eq!(reasons.last(), Some(&"node down"));
     reasons.sort_unstable();
     assert_eq!(reasons, ["down", "exit", "lost", "node down"]);
@@ -211,6 +220,7 @@ async fn node_up_arrives_before_the_first_message_of_the_node() {
                 a.send_to(to, "first", &SendOptions::default()).await.unwrap();
             }
         });
+
         b.join(contact(&a)).await.unwrap();
         assert!(matches!(signal(&mut receiver).await, Signal::NodeUp { .. }));
         assert_eq!(text(&mut receiver).await, "first");
@@ -222,6 +232,7 @@ async fn node_up_arrives_before_the_first_message_of_the_node() {
 async fn a_node_monitor_reports_every_node_that_connects_and_disconnects() {
     let a = start("a@127.0.0.1").await;
     let mut changes = a.monitor_nodes(NodeFilter::default()).await.unwrap();
+
     let b = start("b@127.0.0.1").await;
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     match soon(changes.next()).await.unwrap() {
@@ -230,6 +241,7 @@ async fn a_node_monitor_reports_every_node_that_connects_and_disconnects() {
         }
         other => panic!("{other:?}"),
     }
+
     b.shutdown().await;
     match soon(changes.next()).await.unwrap() {
         NodeChange::Down { instance, reason } => {
@@ -237,6 +249,7 @@ async fn a_node_monitor_reports_every_node_that_connects_and_disconnects() {
         }
         other => panic!("{other:?}"),
     }
+
     a.shutdown().await;
     assert_eq!(soon(changes.next()).await, None);
 }
@@ -245,12 +258,15 @@ async fn a_node_monitor_reports_every_node_that_connects_and_disconnects() {
 async fn spawn_monitor_reports_the_reason_of_a_process_that_exits_immediately() {
     let node = start("a@127.0.0.1").await;
     let mut parent = me(&node).await;
+
     for _ in 0..100 {
         let spawned = parent
             .spawn_monitor(SpawnOptions::default(), |_| async { exit_reason("at once") })
             .await;
         assert_eq!(down(&mut parent).await, (spawned.unwrap().1, exit_reason("at once")));
     }
+
+    // A spawn that fails causes no `Down` signal.
     let taken = SpawnOptions::default().name(named("n"));
     let holder = node.attach(taken.clone()).await.unwrap();
     parent.spawn_monitor(taken, |_| async {}).await.unwrap_err();
@@ -274,6 +290,7 @@ async fn a_removed_monitor_is_never_seen_while_many_downs_wait() {
     let last = numbers.pop();
     soon(watcher.receive_match(|input| number_of(input) == last)).await.unwrap();
 
+    // All `Down` signals wait in the mailbox. Remove every other monitor, and receive the rest.
     for four in numbers.chunks_exact(4) {
         assert!(!watcher.demonitor(four[0]) && !watcher.demonitor(four[2]));
         assert_eq!(signal(&mut watcher).await.number(), Some(four[1]));

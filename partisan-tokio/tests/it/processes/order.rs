@@ -10,6 +10,7 @@ async fn messages_and_calls_stay_in_order() {
         let mut receiver = me(&a).await;
         let id = receiver.id();
         let sender = me(node).await;
+
         let mut requests = Vec::new();
         for number in 0..200_u32 {
             let by_process = sender.send_request::<_, ()>(id, &number, CallOptions::from(DEADLINE));
@@ -21,6 +22,7 @@ async fn messages_and_calls_stay_in_order() {
             requests.push(by_handle.await.unwrap());
             node.cast(id, &number).await;
         }
+
         for number in 0..400_u32 {
             match soon(receiver.receive()).await {
                 Some(Input::Request(request)) => assert_eq!(request.decode(), Ok(number)),
@@ -44,6 +46,7 @@ async fn monitors_are_installed_before_a_later_message_makes_their_target_exit()
             watcher.monitor(process).await;
             watcher.send(process, "told to").await.unwrap();
             assert_eq!(down(&mut watcher).await.1, exit_reason("told to"));
+
             // The same holds across two clones of a `Node` handle.
             let process = node.spawn(exit_on_message).await.unwrap();
             let watching = a.clone();

@@ -15,9 +15,11 @@ async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
         }
         other => panic!("{other:?}"),
     }
+
     let mut far = b.attach(SpawnOptions::default().name(named("far"))).await.unwrap();
     process.send_after(soon_after, (b.id(), named("far")), "far").await.unwrap();
     assert_eq!(text(&mut far).await, "far");
+
     let hour = Duration::from_secs(3600);
     let number = process.send_after(hour, process.id(), "late").await.unwrap();
     let left = process.read_timer(number).await.unwrap();
@@ -26,6 +28,7 @@ async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
     assert!(left <= hour && left > hour / 2);
     assert_eq!(process.cancel_timer(number).await, None);
     assert_eq!(process.read_timer(number).await, None);
+
     // Canceling also works when the timer has fired and its signal waits in the mailbox.
     for _ in 0..50 {
         let number = process.send_after(Duration::ZERO, process.id(), "now").await.unwrap();
@@ -44,8 +47,11 @@ async fn send_at_fires_on_time_and_rejects_times_that_overflow_the_clock() {
     let number = process.send_at(at, process.id(), "then").await.unwrap();
     assert_eq!(signal(&mut process).await.number(), Some(number));
     assert!(std::time::Instant::now() >= at);
+
+    // A time in the past fires at once.
     let over = process.send_at(began, process.id(), "at once").await.unwrap();
     assert_eq!(signal(&mut process).await.number(), Some(over));
+
     let never = process.send_after(Duration::MAX, process.id(), "never").await;
     assert_eq!(never, Err(SendError::TooFar));
     let centuries = Duration::from_secs(600 * 366 * 24 * 3_600);

@@ -37,12 +37,15 @@ async fn a_handler_can_await_a_call_to_a_server_on_another_node() {
     let (a, b) = pair().await;
     let doubler = a.start_async_server(Doubler).await.unwrap();
     let next = b.start_async_server(Next(doubler.reference().clone())).await.unwrap();
+
     let one = next.send_request(&1, next.options());
     let two = next.send_request(&2, next.options());
     let one = one.await.unwrap();
     let two = two.await.unwrap();
+    // Each reply is twice the number, plus one.
     assert_eq!(soon(one.answer()).await.unwrap(), 3);
     assert_eq!(soon(two.answer()).await.unwrap(), 5);
+
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -134,10 +137,12 @@ async fn handlers_await_any_future_and_a_busy_server_applies_backpressure() {
         let awaiter = Awaiter { doubler: doubler.clone(), handled: 0 };
         let server = a.start_async_server(awaiter).await.unwrap();
         let server = node.server::<Awaiter>(server.reference().clone());
+
         // Queue more casts behind the slow ones than the server and its mailbox can buffer.
         for kind in (0..24).map(|number| number % 8).chain([8; 4_000]) {
             soon(server.cast(&kind)).await;
         }
+
         let handled = async {
             loop {
                 // A full mailbox refuses the call.

@@ -75,10 +75,14 @@ async fn a_state_machine_postpones_calls_and_its_timeout_fires() {
     let (a, b) = pair().await;
     let here = a.start_statem(Door).await.unwrap();
     let there = b.server::<Door>(here.reference().clone());
+
     let entering = there.send_request(&Ask::Enter, DEADLINE).await.unwrap();
     assert_eq!(there.call(&Ask::IsOpen).await, Ok(false));
+
+    // Opens the door for 30 ms.
     there.cast(&30).await;
     assert_eq!(soon(entering.answer()).await, Ok(true));
+
     soon(async { while there.call(&Ask::IsOpen).await.unwrap() {} }).await;
     let status = there.status().await.unwrap();
     assert!(status.state.contains("state: Some(Locked)"), "{}", status.state);
@@ -142,14 +146,19 @@ async fn events_arrive_from_another_node_and_handlers_are_removed_with_their_own
     let mut second = me(&b).await;
     add_handler(&first, &here, "first").await;
     add_handler(&second, &here, "second").await;
+
     there.cast(&"good".to_owned()).await;
     let query = gen_event::Ask::Query(handler("second"), ());
     let heard = gen_event::Answer::Answered(Ok(vec!["good".to_owned()]));
     assert_eq!(there.call(&query).await, Ok(heard));
+
+    // The owner of the first handler exits.
     drop(first);
     let which = gen_event::Ask::Which;
     let left = gen_event::Answer::Handlers(vec![handler("second")]);
     soon(async { while here.call(&which).await.unwrap() != left {} }).await;
+
+    // The second handler panics, and its owner is notified.
     there.call(&gen_event::Ask::Notify("bad".to_owned())).await.unwrap();
     match soon(second.receive()).await {
         Some(Input::Message(message)) => {

@@ -140,12 +140,15 @@ async fn calls_and_casts_reach_a_server_by_identifier_and_by_name_from_either_no
     let here = named_bank(&a).await.unwrap();
     here.cast(&Tell::Add(1)).await;
     assert_eq!(here.call(&Ask::Sum).await, Ok(1));
+
     let by_identifier = b.server::<Bank>(here.reference().clone());
     by_identifier.cast(&Tell::Add(2)).await;
     assert_eq!(by_identifier.call(&Ask::Sum).await, Ok(3));
+
     let by_name = b.server::<Bank>((a.id(), named("bank")));
     by_name.cast(&Tell::Add(3)).await;
     assert_eq!(by_name.call(&Ask::Sum).await, Ok(6));
+
     let nobody = b.server::<Bank>((a.id(), named("nobody")));
     assert_eq!(nobody.call(&Ask::Sum).await, Err(failed(Failure::NoProcess)));
     // A cast never fails, even without a server.
@@ -164,10 +167,12 @@ async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
         let options = StartOptions::default().name(named("bank"));
         assert_eq!(node.start_server_with(options, bank).await.unwrap_err(), error);
     }
+
     // The name is free once a start has failed.
     let first = named_bank(&node).await.unwrap();
     let again = named_bank(&node).await.unwrap_err();
     assert_eq!(again, ServerStartError::AlreadyStarted(first.process().unwrap()));
+
     let options = StartOptions::default().timeout(Duration::ZERO).name(named("slow"));
     let slow = node.start_server_with(options, ServerProcess::new(Bank::default())).await;
     assert_eq!(slow.unwrap_err(), ServerStartError::Timeout);
@@ -181,6 +186,7 @@ async fn stop_waits_for_the_exit_and_reports_its_outcome() {
     let there = b.server::<Bank>(bank(&a).await.reference().clone());
     assert_eq!(there.stop(ExitReason::Shutdown, DEADLINE).await, Ok(()));
     assert_eq!(there.stop(ExitReason::Shutdown, None).await, Err(StopError::NoProcess));
+
     let there = b.server::<Bank>(bank(&a).await.reference().clone());
     assert_eq!(there.stop(ExitReason::Normal, Duration::ZERO).await, Err(StopError::Timeout));
 }
@@ -197,6 +203,7 @@ async fn callers_get_the_exit_reason_of_the_server() {
         let waiting = there.send_request(&Ask::SumLater, DEADLINE).await.unwrap();
         // The first request has arrived when this one, sent after it on the same lane, is answered.
         there.call(&Ask::Sum).await.unwrap();
+
         let exited = failed(Failure::Exited(reason));
         assert_eq!(here.call(&ask).await, Err(exited.clone()));
         assert_eq!(soon(waiting.answer()).await, Err(exited));
@@ -211,6 +218,8 @@ async fn a_reply_can_be_deferred_sent_from_another_node_or_too_late() {
     here.call(&Ask::Sum).await.unwrap();
     here.cast(&Tell::Pay).await;
     assert_eq!(soon(later.answer()).await, Ok(0));
+
+    // The server delegates the reply to the other node.
     let mut other = me(&b).await;
     let handed_on = here.send_request(&Ask::HandOn(other.id()), DEADLINE).await.unwrap();
     let caller = match soon(other.receive()).await {
@@ -220,6 +229,8 @@ async fn a_reply_can_be_deferred_sent_from_another_node_or_too_late() {
     b.answer(caller, &7).await.unwrap();
     b.answer(caller, &8).await.unwrap();
     assert_eq!(soon(handed_on.answer()).await, Ok(7), "the first counts");
+
+    // The reply is sent after its call has timed out.
     let there = b.server::<Bank>(here.reference().clone());
     let timed_out = there.call_with(&Ask::SumLater, Duration::from_millis(50)).await;
     assert_eq!(timed_out, Err(CallError::Timeout.into()));
@@ -235,6 +246,7 @@ async fn a_group_calls_all_servers_of_one_name() {
     named_bank(&b).await.unwrap();
     let nowhere = partisan_proto::NodeId::from_u64(7);
     let all = a.servers::<Bank>([b.id(), nowhere, a.id()], named("bank"));
+
     all.cast(&Tell::Add(4)).await;
     let outcome = all.call(&Ask::Sum, DEADLINE).await;
     assert_eq!(outcome.replies, [(b.id(), 4), (a.id(), 4)]);
@@ -248,11 +260,13 @@ async fn a_server_runs_terminate_when_its_parent_exits_or_its_node_stops() {
     let (tell, mut ended) = mpsc::unbounded_channel();
     let bank = || ServerProcess::new(Bank { ended: Some(tell.clone()), ..Bank::default() });
     let options = || StartOptions::default().trap_exit();
+
     let parent = me(&node).await;
     let id = parent.id();
     parent.start_link(options(), bank()).await.unwrap();
     node.exit(id, exit_reason("the parent's")).await.unwrap();
     assert_eq!(soon(ended.recv()).await, Some(exit_reason("the parent's")));
+
     node.start_server_with(options(), bank()).await.unwrap();
     node.shutdown().await;
     assert_eq!(ended.recv().await, Some(ExitReason::Shutdown));
@@ -264,6 +278,7 @@ async fn a_parent_monitors_a_server_from_its_start() {
     let mut parent = me(&node).await;
     let process = ServerProcess::new(Bank::default());
     let (bank, number) = parent.start_monitor(StartOptions::default(), process).await.unwrap();
+
     bank.stop(exit_reason("enough"), None).await.unwrap();
     match soon(parent.receive()).await {
         Some(Input::Signal(Signal::Down { number: told, reason, .. })) => {
@@ -277,12 +292,15 @@ async fn a_parent_monitors_a_server_from_its_start() {
 async fn system_requests_work_from_another_node() {
     let (a, b) = pair().await;
     let there = b.server::<Bank>(bank(&a).await.reference().clone());
+
     there.suspend().await.unwrap();
     there.cast(&Tell::Add(1)).await;
     assert!(there.status().await.unwrap().suspended);
     assert_eq!(there.state::<u64>().await, Ok(Some(0)));
+
     there.resume().await.unwrap();
     assert_eq!(there.call(&Ask::Sum).await, Ok(1));
+
     assert_eq!(there.replace_state(&41_u64).await, Ok(true));
     let mut tracer = me(&b).await;
     there.trace(Some(tracer.id())).await.unwrap();
@@ -294,6 +312,7 @@ async fn system_requests_work_from_another_node() {
         }
         other => panic!("{other:?}"),
     }
+
     let Status { state, statistics, parent, .. } = there.status().await.unwrap();
     assert!(state.contains("sum: 42"), "{state}");
     assert_eq!((statistics.casts, statistics.calls), (2, 1));
@@ -317,10 +336,12 @@ async fn a_wrong_type_is_a_typed_error_on_either_side() {
     let other = b.server::<OtherBank>(here.process().unwrap());
     let refused = other.call(&"what?".to_owned()).await;
     assert_eq!(refused, Err(failed(Failure::NotUnderstood)));
+
     // A cast that the server cannot decode arrives as a message.
     other.cast(&"x".repeat(100)).await;
     let there = b.server::<Bank>(here.process().unwrap());
     assert!(there.call(&Ask::Sum).await.unwrap() > 100);
+
     // An empty string decodes as the first variant, `Ask::Sum`. The reply is a number that does not
     // decode as a string.
     here.replace_state(&300_u64).await.unwrap();
@@ -334,6 +355,7 @@ async fn a_server_can_have_its_own_channel() {
     let bulk = a.channel("bulk").unwrap();
     let options = StartOptions::default().channel(bulk);
     let here = a.start_server_with(options, ServerProcess::new(Bank::default())).await.unwrap();
+
     let bytes = postcard::to_allocvec(here.reference()).unwrap();
     let travelled: ServerRef<Bank> = postcard::from_bytes(&bytes).unwrap();
     let there = b.server::<Bank>(travelled);

@@ -32,13 +32,16 @@ async fn nodes_are_not_ready_during_a_voter_change_until_all_added_voters_exist(
     let old = run(&network, "a", change).await;
     let added = run(&network, "b", change).await;
     assert_eq!(added.ready().await, Ok(()), "added voters can start one at a time");
+
     let misspelled = run(&network, "cc", change).await;
     for node in [&old, &misspelled] {
         let error = node.ready().await.unwrap_err().to_string();
         assert!(error.contains("waits for the voters [n@c]"), "{error}");
     }
+
     let last = run(&network, "c", change).await;
     assert_eq!(old.ready().await, Ok(()));
+
     last.abort().await;
     wait(&old, SECOND * 20).await;
     assert_eq!(old.ready().await, Ok(()), "an outage is not a misconfiguration");
@@ -50,6 +53,7 @@ async fn the_first_node_of_a_cluster_is_ready_unless_its_voters_look_mistyped() 
     assert_eq!(first.ready().await, Ok(()));
     let unmet: partisan_tokio::NodeName = "n@c".parse().unwrap();
     assert_eq!(first.name_of(unmet.id()), Some(unmet));
+
     for voter in ["n@a,n@b,n@c", "\"n@a\"", "n", "n@a.example"] {
         let node = run(&SimulatedNetwork::new(1), "a", &format!("voters = ['{voter}']")).await;
         assert!(node.ready().await.unwrap_err().to_string().contains(&format!("`{voter}`")));
@@ -78,6 +82,7 @@ async fn each_call_to_an_overloaded_key_is_counted_once_and_fails_no_probe() {
     let jobs = Keyed::start(service.leases().unwrap(), options, |_| Worker).await.unwrap();
     let node = service.node().clone();
     tokio::spawn(service.run());
+
     let load = join_all((0..100).map(async |number| {
         wait(&node, SECOND * number / 10).await;
         jobs.call("slow", &SECOND).await
@@ -99,6 +104,7 @@ async fn each_call_to_an_overloaded_key_is_counted_once_and_fails_no_probe() {
     let overview = node.overview().await;
     let calls = overview.keyed[0].calls.as_ref().unwrap();
     assert!(failed > 50);
+    // The extra failure is the overlong key, and the canceled call is the one to "dropped".
     assert_eq!(
         [calls.succeeded, overview.keyed[0].failed, calls.canceled],
         [100 - failed, failed + 1, 1]

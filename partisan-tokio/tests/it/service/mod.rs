@@ -57,8 +57,11 @@ async fn services_form_a_cluster_with_leases_and_become_ready_once_they_run() {
     node.wait_until(DEADLINE, |view| view.is_connected(a.node().id())).await.unwrap();
     let voters = [a.node().name(), node.name()];
     node.leases(LeaseOptions::new(&voters).length(Duration::from_secs(2))).await.unwrap();
+
+    // Outlast the lease length of 2 s, during which a new voter does not vote.
     let _ = node.wait_until(Duration::from_secs(3), |_| false).await;
     assert_eq!(node.ready().await, Err(HealthError::Starting));
+
     let work = async {
         assert_eq!(node.ready().await, Ok(()));
         let holder = node.spawn(|mut process| async move { _ = process.receive().await });
@@ -74,12 +77,14 @@ async fn during_shutdown_the_application_finishes_while_the_node_is_live_but_not
     let service = Service::start(simulated(&network, "a@one")).await.unwrap();
     let node = service.node().clone();
     let stopping = service.stopping();
+
     let began = Instant::now();
     let work = async {
         stopping.await;
         let _ = node.wait_until(Duration::from_secs(1), |_| false).await;
         Err((node.live().await, node.ready().await))
     };
+
     let (outcome, ()) = tokio::join!(service.run_with(work), network.terminate(node.id()));
     assert_eq!(outcome, Err((Ok(()), Err(HealthError::Stopped))));
     assert_eq!(began.elapsed().as_secs(), 1);
@@ -91,6 +96,7 @@ async fn application_work_that_never_finishes_is_canceled_after_the_grace_period
     let options = simulated(&network, "a@one").toml("stop_grace = '7s'");
     let service = Service::start(options).await.unwrap();
     let id = service.node().id();
+
     let began = Instant::now();
     let running = service.run_with(pending::<Result<(), ()>>());
     assert_eq!(tokio::join!(running, network.terminate(id)).0, Ok(()));
@@ -104,6 +110,8 @@ async fn a_service_and_its_node_stop_together() {
     let running = tokio::spawn(service.run());
     node.abort().await;
     tokio::time::timeout(DEADLINE, running).await.unwrap().unwrap();
+
+    // Here the service is dropped at once, which must stop its node.
     let node = Service::start(alone()).await.unwrap().node().clone();
     tokio::time::timeout(DEADLINE, node.stopped()).await.unwrap();
 }
@@ -116,8 +124,10 @@ async fn later_settings_sources_override_earlier_ones_key_by_key() {
     let options = alone()
         .toml("config.cluster = 'first'\napp.web = '127.0.0.1:1'\napp.database.connections = 1")
         .toml("config.cluster = 'second'\napp.database.url = 'db'\n[config.manager.static]");
+
     let starting = tokio::spawn(Service::start_with_app::<App>(options.file(file.path())));
     let (service, app) = starting.await.unwrap().unwrap();
+
     let database = Database { url: "db".into(), connections: 4 };
     assert_eq!(app, App { web: "127.0.0.1:1".parse().unwrap(), database });
     let node = service.node();
@@ -144,8 +154,10 @@ async fn settings_errors_are_explained_without_echoing_application_values() {
         assert!(message.contains(expected) && !message.contains("hush"), "{message}");
         assert_eq!(error.exit_code(), 2);
     }
+
     let error = Service::start(alone().toml(web)).await.unwrap_err().to_string();
     assert!(error.contains("reads no table [app]"), "{error}");
+
     let service = Service::start(alone()).await.unwrap();
     assert!(matches!(service.leases(), Err(ServiceError::NoVoters)));
 }
@@ -203,9 +215,11 @@ async fn a_failed_start_leaves_nothing_running() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let settings = crate::support::settings("a").state_dir(directory.path());
     let text = format!("leases.single_node = true\nhttp = '{}'", taken.local_addr().unwrap());
+
     let error =
         Service::start(ServiceOptions::from(settings.clone()).toml(text)).await.unwrap_err();
     assert!(matches!(error, ServiceError::Http(_)) && error.exit_code() == 1, "{error}");
+
     // The first node would still hold the state directory.
     Service::start(settings).await.unwrap().run_with(async { Ok::<_, ()>(()) }).await.unwrap();
 }
@@ -229,10 +243,13 @@ async fn a_name_in_the_join_setting_is_listed_and_retried_until_it_resolves() {
     let c = Service::start(simulated(&network, "c@three")).await.unwrap();
     let node = a.node().clone();
     tokio::spawn(a.run());
+
     let _ = node.wait_until(DEADLINE, |_| false).await;
     let [join] = &node.joins().await.unwrap()[..] else { panic!("not one join") };
     assert_eq!(join.contact.addresses, ["all:9000".parse().unwrap()]);
     assert_eq!(node.ready().await, Err(HealthError::Alone));
+
+    // Now the name resolves to all three nodes.
     network.set_resolver(|_, _| Some((1..=3).map(|last| [10, 0, 0, last].into()).collect()));
     let has_both = |view: &partisan_tokio::View| {
         view.is_connected(b.node().id()) && view.is_connected(c.node().id())

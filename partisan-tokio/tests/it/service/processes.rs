@@ -49,6 +49,7 @@ fn has_served() -> bool {
         }
         let (service, app) = Service::start_with_app::<App>(options).await.unwrap();
         println!("listens and says {}", app.word.repeat(app.times));
+
         if app.hangs_in == "start" {
             pending::<()>().await;
         }
@@ -58,6 +59,7 @@ fn has_served() -> bool {
             "blocking" => drop(tokio::task::spawn_blocking(hang)),
             _ => {}
         }
+
         let stopping = service.stopping();
         let work = async {
             stopping.await;
@@ -67,6 +69,7 @@ fn has_served() -> bool {
         service.run_with(work).await.unwrap();
         println!("has stopped");
     };
+
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     std::env::var_os(IS_CHILD).map(|_| runtime().block_on(serve)).is_some()
 }
@@ -132,12 +135,14 @@ fn signals_end_a_service_whose_application_hangs() {
     if has_served() {
         return;
     }
+
     let directory = tempfile::tempdir().unwrap();
     let start = |step, grace| {
         let word = ("PARTISAN_APP_WORD", "x");
         let variables = [word, ("PARTISAN_APP_HANGS_IN", step), ("PARTISAN_STOP_GRACE", grace)];
         child(TEST, directory.path(), step, &variables)
     };
+
     let mut service = start("work", "1h");
     service.signal("TERM");
     service.await_line("the work is told");
@@ -158,6 +163,7 @@ fn the_deadline_or_a_further_signal_ends_a_blocked_process() {
     if has_served() {
         return;
     }
+
     let directory = tempfile::tempdir().unwrap();
     let start = |place, deadline| {
         let variables = [
@@ -167,12 +173,15 @@ fn the_deadline_or_a_further_signal_ends_a_blocked_process() {
         ];
         child(TEST, directory.path(), place, &variables)
     };
+
     let mut signaled = start("blocking", "3600000");
     assert!(signaled.ctl(&["health"]).status.success());
     signaled.signal("TERM");
     signaled.await_line("has stopped");
     signaled.signal("INT");
+
     let mut overdue = start("runtime", "50");
     overdue.signal("TERM");
+
     assert_eq!([signaled.await_exit(), overdue.await_exit()], [Some(1); 2]);
 }

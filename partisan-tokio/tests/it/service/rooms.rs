@@ -28,6 +28,7 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
     if std::env::var_os(IS_CHILD).is_some() {
         return example::main().unwrap();
     }
+
     let directory = tempfile::tempdir().unwrap();
     let journal = directory.path().join("journal");
     let start = |number: usize, contact: &str| {
@@ -39,6 +40,7 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
         ];
         child(TEST, directory.path(), &format!("n{number}"), &variables)
     };
+
     let mut users = vec![start(0, "")];
     let contact = users[0].address();
     users.extend((1..10).map(|number| start(number, &contact)));
@@ -46,10 +48,12 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
         user.await_answer(&["health", "--ready"], "ready");
         type_until(user, "/who", "10 present");
     }
+
     assert!(users.iter().all(|user| user.members().len() < 10), "the views are partial");
     for number in 1..10 {
         users[0].await_answer(&["overview", &format!("n{number}")], &format!("n{number}: "));
     }
+
     for (number, text) in [(9, "hello"), (8, "where is n9?")] {
         let mut speaker = users.pop().unwrap();
         speaker.type_line(text);
@@ -67,6 +71,7 @@ fn wrong_settings_exit_with_2() {
     if std::env::var_os(IS_CHILD).is_some() {
         return example::main().unwrap();
     }
+
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "service::rooms::wrong_settings_exit_with_2"]);
     command.env(IS_CHILD, "1").env("PARTISAN_REQUIRE_SECRET", "true");

@@ -81,6 +81,7 @@ async fn client<P: Protocol>(name: &str) -> (Service, Keyed<P>) {
     (service, devices)
 }
 
+/// Calls every key through both versions of the interface, and records the outcomes in `tally`.
 async fn call_forever(old: Keyed<OldProtocol>, new: Keyed<NewProtocol>, tally: Arc<Tally>) {
     loop {
         let mut refused = 0;
@@ -91,11 +92,13 @@ async fn call_forever(old: Keyed<OldProtocol>, new: Keyed<NewProtocol>, tally: A
                 let outcome = outcome.map(|battery| assert_eq!(battery, 80));
                 tally.failures.lock().unwrap().extend(outcome.err());
             }
+
             match new.reboot().await {
                 Err(KeyedError::Incompatible(why)) if why.contains("`reboot`") => refused += 1,
                 outcome => tally.failures.lock().unwrap().extend(outcome.err()),
             }
         }
+
         tally.refused.fetch_add(refused, Relaxed);
         tally.refused_last.store(refused, Relaxed);
         tally.rounds.fetch_add(1, Relaxed);

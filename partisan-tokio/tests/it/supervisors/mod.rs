@@ -15,6 +15,8 @@ use partisan_proto::processes::behaviour::{
 use partisan_tokio::{ExitReason, ProcessId, ServerHandle, ServerStartError};
 use tokio::sync::mpsc;
 
+/// A supervisor of the counters `first` and `second`, which starts `more` on request. Also returns
+/// the exit reasons of the counters.
 fn counters(strategy: Strategy) -> (Supervisor, Ends) {
     let (ended, ends) = mpsc::unbounded_channel();
     let counter = move |id: &'static str| {
@@ -45,10 +47,13 @@ async fn a_supervised_server_that_panics_is_restarted_with_its_name() {
     second.cast(&7).await;
     first.cast(&1).await;
     assert_eq!(first.call(&()).await, Ok(1));
+
     let before = a.whereis("first");
+    // A counter panics on 0.
     first.cast(&0).await;
     let (id, reason) = soon(ends.recv()).await.unwrap();
     assert_eq!((id, reason), ("first", ExitReason::panicked("zero")));
+
     eventually(|| a.whereis("first").is_some_and(|now| Some(now) != before)).await;
     // The new process has started when the supervisor lists it.
     while children(&supervisor).await[0].process != a.whereis("first") {}
@@ -67,9 +72,11 @@ async fn a_child_whose_name_is_taken_reports_the_name_and_its_holder() {
         ServerStartError::Init(reason) => reason.to_string(),
         other => panic!("{other:?}"),
     };
+
     let said = text(a.start_supervisor(second).await.unwrap_err());
     let taken = supervisor::ChildError::NameTaken { name: named("first"), holder };
     assert_eq!(said, format!("shutdown: the child `first` did not start: {taken}"));
+
     // A mailbox can hold the name as well.
     let _mailbox = a.register("more").unwrap();
     let more = supervisor::Ask::StartChild { id: "more".into(), args: vec![] };
@@ -85,13 +92,16 @@ async fn children_are_started_and_terminated_from_another_node() {
     let (supervisor, mut ends) = counters(Strategy::OneForAll);
     let here = a.start_supervisor(supervisor).await.unwrap();
     let there = b.server::<Supervisor>(here.reference().clone());
+
     let ask = supervisor::Ask::StartChild { id: "more".into(), args: vec![] };
     let answer = there.call(&ask).await.unwrap();
     let more = a.whereis("more");
     assert_eq!(answer, supervisor::Answer::Started(Ok(more)));
+
     let ask = supervisor::Ask::TerminateChild(Child::Process(more.unwrap()));
     assert_eq!(there.call(&ask).await, Ok(supervisor::Answer::Done(Ok(()))));
     assert_eq!(soon(ends.recv()).await, Some(("more", ExitReason::Shutdown)));
+    // The terminated child stays listed, next to `first` and `second`.
     assert_eq!(children(&there).await.len(), 3);
 }
 
@@ -104,12 +114,14 @@ async fn supervisors_supervise_supervisors() {
     let outer = node.start_supervisor(outer).await.unwrap();
     let inner = children(&outer).await[0].process.unwrap();
     let first = node.whereis("first").unwrap();
+
     node.exit(inner, ExitReason::Kill).await.unwrap();
     // The children of a killed supervisor exit because they are linked to it.
     let mut ended = [soon(ends.recv()).await.unwrap(), soon(ends.recv()).await.unwrap()];
     ended.sort();
     assert_eq!(ended, [("first", ExitReason::Killed), ("second", ExitReason::Killed)]);
     eventually(|| node.whereis("second").is_some() && node.whereis("first") != Some(first)).await;
+
     outer.stop(ExitReason::Normal, DEADLINE).await.unwrap();
     assert_eq!(node.processes(), []);
 }

@@ -68,9 +68,12 @@ async fn a_remote_child_is_restarted_and_exits_with_its_supervisor() {
     let owner = owner(&a, &b).await;
     let first = child(&owner).await.process.unwrap();
     assert_eq!((first.node, b.whereis("counter")), (b.id(), Some(first)));
+
+    // The counter starts at 3, the length of its arguments "abc".
     let counter = a.server::<Counter>(first);
     counter.cast(&4).await;
     assert_eq!(counter.call(&()).await, Ok(7));
+
     b.exit(first, ExitReason::Kill).await.unwrap();
     let second = another(&owner, first).await;
     assert_eq!(
@@ -78,6 +81,7 @@ async fn a_remote_child_is_restarted_and_exits_with_its_supervisor() {
         Ok(3),
         "it begins with its initial count"
     );
+
     owner.stop(ExitReason::Shutdown, DEADLINE).await.unwrap();
     let end = soon(ends.recv()).await;
     assert_eq!(end, Some(("counter", ExitReason::Shutdown)), "its `terminate` has run");
@@ -91,8 +95,10 @@ async fn a_child_whose_node_is_down_is_started_once_the_node_is_back() {
     host(&b).await;
     let owner = owner(&a, &b).await;
     let first = child(&owner).await.process.unwrap();
+
     b.shutdown().await;
     soon(async { while child(&owner).await.process.is_some() {} }).await;
+
     // The restart intensity is 1, but attempts to reach a lost node do not count as restarts.
     let again = Node::start(of_b).await.unwrap();
     again.sync_join(contact(&a), DEADLINE).await.unwrap();
@@ -107,6 +113,7 @@ async fn children_exit_when_the_node_of_their_supervisor_stops() {
     let mut ends = host(&b).await;
     owner(&a, &b).await;
     assert!(b.whereis("counter").is_some());
+
     a.shutdown().await;
     soon(ends.recv()).await.unwrap();
     eventually(|| b.whereis("counter").is_none()).await;
@@ -122,12 +129,15 @@ async fn a_child_can_be_a_registered_spawnable_of_another_node() {
     let options = || SpawnOptions::default().name(named("waits"));
     let places = move |_: &[u8]| vec![spawn_place(at, "waits", &(), options()).unwrap()];
     let supervisor = Supervisor::new(Strategy::OneForOne).child(ChildSpec::remote("far", places));
+
     let owner = a.start_supervisor(supervisor).await.unwrap();
     let first = child(&owner).await.process.unwrap();
     assert_eq!(b.whereis("waits"), Some(first));
+
     a.exit(first, ExitReason::Kill).await.unwrap();
     let second = another(&owner, first).await;
     assert_eq!(b.whereis("waits"), Some(second));
+
     owner.stop(ExitReason::Shutdown, DEADLINE).await.unwrap();
     eventually(|| b.whereis("waits").is_none()).await;
 }

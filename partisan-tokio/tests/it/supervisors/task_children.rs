@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::support::{DEADLINE, named, pair, signal, simulated_pair, soon, start_simulated};
 
+/// Checks a task that is supervised on `a` and controlled from `b`. Any message makes it fail.
 async fn check_restart((a, b): (Node, Node)) {
     let (started, mut starts) = mpsc::unbounded_channel();
     let worker = task_child("worker", move |mut process: Process, job: String| {

@@ -88,10 +88,12 @@ impl Authority {
         params.serial_number = Some(file.as_bytes().to_vec().into());
         params.not_after = date_time_ymd(1970, 1, 1) + end.duration_since(UNIX_EPOCH).unwrap();
         params.not_before = params.not_after - 2 * DAY;
+
         let key = new_key(self.algorithm);
         let (pem, key_file) = (format!("{file}.pem"), format!("{file}.key"));
         self.write(&pem, params.signed_by(&key, &self.issuer).unwrap().pem() + &self.chain);
         self.write(&key_file, key.serialize_pem());
+
         let pem = self.path(&pem);
         let key = self.path(&key_file);
         let mut tls = TlsConfig::default().with_files(pem, key, self.path("authority"));

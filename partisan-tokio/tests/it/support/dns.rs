@@ -55,10 +55,12 @@ async fn serve(socket: UdpSocket, zone: Arc<Mutex<Zone>>) {
     }
 }
 
+/// Answers the first query from `zone`, with `NXDomain` if the name is unknown.
 fn answer(question: &Message, zone: &Zone) -> Message {
     let mut answer = Message::response(question.metadata.id, OpCode::Query);
     let Some(query) = question.queries.first() else { return answer };
     answer.add_query(query.clone());
+
     match zone.get(&query.name().to_ascii()) {
         Some(records) => {
             let wanted = records.iter().filter(|data| data.record_type() == query.query_type());

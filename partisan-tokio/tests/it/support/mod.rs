@@ -232,10 +232,12 @@ impl RawPeer {
             Hello::of_stranger(cluster, name("raw@h"), channel.parse().unwrap(), [7; 32]);
         hello.epoch = epoch;
         raw.send(&Frame::Hello(Box::new(hello))).await;
+
         let spec = NodeSpec::new(name("raw@h"), vec![], &Channels::default(), vec![]).unwrap();
         let spec = (channel == "membership").then(|| spec.into());
         let confirm = Confirm { proof: None, spec, known: None };
         raw.send(&Frame::Control(ControlMessage::Confirm(Box::new(confirm)))).await;
+
         loop {
             match raw.next_frame().await {
                 Some(Frame::Control(ControlMessage::Accept(accept))) => return (raw, accept.epoch),

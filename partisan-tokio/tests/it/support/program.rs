@@ -47,6 +47,7 @@ impl Process {
         Self::run(command, socket)
     }
 
+    /// Starts the command, and waits until the node reports that it listens.
     pub fn run(mut command: Command, socket: PathBuf) -> Self {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let stdout = BufReader::new(child.stdout.take().unwrap());
@@ -58,6 +59,7 @@ impl Process {
                 }
             }
         });
+
         let mut process = Self { child, lines, seen: Vec::new(), socket };
         process.await_line("listens");
         process

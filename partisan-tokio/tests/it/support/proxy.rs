@@ -47,6 +47,7 @@ impl Proxy {
         let cuts = cut.subscribe();
         let passing = Arc::new(Mutex::new(Passing::default()));
         let all = Arc::clone(&passing);
+
         tasks.spawn(async move {
             let mut ways = JoinSet::new();
             while let Ok((from, _)) = listener.accept().await {
@@ -60,6 +61,7 @@ impl Proxy {
                 ways.spawn(pass(back, Arc::clone(&all), cuts.clone(), |cut| cut.back));
             }
         });
+
         Self { address, cut, passing, _tasks: tasks }
     }
 
@@ -80,6 +82,7 @@ impl Proxy {
     }
 }
 
+/// Forwards one direction of a connection, until it closes or `is_cut` applies.
 async fn pass(
     (mut from, mut to): (OwnedReadHalf, OwnedWriteHalf),
     passing: Arc<Mutex<Passing>>,

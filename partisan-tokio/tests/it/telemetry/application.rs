@@ -85,6 +85,7 @@ impl Chat {
     }
 }
 
+/// Polls the node's overview until it meets `condition`, and returns it.
 async fn until(node: &Node, condition: impl Fn(&Overview) -> bool) -> Overview {
     let mut every = tokio::time::interval(Duration::from_millis(5));
     soon(async {
@@ -146,6 +147,7 @@ async fn metrics_and_the_status_page_show_the_problems_of_a_chat_backend() {
 async fn inspecting_a_node_starts_no_server() {
     let (a, b) = pair().await;
     let (_server, at) = serve(&a).await;
+
     let metrics = get(at, "/metrics").await.1;
     for part in ["group", "topic", "lease_", "leases_held", "keyed"] {
         assert!(!metrics.contains(&format!("partisan_{part}")), "{part}");
@@ -154,6 +156,7 @@ async fn inspecting_a_node_starts_no_server() {
         (get(at, "/state.json").await.0, get(at, "/shards.json").await.1),
         (200, "[]".into())
     );
+
     assert_eq!(b.overview_on(a.id(), DEADLINE).await.unwrap(), a.overview().await);
     assert_eq!(a.processes(), []);
 }
@@ -169,12 +172,15 @@ async fn mailbox_depth_counts_messages_that_the_receiver_has_buffered() {
         node.send_to(process.id(), &number, &SendOptions::default()).await.unwrap();
     }
     until(&node, |it| it.mailboxes.named.messages + it.mailboxes.processes.messages == 18).await;
+
     mailbox.recv().await.unwrap();
     for _ in 0..2 {
         process.receive().await.unwrap();
     }
+
     let fullest = node.overview().await.mailboxes.fullest;
     let rows: Vec<_> = fullest.iter().map(|row| (row.title(), row.messages)).collect();
+    // Each had 9 messages. The mailbox has read one, and the process two.
     assert_eq!(rows, [("box", 8), ("reader", 7)]);
 }
 

@@ -15,6 +15,7 @@ impl Exposition {
         if !text.ends_with('\n') {
             return Err("the last line has no end".into());
         }
+
         let mut all = Self::default();
         let mut seen = BTreeSet::new();
         let mut lines = text.lines().peekable();
@@ -30,6 +31,7 @@ impl Exposition {
             if !seen.insert(name) {
                 return Err(help.into());
             }
+
             while let Some(line) = lines.next_if(|line| !line.starts_with('#')) {
                 let mut names = ends.iter().map(|end| format!("{name}{end}"));
                 let read = |name: String| Some((sample(line, &name)?, name));
@@ -105,6 +107,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 fn the_parser_rejects_malformed_samples() {
     let text = |sample: &str| format!("# HELP a A.\n# TYPE a gauge\n{sample}\n");
     assert_eq!(Exposition::parse(&text("a{b=\"1\"} 2")).unwrap().value("a", &[("b", "1")]), 2.0);
+
     for bad in [
         "a{b=\"1\"} x",
         "a{b=\"\"\"} 1",

@@ -75,6 +75,7 @@ async fn metrics_cover_members_channels_and_mailboxes() {
     for text in ["one", "two", "three"] {
         b.send(&a.name(), text, &options).await.unwrap();
     }
+
     let default = [("channel", "default")];
     let metrics = soon(async {
         loop {
@@ -87,14 +88,17 @@ async fn metrics_cover_members_channels_and_mailboxes() {
         }
     })
     .await;
+
     assert_eq!(metrics.value("partisan_members", &[]), 2.0);
     assert_eq!(metrics.value("partisan_healthy", &[]), 1.0);
+    // The channel `bulk` has four lanes.
     assert_eq!(metrics.value("partisan_connections", &[("channel", "bulk")]), 4.0);
     assert_eq!(metrics.value("partisan_peer_connected", &[("peer", "b@127.0.0.1")]), 1.0);
     // The count includes the handshake frames as well as the three messages.
     assert!(metrics.value("partisan_received_frames_total", &default) > 3.0);
     assert!(metrics.value("partisan_received_bytes_total", &default) > 50.0);
     assert!(metrics.value("partisan_sent_bytes_total", &[("channel", "membership")]) > 50.0);
+
     b.shutdown().await;
     a.shutdown().await;
 }
@@ -116,9 +120,11 @@ async fn round_trip_times_are_exported_as_a_histogram() {
     let count = metrics.value(&name("count"), &[]);
     assert!(count > 0.0 && metrics.value(&name("sum"), &[]) > 0.0);
     assert_eq!(metrics.value(&name("bucket"), &[("le", "+Inf")]), count);
+
     let bounds = ["0.0001", "0.01", "5", "+Inf"];
     let counts = bounds.map(|bound| metrics.value(&name("bucket"), &[("le", bound)]));
     assert!(counts.is_sorted(), "{counts:?}");
+
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -130,12 +136,14 @@ async fn the_status_page_collects_the_broadcast_tree_from_peers() {
     let mut broadcasts = b.broadcasts("default", Overflow::DropOldest).unwrap();
     a.broadcast("default", "hello").await.unwrap();
     assert!(soon(broadcasts.recv()).await.is_some());
+
     let (status, text) = get(at, "/overlay.json").await;
     let rows: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!((status, rows.as_array().map(Vec::len)), (200, Some(2)));
     assert_eq!(rows[0]["name"], a.name().as_str());
     assert_eq!(rows[0]["eager"][0], b.name().as_str());
     assert_eq!(rows[1]["name"], b.name().as_str());
+
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -150,6 +158,7 @@ async fn a_hostile_node_name_cannot_inject_markup() {
 
     let state: serde_json::Value = serde_json::from_str(&get(at, "/state.json").await.1).unwrap();
     assert_eq!(state["peers"][0]["name"], name);
+
     let (head, page) = ask(at, &format!("GET / HTTP/1.1\r\nHost: {at}\r\n\r\n")).await;
     assert!(!page.contains("alert("), "the page contains nothing of the cluster");
     for parses in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("] {
@@ -157,6 +166,7 @@ async fn a_hostile_node_name_cannot_inject_markup() {
     }
     let policy = head.lines().find(|line| line.starts_with("content-security-policy")).unwrap();
     assert!(policy.contains("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
+
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -178,10 +188,12 @@ async fn a_node_that_loses_its_cluster_is_not_healthy_and_stays_ready() {
         let (a, b) = pair_of(managed("a@h", &manager), managed("b@h", &manager)).await;
         let (_server, at) = serve(&a).await;
         assert_eq!(get(at, "/health").await, (200, "healthy\n".into()));
+
         b.abort().await;
         let text = until(at, "/health", 503).await;
         assert!(text.contains("alone"), "{text}");
         assert_eq!(get(at, "/ready").await.0, 200);
+
         a.leave().await.unwrap();
         assert_eq!(get(at, "/health").await.0, 200, "it is alone on purpose");
         a.shutdown().await;
@@ -192,11 +204,13 @@ async fn a_node_that_loses_its_cluster_is_not_healthy_and_stays_ready() {
 async fn a_node_that_never_found_its_cluster_is_not_ready() {
     let node = start("a@h").await;
     assert_eq!(node.ready().await, Ok(()), "it has no cluster to find");
+
     let gone = start("gone@h").await;
     let contact = contact(&gone);
     gone.abort().await;
     node.join(contact).await.unwrap();
     assert_eq!(node.ready().await, Err(HealthError::Alone));
+
     node.shutdown().await;
     assert_eq!(node.health().await, Err(HealthError::Stopped));
 }
@@ -213,6 +227,7 @@ fn a_node_whose_event_loop_hangs_is_not_live() {
         assert_eq!((get(at, "/live").await.0, get(at, "/ready").await.0), (200, 503));
         node
     });
+
     // Nothing runs the event loop from here on.
     of_server.block_on(async {
         let (_server, at) = serve(&node).await;
@@ -226,11 +241,13 @@ async fn a_node_that_cannot_store_its_membership_is_not_healthy() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let a = Node::start(settings("a@h").state_dir(&state)).await.unwrap();
+
     std::fs::remove_dir_all(&state).unwrap();
     let b = start("b@h").await;
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     eventually(|| a.counters().persist_failures > 0).await;
     assert!(matches!(a.health().await, Err(HealthError::NotStored { .. })));
+
     std::fs::create_dir(&state).unwrap();
     soon(async {
         while a.health().await.is_err() {
@@ -238,6 +255,7 @@ async fn a_node_that_cannot_store_its_membership_is_not_healthy() {
         }
     })
     .await;
+
     a.shutdown().await;
     b.shutdown().await;
 }
@@ -249,6 +267,7 @@ async fn foreign_hosts_and_other_methods_are_refused() {
     let server = node.serve_http(options).await.unwrap();
     let at = server.addresses()[0];
     let head = async |request: &str| status(&ask(at, request).await.0);
+
     assert_eq!(head("GET /state.json HTTP/1.1\r\nHost: evil.example\r\n\r\n").await, 403);
     assert_eq!(head("GET /state.json HTTP/1.1\r\nHost: node.example:1\r\n\r\n").await, 200);
     assert_eq!(head("POST / HTTP/1.1\r\nHost: localhost\r\n\r\n").await, 405);
@@ -256,6 +275,7 @@ async fn foreign_hosts_and_other_methods_are_refused() {
     assert_eq!(head(&long).await, 431);
     let (head, body) = ask(at, "HEAD /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     assert_eq!((status(&head), body.as_str()), (200, ""));
+
     node.shutdown().await;
 }
 
@@ -267,7 +287,9 @@ async fn silent_clients_are_disconnected_and_others_are_served() {
     for _ in 0..40 {
         silent.push(TcpStream::connect(at).await.unwrap());
     }
+
     assert_eq!(get(at, "/ready").await.0, 200);
+
     skip(LONG_TIMEOUT);
     assert_eq!(soon(silent[0].read(&mut [0])).await.unwrap(), 0);
     node.shutdown().await;
@@ -281,9 +303,11 @@ async fn a_thousand_scrapes_leak_no_tasks() {
     assert_eq!(get(at, "/metrics").await.0, 200);
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
+
     for _ in 0..1000 {
         assert_eq!(get(at, "/metrics").await.0, 200);
     }
+
     eventually(|| tasks() <= before).await;
     assert_eq!(a.health().await, Ok(()));
     a.shutdown().await;

@@ -30,6 +30,7 @@ async fn after_a_death(manager: ManagerConfig) -> Value {
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     let state = state_with(at, |state| state["connected"] == 2 && state["members"] == 3).await;
     assert_eq!(state["concerns"], json!([]));
+
     c.abort().await;
     let has_concern = |state: &Value| state["concerns"] != json!([]);
     let is_settled = |state: &Value| state["partial_view"].is_null() || state["members"] == 2;
@@ -62,6 +63,7 @@ async fn an_unencrypted_peer_is_flagged_if_the_node_prefers_encryption() {
     b.driver.tls.encryption = EncryptionMode::Off;
     let (a, _b) = pair_of(a, b).await;
     let (_server, at) = serve(&a).await;
+
     let state = state_with(at, |_| true).await;
     assert_eq!(state["concerns"], json!(["not encrypted: b@h"]));
     assert_eq!(state["peers"][0]["encrypted"], false);

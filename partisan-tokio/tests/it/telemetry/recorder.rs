@@ -59,15 +59,18 @@ impl HistogramFn for Recorded {
 async fn an_installed_recorder_gets_all_metrics_and_no_names_of_peers() {
     let (a, b) = measured().await;
     let kept = Kept::default();
+
     let installed = set_default_local_recorder(&kept);
     a.record_metrics().await;
     drop(installed);
+
     assert_eq!(f64::from_bits(kept.bits("partisan_members")), 2.0);
     assert_eq!(f64::from_bits(kept.bits("partisan_peer_connected all others")), 1.0);
     assert!(kept.bits("partisan_sent_bytes_total default") > 0);
     assert!(kept.bits("partisan_round_trip_seconds") > 0);
     let names: Vec<_> = kept.0.lock().unwrap().keys().cloned().collect();
     assert!(names.iter().all(|name| !name.contains("b@127.0.0.1")), "{names:?}");
+
     a.shutdown().await;
     b.shutdown().await;
 }

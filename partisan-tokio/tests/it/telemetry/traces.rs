@@ -114,6 +114,7 @@ impl Subscriber for Spans {
 }
 
 impl Spans {
+    /// Makes all nodes propagate the IDs of these spans with their calls.
     fn trace_calls(&self, cluster: &LocalCluster) {
         for node in cluster.nodes() {
             let spans = self.clone();
@@ -153,6 +154,7 @@ impl Spans {
             });
             steps.reduce(|path, parent| format!("{parent} > {path}")).unwrap()
         };
+
         let mut paths: Vec<_> = all.iter().filter(|it| it.about.name() == name).map(path).collect();
         paths.sort();
         paths
@@ -234,6 +236,7 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     wanted.extend([at_shop, format!("outgoing_call {back_name} Bank > {at_bank}")]);
     wanted.sort();
     assert_eq!(spans.paths("booked"), wanted);
+    // Four purchases run a handler of the shop, the bank and `book`. The direct call runs two.
     assert_eq!(spans.paths("call").len(), 4 * 3 + 2, "the library's own calls have no span");
     assert_eq!(spans.paths("outgoing_call").len(), 4 * 2 + 2);
     assert_eq!(

@@ -52,6 +52,7 @@ async fn certificates_of_one_authority_are_enough_without_a_secret() {
     let (a, b) = pair_of(a, b).await;
     assert!(encrypted(&a) >= 2 && a.is_encrypted(b.id()) && b.is_encrypted(a.id()));
     assert!(a.certificate().unwrap().warnings.is_empty());
+
     let stranger = Node::start(settings("c@127.0.0.1")).await.unwrap();
     let mut events = stranger.events();
     stranger.join(contact(&a)).await.unwrap();
@@ -69,6 +70,7 @@ async fn pass_hello(from: &mut TcpStream, to: &mut TcpStream, changes: bool) {
             break hello;
         }
     };
+
     hello.incarnation = if changes { Incarnation(1 << 62) } else { hello.incarnation };
     let mut changed = Vec::new();
     wire::encode(&Frame::Hello(hello), &mut changed);
@@ -84,12 +86,14 @@ async fn tampering_with_either_hello_fails_the_handshake() {
         let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut on_a = a.events();
         let mut on_b = b.events();
+
         b.join(Contact::at(Address::from(relay.local_addr().unwrap()))).await.unwrap();
         let mut near = soon(relay.accept()).await.unwrap().0;
         let mut far = TcpStream::connect(a.spec().addresses()[0].to_string()).await.unwrap();
         soon(pass_hello(&mut near, &mut far, changes_first)).await;
         soon(pass_hello(&mut far, &mut near, !changes_first)).await;
         _ = soon(tokio::io::copy_bidirectional(&mut near, &mut far)).await;
+
         notified(&mut on_a, failed(TlsError::HelloChanged)).await;
         notified(&mut on_b, failed(TlsError::HelloChanged)).await;
         assert_eq!((a.members().len(), b.members().len()), (1, 1));
@@ -104,6 +108,8 @@ fn patch(authority: &Authority, file: &str, old: &[u8], new: &[u8]) {
     while let Some(at) = der.windows(old.len()).position(|part| part == old) {
         der[at..at + new.len()].copy_from_slice(new);
     }
+
+    // Encode the result in Base64.
     let bit = |at: usize| der.get(at / 8).map_or(0, |byte| usize::from(byte >> (7 - at % 8)) & 1);
     let digit = |at: usize| DIGITS[(at..at + 6).fold(0, |sum, at| 2 * sum + bit(at))] as char;
     let text: String = (0..8 * der.len()).step_by(6).map(digit).collect();
@@ -138,9 +144,11 @@ async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
         let b = Node::start(settings(text).config(secret()).tls(tls)).await.unwrap();
         let mut on_a = a.events();
         let mut on_b = b.events();
+
         b.join(contact(&a)).await.unwrap();
         notified(&mut on_a, failed(expected)).await;
         notified(&mut on_b, failed(TlsError::OwnCertificate)).await;
+
         a.join(contact(&b)).await.unwrap();
         notified(&mut on_a, failed_dial(DialError::Closed(CloseReason::Tls(expected)))).await;
         assert_eq!((a.members().len(), b.members().len()), (1, 1));
@@ -260,16 +268,21 @@ async fn a_revoked_certificate_closes_its_connections_even_while_a_renewal_fails
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     let mut on_a = a.events();
     let mut on_b = b.events();
+
     root.write("a.pem", "broken");
     warned(&mut on_a, "the old certificates stay in use").await;
     assert!(a.certificate().unwrap().renewal_failed);
+
+    // The next update of this list was due in 2021. It applies although it is overdue.
     revoke(&["intermediate"], 2021);
     warned(&mut on_a, "past its next update").await;
     await_rejection(&a, &c, TlsError::Revoked).await;
     assert!(a.is_connected(b.id()));
+
     revoke(&["b"], 4000);
     warned(&mut on_b, "is revoked").await;
     await_rejection(&a, &b, TlsError::Revoked).await;
+
     root.issue("a", host());
     // Only the list of the earlier authority still needs attention.
     let is_unused = |text: &String| text.contains("line 1: this revocation list is not used");
@@ -287,6 +300,8 @@ async fn ca_rotation_keeps_sessions_and_rejects_nodes_of_the_old_ca() {
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     let session = || a.view().routes().peer(b.id()).map(|peer| peer.epoch);
     let before = session();
+
+    // Trust both CAs, and give `a` and `b` certificates of the new one. `c` keeps its old one.
     old.write("authority", old.read("authority") + &new.read("authority"));
     let end = SystemTime::now() + DAY * 3 / 2;
     for name in ["a", "b"] {
@@ -297,6 +312,8 @@ async fn ca_rotation_keeps_sessions_and_rejects_nodes_of_the_old_ca() {
     }
     let is_renewed = |node: &Node| node.certificate().unwrap().expires > end - DAY / 4;
     eventually(|| is_renewed(&a) && is_renewed(&b)).await;
+
+    // Stop trusting the old CA.
     old.write("authority", new.read("authority"));
     await_rejection(&a, &c, TlsError::UnknownAuthority).await;
     await_rejection(&b, &c, TlsError::UnknownAuthority).await;

@@ -67,6 +67,7 @@ async fn both_crls_in_a_file_apply_in_any_encoding() {
         [one.clone().into(), der(&other)].concat(),
         utf16(&format!("{BOM}{one}{other}")),
     ];
+
     for file in files {
         let a = start("a", with_lists(&ours, file)).await;
         assert_eq!(warnings(&a), [""; 0]);
@@ -88,6 +89,7 @@ async fn one_file_with_byte_order_marks_serves_all_settings() {
     ours.write("all", texts.map(|text| format!("{BOM}{}", text.trim())).concat());
     let both = format!("{BOM}{}{}", theirs.read("authority").trim(), ours.read("authority"));
     theirs.write("authority", both);
+
     let all = || ours.path("all");
     let tls = TlsConfig::default().with_files(all(), all(), theirs.path("authority"));
     let a = certified("a", tls.with_revocation_list(all()));
@@ -103,6 +105,7 @@ async fn each_unused_file_entry_causes_a_warning_with_its_position() {
     let root = ours.read("authority");
     let revoking = list(&ours, &["b"]);
     ours.issue("next", host());
+    // The file, the entry that is appended to it, and the expected warning.
     let cases: [(_, Vec<u8>, _); 9] = [
         ("lists", with_sha_512(&revoking), "is not used: it is signed with ECDSA with SHA-512"),
         ("lists", list(&foreign, &[]).into(), "is not used: the authority of its name"),
@@ -114,6 +117,7 @@ async fn each_unused_file_entry_causes_a_warning_with_its_position() {
         ("a.pem", ours.read("next.pem").into(), "the first one is the node's"),
         ("a.key", ours.read("next.key").into(), "this private key is not used"),
     ];
+
     for (file, part, expected) in cases {
         ours.write("authority", &root);
         let tls = with_lists(&ours, &good);
@@ -123,11 +127,14 @@ async fn each_unused_file_entry_causes_a_warning_with_its_position() {
             b'-' => format!("{file}, line {}: ", before.lines().count() + 1),
             _ => format!("{file}, byte {}: ", before.len() + 1),
         };
+
         let a = start("a", tls).await;
         let [warning] = &warnings(&a)[..] else { panic!("{expected}: {:?}", warnings(&a)) };
         assert!(warning.contains(&place) && warning.contains(expected), "{warning}");
         a.shutdown().await;
     }
+
+    // Only 8 of these 20 unused lists get a warning of their own.
     let a = start("a", with_lists(&ours, good + &list(&foreign, &[]).repeat(20))).await;
     assert_eq!(warnings(&a)[8..], ["12 more parts of the files of `[tls]` are not used"]);
 }
@@ -138,6 +145,7 @@ async fn truncated_or_unusable_crls_do_not_replace_those_in_use() {
     let empty = list(&ours, &[]);
     let revoking = list(&ours, &["b"]);
     let a = start("a", with_lists(&ours, &revoking)).await;
+
     for (file, expected) in [
         ([der(&empty), der(&revoking)[..50].to_vec()].concat(), "damaged or cut off"),
         (with_sha_512(&empty), "signed with ECDSA with SHA-512"),
@@ -158,12 +166,16 @@ async fn a_revoked_intermediate_is_not_trusted_even_if_listed_as_a_ca() {
     lowest.write("authority", &chain);
     let a = certified("a", with_lists(&root, list(&root, &[])));
     let (a, c) = pair_of(a, certified("c", lowest.issue("c", host()))).await;
+
     root.write("lists", list(&root, &["intermediate"]));
     await_rejection(&a, &c, TlsError::Revoked).await;
     a.shutdown().await;
     c.shutdown().await;
+
+    // The same holds if the intermediate is already revoked at startup.
     let a = start("a", with_lists(&root, list(&root, &["intermediate"]))).await;
     refuses_as_revoked(&a, middle.issue("b", host())).await;
+    // `middle`, and `lowest`, which it has signed.
     assert_eq!(warnings(&a).iter().filter(|it| it.contains("authority is revoked")).count(), 2);
 }
 
@@ -174,10 +186,12 @@ async fn the_crl_of_an_old_intermediate_does_not_block_renewal_by_a_new_one() {
     let next = root.intermediate();
     let tls = with_lists(&old, list(&old, &["b"]));
     let a = start("a", tls.clone()).await;
+
     let end = SystemTime::now() + DAY * 3 / 2;
     next.issue_until("a", host(), end);
     _ = ["a.pem", "a.key"].map(|file| old.write(file, next.read(file)));
     eventually(|| a.certificate().unwrap().expires > end - DAY / 4).await;
+
     refuses_as_revoked(&a, old.issue("b", host())).await;
     a.shutdown().await;
     refuses_as_revoked(&start("a", tls).await, old.issue("b", host())).await;
@@ -190,6 +204,7 @@ async fn the_crl_of_a_peers_intermediate_applies_even_as_the_only_crl() {
     let theirs = root.intermediate();
     let a = certified("a", with_lists(&ours, list(&ours, &[])));
     let (a, b) = pair_of(a, certified("b", theirs.issue("b", host()))).await;
+
     ours.write("lists", list(&theirs, &["b"]));
     await_rejection(&a, &b, TlsError::Revoked).await;
 }
@@ -203,6 +218,7 @@ async fn a_leftover_crl_does_not_keep_a_removed_ca_trusted() {
     }
     let a = certified("a", with_lists(&new, list(&old, &[])));
     let (a, b) = pair_of(a, certified("b", old.issue("b", host()))).await;
+
     new.write("authority", new.certificate());
     await_rejection(&a, &b, TlsError::UnknownAuthority).await;
     assert!(warnings(&a).concat().contains("this revocation list is not used"));

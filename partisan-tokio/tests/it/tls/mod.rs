@@ -45,12 +45,14 @@ async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_closes() {
     let a = Node::start(start("a@h")).await.unwrap();
     let hub = Node::start(start("hub@h")).await.unwrap();
     let (b, proxy) = behind_proxy(start("b@h")).await;
+    // `a` and `b` are neighbors only of the hub, so they need a session on demand.
     for (one, other) in [(&a, &hub), (&hub, &a), (&b, &hub), (&hub, &b)] {
         one.join(contact(other)).await.unwrap();
     }
     for node in [&a, &b] {
         node.wait_until(DEADLINE, |view| view.neighbors.len() == 1).await.unwrap();
     }
+
     let mut inbox = b.inbox().unwrap();
     let text = "a text that nobody else may read";
     for round in 0..5u64 {
@@ -63,6 +65,7 @@ async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_closes() {
             assert_eq!(message.decode::<(i32, String)>().unwrap().0, number);
         }
     }
+
     assert!(!a.is_connected(b.id()) && !proxy.saw(text.as_bytes()) && encrypted(&a) >= 10);
     assert_eq!(a.counters().protocol.on_demand.lost, 0);
 }
@@ -81,6 +84,7 @@ async fn an_eavesdropper_cannot_read_traffic_between_nodes_with_a_secret() {
             fully_connected(here, there).await;
         }
     }
+
     let text = "a text that nobody else may read";
     let mut inboxes: Vec<_> = nodes.iter().map(|(node, _)| node.inbox().unwrap()).collect();
     let mut broadcasts = nodes[2].0.broadcasts("default", Overflow::Wait).unwrap();
@@ -91,10 +95,12 @@ async fn an_eavesdropper_cannot_read_traffic_between_nodes_with_a_secret() {
     }
     nodes[0].0.broadcast("default", text).await.unwrap();
     assert_eq!(next_broadcast(&mut broadcasts).await.decode::<String>().unwrap(), text);
+
     let passed = nodes.iter().filter(|(_, proxy)| proxy.saw(b"PARTISAN")).count();
     assert!(passed >= 2, "the nodes talk through the proxies");
     assert!(!nodes.iter().any(|(_, proxy)| proxy.saw(b"nobody else")));
     assert!(nodes.iter().all(|(node, _)| encrypted(node) >= 2));
+
     let (node, _) = &nodes[0];
     assert!(!format!("{node:?} {:?} {:?}", node.config(), node.view()).contains("and secret text"));
 }
@@ -109,6 +115,7 @@ async fn a_corrupted_byte_closes_the_connection_and_is_not_delivered() {
     let failures = || a.counters().protocol.tls_failures + b.counters().protocol.tls_failures;
     let established = || b.counters().protocol.established;
     let before = established();
+
     let mut sent = 0_u64;
     proxy.spoil();
     soon(async {
@@ -120,6 +127,8 @@ async fn a_corrupted_byte_closes_the_connection_and_is_not_delivered() {
         }
     })
     .await;
+
+    // After the reconnection, `u64::MAX` marks the end of the messages.
     eventually(|| established() > before).await;
     b.send(a.id(), &u64::MAX, &SendOptions::default()).await.unwrap();
     let mut last = None;
@@ -139,6 +148,7 @@ async fn a_node_without_encryption_is_refused_only_where_it_is_required() {
     let (a, b) = pair_of(with("a@127.0.0.1", EncryptionMode::Preferred), old()).await;
     assert_eq!((encrypted(&a), encrypted(&b)), (0, 0));
     assert!(a.is_connected(b.id()) && !a.is_encrypted(b.id()));
+
     let new = Node::start(with("new@127.0.0.1", EncryptionMode::Required)).await.unwrap();
     let old = Node::start(old()).await.unwrap();
     for (from, to) in [(&old, &new), (&new, &old)] {
@@ -152,6 +162,7 @@ async fn a_node_without_encryption_is_refused_only_where_it_is_required() {
         })
         .await;
     }
+
     assert_eq!(new.members().len(), 1);
 }
 
@@ -167,6 +178,7 @@ async fn connections_that_do_not_speak_the_protocol_are_counted_and_closed() {
         assert_eq!(raw.frames_until_closed().await, []);
         eventually(|| counters().malformed == before as u64 + 1).await;
     }
+
     // This client offers TLS, but then continues in plaintext.
     let mut raw = RawPeer::connect(&node).await;
     let cluster = config().cluster;
