@@ -34,6 +34,7 @@ fn call(
     client.order(cluster, move |cx| cx.call(server, Bytes::from_static(b"ask"), timeout))
 }
 
+/// Waits for the client's signal at index `before`, and returns its call number and outcome.
 fn outcome(cluster: &mut impl Cluster, client: &Probe, before: usize) -> (u64, Outcome) {
     match client.signal(cluster, before) {
         Signal::Answer { number, result } => (number, result),
@@ -58,6 +59,7 @@ fn reply(cluster: &mut impl Cluster, by: &Probe, to: ReplyTo, text: &'static str
 
 fn call_returns(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
+    // The server runs on the client's node, and then on the other node.
     for node in [0, 1] {
         let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
         let server = Probe::spawn(cluster, node, NO_TRAP_EXIT);
@@ -65,6 +67,7 @@ fn call_returns(cluster: &mut impl Cluster) {
         let registered = called.clone();
         server.order(cluster, move |cx| cx.register(registered));
         let by_name = Target::from((server.id.node, called));
+
         for (round, target) in [Target::from(server.id), by_name].into_iter().enumerate() {
             let number = call(cluster, &client, target, None);
             let request = request(cluster, &server, round + 1);
@@ -79,10 +82,12 @@ fn call_returns(cluster: &mut impl Cluster) {
 fn deferred_reply(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     let [client, server, other] = [0, 1, 2].map(|node| Probe::spawn(cluster, node, NO_TRAP_EXIT));
+
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 1);
     reply(cluster, &server, request, "first");
     assert_eq!(outcome(cluster, &client, 0), (number, Ok(Bytes::from_static(b"first"))));
+
     // Only the first reply counts, whichever process sends the others.
     reply(cluster, &server, request, "second");
     reply(cluster, &other, request, "third");
@@ -102,10 +107,12 @@ fn late_replies_are_dropped(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let client = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
+
     let number = call(cluster, &client, server.id, Some(LONG_TIMEOUT));
     let late = request(cluster, &server, 1);
     cluster.skip(LONG_TIMEOUT);
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
+
     reply(cluster, &server, late, "late");
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 2);
@@ -143,6 +150,7 @@ fn a_call_fails_if_the_server_exits_before_it_replies(cluster: &mut impl Cluster
         let server = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         let number = call(cluster, &client, server.id, None);
         request(cluster, &server, 1);
+
         server.end(cluster, reason.clone());
         let failed = Err(CallError::Failed(Failure::Exited(reason.clone())));
         assert_eq!(outcome(cluster, &client, 0), (number, failed));
@@ -155,6 +163,7 @@ fn nodedown_during_call(cluster: &mut impl Cluster) {
     let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, None);
     request(cluster, &server, 1);
+
     cluster.crash(1);
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::NoConnection)));
 }
@@ -165,8 +174,10 @@ fn an_abandoned_call_has_no_outcome(cluster: &mut impl Cluster) {
     let server = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 1);
+
     client.order(cluster, move |cx| cx.abandon(number));
     reply(cluster, &server, request, "too late");
+
     cluster.rest();
     assert_eq!(client.signals(), []);
 }

@@ -22,6 +22,7 @@ fn a_corpus_is_lines_of_names_and_base64() {
     let data: Vec<&[u8]> = inputs.values().map(Vec::as_slice).collect();
     assert_eq!(data, [&b"f"[..], b"fo", b"foo", &[251, 255, 0, 16], b""]);
     assert_eq!(corpus::format(&inputs), text);
+
     for damaged in ["a", "a Zg=", "a Z!==", "a Z=g=", "a Zg==\na Zg=="] {
         assert!(corpus::parse(damaged).is_err(), "{damaged}");
     }
@@ -31,12 +32,14 @@ fn a_corpus_is_lines_of_names_and_base64() {
 #[ignore = "long tier"]
 fn the_services_survive_random_bytes_from_a_member() {
     for seed in tier::seeds(0..20) {
+        // A linear congruential generator, so that the seed determines the bytes.
         let mut state = (seed + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let byte = |_| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             state.to_be_bytes()[0]
         };
         let data: Vec<_> = (0..2_048).map(byte).collect();
+
         let outcome = std::panic::catch_unwind(|| partisan_fuzz::services(&data));
         assert!(outcome.is_ok(), "seed {seed} fails");
     }

@@ -53,19 +53,24 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
     settings.config.secret = Some(Secret(SECRET.into()));
     settings.driver.tls.encryption = EncryptionMode::Required;
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
+
     let mut driver = Driver::start("mio@127.0.0.1", any_port, SECRET.into(), &file).unwrap();
     driver.endpoint.join(driver.now(), Contact::from(&*node.spec())).unwrap();
     let mio = driver.endpoint.id();
     let mut inbox = node.inbox().unwrap();
     let running = std::thread::spawn(move || run(driver));
+
     let test = async {
         while node.connections().len() < 2 {
             events.next().await;
         }
+
         let counter = node.server(ServerRef::<Counter>::named(mio, "counter".parse().unwrap()));
         assert_eq!(counter.call(&2).await.unwrap(), 2);
+        // The overflow crashes the counter, and its supervisor restarts it.
         counter.call(&u64::MAX).await.unwrap_err();
         assert_eq!(counter.call(&3).await.unwrap(), 3, "a new counter");
+
         let numbers = (0..MESSAGES).map(|number| number.to_le_bytes().repeat(250).into());
         for payload in numbers.chain([Bytes::new()]) {
             node.send_bytes(mio, payload, &SendOptions::default()).await.unwrap();
@@ -74,6 +79,7 @@ async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
     };
     tokio::time::timeout(Duration::from_secs(30), test).await.unwrap();
     tokio::task::spawn_blocking(|| running.join().unwrap()).await.unwrap();
+
     let stored = Snapshot::decode(&std::fs::read(file).unwrap()).unwrap();
     assert!(stored.entries.iter().any(|entry| entry.node == node.id()));
     node.shutdown().await;

@@ -44,6 +44,7 @@ fn monitor(probe: &Probe, cluster: &mut impl Cluster, target: impl Into<Target>)
     let target = target.into();
     let nobody = Target::from((target.node(), name("nobody.else")));
     let number = probe.order(cluster, move |cx| cx.monitor(target));
+
     let other = Probe::spawn(cluster, probe.node, NO_TRAP_EXIT);
     other.order(cluster, move |cx| cx.monitor(nobody));
     other.signal(cluster, 0);
@@ -65,6 +66,7 @@ fn matrix(cluster: &mut impl Cluster, node: usize) {
         let by_name = (watched.id.node, called);
         let mut numbers =
             [monitor(&watcher, cluster, watched.id), monitor(&watcher, cluster, by_name)];
+
         watched.end(cluster, reason.clone());
         let mut reported = [0, 1].map(|more| down(&watcher, cluster, before + more));
         reported.sort_unstable_by_key(|(number, _)| *number);
@@ -72,6 +74,7 @@ fn matrix(cluster: &mut impl Cluster, node: usize) {
         assert_eq!(reported, numbers.map(|number| (number, reason.clone())));
         before += 2;
     }
+
     cluster.rest();
     assert_eq!(watcher.signals().len(), before, "one signal each");
 }
@@ -82,6 +85,7 @@ fn local_matrix(cluster: &mut impl Cluster) {
 
 fn remote_matrix(cluster: &mut impl Cluster) {
     matrix(cluster, 1);
+
     // The node of the process dies.
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let watched = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
@@ -89,6 +93,7 @@ fn remote_matrix(cluster: &mut impl Cluster) {
     let number = monitor(&watcher, cluster, dead);
     cluster.crash(1);
     assert_eq!(down(&watcher, cluster, 0), (number, ExitReason::NoConnection));
+
     // A new monitor fires too, because the node is unreachable.
     let number = monitor(&watcher, cluster, dead);
     assert_eq!(down(&watcher, cluster, 1), (number, ExitReason::NoConnection));
@@ -104,6 +109,7 @@ fn noproc_matrix(cluster: &mut impl Cluster) {
         let first = monitor(&watcher, cluster, gone.id);
         gone.end(cluster, ExitReason::Normal);
         assert_eq!(down(&watcher, cluster, before), (first, ExitReason::Normal));
+
         let of_nobody = (cluster.id(node), name("nobody"));
         for target in [Target::from(gone.id), Target::from(of_nobody)] {
             before += 1;
@@ -119,9 +125,11 @@ fn old_incarnation_noproc(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let old: ProcessId = Probe::spawn(cluster, 1, NO_TRAP_EXIT).id;
+
     cluster.crash(1);
     cluster.restart(1, Restart { keep_state: true, new_address: false });
     cluster.wait_for_mesh(&[0, 1]);
+
     // The new process has the same serial number, but belongs to another incarnation.
     let new = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     assert_ne!(new.id, old);
@@ -135,16 +143,19 @@ fn owner_dies_first(cluster: &mut impl Cluster) {
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let watched = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     monitor(&watcher, cluster, watched.id);
+
     watched.order(cluster, {
         let watcher = watcher.id;
         move |cx| cx.exit(watcher, ExitReason::Kill)
     });
+
     let other = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let number = monitor(&other, cluster, watcher.id);
     let (reported, reason) = down(&other, cluster, 0);
     // The process may have exited before the monitor was set.
     assert!(matches!(reason, ExitReason::Killed | ExitReason::NoProcess), "{reason:?}");
     assert_eq!(reported, number);
+
     // The monitored process continues, although its monitor is gone.
     watched.order(cluster, |_| ());
     watched.end(cluster, ExitReason::Normal);
@@ -164,6 +175,7 @@ fn demonitor_suppresses_down(cluster: &mut impl Cluster) {
         });
         watched.end(cluster, ExitReason::Normal);
     }
+
     cluster.rest();
     assert_eq!(watcher.signals(), []);
 }
@@ -172,6 +184,7 @@ fn demonitor_unknown_ok(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     watcher.order(cluster, |cx| cx.demonitor(77));
+    // The process is still alive, because it runs this closure.
     watcher.order(cluster, |_| ());
 }
 
@@ -182,6 +195,7 @@ fn demonitor_foreign_ref(cluster: &mut impl Cluster) {
     let [a, b] = [(), ()].map(|()| Probe::spawn(cluster, 0, NO_TRAP_EXIT));
     let watched = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = monitor(&a, cluster, watched.id);
+
     b.order(cluster, move |cx| cx.demonitor(number));
     watched.end(cluster, ExitReason::Normal);
     assert_eq!(down(&a, cluster, 0), (number, ExitReason::Normal));
@@ -192,6 +206,7 @@ fn large_reason(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let large = ExitReason::other(&vec![7; MAX_REASON]).expect("the maximum size");
+
     for round in 0..10 {
         let watched = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
         let number = monitor(&watcher, cluster, watched.id);
@@ -210,6 +225,7 @@ fn name_free_on_down(cluster: &mut impl Cluster) {
         let number = monitor(&watcher, cluster, (cluster.id(node), name("one")));
         watched.end(cluster, ExitReason::Normal);
         assert_eq!(down(&watcher, cluster, 0), (number, ExitReason::Normal));
+
         // Another process can register the name now, unaffected by the exit of its previous owner.
         let next = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         next.order(cluster, |cx| cx.register(name("one")));
@@ -228,7 +244,9 @@ fn many_on_one_node(cluster: &mut impl Cluster) {
         let all = watched.iter().cycle().take(2_000);
         Vec::from_iter(all.map(|process| cx.monitor(*process)))
     });
+
     cluster.crash(1);
+
     let ended = watcher.wait(cluster, numbers.len());
     assert_eq!(ended.len(), numbers.len());
     let mut reported = Vec::from_iter(watcher.signals().into_iter().map(|signal| match signal {
@@ -246,10 +264,12 @@ fn down_when_the_connection_fails_and_the_node_lives(cluster: &mut impl Cluster)
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let watched = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let number = monitor(&watcher, cluster, watched.id);
+
     let other = cluster.id(1);
     let asked = cluster.ask(0, partisan_proto::Command::Disconnect(other));
     cluster.wait_for_answer(asked).expect("it is connected");
     assert_eq!(down(&watcher, cluster, 0), (number, ExitReason::NoConnection));
+
     cluster.wait_for_mesh(&[0, 1]);
     // The first monitor has fired, so only the new one reports the exit.
     let number = monitor(&watcher, cluster, watched.id);
@@ -265,6 +285,7 @@ fn node_monitors(cluster: &mut impl Cluster) {
     let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let other = cluster.id(1);
     let number = watcher.order(cluster, move |cx| cx.monitor_node(other));
+
     cluster.crash(1);
     match watcher.signal(cluster, 0) {
         Signal::NodeLost { number: reported, node, reason: Some(_) } => {
@@ -272,6 +293,7 @@ fn node_monitors(cluster: &mut impl Cluster) {
         }
         other => panic!("{other:?}"),
     }
+
     let number = watcher.order(cluster, move |cx| cx.monitor_node(other));
     let gone = Signal::NodeLost { number, node: other, reason: None };
     assert_eq!(watcher.signal(cluster, 1), gone);

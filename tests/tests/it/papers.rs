@@ -49,6 +49,7 @@ fn overlays_survive_the_failure_of_half_the_nodes_and_heal() {
     let cycles = 1;
     let failed_percent = 50;
     hyparview::failure(&subject, SEED, nodes, cycles, failed_percent, &mut findings);
+
     let failed_percent = 60;
     hyparview::healing(&subject, SEED, nodes, cycles, failed_percent, &mut findings);
     assert_claims_met(&findings);
@@ -213,6 +214,7 @@ fn a_storm_reaches_all_fast_nodes_and_slow_ones_are_notified_of_losses() {
         let few = if kind == Storm::OneSlow { 30_000 } else { 2_000 };
         storm(SEED, kind, tier::pick_with_nightly(few, few.max(10_000), 30_000), &mut findings);
     }
+
     assert_claims_met(&findings);
     let mut rows = findings.rows.iter();
     let share = rows.find(|row| row.measure == "delivered to the slow node, share").map(Row::mean);

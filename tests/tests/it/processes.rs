@@ -52,11 +52,13 @@ fn linked_processes_exit_together(cluster: &mut impl Cluster) {
         let watcher = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
         watch(cluster, &watcher, &a);
         link(cluster, &a, &b);
+
         b.end(cluster, reason.clone());
         // The process may have exited before it was linked.
         let reported = reason_of(cluster, &watcher, 0);
         assert!(reported == reason || reported == ExitReason::NoProcess, "{reported:?}");
     }
+
     // A normal exit does not propagate to linked processes.
     let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
@@ -64,6 +66,8 @@ fn linked_processes_exit_together(cluster: &mut impl Cluster) {
     cluster.rest();
     b.end(cluster, ExitReason::Normal);
     cluster.rest();
+
+    // `a` is still alive, because it runs this closure.
     a.order(cluster, |_| ());
 }
 
@@ -74,8 +78,10 @@ fn a_process_that_traps_exits_gets_a_signal(cluster: &mut impl Cluster) {
         let b = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         link(cluster, &a, &b);
         cluster.rest();
+
         b.end(cluster, exit_reason("end"));
         assert_eq!(a.signal(cluster, 0), Signal::Exit { from: b.id, reason: exit_reason("end") });
+
         // A link to a process that has exited causes a signal at once.
         link(cluster, &a, &b);
         let gone = Signal::Exit { from: b.id, reason: ExitReason::NoProcess };
@@ -88,10 +94,13 @@ fn an_unlinked_process_continues(cluster: &mut impl Cluster) {
     let a = Probe::spawn(cluster, 0, NO_TRAP_EXIT);
     let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     link(cluster, &a, &b);
+
     let other = b.id;
     a.order(cluster, move |cx| cx.unlink(other));
     b.end(cluster, exit_reason("end"));
     cluster.rest();
+
+    // `a` is still alive, because it runs this closure.
     a.order(cluster, |_| ());
 }
 
@@ -101,6 +110,7 @@ fn a_node_crash_breaks_links(cluster: &mut impl Cluster) {
     let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     link(cluster, &a, &b);
     cluster.rest();
+
     cluster.crash(1);
     let lost = Signal::Exit { from: b.id, reason: ExitReason::NoConnection };
     assert_eq!(a.signal(cluster, 0), lost);
@@ -121,11 +131,13 @@ fn a_name_is_reached_from_everywhere(cluster: &mut impl Cluster) {
     let store = || ProcessName::new("store").expect("a valid name");
     named.order(cluster, move |cx| cx.register(store()));
     let target = Target::from((cluster.id(1), store()));
+
     for node in [0, 1, 2] {
         let sender = Probe::spawn(cluster, node, NO_TRAP_EXIT);
         let target = target.clone();
         sender.order(cluster, move |cx| cx.send(&target, vec![node as u8].into()));
     }
+
     let mut got = messages(&named, cluster, 3);
     got.sort_unstable();
     assert_eq!(got, [&[0][..], &[1], &[2]]);
@@ -137,14 +149,17 @@ fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     let probes = [0, 1, 2].map(|node| Probe::spawn(cluster, node, NO_TRAP_EXIT));
     let text = Reference::Process(probes[0].id).to_string();
+
     for to in [1, 2] {
         let target = Target::from(probes[to].id);
         let payload = Bytes::from(text.clone());
         probes[to - 1].order(cluster, move |cx| cx.send(&target, payload));
     }
+
     let read = messages(&probes[2], cluster, 1).remove(0);
     let back: Reference = std::str::from_utf8(&read).expect("text").parse().expect("as written");
     assert_eq!(back, Reference::Process(probes[0].id));
+
     let Reference::Process(back) = back else { unreachable!("just compared") };
     probes[2].order(cluster, move |cx| cx.send(&back.into(), Bytes::from_static(b"found")));
     assert_eq!(messages(&probes[0], cluster, 1), [&b"found"[..]]);
@@ -156,6 +171,7 @@ fn timers_fire_once_unless_canceled(cluster: &mut impl Cluster) {
     let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let me = a.id;
     let other = b.id;
+
     let number = a.order(cluster, move |cx| {
         let soon = Duration::from_millis(20);
         let canceled = cx.send_after(soon, me, Bytes::from_static(b"never"));
@@ -163,6 +179,7 @@ fn timers_fire_once_unless_canceled(cluster: &mut impl Cluster) {
         cx.send_after(soon, other, Bytes::from_static(b"to another"));
         cx.send_after(2 * soon, me, Bytes::from_static(b"to me"))
     });
+
     let fired = Signal::Timer { number, payload: Bytes::from_static(b"to me") };
     assert_eq!(a.signal(cluster, 0), fired);
     assert_eq!(messages(&b, cluster, 1), [&b"to another"[..]]);
@@ -188,11 +205,13 @@ fn spawning_with_a_taken_name_is_reported(cluster: &mut impl Cluster) {
     let ours = name.clone();
     b.order(cluster, move |cx| cx.register(theirs));
     cluster.rest();
+
     let (process, number) = a.order(cluster, move |cx| {
         let link = Some(cx.me().serial);
         let name = Some(ours);
         cx.spawn_monitor_with(Box::new(Idle), SpawnOptions { link, name, ..Default::default() })
     });
+
     let error = CommandError::NameTaken { name, holder: b.id.serial };
     assert_eq!(a.signal(cluster, 0), Signal::NotSpawned { process, error });
     let target = process.into();
@@ -207,6 +226,7 @@ fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     let b = Probe::spawn(cluster, 1, NO_TRAP_EXIT);
     let alias = a.order(cluster, |cx| cx.alias());
     cluster.rest();
+
     let to = Target::from(alias);
     let reached = Bytes::from_static(b"reached");
     let target = to.clone();
@@ -217,6 +237,7 @@ fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
         _ => None,
     };
     cluster.wait("the message", |_| a.seen().iter().filter_map(payload).any(|it| it == reached));
+
     a.order(cluster, move |cx| cx.unalias(alias));
     cluster.rest();
     let late = Bytes::from_static(b"too late");
@@ -224,6 +245,7 @@ fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     let message = late.clone();
     b.order(cluster, move |cx| cx.send(&target, message));
     cluster.rest();
+
     a.order(cluster, |_| ());
     assert!(!a.seen().iter().filter_map(payload).any(|it| it == late));
 }

@@ -27,6 +27,7 @@ fn pair() -> (Network, [ProcessId; 2]) {
     }
     net[1].join(Instant::ZERO, Contact::at(Network::address(0))).unwrap();
     net.run_for(Duration::from_secs(1));
+
     let now = net.now();
     let processes = [0, 1].map(|index| net[index].attach(now, SpawnOptions::default()).unwrap());
     (net, processes)
@@ -95,6 +96,7 @@ fn a_wide_window_fills_a_link_with_a_round_trip_of_50_ms() {
     let [default, wide] =
         [1 << 20, 8 << 20].map(|it| link_utilization(StreamWindow::new(it).unwrap()));
     println!("use of 1 Gbit/s: {default:.3} with a window of 1 MiB, {wide:.3} with 8 MiB");
+    // 1 MiB per round trip is 168 Mbit/s, or 16.8% of the link.
     assert!((0.16..0.17).contains(&default), "{default}");
     assert!((0.99..1.01).contains(&wide), "{wide}");
 }

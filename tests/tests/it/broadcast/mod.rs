@@ -50,6 +50,7 @@ fn broadcast_from_each(cluster: &mut impl Cluster, nodes: &[usize]) {
     for from in nodes {
         cluster.broadcast(*from, DEFAULT, &format!("of {from}"));
     }
+
     let all = |cluster: &_| {
         nodes.iter().all(|from| have_delivered(cluster, nodes, *from, &[&format!("of {from}")]))
     };
@@ -87,6 +88,7 @@ fn demers_anti_entropy(cluster: &mut impl Cluster) {
         have_delivered(cluster, nodes, 0, &["one"]) && have_delivered(cluster, nodes, 1, &["two"])
     };
     cluster.wait("both", |cluster| heard(cluster, &[0, 1, 2]));
+
     cluster.add(config);
     cluster.join(3, 2);
     cluster.wait("both on the new node", |cluster| heard(cluster, &[0, 1, 2, 3]));
@@ -122,12 +124,14 @@ fn broadcast_handler_missing_on_one_node(cluster: &mut impl Cluster) {
     cluster.join(2, 1);
     let linked = |cluster: &_, node| Cluster::is_connected(cluster, node, 1);
     cluster.wait("a line", |cluster| linked(cluster, 0) && linked(cluster, 2));
+
     cluster.broadcast(0, "news", "first");
     cluster.broadcast(2, "news", "second");
     cluster.wait("both", |cluster| {
         have_delivered(cluster, &[0, 2], 0, &["first"])
             && have_delivered(cluster, &[0, 2], 2, &["second"])
     });
+
     assert!(cluster.broadcasts(1).is_empty());
     cluster.wait("both counted", |cluster| cluster.counters(1).broadcast.unhandled == 2);
     broadcast_from_each(cluster, &[1]);
@@ -140,6 +144,7 @@ fn broadcast_many_messages_of_several_handlers_arrive_once(cluster: &mut impl Cl
         let handler = if number % 2 == 0 { DEFAULT } else { "news" };
         sent.insert(cluster.broadcast(number % 4, handler, &format!("number {number}")));
     }
+
     let all = |cluster: &_, node| Cluster::broadcasts(cluster, node).len() >= 60;
     cluster.wait("all messages", |cluster| (0..4).all(|node| all(cluster, node)));
     for node in 0..4 {
@@ -153,9 +158,12 @@ fn broadcast_many_messages_of_several_handlers_arrive_once(cluster: &mut impl Cl
 fn broadcast_outlives_its_sender(cluster: &mut impl Cluster) {
     cluster.form(5, &Config::default());
     broadcast_from_each(cluster, &[0, 1, 2, 3, 4]);
+
     cluster.broadcast(4, DEFAULT, "the last");
+    // Node 1 has "of 4" from the first round, and now "the last" too.
     cluster.wait("delivery on one node", |cluster| cluster.heard(1, 4).len() == 2);
     cluster.crash(4);
+
     let survivors = [0, 1, 2, 3];
     cluster.wait("delivery on all nodes", |cluster| {
         have_delivered(cluster, &survivors, 4, &["of 4", "the last"])
@@ -169,9 +177,11 @@ fn broadcast_to_a_restarted_node(cluster: &mut impl Cluster) {
     cluster.wait("all messages", |cluster| {
         (1..4).all(|from| have_delivered(cluster, &[0, 1, 2, 3], from, &[&format!("of {from}")]))
     });
+
     cluster.crash(3);
     cluster.broadcast(0, DEFAULT, "meanwhile");
     cluster.wait("delivery", |cluster| have_delivered(cluster, &[1, 2], 0, &["meanwhile"]));
+
     cluster.restart(3, Restart { keep_state: true, new_address: false });
     cluster.wait("all messages", |cluster| {
         have_delivered(cluster, &[3], 0, &["meanwhile"])
@@ -189,6 +199,7 @@ fn broadcast_in_a_line_of_static_nodes(cluster: &mut impl Cluster) {
             cluster.is_connected(node, node + 1) && cluster.is_connected(node + 1, node)
         })
     });
+
     broadcast_from_each(cluster, &[0, 1, 2, 3, 4]);
 }
 
@@ -202,6 +213,7 @@ fn broadcast_between_clients(cluster: &mut impl Cluster) {
     cluster.wait("servers known to all", |cluster| {
         (0..4).all(|node| cluster.knows(node, 0) && cluster.knows(node, 1))
     });
+
     broadcast_from_each(cluster, &[0, 1, 2, 3]);
 }
 
@@ -213,6 +225,7 @@ fn broadcast_over_partial_views(cluster: &mut impl Cluster) {
         let asked = cluster.sync_join(node, node - 1, Duration::from_secs(30));
         cluster.wait_for_answer(asked).expect("it can be joined");
     }
+
     broadcast_from_each(cluster, &[0, 1, 2, 3, 4, 5]);
 }
 
@@ -232,12 +245,14 @@ fn eager(cluster: &impl Cluster, nodes: usize, root: usize) -> BTreeSet<(usize, 
 fn is_tree(cluster: &impl Cluster, nodes: usize, root: usize) -> bool {
     let eager = eager(cluster, nodes, root);
     let symmetric = eager.iter().all(|(one, other)| eager.contains(&(*other, *one)));
+
     let mut reached = BTreeSet::from([root]);
     let mut frontier = vec![root];
     while let Some(node) = frontier.pop() {
         let next = eager.iter().filter(|(one, _)| *one == node).map(|(_, other)| *other);
         frontier.extend(next.filter(|other| reached.insert(*other)));
     }
+
     let lazy: usize = (0..nodes).map(|node| cluster.tree(node, root).lazy.len()).sum();
     let links = nodes * (nodes - 1);
     symmetric
@@ -282,14 +297,17 @@ fn plumtree_converges_to_a_spanning_tree(cluster: &mut impl Cluster) {
         Cluster::wait(cluster, "it", |cluster| have_delivered(cluster, &nodes, 2, &texts));
         Cluster::rest(cluster);
     };
+
     (0..3).for_each(|_| send(cluster));
     assert!(is_tree(cluster, 6, 2), "{:?}", eager(cluster, 6, 2));
+
     let sum = |cluster: &_| {
         let counters = (0..6).map(|node| Cluster::counters(cluster, node).broadcast);
         counters.fold([0; 3], |[payloads, grafts, prunes], one| {
             [payloads + one.payloads, grafts + one.grafts, prunes + one.prunes]
         })
     };
+
     // A message should cost five payloads, one for each other node, and no grafts or prunes.
     // Latencies vary, so a node may sometimes request a message that is still in flight.
     let optimal = (0..10).filter(|_| {

@@ -25,7 +25,9 @@ fn counts(cluster: &mut impl Cluster) {
             cluster.exchange(&[0, 1, 2, 3], (channel, None));
         }
     }
+
     for node in 0..4 {
+        // Three peers and five channels: the three above, `membership` and `default`.
         assert_eq!(cluster.connections(node).len(), 3 * 5);
         let deliveries = cluster.deliveries(node);
         for (channel, name, _) in config.channels.iter().skip(1) {
@@ -57,19 +59,25 @@ fn different_channels_are_negotiated(cluster: &mut impl Cluster) {
     cluster.join(1, 0);
     cluster.join(2, 0);
     cluster.wait_for_mesh(&[0, 1, 2]);
+
     let bulk = three_channels.channels.id("bulk").unwrap();
     let only = three_channels.channels.id("only-here").unwrap();
     assert_eq!(cluster.lanes(0, 2, ChannelId::DEFAULT), 2);
     assert_eq!(cluster.lanes(0, 2, bulk), 4);
     assert_eq!(cluster.lanes(0, 2, only), 0);
     assert_eq!(cluster.lanes(0, 1, only), 2);
+
+    // Node 2 lacks this channel, so node 0 falls back to `default`.
     let asked = cluster.send(0, 2, (only, Some(1)), "by another way");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait("the message", |cluster| !cluster.texts(2, 0).is_empty());
     assert_eq!(cluster.deliveries(2)[0].channel, ChannelId::DEFAULT);
+
+    // Node 1 has disabled the fallback.
     let asked = cluster.send(1, 2, (only, None), "not by another way");
     let error = CommandError::NoSuchChannel(cluster.id(2));
     assert_eq!(cluster.wait_for_answer(asked), Err(error));
+
     let asked = cluster.send(0, 1, (ChannelId(9), None), "on no channel");
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::UnknownChannel(9)));
 }
@@ -81,6 +89,7 @@ fn a_channel_that_is_down_does_not_fall_back_to_another(cluster: &mut impl Clust
     let bulk = config.channels.id("bulk").unwrap();
     cluster.form(2, &config);
     let other = cluster.id(1);
+
     let mut accepted = Vec::new();
     for number in 0..60 {
         if number == 20 {
@@ -95,10 +104,12 @@ fn a_channel_that_is_down_does_not_fall_back_to_another(cluster: &mut impl Clust
             accepted.push(text);
         }
     }
+
     let last = accepted.last().cloned();
     cluster.wait("the last", |cluster| cluster.texts(1, 0).last() == last.as_ref());
     let found = cluster.texts(1, 0);
     assert!(found.is_sorted() && found.windows(2).all(|two| two[0] != two[1]), "{found:?}");
+    // At least the 20 messages that were sent after the reconnection.
     assert!(found.len() >= 20, "{found:?}");
     assert!(cluster.deliveries(1).iter().all(|delivery| delivery.channel == bulk));
 }
@@ -113,10 +124,12 @@ fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
         cluster.reconfigure(1, config.clone());
         cluster.restart(1, Restart { keep_state: true, new_address: false });
         cluster.wait_for_mesh(&[0, 1, 2]);
+
         let lanes = |name: &str, max_lanes: usize| {
             let own = config.channels.id(name).and_then(|id| config.channels.options(id));
             own.map_or(0, |own| max_lanes.min(own.parallelism.into()))
         };
+        // One lane of `membership`. The other nodes still have two lanes for each other channel.
         let expected = 1 + lanes("default", 2) + lanes("bulk", 2);
         for other in [0, 2] {
             let one = cluster.id(1);
@@ -126,6 +139,7 @@ fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
             assert_eq!(here.iter().filter(|info| info.peer == another).count(), expected);
             assert_eq!(there.iter().filter(|info| info.peer == one).count(), expected);
         }
+
         cluster.exchange(&[0, 1, 2], (ChannelId::DEFAULT, Some(3)));
     }
 }
@@ -146,8 +160,10 @@ mod isolation_head_of_line {
                 let asked = cluster.send(0, 1, (bulk, None), &long);
                 assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
             }
+
             cluster.send(0, 1, (ChannelId::DEFAULT, None), "ping");
             cluster.world.run_for(Duration::from_secs(2));
+
             let deliveries = cluster.deliveries(1);
             assert!(deliveries.iter().any(|delivery| &delivery.payload[..] == b"ping"));
             assert!(deliveries.len() < 11, "the other messages are still on their way");
@@ -168,11 +184,13 @@ mod isolation_head_of_line {
             let options = options.destination("unread").unwrap();
             let id = cluster.id(1);
             let long = vec![0; 1 << 20].into();
+
             let mut sent = 0;
             while cluster.node(0).try_send_bytes(id, &long, &options).is_ok() {
                 cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
                 sent += 1;
             }
+
             assert!(sent > 1);
             cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
             assert!(cluster.is_mesh(&[0, 1]));

@@ -15,15 +15,19 @@ on_both! {
 fn on_down_fires_once(cluster: &mut impl Cluster) {
     cluster.form(4, &with_channels(&[("bulk", 4)]));
     let gone = cluster.id(3);
+
     cluster.crash(3);
     for node in 0..3 {
         cluster.wait_for_note(node, "a NodeDown", |note| is_down(note, gone));
     }
     cluster.rest();
+
     for node in 0..3 {
+        // The three channels are `membership`, `default` and `bulk`.
         assert_eq!(down_counts(cluster, node, 3), (1, 3), "on node {node}");
         assert!(cluster.knows(node, 3), "a disconnected node is still a member");
     }
+
     cluster.restart(3, Restart { keep_state: true, new_address: false });
     cluster.wait_for_mesh(&[0, 1, 2, 3]);
     for node in 0..3 {
@@ -48,6 +52,7 @@ fn on_up_fires_for_indirectly_known_peers(cluster: &mut impl Cluster) {
     cluster.join(1, 0);
     cluster.join(2, 1);
     cluster.wait_for_mesh(&[0, 1, 2]);
+
     for node in 0..3 {
         let notes = cluster.notifications(node);
         for other in (0..3).filter(|other| *other != node) {
@@ -65,9 +70,11 @@ fn on_up_fires_for_indirectly_known_peers(cluster: &mut impl Cluster) {
 fn a_disconnected_member_comes_back(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     let other = cluster.id(1);
+
     let asked = cluster.ask(0, Command::Disconnect(other));
     assert!(cluster.wait_for_answer(asked).is_ok());
     cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, other));
+
     cluster.wait_for_mesh(&[0, 1, 2]);
     cluster.exchange(&[0, 1, 2], (ChannelId::DEFAULT, None));
     assert_eq!(down_counts(cluster, 2, 1), (0, 0), "other nodes are not affected");
@@ -76,6 +83,7 @@ fn a_disconnected_member_comes_back(cluster: &mut impl Cluster) {
 /// A stop is not a leave: the other members keep the node, and reconnect when it returns.
 fn a_stopped_node_stays_a_member(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
+
     let asked = cluster.ask(2, Command::Stop);
     assert!(cluster.wait_for_answer(asked).is_ok());
     for node in 0..2 {
@@ -83,6 +91,7 @@ fn a_stopped_node_stays_a_member(cluster: &mut impl Cluster) {
         cluster.wait_for_note(node, "a NodeDown", |note| is_down(note, gone));
         assert!(cluster.knows(node, 2));
     }
+
     cluster.crash(2);
     cluster.restart(2, Restart { keep_state: true, new_address: true });
     cluster.wait_for_mesh(&[0, 1, 2]);

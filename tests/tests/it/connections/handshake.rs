@@ -82,6 +82,7 @@ fn a_duplicate_name_alive_elsewhere() {
         cluster.form(3, &Config::default());
         let duplicate = cluster.add_named("n2@127.0.0.1", Config::default());
         cluster.join(duplicate, 0);
+
         let is_duplicate_name =
             |note: &Notification| matches!(note, Notification::DuplicateName { .. });
         cluster.wait("the notification of the duplicate", |cluster| {
@@ -89,6 +90,7 @@ fn a_duplicate_name_alive_elsewhere() {
                 .iter()
                 .any(|node| cluster.notifications(*node).iter().any(is_duplicate_name))
         });
+
         cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
         for node in [0, 1] {
             assert_eq!(cluster.members(node).len(), 3, "one node with the name, on node {node}");

@@ -27,12 +27,14 @@ fn sixteen_connections(cluster: &mut impl Cluster) {
     connections(cluster, 16);
 }
 
+/// Checks that every pair of three nodes has `lanes` connections on `default`, and can send.
 fn connections(cluster: &mut impl Cluster, lanes: u8) {
     cluster.form(3, &with_channels(&[("default", lanes)]));
     for (node, other) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 0), (0, 2)] {
         let found = cluster.lanes(node, other, ChannelId::DEFAULT);
         assert_eq!(found, usize::from(lanes));
     }
+
     for _ in 0..3 {
         cluster.exchange(&[0, 1, 2], (ChannelId::DEFAULT, None));
     }
@@ -64,6 +66,7 @@ fn partition_key_affinity() {
     simulated(0..8, |cluster: &mut Simulated| {
         cluster.form(2, &with_channels(&[("default", 4)]));
         let by_key = record(cluster);
+
         for _ in 0..10 {
             let asked = cluster.send(0, 1, (ChannelId::DEFAULT, None), "any");
             assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
@@ -75,6 +78,8 @@ fn partition_key_affinity() {
                 assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
             }
         }
+
+        // 10 messages without an ordering key, and 10 for each of the 64 keys.
         cluster.wait("all messages", |cluster| cluster.deliveries(1).len() == 650);
         let mut by_key = by_key.borrow().clone();
         assert_eq!(by_key.remove("any").unwrap().len(), 4);

@@ -73,6 +73,7 @@ pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     let client = steps
         .then(move |cx, _| call(cx, at(c, "echo"), "third"))
         .then(|cx, _| call(cx, cx.me().into(), "me"));
+
     let each = ["answer hello", "Timeout", "exited shutdown", "NoProcess", "NoFunction"];
     let mut processes = Vec::from([0, 1, 2].map(|node| (node, "echo", echo())));
     processes.push((0, "client", client.client(log)));
@@ -82,6 +83,7 @@ pub(super) fn calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
 
 /// A node limits both the concurrent calls that it serves for each peer and those that it makes.
 pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
+    // The client exceeds the limit of `b` by one call, and then its own limit with calls to `c`.
     let client = Steps::default()
         .then(move |cx, _| (0..=MAX_SERVED).for_each(|_| _ = call(cx, at(b, "echo"), "wait")))
         .then(move |cx, _| {
@@ -91,10 +93,13 @@ pub(super) fn limits_of_calls([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         .then(move |cx, _| cx.exit(at(c, "echo"), ExitReason::Shutdown))
         .then(|_, _| ())
         .then(move |cx, _| call(cx, at(a, "echo"), "room again"));
+
+    // Meanwhile `b` must still serve the calls of another peer.
     let other = Scripted::on_input(move |cx, input| match input {
         Input::Message { .. } => _ = call(cx, at(b, "echo"), "served"),
         answer => cx.send(&at(a, "client"), describe(&answer).into()),
     });
+
     let mut processes = Vec::from([0, 1, 2].map(|node| (node, "echo", echo())));
     processes.extend([(2, "other", other), (0, "client", client.client(log))]);
     let expected = vec![
@@ -203,6 +208,7 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
             cx.send(&cx.me().into(), Bytes::new());
         })
     };
+
     let reads = Arc::new(AtomicBool::new(false));
     let may_read = reads.clone();
     let is_reading = reads.clone();
@@ -221,6 +227,8 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
         _ if is_reading.load(Ordering::SeqCst) => {}
         _ => _ = cx.send_after(SHORT_DELAY, cx.me(), Bytes::new()),
     });
+
+    // The prober calls until the full mailbox refuses it. Only then does `slow` start to read.
     let refusal = log.clone();
     let prober = Scripted::new(move |cx, input| match input.as_ref().map(describe).as_deref() {
         None | Some("Timeout") => {
@@ -231,6 +239,7 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
             may_read.store(true, Ordering::SeqCst);
         }
     });
+
     let slow = slow.full_while(move || !reads.load(Ordering::SeqCst));
     let processes =
         vec![(1, "slow", slow), (1, "near", sender()), (0, "far", sender()), (2, "prober", prober)];
@@ -240,6 +249,7 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
 
 /// A name belongs to one process until that process exits, and other nodes can look it up.
 pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
+    // A rival tries to register the name `echo` when it is called. It exits if the name is taken.
     let rival = || {
         Scripted::on_input(|cx, input| {
             let Input::Request { reply_to, .. } = input else { return };
@@ -250,6 +260,7 @@ pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
     let whereis = move |cx: &mut ActorContext<'_>, _| {
         call_function(cx, b, built_in::WHEREIS, &name("echo"));
     };
+
     let client = Steps::default()
         .then(move |cx, _| call(cx, at(b, "first"), "take it"))
         .then(whereis)
@@ -262,6 +273,7 @@ pub(super) fn names([_, b, _]: [NodeId; 3], log: &Log) -> Case {
         .then(move |cx, _| call(cx, at(b, "second"), "take it"))
         .then(move |cx, _| call_function(cx, b, built_in::WHEREIS, &name("first")))
         .then(whereis);
+
     let processes = vec![
         (1, "echo", echo()),
         (1, "first", rival()),
@@ -294,6 +306,7 @@ pub(super) fn spawn([_, b, c]: [NodeId; 3], log: &Log) -> Case {
             cx.send(&waiter.into(), Bytes::new());
         })
         .then(move |cx, _| call_function(cx, c, built_in::SPAWN, &request("unknown")));
+
     let expected =
         vec!["down shutdown", "exit shutdown", "answer a value", "down normal", "NoFunction"];
     Case { processes: vec![(0, "client", client.client(log))], expected, stops: None }
@@ -318,6 +331,7 @@ pub(super) fn demonitors([_, b, _]: [NodeId; 3], log: &Log) -> Case {
             Some(_) => {}
         })
     };
+
     let processes = vec![
         (0, "client", client(log.clone())),
         (0, "full", client(log.clone()).full_while(|| true)),
@@ -334,6 +348,7 @@ pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         cx.send(&at(a, "client"), "last".into());
         cx.end(ExitReason::Normal);
     });
+
     let log = log.clone();
     let mut next = 0;
     let client = Scripted::new(move |cx, input| match input {
@@ -346,6 +361,7 @@ pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         }
         Some(input) => log.push(format!("{} after {next}", describe(&input))),
     });
+
     let expected =
         vec!["request behind them after 500", "message last after 500", "down normal after 500"];
     Case { processes: vec![(1, "sender", sender), (0, "client", client)], expected, stops: None }
@@ -361,6 +377,8 @@ pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
             cx.end(ExitReason::Shutdown);
         }
     });
+
+    // Node `b` shuts down after the first reply. The empty steps only wait for the next input.
     let client = Steps::default()
         .then(move |cx, _| {
             cx.monitor(at(b, "worker"));
@@ -371,6 +389,7 @@ pub(super) fn stop([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         .then(|_, _| ())
         .then(|_, _| ())
         .then(move |cx, _| call(cx, at(c, "echo"), "others go on"));
+
     let processes =
         vec![(2, "echo", echo()), (1, "worker", worker), (0, "client", client.client(log))];
     let expected = vec![

@@ -27,6 +27,7 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         }
         panic!("a bug");
     });
+
     // A connection in `World` accepts all messages of one step, so only the local receiver is sure
     // to lose some.
     let slow = |max_count: usize| {
@@ -60,12 +61,16 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     };
     let near = slow(COUNT - 1);
     let far = slow(COUNT);
+
+    // Once both receivers are ready, the watcher triggers the crash. They read only after its
+    // `Down`.
     let known_flag = Arc::clone(&is_known);
     let watcher = Steps::default()
         .then(move |cx, _| cx.monitor(at(a, "server")))
         .then(|_, _| ())
         .then(move |cx, _| cx.send(&at(a, "server"), Bytes::new()))
         .then(move |_, _| known_flag.store(true, Ordering::SeqCst));
+
     let processes = vec![
         (0, "server", server),
         (0, "watcher", watcher.client(log)),
@@ -86,6 +91,7 @@ pub(super) fn oldest_first([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             cx.send(&at(b, text), vec![number; 64 << 10].into());
         }
     });
+
     let log = log.clone();
     let mut numbers = Vec::new();
     let receiver = Scripted::new(move |cx, input| {
@@ -98,6 +104,7 @@ pub(super) fn oldest_first([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             log.push(if numbers.is_sorted() { "in order".into() } else { format!("{numbers:?}") });
         }
     });
+
     let processes = vec![(0, "sender", sender), (1, "one", receiver)];
     Case { processes, expected: vec!["in order"], stops: None }
 }
@@ -154,16 +161,21 @@ pub(super) fn panics(_: [NodeId; 3], log: &Log) -> Case {
             cx.send(&child.into(), Bytes::new());
         });
     }
+
+    // These children are set to panic from their start.
     for method in ["drop", "label"] {
         steps = steps.then(move |cx, _| {
             let (child, _) = cx.spawn_monitor(Box::new(Panics(method, true)));
             cx.exit(child, ExitReason::Kill);
         });
     }
+
+    // This spawn fails because the name is taken, so the actor is dropped without running.
     let steps = steps.then(|cx, _| {
         cx.spawn_with(Box::new(Panics("drop", true)), super::named("client"));
         cx.send(&cx.me().into(), "alive".into());
     });
+
     let expected = vec![
         "down panicked: drop",
         "down panicked: is_full",

@@ -63,6 +63,7 @@ pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         }
     });
     let later_host = Scripted::on_input(move |cx, _| start(cx, &for_c, host()));
+
     let log = log.clone();
     let mut first_fence = None;
     let mut pending: Option<Pending<Result<(u64, NodeId), KeyedError>>> = None;
@@ -89,6 +90,7 @@ pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
         }
         cx.send_after(INTERVAL, cx.me(), Bytes::new());
     });
+
     let processes = vec![(2, "later", later_host), (1, "first", first_host), (0, "client", client)];
     Case { processes, expected: vec!["runs", "has moved"], stops: Some(1) }
 }

@@ -139,16 +139,19 @@ fn run_world(overlay: Overlay, seed: u64, make: MakeCase) -> (Vec<String>, Vec<&
     let (mut world, nodes) = overlay.world(seed, |world| {
         world.register_spawnable(name(WAITER), Arc::new(|_| Ok(waiter())));
     });
+
     let log = Log::default();
     let case = make(nodes.map(|node| world.hosts()[node].name().id()), &log);
     for (node, name, actor) in case.processes {
         world.spawn_with(nodes[node], Box::new(actor), named(name)).unwrap();
         world.run_for(Duration::from_millis(1));
     }
+
     if let Some(node) = case.stops {
         world.run_until(|_| log.len() > 0, DEADLINE);
         world.shut_down(nodes[node], GRACE);
     }
+
     // The deadline is longer here, because each step of a process takes virtual time in `World`.
     world.run_until(|_| log.len() >= case.expected.len(), 20 * DEADLINE);
     (log.lines(), case.expected)
@@ -159,12 +162,14 @@ fn on_endpoints(overlay: Overlay, make: MakeCase) {
     for node in nodes {
         network[node].register_spawnable(name(WAITER), |_| Ok(waiter())).unwrap();
     }
+
     let log = Log::default();
     let now = network.now();
     let case = make(nodes.map(|node| network[node].id()), &log);
     for (node, name, actor) in case.processes {
         network[nodes[node]].spawn(now, actor, named(name)).unwrap();
     }
+
     let await_lines = |network: &mut Network, count| {
         while log.len() < count && network.now() < now + DEADLINE {
             network.run_for(Duration::from_millis(10));
@@ -175,6 +180,7 @@ fn on_endpoints(overlay: Overlay, make: MakeCase) {
         let now = network.now();
         network[nodes[node]].stop(now);
     }
+
     await_lines(&mut network, case.expected.len());
     assert_lines(&log.lines(), &case.expected, &format!("{overlay:?}"));
 }
@@ -200,16 +206,19 @@ async fn on_tokio(
         let waiter = |mut process: Process, (): ()| async move { _ = process.receive().await };
         node.register_spawnable(WAITER, waiter)?;
     }
+
     let log = Log::default();
     let case = make(nodes.each_ref().map(Node::id), &log);
     for (node, text, actor) in case.processes {
         let options = partisan_tokio::SpawnOptions::default().name(name(text));
         nodes[node].spawn_actor_with(options, actor).await?;
     }
+
     if let Some(node) = case.stops {
         log.await_lines(1, DEADLINE).await;
         nodes[node].shutdown().await;
     }
+
     log.await_lines(case.expected.len(), DEADLINE).await;
     assert_lines(&log.lines(), &case.expected, &format!("{overlay:?}"));
     Ok(())

@@ -48,11 +48,13 @@ impl Overlay {
                 _ => world.add_tagged(config.clone(), self.tags(node)),
             };
         }
+
         for (node, contact) in self.joins() {
             world.join(node, contact);
             world.run_for(JOIN_INTERVAL);
         }
         world.run_for(SETTLE_TIME);
+
         let three = self.choose(|one, other| world.members(one).contains(&other));
         (world, three)
     }
@@ -70,12 +72,14 @@ impl Overlay {
             };
             network.start(change).unwrap();
         }
+
         for (node, contact) in self.joins() {
             let now = network.now();
             network[node].join(now, Contact::at(Network::address(contact))).unwrap();
             network.run_for(JOIN_INTERVAL);
         }
         network.run_for(SETTLE_TIME);
+
         let three = self
             .choose(|one, other| network[one].node().routes().peer(network[other].id()).is_some());
         (network, three)
@@ -90,6 +94,7 @@ impl Overlay {
         if driver.network.is_none() {
             config = tcp_config(config);
         }
+
         let mut nodes = Vec::new();
         for node in 0..self.size() {
             let name = NodeName::new(&format!("n{node}@127.0.0.1"))?;
@@ -100,6 +105,7 @@ impl Overlay {
                 _ => Node::start(settings).await?,
             });
         }
+
         for (node, contact) in self.joins() {
             let node = &nodes[node];
             let contact = Contact::from(&*nodes[contact].spec());
@@ -109,6 +115,7 @@ impl Overlay {
                 _ => _ = node.sync_join(contact, DEADLINE).await?,
             }
         }
+
         for node in &nodes {
             let others = || nodes.iter().map(Node::id).filter(|id| *id != node.id());
             let is_ready = |view: &View| match self {
@@ -120,6 +127,7 @@ impl Overlay {
         if self == Self::HyParView {
             await_settled(&nodes).await?;
         }
+
         let three = self.choose(|one, other| is_neighbor(&nodes[one], &nodes[other]));
         let three = three.map(|number| nodes[number].clone());
         Ok((nodes, three))
@@ -148,6 +156,7 @@ impl Overlay {
             Self::Static => ManagerConfig::Static(StaticConfig::default()),
             Self::Custom => ManagerConfig::Custom,
         };
+
         let enabled = self != Self::Mesh;
         let on_demand = OnDemandConfig { enabled, idle: IDLE, ..OnDemandConfig::default() };
         let mut config = Config { manager, on_demand, ..Config::default() };
@@ -185,6 +194,7 @@ impl Overlay {
         let has_bypass = |[a, b, c]: [usize; 3]| {
             reachable(a, self.size(), |from, to| to != b && is_linked(from, to)).contains(&c)
         };
+
         let pairs = (0..self.size()).flat_map(|c| (0..c).map(move |b| (b, c)));
         let ascending = pairs.flat_map(|(b, c)| (0..b).map(move |a| [a, b, c]));
         let three = ascending
@@ -207,6 +217,7 @@ async fn await_settled(nodes: &[Node]) -> Result<(), Box<dyn Error>> {
             node.wait_until(DEADLINE, has_enough).await?;
             continue;
         }
+
         let reached = reachable(0, nodes.len(), is_linked);
         let Some(cut_off) = (0..nodes.len()).find(|it| !reached.contains(it)) else {
             return Ok(());

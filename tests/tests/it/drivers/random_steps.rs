@@ -85,6 +85,7 @@ impl Round {
             | Input::Signal(Signal::Exit { from, .. }) => Some(from),
             _ => None,
         };
+
         match about.and_then(|about| self.crashing.iter().position(|it| it == about)) {
             Some(child) => format!("crash {child}: {}", describe(input)),
             None => format!("step: {}", describe(input)),
@@ -111,6 +112,7 @@ fn the_random_steps_show_every_kind_of_outcome() {
         "ended: down Other",
         "ended: down killed",
     ];
+
     let missing = kinds.iter().filter(|kind| !REFERENCE.iter().any(|line| line.contains(*kind)));
     assert_eq!(missing.collect::<Vec<_>>(), [&""; 0]);
     assert!(!REFERENCE.iter().any(|line| line.contains("canceled")));
@@ -208,6 +210,7 @@ fn worker(
     })
 }
 
+/// The actor under test. On the request `step` it performs 2 to 10 random effects.
 fn subject(shared: &Shared, far: Target) -> Scripted {
     let own = Arc::clone(shared);
     worker(shared, move |cx, input| {
@@ -221,6 +224,7 @@ fn subject(shared: &Shared, far: Target) -> Scripted {
     })
 }
 
+/// Performs one random effect of the subject's step.
 fn effect(
     cx: &mut ActorContext<'_>,
     shared: &Shared,

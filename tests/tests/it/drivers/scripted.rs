@@ -123,6 +123,7 @@ pub(super) fn describe(input: &Input) -> String {
         ExitReason::Panicked(_) => reason.to_string(),
         reason => format!("{reason:?}"),
     };
+
     match input {
         Input::Message { payload, .. } => format!("message {}", text(payload)),
         Input::Request { payload, .. } => format!("request {}", text(payload)),

@@ -38,6 +38,7 @@ pub(super) fn monitors([_, b, c]: [NodeId; 3], log: &Log) -> Case {
             let me = write_whole(&cx.me()).unwrap();
             cx.send(&Target::Name(c, name("watched")), me);
         });
+
     // Both set their own timers, because a timer message from the client could overtake a monitor
     // or a message that is waiting for the session to open.
     let monitored = Scripted::on_input(move |cx, input| match input {
@@ -51,6 +52,7 @@ pub(super) fn monitors([_, b, c]: [NodeId; 3], log: &Log) -> Case {
         }
         _ => cx.end(ExitReason::Shutdown),
     });
+
     let processes =
         vec![(1, "watched", monitored), (2, "watched", linker), (0, "client", client.client(log))];
     Case { processes, expected: vec!["down shutdown", "exit shutdown"], stops: None }
@@ -69,6 +71,8 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
             Some(_) => {}
         })
     };
+
+    // The client repeats each query until it finds a process, and then calls that process.
     let questions = [GroupCall::Processes(name("wanted")), GroupCall::Whereis(name("wanted"))];
     let log = log.clone();
     let mut calling = None;
@@ -98,6 +102,7 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
             }
         }
     });
+
     let processes = vec![
         (1, "member", member(GroupCall::Join, "member")),
         (2, "holder", member(GroupCall::Register, "holder")),
@@ -123,6 +128,7 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             TopicServer::on(b).call(cx, &call, None).unwrap();
         }
     });
+
     let log = log.clone();
     let mut last = None;
     let mut has_gap = false;
@@ -146,6 +152,7 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         }
         Some(_) => {}
     });
+
     let processes = vec![(1, "publisher", publisher), (0, "subscriber", subscriber)];
     Case { processes, expected: vec!["the next"; 8], stops: None }
 }

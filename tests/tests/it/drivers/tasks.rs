@@ -30,6 +30,7 @@ async fn messages(a: &Node, b: &Node) -> Outcome {
     // The mailbox is so small that the sender is under constant backpressure.
     let mut receiver = b.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await?;
     let to = receiver.id();
+
     let send = async {
         a.cast(to, &0_u32).await;
         for number in 1..200_u32 {
@@ -40,6 +41,7 @@ async fn messages(a: &Node, b: &Node) -> Outcome {
         }
         Outcome::Ok(())
     };
+
     let receive = async {
         for number in 0..200_u32 {
             let Some(Input::Message(message)) = receiver.receive().await else { panic!() };
@@ -47,6 +49,7 @@ async fn messages(a: &Node, b: &Node) -> Outcome {
         }
         Ok(())
     };
+
     tokio::try_join!(biased; send, receive).map(drop)
 }
 
@@ -73,6 +76,7 @@ async fn stream(a: &Node, b: &Node) -> Outcome {
         writer.write_all(&[2; 100_000]).await?;
         Outcome::Ok(writer.finish().await?)
     };
+
     let read = async {
         let mut reader = listener.accept().await.ok_or("stopped")?;
         let mut bytes = Vec::new();
@@ -80,6 +84,7 @@ async fn stream(a: &Node, b: &Node) -> Outcome {
         assert!(bytes == [[1; 100_000], [2; 100_000]].concat());
         Ok(reader.confirm()?)
     };
+
     tokio::try_join!(biased; write, read).map(drop)
 }
 
@@ -87,6 +92,7 @@ async fn presence(a: &Node, b: &Node) -> Outcome {
     let here = a.group("users").await?;
     let member = b.attach(SpawnOptions::default()).await?;
     b.group("users").await?.join_with(member.id(), "typing").await?;
+
     let mut changes = here.changes().await?;
     while here.value::<String>(member.id()).await?.is_none() {
         changes.recv().await;
@@ -100,6 +106,7 @@ async fn lease(a: &Node, b: &Node) -> Outcome {
     let here = a.leases(options.clone()).await?;
     let there = b.leases(options).await?;
     let holder = a.attach(SpawnOptions::default()).await?;
+
     let lease = loop {
         match here.hold("writer", holder.id()).await {
             Ok(lease) => break lease,
@@ -108,6 +115,7 @@ async fn lease(a: &Node, b: &Node) -> Outcome {
             Err(error) => return Err(error.into()),
         }
     };
+
     wait_for_idle_close(a).await?;
     lease.fence().await?;
     assert_eq!(there.holder("writer").await?, Some(holder.id()));
@@ -121,6 +129,7 @@ fn overlays() -> Vec<Overlay> {
 
 async fn all_features(overlay: Overlay, driver: DriverConfig) -> Outcome {
     let (_all, [a, b, _]) = overlay.nodes(&driver).await?;
+
     macro_rules! each {
         ($($feature:ident),*) => {$(
             wait_for_idle_close(&a).await?;
@@ -151,6 +160,7 @@ async fn over_tcp() {
 async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> Outcome {
     let (all, [a, b, _]) = Overlay::Static.nodes(&DriverConfig::default()).await?;
     a.send(b.id(), &(), &SendOptions::default()).await?;
+
     let name = b.name();
     let old = b.spec().addresses()[0].to_string();
     b.shutdown().await;
@@ -160,5 +170,6 @@ async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> 
     hub.join(Contact::from(&*b.spec())).await?;
     b.join(Contact::from(&*hub.spec())).await?;
     b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await?;
+
     Ok(a.send(b.id(), &(), &SendOptions::default()).await?)
 }

@@ -68,6 +68,7 @@ async fn churn(simulation: Simulation, size: usize) -> Result<()> {
     }
     pass(RECOVERY).await;
     *test.figures.lock().unwrap() = Figures::default();
+
     // Every other node crashes; the others stop in order.
     let mut random = Stream::new(test.simulation.seed(), Label::Story, 0);
     let replacements = (3 * size / 20).max(2);
@@ -84,12 +85,14 @@ async fn churn(simulation: Simulation, size: usize) -> Result<()> {
         sleep_until(next).await;
     }
     pass(RECOVERY).await;
+
     for number in running {
         let (read, confirmed) = test.users.lock().unwrap()[&number];
         let stored = test.database.read(&test.room(number), 0).await?.len();
         assert!(confirmed.elapsed() < 2 * PAUSE, "n{number} can talk");
         assert!(read + 2 * USERS_OF_A_ROOM >= stored, "n{number} has read {read} of {stored}");
     }
+
     let figures = test.figures.lock().unwrap();
     println!("{size} nodes, {replacements} replaced: {figures:?}");
     assert!(figures.longest_pause < RECOVERY && figures.failures * 10 < figures.calls);
@@ -112,6 +115,7 @@ impl Test {
         let (node, chat) = (service.node().clone(), Chat::start(&service, self.database.clone()));
         let chat = chat.await?;
         self.users.lock().unwrap().insert(number, (0, Instant::now()));
+
         let work = async {
             tokio::try_join!(biased; self.listen(number, &chat), self.talk(number, &chat, &node))
         };
@@ -126,10 +130,12 @@ impl Test {
         }
     }
 
+    /// Sends a line after every `PAUSE`, and records the outcome in the figures.
     async fn talk(&self, number: usize, chat: &Chat<Memory>, node: &Node) -> Result<()> {
         loop {
             pass(PAUSE).await;
             let said = chat.say(&self.room(number), name(number).as_str(), "hello").await;
+
             let (mut figures, mut users) =
                 (self.figures.lock().unwrap(), self.users.lock().unwrap());
             figures.calls += 1;

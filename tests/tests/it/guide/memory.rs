@@ -37,6 +37,7 @@ impl Memory {
         if room.fence < stored.fence {
             return Err(format!("{} has a newer server", room.key).into());
         }
+
         stored.fence = room.fence;
         Ok(change(stored))
     }

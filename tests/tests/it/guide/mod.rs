@@ -24,6 +24,7 @@ fn the_guide_shows_the_backend_and_its_test_as_they_are() {
     let backend = include_str!("../../../../partisan-tokio/examples/rooms/chat.rs");
     let main = include_str!("../../../../partisan-tokio/examples/rooms/main.rs");
     let files = [backend, main, include_str!("first_tests.rs"), include_str!("faults.rs")];
+
     // The guide leaves out the description and the imports of each file.
     let is_head = |line: &str| ["//!", "#![", "mod ", "use "].iter().any(|it| line.starts_with(it));
     let is_shown = |line: &&str| !line.is_empty() && !is_head(line);

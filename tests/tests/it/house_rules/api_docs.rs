@@ -36,6 +36,7 @@ fn shown(source: &Source) -> Vec<String> {
             Some(("mod", rest)) => rest.split([';', '{']).next(),
             _ => None,
         };
+
         let paths = list.into_iter().flat_map(|list| list.split(','));
         let last = |path: &str| {
             path.trim_end_matches(['}', ' ', '\n'])
@@ -45,6 +46,7 @@ fn shown(source: &Source) -> Vec<String> {
         };
         names.extend(paths.filter_map(last).filter(|name| !name.is_empty()));
     }
+
     names.sort();
     names.dedup();
     names
@@ -71,11 +73,13 @@ fn hidden_names_are_not_counted() {
     assert_eq!(shown(&Source::new("x.rs", text)), ["D", "F", "a"]);
 }
 
+/// Reports `impl Node` blocks with public items whose doc comment lacks a heading.
 fn missing_headings(source: &Source) -> Complaints {
     let path = &source.path;
     if !path.starts_with("partisan-tokio/src/") || path.contains("/erlang/") {
         return Vec::new();
     }
+
     let lacks_heading = |(at, _): &(usize, &str)| {
         let above = source.text[..*at].rsplit("\n\n").next().unwrap_or_default();
         let block = source.text[*at..].split("\n}").next().unwrap_or_default();
@@ -88,6 +92,7 @@ fn missing_headings(source: &Source) -> Complaints {
 #[test]
 fn every_public_impl_block_of_node_has_a_doc_heading() {
     check(missing_headings);
+
     let file = |above| {
         let text = format!("//! x\n\n{above}\nimpl Node {{\n    pub fn x() {{}}\n}}");
         Source::new("partisan-tokio/src/api/x.rs", &text)

@@ -13,10 +13,12 @@ const SWEEP: &str = "tests/tests/services/simulator/determinism.rs";
 const NOT_SIMULATED: [&str; 5] =
     ["serve_http", "change_secret", "is_encrypted", "certificate", "record_metrics"];
 
+/// Reports uses of tokio's `select!` and `watch` whose order is random.
 fn random_orders(source: &Source) -> Complaints {
     if !SIMULATED.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
     }
+
     let code = &source.code[..source.tests_at];
     let mut complaints = Vec::new();
     for (number, line) in code.iter().enumerate() {
@@ -26,6 +28,7 @@ fn random_orders(source: &Source) -> Complaints {
         if holds(line, "select!") && !rest().take(2).any(|line| holds(line, "biased;")) {
             complain("`select!` begins with a random branch: write `biased;` first");
         }
+
         if line.contains("tokio::sync::") && source.path != RETURNS_WATCH {
             // An import may continue on the following lines.
             let more = if line.trim_end().ends_with('{') { usize::MAX } else { 0 };
@@ -51,6 +54,7 @@ fn uncalled_methods(source: &Source, sweep: &Source) -> Complaints {
     if !source.path.starts_with(SIMULATED[0]) || source.path.contains("/erlang/") {
         return Vec::new();
     }
+
     let mut is_of_node = false;
     let mut complaints = Vec::new();
     for (number, line) in source.code[..source.tests_at].iter().enumerate() {
@@ -58,6 +62,7 @@ fn uncalled_methods(source: &Source, sweep: &Source) -> Complaints {
         let method = line.strip_prefix("    pub ").and_then(|line| line.split_once("fn "));
         let Some((_, rest)) = method.filter(|_| is_of_node) else { continue };
         let name = rest.split(['(', '<']).next().unwrap_or_default();
+
         let calls = [format!("{name}("), format!("{name}::<")];
         let is_called = sweep.code.iter().any(|line| calls.iter().any(|call| holds(line, call)));
         if !is_called && !NOT_SIMULATED.contains(&name) {
@@ -84,11 +89,14 @@ fn violations_are_found() {
     ] {
         assert_eq!(random_orders(&driver(text)).len(), 1, "{text}");
     }
+
     let right =
         "use tokio::sync::mpsc;\nuse crate::types::watch;\nselect! {\n    // Why.\n    biased;\n}";
     assert_eq!(random_orders(&driver(right)), Complaints::new());
+
     let node = driver(
         "impl Node {\n    pub fn a() {}\n    pub async fn b<T>() {}\n}\nimpl C {\n    pub fn c() {}\n}",
     );
+    // Only `b` is reported: `ab` does not count as its call, and `c` belongs to another type.
     assert_eq!(uncalled_methods(&node, &driver("node.a(); node.ab();")).len(), 1);
 }

@@ -40,11 +40,13 @@ fn first_names(text: &str) -> Vec<&str> {
     names.filter(|name| !name.is_empty()).collect()
 }
 
+/// Reports paths that lead to a higher layer. `lib` is the code of the crate's re-exports.
 fn upward_imports(source: &Source, lib: &str) -> Complaints {
     let path = source.path.strip_prefix(DRIVER).unwrap_or_default();
     let Some(own) = layer_of(path) else { return Vec::new() };
     let depth = path.trim_end_matches("/mod.rs").split('/').count();
     let code = source.code[..source.tests_at].join("\n");
+
     let mut complaints = Vec::new();
     for crate_root in ["crate::".to_owned(), "super::".repeat(depth)] {
         for (at, _) in code.match_indices(&crate_root) {
@@ -69,6 +71,7 @@ fn driver_layers_import_only_lower_layers() {
     let is_own = |line: &&str| line.starts_with("pub use ") && !line.contains("partisan_proto");
     let lib = lib + &code.lines().filter(is_own).collect::<String>().replace("use ", "use api::");
     check(|source| upward_imports(source, &lib));
+
     for entry in fs::read_dir(root().join(DRIVER)).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let is_exempt = [&EXPORTS[..], &["bin", "guide", "old_paths.rs", "prelude.rs"]]
@@ -78,12 +81,14 @@ fn driver_layers_import_only_lower_layers() {
     }
 }
 
+/// Reports code in `ON_ANY_MACHINE` layers that names real or simulated I/O directly.
 fn direct_io_uses(source: &Source) -> Complaints {
     let path = source.path.strip_prefix(DRIVER).unwrap_or_default();
     let is_bound = layer_of(path).is_some_and(|layer| ON_ANY_MACHINE.contains(&LAYERS[layer]));
     if !is_bound || SIMULATION_API.contains(&path) {
         return Vec::new();
     }
+
     let simulated = ["SimulatedNetwork", "Simulated", "is_simulated", "limits.network"];
     let real = ["TcpStream", "TcpListener", "SystemTime::now", "getrandom::fill"];
     ban(source, 0..source.tests_at, &[simulated, real].concat(), "ask `io::Machine`")
@@ -102,6 +107,7 @@ fn an_upward_import_is_detected_in_every_path_form() {
     let lib = "pub use api::{\n    Node,\n};\npub use io::Disk;\npub use partisan_proto::Tag;";
     let complaints =
         |text| upward_imports(&Source::new(&format!("{DRIVER}driver/x.rs"), text), lib);
+
     for upward in [
         "use crate::api::Node;",
         "fn x(node: &crate::Node) {}",
@@ -110,6 +116,7 @@ fn an_upward_import_is_detected_in_every_path_form() {
     ] {
         assert_eq!(complaints(upward).len(), 1, "{upward}");
     }
+
     let fine = "/// [`Node`](crate::Node)\nuse crate::{Disk, Tag, io::Machine};\nuse super::Node;";
     assert_eq!(complaints(fine), Complaints::new());
 }

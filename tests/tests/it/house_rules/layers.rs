@@ -17,6 +17,7 @@ const LAYERS: [&[&str]; 7] = [
     &["draw", "tier"],
 ];
 
+/// Reports imports from a higher layer of `partisan-sim`.
 fn layer_order(source: &Source) -> Complaints {
     let Some(path) = source.path.strip_prefix("partisan-sim/src/") else {
         return Vec::new();
@@ -25,6 +26,7 @@ fn layer_order(source: &Source) -> Complaints {
     let Some(own) = LAYERS.iter().position(|layer| layer.contains(&module)) else {
         return Vec::new();
     };
+
     let above = LAYERS[..own].concat().into_iter().map(|name| format!("crate::{name}"));
     let above: Vec<String> = above.collect();
     let above: Vec<&str> = above.iter().map(String::as_str).collect();
@@ -35,6 +37,7 @@ fn layer_order(source: &Source) -> Complaints {
 #[test]
 fn simulator_layers_import_only_lower_layers() {
     check(layer_order);
+
     for entry in fs::read_dir(root().join("partisan-sim/src")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let module = name.trim_end_matches(".rs");

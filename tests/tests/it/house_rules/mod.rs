@@ -81,6 +81,7 @@ fn code_lines(lines: &[String]) -> usize {
 fn file_length(source: &Source) -> Complaints {
     let code = code_lines(&source.code[..source.tests_at]);
     let all = code_lines(&source.code);
+
     let mut complaints = Vec::new();
     if code > MAX_FILE_LINES {
         complaints.push(format!(
@@ -108,6 +109,7 @@ fn function_length(source: &Source) -> Complaints {
         if !holds(line, "fn ") || line.trim_start().starts_with("type ") {
             continue;
         }
+
         let rest = &source.code[start..];
         let lines = code_lines(&rest[..body_lines(rest)]);
         if lines > MAX_FUNCTION_LINES {
@@ -162,6 +164,7 @@ fn b_trees(source: &Source) -> Complaints {
     if !is_checked || WITH_B_TREES.contains(&&*source.path) {
         return Vec::new();
     }
+
     let advice =
         "use OrderedMap or OrderedSet, which build faster, or list the file in WITH_B_TREES";
     ban(source, 0..source.tests_at, &["BTreeMap", "BTreeSet"], advice)
@@ -212,6 +215,7 @@ fn purity(source: &Source) -> Complaints {
     if !source.path.starts_with("partisan-proto/src/") {
         return Vec::new();
     }
+
     let rules: [(&[&str], &str); 6] = [
         (&["HashSet"], "use OrderedSet, whose order is the same everywhere"),
         (
@@ -223,9 +227,12 @@ fn purity(source: &Source) -> Complaints {
         (&["std::"], "the core is no_std: use core or alloc"),
         (&["async fn", "async move", ".await"], "the core is a state machine: take an event"),
     ];
+
     let has_std = source.path.starts_with(ASYNC_SERVERS)
         || [PLANTED_BUGS, PANICS, TLS].contains(&&*source.path);
+    // Files that use `std` are exempt from the last two rules.
     let rules = &rules[..if has_std { 4 } else { rules.len() }];
+
     let code = 0..source.tests_at;
     let ban = |(words, advice): &(&[&str], &str)| ban(source, code.clone(), words, advice);
     let mut complaints: Complaints = rules.iter().flat_map(ban).collect();
@@ -241,6 +248,7 @@ fn hash_iteration(source: &Source) -> Complaints {
         name.split_whitespace().next_back().map(str::to_owned)
     };
     let tables: Vec<String> = code.iter().filter_map(declared).collect();
+
     let mut words = Vec::new();
     for table in &tables {
         for call in ["iter", "iter_mut", "keys", "values", "values_mut", "drain", "into_iter"] {
@@ -249,6 +257,7 @@ fn hash_iteration(source: &Source) -> Complaints {
         words.push(format!("in &self.{table} "));
         words.push(format!("in &mut self.{table} "));
     }
+
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let advice = "the order of a hash table differs between runs: keep an ordered container";
     ban(source, 0..source.tests_at, &words, advice)
@@ -274,12 +283,14 @@ fn layer_order(source: &Source) -> Complaints {
         None if folder == "erlang" => LAYERS[..LAYERS.len() - 1].to_vec(),
         None => return Vec::new(),
     };
+
     // `parts.rs` checks this boundary item by item.
     let sees_services = folder == "processes";
     forbidden.retain(|layer| !sees_services || *layer != "services");
     if folder == "node" {
         forbidden.extend(SERVICES_IN_PROCESSES);
     }
+
     // `driver` re-exports items of all layers, so no layer may use it.
     let forbidden = forbidden.iter().chain(&["driver"]);
     let forbidden: Vec<String> = forbidden.map(|layer| format!("crate::{layer}")).collect();
@@ -331,6 +342,7 @@ fn invariants_are_numbered_and_those_named_in_code_exist() {
     let gapless: Vec<usize> = (1..=stated.len()).collect();
     assert!(!stated.is_empty(), "ARCHITECTURE.md: state each as `**Invariant N.**`");
     assert_eq!(stated, gapless, "ARCHITECTURE.md: number the invariants from 1, without gaps");
+
     check(|source| {
         let named = ["Invariant ", "invariant "].iter();
         let named = named.flat_map(|word| numbers_after(&source.text, word));
@@ -351,13 +363,18 @@ mod violations_are_found {
         let comments = format!("fn a() {{\n{}}}", "// x\n\n".repeat(MAX_FILE_LINES_WITH_TESTS));
         assert_eq!(file_length(&core(&comments)), Complaints::new());
         assert_eq!(function_length(&core(&comments)), Complaints::new());
+
         let long = "x;\n".repeat(MAX_FILE_LINES + 1);
         assert_eq!(file_length(&core(&long)).len(), 1);
+
+        // Above the limit for code, but within the limit that includes tests.
         let tests = format!("//! x\n#[cfg(test)]\nmod tests {{\n{}}}\n", "x\n".repeat(700));
         assert_eq!(file_length(&core(&tests)), Complaints::new());
+
         let function =
             |lines| format!("fn a(x: [u8; 4]) {{\n{}}}\nfn b();\n", "x;\n".repeat(lines));
         assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES))).len(), 1);
+        // The signature and the closing brace count too.
         assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES - 2))).len(), 0);
     }
 
@@ -374,11 +391,13 @@ mod violations_are_found {
             "    peers: HashMap<u8, u8>,\nfn x() { self.peers.keys() }",
             "    peers: HashMap<u8, u8>,\nfor x in &self.peers {}",
         ];
+
         for text in impure {
             assert_eq!(purity(&core(text)).len(), 1, "{text}");
             let test = format!("#[cfg(test)]\nmod tests {{\n{text}\n}}");
             assert_eq!(purity(&core(&test)), Complaints::new(), "{text}");
         }
+
         let pure = "// std::fmt\nuse core::fmt; // unsafe\nlet x = \"std::fmt\"; x.unwrap_or(1);";
         assert_eq!(purity(&core(pure)), Complaints::new());
     }
@@ -388,11 +407,13 @@ mod violations_are_found {
         let complaints = |text| layer_order(&Source::new("partisan-proto/src/wire/x.rs", text));
         assert_eq!(complaints("use crate::node::Node;").len(), 1);
         assert_eq!(complaints("use crate::types::NodeId;"), Complaints::new());
+
         let node = |text| layer_order(&Source::new("partisan-proto/src/node/x.rs", text)).len();
         assert_eq!(
             ["use crate::services::keyed;", "use crate::processes::keyed;"].map(node),
             [1, 1]
         );
+
         let beside = |text| layer_order(&Source::new("partisan-proto/src/erlang/x.rs", text));
         assert_eq!(beside("use crate::wire::Frame;").len(), 1);
         assert_eq!(beside("use crate::erlang::term::Term;"), Complaints::new());

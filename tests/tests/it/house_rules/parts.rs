@@ -91,6 +91,7 @@ fn read_tree<'a>(code: &'a str, mut path: Path<'a>, paths: &mut Vec<Path<'a>>) -
         }
         return &code[1..];
     }
+
     let rest = code.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_' || c == '*');
     match &code[..code.len() - rest.len()] {
         "" if rest.starts_with('}') => return rest,
@@ -99,6 +100,7 @@ fn read_tree<'a>(code: &'a str, mut path: Path<'a>, paths: &mut Vec<Path<'a>>) -
         "super" => _ = path.pop(),
         segment => path.push(segment),
     }
+
     if let Some(rest) = rest.strip_prefix("::") {
         return read_tree(rest, path, paths);
     }
@@ -110,6 +112,7 @@ fn read_tree<'a>(code: &'a str, mut path: Path<'a>, paths: &mut Vec<Path<'a>>) -
 fn upward_items(source: &Source) -> BTreeSet<String> {
     let Some(module) = module_of(source) else { return BTreeSet::new() };
     let own = depth(&module).unwrap_or_else(|| panic!("add {module:?} to SERVICES or RUNTIME"));
+
     let code = source.code[..source.tests_at].join("\n");
     let mut paths = Vec::new();
     for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
@@ -117,6 +120,7 @@ fn upward_items(source: &Source) -> BTreeSet<String> {
             read_tree(&code[at..], module.clone(), &mut paths);
         }
     }
+
     paths.retain(|path| depth(path).is_some_and(|other| other < own));
     paths.iter().map(|path| path[path.len() - 1].to_owned()).collect()
 }
@@ -146,6 +150,7 @@ fn every_exception_is_still_needed() {
 
 #[test]
 fn an_upward_import_is_found_in_every_spelling() {
+    // The file, its code, and the number of forbidden items that it names.
     for (file, code, expected) in [
         ("processes/call/x.rs", "use crate::services::keyed::KEYED_PREFIX;", 1),
         ("processes/call/x.rs", "use crate::processes::{\nmailbox::{Load as L,},\nkeyed,\n};", 1),

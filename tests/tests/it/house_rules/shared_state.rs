@@ -38,6 +38,8 @@ fn only_the_listed_files_have_locks_and_atomics() {
             is_listed(source, "") && !WITH_SHARED_STATE.iter().any(|it| is_listed(source, it));
         if is_checked { locks_and_atomics(source) } else { Complaints::new() }
     });
+
+    // Each entry of the list must still be needed.
     for listed in WITH_SHARED_STATE {
         let mut files = Source::all().iter().filter(|source| is_listed(source, listed));
         assert!(files.any(|it| !locks_and_atomics(it).is_empty()), "remove {listed} from the list");

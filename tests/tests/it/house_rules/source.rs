@@ -57,6 +57,7 @@ fn read_all() -> Vec<Source> {
     let released = root().join("tests/released");
     paths.retain(|path| !path.starts_with(&released));
     paths.sort();
+
     let read = |path: &PathBuf| {
         let text = fs::read_to_string(path).unwrap();
         let relative = path.strip_prefix(root()).unwrap();
@@ -65,6 +66,7 @@ fn read_all() -> Vec<Source> {
     paths.iter().map(read).collect()
 }
 
+/// Adds all Rust files below `folder` to `paths`, except those in hidden and `target` folders.
 fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -106,6 +108,7 @@ fn skipped(chars: &[char], at: usize) -> usize {
         found.map_or(chars.len(), |place| from + place + pattern.len())
     };
     let inside_word = at > 0 && (chars[at - 1].is_alphanumeric() || chars[at - 1] == '_');
+
     if starts("//") {
         after(at, "\n") - 1
     } else if starts("/*") {

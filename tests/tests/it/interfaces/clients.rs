@@ -32,9 +32,11 @@ fn the_timeout_of_a_handle_applies_unless_a_client_overrides_it() {
     Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let (host, devices) = host(&simulation).await?;
         let slow = devices.with_timeout(20 * SECOND).by_messages();
+        // A handler of 7 s outlasts the default timeout.
         assert_eq!(slow.client_for("a").wait(7).await, Ok(()));
         assert_eq!(slow.clone().key("a").wait(7).await, Ok(()));
         assert!(slow.call("a", &old::DeviceCall::Wait { seconds: 7 }).await.is_ok());
+
         let short_timeout = slow.client_for("a").with_timeout(SECOND);
         assert_eq!(short_timeout.wait(2).await, Err(KeyedError::Timeout));
         assert_eq!(devices.client_for("b").wait(7).await, Err(KeyedError::Timeout));
@@ -52,9 +54,11 @@ fn the_handle_of_an_endpoint_has_a_timeout_too() -> Result<()> {
     let now = network.now();
     let options = KeyedOptions::new("devices")?;
     let devices = network[0].start_keyed(now, options, |_| old::Sensor::default())?;
+
     let slow = network[0].request(now, devices.with_timeout(9 * SECOND).key("a").wait(7));
     let usual = network[0].request(now, devices.key("b").wait(7));
     network.run_for(9 * SECOND);
+
     assert_eq!(network[0].take_outcome(&slow), Some(Ok(())));
     assert_eq!(
         network[0].take_outcome(&usual),
@@ -71,6 +75,7 @@ fn a_server_with_an_interface_is_called_by_its_name_from_another_node() {
         host.node().start_server_with(name.clone(), old::Sensor::default()).await?;
         let caller = service(&simulation, "caller@two").await?;
         caller.node().sync_join(&*host.node().spec(), 9 * SECOND).await?;
+
         let sensor = caller.node().server::<old::DeviceProtocol>((host.node().id(), name));
         assert_eq!(sensor.client().serial().await?, 7);
         Ok(())

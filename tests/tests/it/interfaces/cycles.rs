@@ -45,8 +45,11 @@ fn a_nested_call_that_times_out_is_reported_with_both_keys() -> Result<()> {
     let mut network = endpoint()?;
     let now = network.now();
     let hops = network[0].start_keyed(now, KeyedOptions::new("hops")?, |_| Hop)?;
+
+    // `a` calls `b`, which calls `a` while `a` still waits.
     let _call = network[0].request(now, hops.key("a").pass(vec!["a".into(), "b".into()]));
     network.run_for(5 * SECOND);
+
     let expected = Report::NestedCallTimedOut { caller: "hops/b".into(), callee: "hops/a".into() };
     assert_eq!(reports(&mut network), [expected]);
     Ok(())
@@ -57,8 +60,11 @@ fn a_canceled_nested_call_is_reported_unless_it_is_canceled_quickly() -> Result<
     let mut network = endpoint()?;
     let now = network.now();
     let hops = network[0].start_keyed(now, KeyedOptions::new("hops")?, |_| Hop)?;
+
+    // Only the call that is canceled after 500 ms is reported.
     let _calls = [20, 500].map(|after| network[0].request(now, hops.key("a").cancel(after)));
     network.run_for(5 * SECOND);
+
     let expected = Report::NestedCallTimedOut { caller: "hops/a".into(), callee: "hops/a".into() };
     assert_eq!(reports(&mut network), [expected]);
     Ok(())

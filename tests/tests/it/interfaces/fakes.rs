@@ -44,6 +44,7 @@ async fn a_test_sees_what_a_server_publishes_and_joins() -> Result<()> {
         online: pubsub.group("online now").await?,
     };
     let mut registry = TestServer::start(registry).await?;
+
     registry.client().enroll("a".into()).await;
     assert_eq!(pubsub.take_published::<u32>("news"), [7]);
     assert!(pubsub.take_published::<u32>("news").is_empty());
@@ -54,6 +55,7 @@ async fn a_test_sees_what_a_server_publishes_and_joins() -> Result<()> {
     assert_eq!(online.values::<String>().await?, [(member, "a".into())]);
     let too_long = online.join_with(member, &"x".repeat(5_000)).await;
     assert!(matches!(too_long, Err(GroupError::Value(_))));
+
     registry.stop().await;
     assert_eq!(online.processes().await?, []);
     Ok(())
@@ -63,6 +65,7 @@ async fn a_test_sees_what_a_server_publishes_and_joins() -> Result<()> {
 async fn misusing_a_fake_gives_a_descriptive_error() -> Result<()> {
     let error = PubSub::fake().topic::<u32>("news").await?.subscribe().await.unwrap_err();
     assert!(error.to_string().contains("use the service simulator"), "{error}");
+
     let devices = Keyed::<DeviceProtocol>::fake(|_, _| Ok(DeviceReply::Wait(())));
     let error = KeyedError::Decode("the reply is not that of `serial`".into());
     assert_eq!(devices.key("a").serial().await, Err(error));

@@ -16,6 +16,7 @@ fn library(scratch: &Path) -> PathBuf {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with("libpartisan_tokio-") && name.ends_with(".rlib")
     }));
+
     let linked = builds.iter().find(|build| builds.len() == 1 || is_linked(build, scratch));
     linked.unwrap_or_else(|| panic!("this test was linked with none of {builds:?}")).clone()
 }
@@ -29,6 +30,7 @@ fn is_linked(library: &Path, scratch: &Path) -> bool {
     if !rustc(library, scratch).arg(source).output().unwrap().status.success() {
         return false;
     }
+
     let printed = Command::new(scratch.join("probe")).output().unwrap().stdout;
     printed == format!("{:?}", TypeId::of::<partisan_tokio::Node>()).as_bytes()
 }
@@ -51,6 +53,7 @@ fn a_mistake_is_explained_at_its_line() {
         .args(["--emit=metadata", "--error-format=short"])
         .output()
         .unwrap();
+
     let errors = String::from_utf8_lossy(&output.stderr);
     for (number, line) in (1..).zip(include_str!("mistakes.txt").lines()) {
         let Some((_, message)) = line.split_once("//~ ") else { continue };

@@ -45,10 +45,13 @@ fn a_sweep_that_passes_warns_of_panics_even_when_output_is_captured() {
     if std::env::var_os(IS_CHILD).is_some() {
         return assert!(Sweep::new(4..6).first_failure(ignores_its_errors).is_none());
     }
+
     let mut command = Command::new(std::env::current_exe().unwrap());
     let output = command.arg("a_sweep_that_passes_warns").env(IS_CHILD, "1").output().unwrap();
+
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{output:?}");
+    // Each of the seeds 4 and 5 panics once for each of the three keys.
     for part in ["2 seed(s) passed despite 6 panic(s)", "With seed 4", "a label is empty"] {
         assert!(warning.contains(part), "{warning}");
     }

@@ -54,6 +54,7 @@ fn round_trip<T: serde::de::DeserializeOwned>(value: &impl Serialize) -> T {
 
 #[test]
 fn byte_vectors_are_encoded_compactly_even_inside_options_and_vectors() {
+    // In an array of numbers, each byte of this value would take two.
     let data = vec![200; 100_000];
     let calls = [
         FilesCall::Put { data: data.clone(), preview: None },
@@ -61,11 +62,13 @@ fn byte_vectors_are_encoded_compactly_even_inside_options_and_vectors() {
         FilesCall::Get { chunks: vec![data.clone()] },
         FilesCall::Share { data: data.clone().into() },
     ];
+
     for call in calls {
         assert!(
             write_whole(&call).unwrap().len() < 100_100 && round_trip::<FilesCall>(&call) == call
         );
     }
+
     let reply = FilesReply::Get(Ok(Some(data.clone())));
     assert!(write_whole(&reply).unwrap().len() < 100_100);
     assert!(matches!(round_trip(&reply), FilesReply::Get(Ok(Some(read))) if read == data));
@@ -77,6 +80,7 @@ fn byte_strings_and_integer_arrays_are_interchangeable_and_options_may_be_missin
     let new = FilesCall::Put { data: vec![1, 200], preview: None };
     assert_eq!(round_trip::<FilesCall>(&old), new);
     assert_eq!(round_trip::<SelfDescribing<OldCall>>(&new), old);
+
     let resize = round_trip::<FilesCall>(&SelfDescribing(OldCall::Resize {}));
     assert_eq!(resize, FilesCall::Resize { size: None, by: 0 });
 }
@@ -107,6 +111,7 @@ fn other_serde_formats_get_the_default_representation() {
     let term = to_term(&call).unwrap();
     assert!(!format!("{term:?}").contains(&format!("{:?}", Term::Binary(vec![1, 2]))));
     assert_eq!(from_term::<FilesCall>(term).unwrap(), call);
+
     let resize = serde_json::to_value(FilesCall::Resize { size: Some(7), by: 1 }).unwrap();
     assert_eq!(resize, json!({ "resize": { "size": "7", "by": 1 } }));
 }

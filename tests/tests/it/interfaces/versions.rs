@@ -18,6 +18,8 @@ fn an_application_error_is_distinct_from_a_failed_call() {
         let device = devices.key("a");
         assert_eq!(device.heartbeat(80).await, Ok(Ok(1)));
         assert_eq!(device.heartbeat(101).await, Ok(Err("too full".into())));
+
+        // A handler of 6 s outlasts the default timeout.
         assert_eq!(device.with_timeout(7 * SECOND).wait(6).await, Ok(()));
         assert_eq!(device.wait(6).await, Err(KeyedError::Timeout));
         Ok(())
@@ -33,6 +35,7 @@ fn an_old_host_serves_a_new_client_and_explains_incompatible_calls() {
         let options = KeyedOptions::new("devices")?;
         let gadgets = Keyed::<new::GadgetProtocol>::client(client.node(), options).await?;
         let gadget = gadgets.key("a");
+
         // The first call passes the router, and later ones go directly to the server.
         for count in 1..=2 {
             let error = gadget.reboot(1, 2, 3).await.unwrap_err();
@@ -40,6 +43,7 @@ fn an_old_host_serves_a_new_client_and_explains_incompatible_calls() {
             assert!(!error.may_have_run());
             assert_eq!(gadget.check_in(Some(9), 80).await, Ok(Ok(count)));
         }
+
         let reason = "`Device.label.text` has another type; expected a string";
         assert_eq!(gadget.label(4711).await, Err(KeyedError::Incompatible(reason.into())));
         let reason = "`Device.serial` has another type; expected a string";
@@ -89,9 +93,12 @@ fn an_endpoint_sends_typed_requests_and_limits_its_reports_of_refusals() -> Resu
     let heartbeat = network[0].request(now, devices.key("a").heartbeat(80));
     let reboots = [(); 30].map(|()| network[0].request(now, gadgets.key("a").reboot(1, 2, 3)));
     network.run_for(3 * SECOND);
+
     assert_eq!(network[0].take_outcome(&heartbeat), Some(Ok(Ok(1))));
     let refusal = ServiceError::Keyed(KeyedError::Incompatible(NO_REBOOT.into()));
     assert_eq!(network[0].take_outcome(&reboots[29]), Some(Err(refusal)));
+
+    // Only 10 of the 30 refusals are reported.
     let events = network.events(0);
     assert_eq!(events.iter().filter(|it| matches!(it, EndpointEvent::Report { .. })).count(), 10);
     Ok(())
@@ -101,9 +108,11 @@ fn an_endpoint_sends_typed_requests_and_limits_its_reports_of_refusals() -> Resu
 fn metrics_name_the_method() {
     Sweep::new(0..1).run(async |simulation| -> Result<()> {
         let (host, devices) = host(&simulation).await?;
+
         devices.key("a").serial().await?;
         devices.key("a").wait(1).await?;
         devices.key("b").wait(2).await?;
+
         let text = host.node().metrics_text().await;
         let value = |name: &str, method: &str| {
             let labels = format!("kind=\"devices\",method=\"{method}\"}} ");

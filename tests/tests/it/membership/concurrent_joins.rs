@@ -43,6 +43,7 @@ fn two_clusters_merge(cluster: &mut impl Cluster) {
     }
     cluster.wait_for_mesh(&[0, 1, 2]);
     cluster.wait_for_mesh(&[3, 4, 5]);
+
     cluster.join(4, 2);
     let all = [0, 1, 2, 3, 4, 5];
     cluster.wait_for_mesh(&all);

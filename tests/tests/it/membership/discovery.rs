@@ -25,8 +25,11 @@ fn specs(cluster: &impl Cluster, nodes: &[usize]) -> Vec<NodeSpec> {
 fn joiners_join_and_leavers_are_removed(cluster: &mut impl Cluster) {
     cluster.form(4, &Config::default());
     cluster.start(2, &Config::default());
+
+    // The list drops member 3, and adds the new nodes 4 and 5.
     let wanted = specs(cluster, &[0, 1, 2, 4, 5]);
     update(cluster, 0, wanted);
+
     cluster.wait_for_mesh(&[0, 1, 2, 4, 5]);
     cluster.wait_for_mesh(&[3]);
     let gone = cluster.id(3);
@@ -68,8 +71,10 @@ fn other_details_of_a_member_do_not_remove_it(cluster: &mut impl Cluster) {
     let other = NodeSpec::new(known.name().clone(), addresses, &channels, vec![]).unwrap();
     let mut wanted = specs(cluster, &[0, 2]);
     wanted.push(other);
+
     update(cluster, 0, wanted);
     cluster.rest();
+
     assert!(cluster.is_mesh(&[0, 1, 2]));
     let known = cluster.id(1);
     let notes = cluster.notifications(0);
@@ -80,12 +85,15 @@ fn the_same_list_again_has_no_effect(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     cluster.rest();
     let before = cluster.notifications(0).len();
+
     let wanted = specs(cluster, &[0, 1, 2]);
     for _ in 0..10 {
         update(cluster, 0, wanted.clone());
     }
     cluster.rest();
+
     assert_eq!(cluster.notifications(0).len(), before, "there are no notifications");
+    // Still the first session with each of the two peers.
     assert_eq!(cluster.counters(0).sessions, 2);
 }
 
@@ -96,6 +104,7 @@ fn a_node_without_an_address_does_not_stop_other_joins(cluster: &mut impl Cluste
     let nowhere = NodeSpec::new(nowhere.name().clone(), vec![], &channels, vec![]).unwrap();
     let mut wanted = specs(cluster, &[0, 2]);
     wanted.push(nowhere);
+
     let asked = cluster.ask(0, Command::UpdateMembers(wanted));
     let error = partisan_proto::CommandError::NoAddress;
     assert_eq!(cluster.wait_for_answer(asked), Err(error));

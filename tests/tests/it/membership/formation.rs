@@ -42,6 +42,7 @@ fn the_membership_channel_is_not_for_messages(cluster: &mut impl Cluster) {
     let asked = cluster.send(0, 1, (ChannelId::MEMBERSHIP, None), "mine");
     let error = CommandError::ReservedChannel;
     assert_eq!(cluster.wait_for_answer(asked), Err(error));
+
     cluster.rest();
     assert_eq!(cluster.counters(0).sessions, 1, "the session continues");
     cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
@@ -50,6 +51,7 @@ fn the_membership_channel_is_not_for_messages(cluster: &mut impl Cluster) {
 fn connections_per_channel_equals_parallelism(cluster: &mut impl Cluster) {
     let config = with_channels(&[("default", 3), ("bulk", 2)]);
     cluster.form(4, &config);
+
     for node in 0..4 {
         let peers = cluster.routes(node).peers().count();
         assert_eq!(peers, 3, "the loops below must run");
@@ -59,6 +61,7 @@ fn connections_per_channel_equals_parallelism(cluster: &mut impl Cluster) {
                 assert_eq!(cluster.lanes(node, other, channel), lanes);
             }
         }
+        // Three peers, each with the lanes of `membership`, `default` and `bulk`.
         assert_eq!(cluster.connections(node).len(), 3 * (1 + 3 + 2));
     }
 }

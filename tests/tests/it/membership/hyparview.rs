@@ -68,6 +68,7 @@ fn is_overlay(cluster: &impl Cluster, nodes: &[usize], max_active: usize) -> boo
     if !views.iter().all(is_valid) {
         return false;
     }
+
     let mut reached = BTreeSet::from([nodes[0]]);
     let mut next = vec![nodes[0]];
     while let Some(node) = next.pop() {
@@ -98,6 +99,7 @@ fn exchange_over_links(cluster: &mut impl Cluster, nodes: &[usize]) {
             if !cluster.knows(*node, peer) {
                 continue;
             }
+
             let before = cluster.texts(peer, *node).len();
             let asked = cluster.send(*node, peer, (ChannelId::DEFAULT, None), "over a link");
             if cluster.wait_for_answer(asked) == Ok(Answer::Done) {
@@ -118,6 +120,7 @@ fn connected_symmetric_evict(
     form(cluster, count, config, max_active);
     let all = Vec::from_iter(0..count);
     exchange_over_links(cluster, &all);
+
     let lost = cluster.id(killed);
     let neighbor = active(cluster, killed).into_iter().next().expect("it has neighbors");
     cluster.crash(killed);
@@ -127,6 +130,7 @@ fn connected_symmetric_evict(
             && survivors.iter().all(|node| !cluster.knows(*node, killed))
     });
     cluster.wait_for_note(neighbor, "its end", |note| is_down(note, lost));
+
     exchange_over_links(cluster, &survivors);
 }
 
@@ -182,6 +186,7 @@ fn hpv_simultaneous_join_leaves_no_islands(cluster: &mut impl Cluster) {
     for asked in asked {
         assert!(matches!(cluster.wait_for_answer(asked), Ok(Answer::Joined(_))));
     }
+
     let all = Vec::from_iter(0..10);
     cluster.wait("one overlay", |cluster| is_overlay(cluster, &all, 3));
 }
@@ -189,11 +194,13 @@ fn hpv_simultaneous_join_leaves_no_islands(cluster: &mut impl Cluster) {
 /// A lost session must not leave an asymmetric link.
 fn hpv_views_stay_symmetric_when_a_session_is_lost(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 8, 3);
+
     for node in 0..8 {
         let Some(peer) = active(cluster, node).into_iter().next() else { continue };
         let id = cluster.id(peer);
         cluster.ask(node, Command::Disconnect(id));
     }
+
     let all = Vec::from_iter(0..8);
     cluster.wait("an overlay again", |cluster| is_overlay(cluster, &all, 3));
     cluster.rest();
@@ -204,6 +211,7 @@ fn hpv_views_stay_symmetric_when_a_session_is_lost(cluster: &mut impl Cluster) {
 /// Two parts of a cluster have removed each other. A join from one to the other must merge them.
 fn hpv_parts_merge_after_mutual_removal(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 4, 5);
+
     for (node, other) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
         cluster.remove(node, other);
     }
@@ -211,6 +219,7 @@ fn hpv_parts_merge_after_mutual_removal(cluster: &mut impl Cluster) {
         [0, 1].iter().all(|node| active(cluster, *node) == BTreeSet::from([1 - node]))
             && [2, 3].iter().all(|node| !cluster.knows(*node, 0) && !cluster.knows(*node, 1))
     });
+
     for node in [2, 3] {
         cluster.wait_for_note(node, "its removal", |note| {
             matches!(note, Notification::Removed { .. })
@@ -229,6 +238,7 @@ fn hpv_partition_is_known_to_all_and_resolved_everywhere(cluster: &mut impl Clus
     cluster.wait("a mesh", |cluster| {
         is_overlay(cluster, &all, 5) && all.iter().all(|node| active(cluster, *node).len() == 3)
     });
+
     let asked = cluster.ask(1, Command::InjectPartition { ttl: 1 });
     let Ok(Answer::Partition(id)) = cluster.wait_for_answer(asked) else { panic!("refused") };
     cluster.wait("it is known to all", |cluster| {
@@ -238,16 +248,19 @@ fn hpv_partition_is_known_to_all_and_resolved_everywhere(cluster: &mut impl Clus
             marked == active(cluster, *node).into_iter().map(|peer| cluster.id(peer)).collect()
         })
     });
+
     let asked = cluster.ask(2, Command::ResolvePartition(id));
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait("its end", |cluster| all.iter().all(|node| cluster.partitions(*node).is_empty()));
     cluster.exchange(&all, (ChannelId::DEFAULT, None));
+
     cluster.crash(3);
     cluster.wait("its loss", |cluster| is_overlay(cluster, &[0, 1, 2], 5));
 }
 
 fn hpv_all_forget_a_node_that_left_and_it_may_return(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 8, 3);
+
     let asked = cluster.ask(3, Command::Leave);
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     let survivors = [0, 1, 2, 4, 5, 6, 7];
@@ -256,6 +269,7 @@ fn hpv_all_forget_a_node_that_left_and_it_may_return(cluster: &mut impl Cluster)
     });
     cluster.rest();
     assert!(survivors.iter().all(|node| !cluster.knows(*node, 3)), "it does not return by itself");
+
     cluster.join(3, 0);
     let all = Vec::from_iter(0..8);
     cluster.wait("an overlay with it", |cluster| is_overlay(cluster, &all, 3));
@@ -267,9 +281,11 @@ fn hpv_a_node_that_was_removed_before_it_joined_stays(cluster: &mut impl Cluster
     cluster.start(1, &with_active_size(3));
     cluster.remove(0, 7);
     cluster.rest();
+
     cluster.join(7, 0);
     let all = Vec::from_iter(0..8);
     cluster.wait("an overlay with it", |cluster| is_overlay(cluster, &all, 3));
+
     cluster.rest();
     let removed = |note: &Notification| matches!(note, Notification::Removed { .. });
     assert!(!cluster.notifications(7).iter().any(removed));
@@ -278,16 +294,19 @@ fn hpv_a_node_that_was_removed_before_it_joined_stays(cluster: &mut impl Cluster
 fn hpv_a_restarted_node_rejoins_the_overlay(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 8, 3);
     let all = Vec::from_iter(0..8);
+
     for new_address in [false, true] {
         cluster.crash(5);
         cluster.restart(5, Restart { keep_state: true, new_address });
         // It uses its stored state and needs no contact.
         cluster.wait("an overlay with it", |cluster| is_overlay(cluster, &all, 3));
     }
+
     cluster.crash(5);
     cluster.restart(5, Restart { keep_state: false, new_address: true });
     cluster.join(5, 0);
     cluster.wait("an overlay with its third incarnation", |cluster| is_overlay(cluster, &all, 3));
+
     let own = cluster.members(5).into_iter().find(|member| member.spec.id() == cluster.id(5));
     let own = own.expect("itself").incarnation;
     let peer = active(cluster, 5).into_iter().next().expect("it has neighbors");
@@ -299,6 +318,7 @@ fn hpv_a_whole_cluster_restarts_without_contacts(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 6, 3);
     let all = Vec::from_iter(0..6);
     cluster.rest();
+
     all.iter().for_each(|node| cluster.crash(*node));
     for node in &all {
         cluster.restart(*node, Restart { keep_state: true, new_address: false });
@@ -310,11 +330,14 @@ fn hpv_a_whole_cluster_restarts_without_contacts(cluster: &mut impl Cluster) {
 fn hpv_members_come_and_go_with_the_active_view(cluster: &mut impl Cluster) {
     form_with_active_size(cluster, 8, 3);
     let all = Vec::from_iter(0..8);
+
     cluster.crash(2);
     cluster.crash(6);
     let survivors = [0, 1, 3, 4, 5, 7];
     cluster.wait("an overlay", |cluster| is_overlay(cluster, &survivors, 3));
     cluster.rest();
+
+    // For each peer, joins minus leaves must be 1 if it is a member now, and 0 otherwise.
     cluster.wait("matching notifications", |cluster| {
         survivors.iter().all(|node| {
             let notes = cluster.notifications(*node);
@@ -340,6 +363,7 @@ fn hpv_a_new_overlay_survives_the_crash_of_40_percent(cluster: &mut impl Cluster
     }
     let all = Vec::from_iter(0..50);
     cluster.wait("an overlay", |cluster| is_overlay(cluster, &all, 5));
+
     // Kill all neighbors of the nodes with the fewest neighbors.
     let mut by_degree: Vec<_> = all.iter().map(|node| (active(cluster, *node), *node)).collect();
     by_degree.sort_by_key(|(peers, _)| peers.len());
@@ -347,16 +371,19 @@ fn hpv_a_new_overlay_survives_the_crash_of_40_percent(cluster: &mut impl Cluster
     let mut orphaned = BTreeSet::new();
     for (peers, node) in by_degree {
         let apart = !dead.contains(&node) && peers.is_disjoint(&orphaned);
+        // At most 20 nodes die, which is 40% of 50.
         if apart && dead.union(&peers).count() <= 20 {
             dead.extend(peers);
             orphaned.insert(node);
         }
     }
+
     dead.iter().for_each(|node| cluster.crash(*node));
     let survivors: Vec<usize> = all.into_iter().filter(|node| !dead.contains(node)).collect();
     for node in &orphaned {
         cluster.broadcast(*node, "default", "who is there?");
     }
+
     cluster.wait("delivery on all nodes", |cluster| {
         let heard = |node, from| !cluster.heard(node, from).is_empty();
         survivors.iter().all(|node| orphaned.iter().all(|from| heard(*node, *from)))
@@ -368,11 +395,13 @@ fn hpv_a_new_overlay_survives_the_crash_of_40_percent(cluster: &mut impl Cluster
 #[test]
 #[ignore = "long tier"]
 fn hpv_partitions_merge_within_ten_cycles_after_half_an_hour() {
+    // The seed, and the sizes of the parts.
     let splits = [(2, [30, 7, 3]), (0, [20, 20, 0]), (1, [35, 5, 0]), (3, [36, 3, 1])];
     for (seed, sizes) in splits.into_iter().take(tier::pick_with_nightly(1, 2, splits.len())) {
         let mut cluster = Simulated::new(seed);
         form(&mut cluster, 40, &with(HyParViewConfig::default()), 5);
         cluster.rest();
+
         let mut nodes = 0..40;
         let parts = sizes.map(|size| Vec::from_iter(nodes.by_ref().take(size)));
         cluster.world.partition(&parts.each_ref().map(Vec::as_slice));
@@ -383,6 +412,7 @@ fn hpv_partitions_merge_within_ten_cycles_after_half_an_hour() {
                 .all(|node| active(&cluster, *node).iter().all(|peer| part.contains(peer)));
             assert!(apart && is_overlay(&cluster, part, 5), "seed {seed}: {part:?} is one overlay");
         }
+
         cluster.world.heal();
         cluster.world.run_for(10 * HyParViewConfig::default().shuffle_interval);
         let all = Vec::from_iter(0..40);
@@ -417,7 +447,9 @@ fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
         let all = Vec::from_iter(0..30);
         let degree =
             |cluster: &Simulated| (0..30).map(|node| active(cluster, node).len()).sum::<usize>();
+        // Nearly full: 30 views of 4 neighbors have 120 entries.
         cluster.wait("full views", |cluster| degree(cluster) >= 116);
+
         let first = total_cost(&cluster, 30);
         let mut last = u64::MAX;
         let mut links = 0;
@@ -428,10 +460,13 @@ fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
             });
             let cost = total_cost(&cluster, 30);
             let now = degree(&cluster);
+            // The cost may rise only together with the number of links.
             assert!(now > links || cost <= last, "seed {seed}: {cost} after {last}");
             (last, links) = (cost, now);
             cluster.rest();
         }
+
+        // The cost has fallen by more than 30%.
         assert!(last * 10 < first * 7, "seed {seed}: {last} of {first}");
     }
 }

@@ -22,10 +22,12 @@ on_both! {
 fn remote_leave_converges(cluster: &mut impl Cluster) {
     cluster.form(5, &Config::default());
     let before = cluster.members(0);
+
     let asked = cluster.remove(2, 4);
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait_for_mesh(&[0, 1, 2, 3]);
     cluster.wait_for_mesh(&[4]);
+
     let is_removal = |note: &Notification| matches!(note, Notification::Removed { .. });
     cluster.wait_for_note(4, "the removal notification", is_removal);
     let id = cluster.id(4);
@@ -40,6 +42,7 @@ fn self_leave_converges(cluster: &mut impl Cluster) {
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait_for_mesh(&[0, 1, 3, 4]);
     cluster.wait_for_mesh(&[2]);
+
     let removed = |note: &Notification| matches!(note, Notification::Removed { .. });
     let notes = cluster.notifications(2);
     assert!(!notes.iter().any(removed), "it left by itself");
@@ -52,11 +55,14 @@ fn no_resurrection_by_stale_gossip(cluster: &mut impl Cluster) {
     cluster.crash(2);
     let gone = cluster.id(2);
     cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, gone));
+
     cluster.ask(3, Command::Leave);
     cluster.wait("the leave", |cluster| (0..2).all(|node| !cluster.knows(node, 3)));
+
     cluster.restart(2, Restart { keep_state: true, new_address: false });
     cluster.wait_for_mesh(&[0, 1, 2]);
     cluster.rest();
+
     assert!(cluster.is_mesh(&[0, 1, 2]) && cluster.is_mesh(&[3]));
     for node in 0..2 {
         let id = cluster.id(3);
@@ -101,10 +107,12 @@ fn nodes_that_left_are_not_dialed(cluster: &mut impl Cluster) {
     cluster.ask(3, Command::Leave);
     cluster.wait_for_mesh(&[0, 1, 2]);
     cluster.wait_for_mesh(&[3]);
+
     let dials_of_all = |cluster: &_| Vec::from_iter((0..4).map(|node| dials(cluster, node)));
     let before = dials_of_all(cluster);
     cluster.rest();
     assert_eq!(dials_of_all(cluster), before);
+
     let id = cluster.id(3);
     for node in 0..3 {
         let notes = cluster.notifications(node);
@@ -122,6 +130,7 @@ fn messages_sent_before_leaving_arrive(cluster: &mut impl Cluster) {
     let config = Config { channels, ..Config::default() };
     cluster.form(4, &config);
     let bulk = config.channels.id("bulk").unwrap();
+
     for number in 0..60 {
         for to in 0..3 {
             let channel = if number % 3 == 0 { ChannelId::DEFAULT } else { bulk };
@@ -130,6 +139,7 @@ fn messages_sent_before_leaving_arrive(cluster: &mut impl Cluster) {
     }
     cluster.ask(3, Command::Leave);
     cluster.wait_for_mesh(&[0, 1, 2]);
+
     let gone = cluster.id(3);
     for node in 0..3 {
         cluster.wait_for_note(node, "the end of the session", |note| is_down(note, gone));
@@ -148,10 +158,12 @@ fn dials(cluster: &impl Cluster, node: usize) -> u64 {
 fn no_resurrection_by_a_slow_node() {
     simulated(0..24, |cluster: &mut Simulated| {
         cluster.form(4, &Config::default());
+
         cluster.world.pause(2);
         cluster.ask(3, Command::Leave);
         let left = |cluster: &Simulated| !cluster.knows(0, 3) && !cluster.knows(1, 3);
         cluster.wait("the leave", left);
+
         cluster.world.resume(2);
         cluster.wait_for_mesh(&[0, 1, 2]);
         cluster.rest();

@@ -69,9 +69,12 @@ fn form_star(cluster: &mut impl Cluster, servers: usize, clients: usize) {
             cluster.join(node, 0);
         }
     }
+
     cluster.wait("views", |cluster| is_star_formed(cluster, servers, clients));
 }
 
+/// Whether servers know all nodes, clients know only themselves and the servers, and each node has
+/// enough connections. The servers have the lowest indexes.
 fn is_star_formed(cluster: &impl Cluster, servers: usize, clients: usize) -> bool {
     let all = 0..servers + clients;
     all.clone().all(|node| {
@@ -86,6 +89,7 @@ fn is_star_formed(cluster: &impl Cluster, servers: usize, clients: usize) -> boo
 
 /// A client knows all servers, but no other client.
 fn cs_membership_views(cluster: &mut impl Cluster) {
+    // Nodes 0 and 1 are servers, and nodes 2 to 4 are clients.
     form_star(cluster, 2, 3);
     let specs: BTreeSet<_> = (0..2).map(|server| cluster.id(server)).collect();
     for client in 2..5 {
@@ -105,11 +109,13 @@ fn cs_forward_between_all_connected(cluster: &mut impl Cluster) {
 
 /// Clients are not connected to each other. A message that may not be relayed is refused.
 fn cs_client_to_client_requires_relay_or_error(cluster: &mut impl Cluster) {
+    // Nodes 0 and 1 are servers, and nodes 2 to 4 are clients.
     form_star(cluster, 2, 3);
     assert!(!cluster.is_connected(2, 3));
     let asked = cluster.send(2, 3, (ChannelId::DEFAULT, None), "to a client");
     let error = cluster.wait_for_answer(asked);
     assert_eq!(error, Err(CommandError::UnknownNode(cluster.id(3))));
+
     let send = Send {
         to: cluster.id(3),
         channel: ChannelId::DEFAULT,
@@ -128,10 +134,12 @@ fn cs_client_to_client_requires_relay_or_error(cluster: &mut impl Cluster) {
 
 /// A client that joins through another client is referred to the servers.
 fn cs_a_client_is_referred_by_a_client(cluster: &mut impl Cluster) {
+    // Nodes 0 and 1 are servers, and node 2 is a client.
     form_star(cluster, 2, 1);
     let new_client = add(cluster, star(), &["client"]);
     cluster.join(new_client, 2);
     cluster.wait("views", |cluster| is_star_formed(cluster, 2, 2));
+
     let joined = |note: &Notification| matches!(note, Notification::JoinEnded { result: Ok(_) });
     cluster.wait_for_note(new_client, "the end of the join", joined);
     cluster.wait("no connection between clients", |cluster| {
@@ -140,11 +148,13 @@ fn cs_a_client_is_referred_by_a_client(cluster: &mut impl Cluster) {
 }
 
 fn cs_a_client_asks_again_if_its_contact_named_a_dead_server(cluster: &mut impl Cluster) {
+    // Node 0 is the only server, and node 1 is its client.
     form_star(cluster, 1, 1);
     cluster.crash(0);
     let new_client = add(cluster, star(), &["client"]);
     cluster.join(new_client, 1);
     cluster.rest();
+
     let server = add(cluster, star(), &["server"]);
     cluster.join(1, server);
     cluster.wait("the other server", |cluster| cluster.is_connected(new_client, server));
@@ -152,6 +162,7 @@ fn cs_a_client_asks_again_if_its_contact_named_a_dead_server(cluster: &mut impl 
 
 /// When one of its two servers crashes, a client connects to the third.
 fn cs_failover(cluster: &mut impl Cluster) {
+    // Nodes 0 to 2 are servers, and node 3 is the client.
     form_star(cluster, 3, 1);
     let lost = (0..3).find(|server| cluster.is_connected(3, *server)).expect("has a server");
     cluster.crash(lost);
@@ -170,9 +181,11 @@ fn static_lists_only_joined_nodes(cluster: &mut impl Cluster) {
         cluster.is_connected(0, 1) && cluster.is_connected(1, 2) && cluster.knows(1, 2)
     });
     cluster.rest();
+
     assert!(cluster.knows(0, 1) && !cluster.knows(1, 0), "only the joining node lists the other");
     assert!(!cluster.knows(0, 2), "no node is learned by gossip");
     cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
+
     cluster.remove(0, 1);
     cluster.wait("the end of the link", |cluster| !cluster.is_connected(0, 1));
 }
@@ -192,6 +205,7 @@ fn form_scamp(cluster: &mut impl Cluster, config: &Config) {
         let asked = cluster.sync_join(node, node - 1, Duration::from_secs(60));
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Joined(cluster.id(node - 1))));
     }
+
     // In so small a cluster, each node enters the views of all earlier ones.
     cluster.wait("an overlay", |cluster| {
         let all = |node| (0..4).filter(move |other| *other != node);
@@ -220,6 +234,7 @@ fn scamp_unsubscribe(cluster: &mut impl Cluster, strategy: fn(ScampConfig) -> St
     cluster.wait("no node knows it", |cluster| {
         cluster.members(2).len() == 1 && [0, 1, 3].iter().all(|node| !cluster.knows(*node, 2))
     });
+
     cluster.rest();
     assert!([0, 1, 3].iter().all(|node| !cluster.knows(*node, 2)), "it does not return by itself");
     cluster.exchange(&[0, 1, 3], (ChannelId::DEFAULT, None));
@@ -248,6 +263,7 @@ fn a_join_with_another_manager_reports_the_reason(cluster: &mut impl Cluster) {
             joins.push((format!("{one} joins {other}"), node, asked));
         }
     }
+
     for (join, _, asked) in &joins {
         cluster.wait("an answer", |cluster| cluster.answer(*asked).is_some());
         // The last message may be lost if the other side is sending at the same time.
@@ -257,6 +273,7 @@ fn a_join_with_another_manager_reports_the_reason(cluster: &mut impl Cluster) {
             panic!("{join}: {answer:?}");
         };
     }
+
     cluster.rest();
     for (join, node, _) in joins {
         // The node retries the join at growing intervals.
@@ -277,6 +294,8 @@ fn peers_that_disconnect_immediately_are_redialed_with_backoff() {
             let mut cluster = Simulated::new(nodes as u64);
             cluster.start(nodes, config);
             (1..nodes).for_each(|node| _ = cluster.join(node, 0));
+
+            // For one minute, node 1 disconnects all its peers every 10 ms.
             for _ in 0..6_000 {
                 cluster.world.run_for(Duration::from_millis(10));
                 let routes = cluster.routes(1);
@@ -284,7 +303,9 @@ fn peers_that_disconnect_immediately_are_redialed_with_backoff() {
                     cluster.ask(1, Command::Disconnect(peer.instance.node));
                 }
             }
+
             let sessions = cluster.counters(1).sessions;
+            // At most one session per second with each peer.
             let max_sessions = 60 * (nodes as u64 - 1);
             assert!(
                 (1..=max_sessions).contains(&sessions),
@@ -305,6 +326,7 @@ fn every_manager_supports_the_common_commands(cluster: &mut impl Cluster) {
         (hyparview(Some(XBotConfig::default())), [""; 2]),
         (star(), ["server", "client"]),
     ];
+
     for (config, tags) in managers {
         let pair = tags.map(|tag| {
             let tags: &[&str] = if tag.is_empty() { &[] } else { &[tag] };

@@ -12,6 +12,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn all_nodes_reconnect_after_any_partition() {
     simulated(0..24, |cluster: &mut Simulated| {
         cluster.form(6, &Config::default());
+
         match cluster.seed() / 4 % 4 {
             0 => cluster.world.partition(&[&[0, 1, 2], &[3, 4, 5]]),
             1 => cluster.world.partition(&[&[5], &[0, 1, 2, 3, 4]]),
@@ -19,8 +20,10 @@ fn all_nodes_reconnect_after_any_partition() {
             _ => flap(cluster),
         }
         cluster.world.run_for(SECOND * 200);
+
         cluster.world.heal();
         cluster.wait_for_mesh(&[0, 1, 2, 3, 4, 5]);
+
         for node in 0..6 {
             assert_eq!(cluster.members(node).len(), 6);
             let notes = cluster.notifications(node);
@@ -46,11 +49,13 @@ fn joins_on_both_sides_are_merged() {
     simulated(0..16, |cluster: &mut Simulated| {
         cluster.form(4, &Config::default());
         cluster.start(2, &Config::default());
+
         cluster.world.partition(&[&[0, 1, 4], &[2, 3, 5]]);
         cluster.join(4, 0);
         cluster.join(5, 2);
         cluster.wait("both joins", |cluster| cluster.knows(1, 4) && cluster.knows(3, 5));
         cluster.world.run_for(SECOND * 100);
+
         cluster.world.heal();
         cluster.wait_for_mesh(&[0, 1, 2, 3, 4, 5]);
     });
@@ -62,6 +67,7 @@ fn joins_on_both_sides_are_merged() {
 fn sides_that_removed_each_other_can_join_again() {
     simulated(0..24, |cluster: &mut Simulated| {
         cluster.form(4, &Config::default());
+
         cluster.world.partition(&[&[0, 1], &[2, 3]]);
         for (node, other) in [(0, 2), (0, 3), (2, 0), (2, 1)] {
             cluster.remove(node, other);
@@ -69,6 +75,7 @@ fn sides_that_removed_each_other_can_join_again() {
         cluster.wait_for_mesh(&[0, 1]);
         cluster.wait_for_mesh(&[2, 3]);
         cluster.world.run_for(SECOND * 100);
+
         cluster.world.heal();
         cluster.world.run_for(SECOND * 100);
         for node in 1..4 {
@@ -87,10 +94,12 @@ fn members_are_connected_again_after_any_cut() {
         cluster.form(3, &Config::default());
         let how = [Cut::Reset, Cut::Silent, Cut::OneSide][(cluster.seed() / 4 % 3) as usize];
         cluster.world.cut(0, 1, how);
+
         let (zero, one) = (cluster.id(0), cluster.id(1));
         cluster.wait_for_note(0, "a NodeDown", |note| is_down(note, one));
         cluster.wait_for_note(1, "a NodeDown", |note| is_down(note, zero));
         cluster.wait_for_mesh(&[0, 1, 2]);
+
         cluster.rest();
         for (node, other) in [(0, one), (1, zero)] {
             let notes = cluster.notifications(node);
@@ -108,6 +117,7 @@ fn many_new_addresses_at_once() {
         let all = [0, 1, 2, 3, 4, 5];
         cluster.form(6, &Config::default());
         cluster.rest();
+
         for node in [1, 2, 3, 4] {
             cluster.crash(node);
         }
@@ -116,6 +126,7 @@ fn many_new_addresses_at_once() {
             cluster.restart(node, Restart { keep_state: true, new_address: node != 4 });
             cluster.world.run_for(SECOND * (cluster.seed() as u32 % 5));
         }
+
         cluster.wait_for_mesh(&all);
         for node in all {
             let members = cluster.members(node);
@@ -143,6 +154,7 @@ fn churn() {
             draw ^= draw << 17;
             (draw >> 20) % below
         };
+
         cluster.form(8, &Config::default());
         for _ in 0..120 {
             let node = next(8) as usize;
@@ -158,6 +170,7 @@ fn churn() {
             }
             cluster.world.run_for(Duration::from_millis(next(10_000)));
         }
+
         finish(cluster);
     });
 }
@@ -170,6 +183,7 @@ fn finish(cluster: &mut Simulated) {
         }
     }
     cluster.world.run_for(SECOND * 60);
+
     for node in 1..8 {
         cluster.join(node, 0);
     }

@@ -13,6 +13,7 @@ fn a_removed_dead_node_stays_out_until_it_joins(cluster: &mut impl Cluster) {
     cluster.form(4, &Config::default());
     cluster.rest();
     stop_and_remove(cluster, 3);
+
     cluster.restart(3, Restart { keep_state: true, new_address: true });
     cluster.wait_for_note(3, "the removal notification", |note| {
         matches!(note, Notification::Removed { .. })
@@ -20,6 +21,7 @@ fn a_removed_dead_node_stays_out_until_it_joins(cluster: &mut impl Cluster) {
     cluster.wait_for_mesh(&[3]);
     cluster.rest();
     assert!(cluster.is_mesh(&[0, 1, 2]) && cluster.is_mesh(&[3]));
+
     cluster.join(3, 1);
     cluster.wait_for_mesh(&[0, 1, 2, 3]);
     cluster.exchange(&[0, 1, 2, 3], (ChannelId::DEFAULT, None));
@@ -28,9 +30,11 @@ fn a_removed_dead_node_stays_out_until_it_joins(cluster: &mut impl Cluster) {
 fn a_removed_node_without_state_may_join(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     stop_and_remove(cluster, 2);
+
     cluster.restart(2, Restart { keep_state: false, new_address: false });
     cluster.rest();
     assert!(cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[2]));
+
     cluster.join(2, 0);
     cluster.wait_for_mesh(&[0, 1, 2]);
 }
@@ -49,10 +53,12 @@ fn stop_and_remove(cluster: &mut impl Cluster, last: usize) {
 fn removing_a_non_member_has_no_effect(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.start(1, &Config::default());
+
     let asked = cluster.remove(0, 2);
     assert!(cluster.wait_for_answer(asked).is_ok());
     cluster.rest();
     assert!(cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[2]));
+
     cluster.join(2, 0);
     cluster.wait_for_mesh(&[0, 1, 2]);
 }
@@ -62,12 +68,14 @@ fn removing_a_non_member_has_no_effect(cluster: &mut impl Cluster) {
 fn a_node_removed_during_a_partition_is_notified_after_it() {
     simulated(0..24, |cluster: &mut Simulated| {
         cluster.form(4, &Config::default());
+
         cluster.world.partition(&[&[0, 1, 2], &[3]]);
         cluster.remove(0, 3);
         cluster.wait_for_mesh(&[0, 1, 2]);
         let minutes = Duration::from_secs(60 * (cluster.seed() % 4));
         cluster.world.run_for(minutes);
         assert!(cluster.knows(3, 0), "it does not know of its removal yet");
+
         cluster.world.heal();
         cluster.wait_for_mesh(&[3]);
         cluster.rest();
@@ -85,11 +93,13 @@ fn simultaneous_removals_and_joins_end_in_agreement() {
         let milliseconds = |n: u64| Duration::from_millis(n % 400);
         let seed = cluster.seed();
         cluster.form(3, &Config::default());
+
         cluster.remove(0, 2);
         cluster.world.run_for(milliseconds(seed * 7));
         let is_removal = |note: &Notification| matches!(note, Notification::Removed { .. });
         let knew = cluster.notifications(2).iter().any(is_removal);
         cluster.join(2, 1);
+
         cluster.wait("agreement", |cluster| {
             let both = cluster.is_mesh(&[0, 1]) && cluster.is_mesh(&[2]);
             cluster.is_mesh(&[0, 1, 2]) || (both && !knew)
@@ -113,6 +123,7 @@ fn any_mix_of_joins_leaves_and_removals_ends_in_agreement() {
             draw ^= draw << 17;
             draw % below
         };
+
         cluster.start(3, &Config::default());
         for _ in 0..12 {
             let node = next(3) as usize;
@@ -125,6 +136,7 @@ fn any_mix_of_joins_leaves_and_removals_ends_in_agreement() {
             };
             cluster.world.run_for(Duration::from_millis(next(600)));
         }
+
         cluster.wait("agreement", agree_in_groups);
         cluster.rest();
         assert!(agree_in_groups(cluster), "{}", cluster.summary());

@@ -32,6 +32,7 @@ fn send_and_check(cluster: &mut impl Cluster, pairs: &[(usize, usize)], relay: b
         }
     }
     assert_all_acknowledged(cluster, asked);
+
     cluster.rest();
     for (from, to) in pairs.iter().copied() {
         let mut texts = cluster.texts(to, from);
@@ -50,6 +51,7 @@ fn basic(cluster: &mut impl Cluster) {
 fn between_clients_through_servers(cluster: &mut impl Cluster) {
     let manager = ManagerConfig::ClientServer(ClientServerConfig::default());
     let config = Config { manager, ..Config::default() };
+    // Nodes 0 and 1 are servers, and nodes 2 and 3 are clients.
     for tag in ["server", "server", "client", "client"] {
         cluster.add_tagged(config.clone(), vec![Tag::new(tag).expect("a valid tag")]);
     }
@@ -60,6 +62,7 @@ fn between_clients_through_servers(cluster: &mut impl Cluster) {
     cluster.wait("connected clients", |cluster| {
         [2, 3].iter().all(|node| cluster.is_connected(*node, 0))
     });
+
     send_and_check(cluster, &[(2, 3), (3, 2), (2, 0), (0, 3)], true);
     let deliveries = cluster.deliveries(3);
     let from_client = deliveries.iter().filter(|one| one.from == cluster.id(2));
@@ -69,6 +72,7 @@ fn between_clients_through_servers(cluster: &mut impl Cluster) {
 /// The sender disconnects three times while it sends 60 messages. Each must arrive exactly once.
 fn exactly_once_over_lost_connections(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
+
     let mut asked = Vec::new();
     let other = cluster.id(1);
     for number in 0..60 {
@@ -79,6 +83,7 @@ fn exactly_once_over_lost_connections(cluster: &mut impl Cluster) {
             _ = cluster.wait_for_answer(cut);
         }
     }
+
     assert_all_acknowledged(cluster, asked);
     cluster.rest();
     let mut texts = cluster.texts(1, 0);
@@ -108,13 +113,17 @@ fn outstanding_table_empties(cluster: &mut impl Cluster) {
 fn messages_to_a_removed_member_fail(cluster: &mut impl Cluster) {
     cluster.form(3, &Config::default());
     cluster.crash(1);
+
     let asked = cluster.send_reliable(0, 1, None, "too late");
     let removed = cluster.remove(2, 1);
     assert_eq!(cluster.wait_for_answer(removed), Ok(Answer::Done));
     assert_eq!(cluster.wait_for_answer(asked), Err(CommandError::PeerLeft(cluster.id(1))));
+
+    // Nothing is retransmitted anymore.
     let before = cluster.counters(0).delivery;
     cluster.rest();
     assert_eq!(cluster.counters(0).delivery, before);
+
     cluster.restart(1, Restart { keep_state: false, new_address: false });
     cluster.join(1, 0);
     cluster.wait_for_mesh(&[0, 1, 2]);

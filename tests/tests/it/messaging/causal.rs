@@ -47,6 +47,7 @@ fn basic(cluster: &mut impl Cluster) {
                 cluster.wait("a session", |cluster| cluster.is_connected(from, to));
             }
         }
+
         let mut texts = cluster.texts(to, from);
         texts.dedup();
         assert_eq!(texts, ["0", "1", "2"]);
@@ -71,6 +72,7 @@ fn intercept_first(cluster: &mut impl Cluster, from: usize, to: usize, verdict: 
 fn two_messages_reordered(cluster: &mut impl Cluster) {
     cluster.form(2, &config_with_labels());
     intercept_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
+
     let asked = ["1", "2", "3"].map(|text| cluster.send_reliable(0, 1, a(), text));
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -83,6 +85,7 @@ fn two_messages_reordered(cluster: &mut impl Cluster) {
 fn transitive_three_nodes(cluster: &mut impl Cluster) {
     cluster.form(3, &config_with_labels());
     intercept_first(cluster, 0, 2, Verdict::Delay(Duration::from_millis(800)));
+
     let late = cluster.send_reliable(0, 2, a(), "cause");
     let asked = cluster.send_reliable(0, 1, a(), "news");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -90,6 +93,7 @@ fn transitive_three_nodes(cluster: &mut impl Cluster) {
     for asked in [late, asked] {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     }
+
     let deliveries = cluster.deliveries(2);
     let texts = Vec::from_iter(deliveries.iter().map(|one| &one.payload[..]));
     assert_eq!(texts, [&b"cause"[..], b"effect"]);
@@ -98,6 +102,7 @@ fn transitive_three_nodes(cluster: &mut impl Cluster) {
 fn lost_then_retransmitted_in_order(cluster: &mut impl Cluster) {
     cluster.form(2, &config_with_labels());
     intercept_first(cluster, 0, 1, Verdict::Drop);
+
     let asked = ["1", "2", "3"].map(|text| cluster.send_reliable(0, 1, a(), text));
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -108,6 +113,7 @@ fn lost_then_retransmitted_in_order(cluster: &mut impl Cluster) {
 fn labels_do_not_wait_for_each_other(cluster: &mut impl Cluster) {
     cluster.form(2, &config_with_labels());
     intercept_first(cluster, 0, 1, Verdict::Delay(Duration::from_millis(800)));
+
     let late = cluster.send_reliable(0, 1, a(), "a");
     let other = Some(LabelId::of(&label("b")));
     let asked = [other, None].map(|label| cluster.send_reliable(0, 1, label, "soon"));
@@ -115,6 +121,7 @@ fn labels_do_not_wait_for_each_other(cluster: &mut impl Cluster) {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     }
     assert_eq!(cluster.texts(1, 0), ["soon", "soon"]);
+
     assert_eq!(cluster.wait_for_answer(late), Ok(Answer::Acknowledged));
     assert_eq!(cluster.texts(1, 0), ["soon", "soon", "a"]);
 }
@@ -127,20 +134,24 @@ fn a_stored_causal_past_survives_a_restart(cluster: &mut impl Cluster) {
     let late = cluster.send_reliable(0, 2, a(), "cause");
     let asked = cluster.send_reliable(0, 1, a(), "news");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
+
     let label = a().expect("a label");
     let asked = cluster.ask(1, Command::CausalPast(label));
     let Ok(Answer::CausalPast(past)) = cluster.wait_for_answer(asked) else {
         panic!("no causal past");
     };
+
     cluster.crash(1);
     cluster.restart(1, Restart { keep_state: true, new_address: false });
     let asked = cluster.ask(1, Command::RecallCausalPast { label, past });
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
     cluster.wait("a session", |cluster| cluster.is_connected(1, 2));
+
     let asked = cluster.send_reliable(1, 2, a(), "effect");
     for asked in [late, asked] {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     }
+
     let deliveries = cluster.deliveries(2);
     let texts = Vec::from_iter(deliveries.iter().map(|one| &one.payload[..]));
     assert_eq!(texts, [&b"cause"[..], b"effect"]);

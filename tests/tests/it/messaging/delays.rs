@@ -26,22 +26,27 @@ fn egress_delay() {
     with_delay(|from, _| from == SLOW);
 }
 
+/// Checks each message's latency if `delayed` directions take `DELAY` ms, and the others 1 ms.
 fn with_delay(delayed: impl Fn(usize, usize) -> bool) {
     let span = |from, to| if delayed(from, to) { DELAY } else { 1 };
     let row = |from| Vec::from_iter((0..NODES).map(|to| span(from, to)));
     let latency = Latency::Regions(Vec::from_iter((0..NODES).map(row)));
+
     for seed in tier::seeds(0..8) {
         let mut cluster = Simulated::with_latency(seed, latency.clone());
         let all = Vec::from_iter(0..NODES);
         cluster.form(NODES, &Config::default());
         cluster.exchange(&all, (ChannelId::DEFAULT, None));
+
         let sent = cluster.world.now();
         for (from, to) in [(0, SLOW), (SLOW, 0), (0, 1)] {
             cluster.send(from, to, (ChannelId::DEFAULT, None), "timed");
         }
         let count =
             |cluster: &Simulated, to| cluster.texts(to, if to == SLOW { 0 } else { 2 }).len();
+        // One message from the exchange above, and the timed one.
         cluster.wait("all messages", |cluster| count(cluster, SLOW) == 2 && count(cluster, 0) == 2);
+
         for (from, to) in [(0, SLOW), (SLOW, 0), (0, 1)] {
             let (arrived, _) = cluster.world.deliveries(to).last().unwrap();
             let took = arrived.since(sent);
@@ -72,6 +77,7 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
     cluster.start(LISTENERS, &config);
     (1..LISTENERS).for_each(|node| _ = cluster.join(node, 0));
     cluster.world.run_for(Duration::from_secs(60));
+
     let now = cluster.world.now();
     for from in (0..LISTENERS).filter(|from| *from != SLOW) {
         if let Some(bytes_per_second) = slow {
@@ -80,6 +86,7 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
             cluster.world.plan_fault(now, Fault::Slow { from, to, bytes_per_second, span });
         }
     }
+
     let first = now + BEFORE;
     cluster.world.run_for(BEFORE);
     for _ in 0..STORM_COUNT {
@@ -87,6 +94,7 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
         cluster.world.run_for(STORM_INTERVAL);
     }
     cluster.world.run_for(Duration::from_secs(5));
+
     let delays = |node: usize| {
         let heard = cluster.world.hosts()[node].observed().broadcasts.iter();
         let delay = |(at, message): &(Instant, Arc<BroadcastMessage>)| {
@@ -107,15 +115,19 @@ fn a_slow_consumer_does_not_delay_others() {
     for seed in 0..tier::pick(1, 4) {
         let (_, undisturbed) = storm(seed, None);
         let (mut cluster, delays) = storm(seed, Some(20_000));
+
         let others = || (0..LISTENERS).filter(|node| *node != SLOW);
         assert!(
             others().all(|node| delays[node].len() == STORM_COUNT),
             "all other nodes have all messages"
         );
+
+        // The worst latency of the other nodes in the second half of the storm.
         let worst = |delays: &[Vec<Duration>]| {
             others().filter_map(|n| delays[n][STORM_COUNT / 2..].iter().max()).max().copied()
         };
         assert!(worst(&delays) <= worst(&undisturbed).map(|span| span * 2), "seed {seed}");
+
         assert!(
             delays[SLOW].len() < STORM_COUNT,
             "the slow node cannot have received all messages yet"
@@ -123,6 +135,7 @@ fn a_slow_consumer_does_not_delay_others() {
         let held_back =
             others().map(|node| cluster.counters(node).broadcast.held_back).sum::<u64>();
         assert!(held_back > 0, "some messages were announced instead of sent");
+
         cluster.world.run_for(Duration::from_secs(60));
         assert_eq!(cluster.broadcasts(SLOW).len(), STORM_COUNT);
         assert_eq!(cluster.world.violations(), []);

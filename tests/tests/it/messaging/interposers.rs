@@ -57,12 +57,14 @@ fn drop_on_send_then_remove(cluster: &mut impl Cluster) {
             false => Verdict::Pass,
         }
     });
+
     send_text(cluster, 0, 1, "lost");
     send_text(cluster, 0, 2, "to another");
     send_text(cluster, 2, 1, "of another");
     wait_for(cluster, 2, 0, &["to another"]);
     wait_for(cluster, 1, 2, &["of another"]);
     cluster.rest();
+
     assert!(cluster.remove_interposer(0, "drop") && !cluster.remove_interposer(0, "drop"));
     send_text(cluster, 0, 1, "after");
     wait_for(cluster, 1, 0, &["after"]);
@@ -79,10 +81,12 @@ fn drop_on_receive_by_peer(cluster: &mut impl Cluster) {
             false => Verdict::Pass,
         }
     });
+
     send_text(cluster, 0, 1, "lost");
     send_text(cluster, 2, 1, "of another");
     wait_for(cluster, 1, 2, &["of another"]);
     cluster.rest();
+
     cluster.remove_interposer(1, "drop");
     send_text(cluster, 0, 1, "after");
     wait_for(cluster, 1, 0, &["after"]);
@@ -100,10 +104,12 @@ fn delay_reenqueues_and_delivers(cluster: &mut impl Cluster) {
                 false => Verdict::Pass,
             }
         });
+
         let before = cluster.texts(1, 0).len();
         send_text(cluster, 0, 1, "late");
         send_text(cluster, 0, 1, "not late");
         cluster.wait("the first", |cluster| cluster.texts(1, 0).len() > before);
+
         cluster.skip(LONG_TIMEOUT);
         cluster.wait("both", |cluster| cluster.texts(1, 0).len() == before + 2);
         assert_eq!(cluster.texts(1, 0)[before..], ["not late", "late"]);
@@ -116,8 +122,10 @@ fn duplicate(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     cluster.interpose(0, "twice", always(Side::Sending, Verdict::Duplicate));
     cluster.interpose(1, "twice", always(Side::Receiving, Verdict::Duplicate));
+
     send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["x"; 4]);
+
     // An acknowledged message is still delivered only once.
     let asked = cluster.send_reliable(0, 1, None, "once");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
@@ -132,10 +140,12 @@ fn rewrite(cluster: &mut impl Cluster) {
     cluster.interpose(0, "other", always(Side::Sending, instead(b"sent otherwise")));
     send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["sent otherwise"]);
+
     cluster.remove_interposer(0, "other");
     cluster.interpose(1, "other", always(Side::Receiving, instead(b"read otherwise")));
     send_text(cluster, 0, 1, "x");
     wait_for(cluster, 1, 0, &["sent otherwise", "read otherwise"]);
+
     let asked = cluster.send_reliable(0, 1, None, "x");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     wait_for(cluster, 1, 0, &["sent otherwise", "read otherwise", "read otherwise"]);
@@ -160,6 +170,7 @@ fn interposers_run_in_the_order_of_registration(cluster: &mut impl Cluster) {
             Verdict::Pass
         });
     }
+
     send_text(cluster, 0, 1, "sent");
     wait_for(cluster, 1, 0, &["travels"]);
     assert_eq!(seen.map(|count| count.load(Ordering::Relaxed)), [1, 1]);
@@ -179,6 +190,7 @@ fn a_dropped_acknowledged_message_is_retransmitted(cluster: &mut impl Cluster) {
             false => Verdict::Pass,
         }
     });
+
     let asked = cluster.send_reliable(0, 1, None, "it comes again");
     assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     wait_for(cluster, 1, 0, &["it comes again"]);
@@ -196,11 +208,13 @@ fn exactly_once_when_acknowledgements_are_lost(cluster: &mut impl Cluster) {
         }
         Verdict::Pass
     });
+
     let asked = [0, 1, 2].map(|number| cluster.send_reliable(0, 1, None, &number.to_string()));
     for asked in asked {
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Acknowledged));
     }
     cluster.rest();
+
     let mut texts = cluster.texts(1, 0);
     texts.sort_unstable();
     assert_eq!(texts, ["0", "1", "2"]);

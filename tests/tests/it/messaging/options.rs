@@ -25,6 +25,7 @@ fn config() -> Config {
         ("compressed", compressed),
         ("both", both),
     ];
+
     let named = named.map(|(name, options)| (ChannelName::new(name).expect("valid"), options));
     let mut config = Config { channels: Channels::new(named).expect("valid"), ..Config::default() };
     config.delivery.labels = vec![LabelName::new("a").expect("valid")];
@@ -58,6 +59,7 @@ fn combinations(config: &Config) -> Vec<Combination> {
     all
 }
 
+/// The result that a send with these options must have.
 fn expected(config: &Config, combination: Combination) -> Answered {
     let monotonic = config.channels.is_monotonic(combination.channel);
     let refused = |why| Err(CommandError::NotSupported(why));

@@ -37,6 +37,7 @@ fn assert_fifo(cluster: &mut impl Cluster, key: Option<u64>) {
         }
         expected.push(text);
     }
+
     let all = |cluster: &_, count| delivery_count(cluster) == count;
     cluster.wait("all messages", |cluster| all(cluster, 200));
     assert_eq!(cluster.texts(0, 1), expected);
@@ -54,6 +55,7 @@ fn same_key_same_connection_fifo() {
     simulated(0..16, |cluster: &mut Simulated| {
         cluster.form(2, &with_channels(&[("default", 4)]));
         let connections = crate::connections::parallelism::record(cluster);
+
         let mut expected = Vec::new();
         for number in 0..100 {
             let text = format!("key {number}");
@@ -61,6 +63,7 @@ fn same_key_same_connection_fifo() {
             assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
             expected.push(text);
         }
+
         cluster.wait("all messages", |cluster| cluster.deliveries(1).len() == 100);
         assert_eq!(cluster.texts(1, 0), expected);
         assert_eq!(connections.borrow()["key"].len(), 1);

@@ -81,12 +81,14 @@ fn transitive_reaches_non_neighbor(cluster: &mut impl Cluster) {
     let plain = cluster.send(0, 3, (ChannelId::DEFAULT, None), "plain");
     let error = cluster.wait_for_answer(plain);
     assert_eq!(error, Err(CommandError::UnknownNode(cluster.id(3))));
+
     for (from, to) in [(0, 3), (3, 0), (1, 3), (0, 2)] {
         relay(cluster, from, to, "relayed").unwrap();
         cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["relayed"]);
         let delivery = cluster.deliveries(to).pop().expect("just arrived");
         assert!(delivery.relayed, "the delivery is marked as relayed");
     }
+
     // A message to a connected node goes directly, even if it may be relayed.
     assert_eq!(relay(cluster, 0, 1, "straight"), Ok(Answer::Done));
     cluster.wait("delivery", |cluster| cluster.texts(1, 0) == ["straight"]);
@@ -96,6 +98,7 @@ fn transitive_reaches_non_neighbor(cluster: &mut impl Cluster) {
 /// With a TTL of 2, a relayed message passes at most two intermediate nodes.
 fn transitive_ttl_bound(cluster: &mut impl Cluster) {
     form_line(cluster, 5, 2);
+
     relay(cluster, 0, 4, "too far").unwrap();
     relay(cluster, 0, 3, "near enough").unwrap();
     cluster.wait("delivery", |cluster| cluster.texts(3, 0) == ["near enough"]);
@@ -111,12 +114,15 @@ fn transitive_no_loop(cluster: &mut impl Cluster) {
     link(cluster, 4, 0);
     cluster.wait("a ring", |cluster| are_linked(cluster, 4, 0));
     let nobody = cluster.add(line_config(30));
+
     relay(cluster, 0, nobody, "nowhere").unwrap();
     relay(cluster, 0, 2, "there").unwrap();
     cluster.wait("delivery", |cluster| cluster.texts(2, 0) == ["there"]);
+
     cluster.rest();
     assert_eq!(cluster.texts(2, 0), ["there"], "copies on both sides, delivered once");
     let transmitted: u64 = (0..5).map(|node| cluster.counters(node).relay.transmitted).sum();
+    // Two messages, two directions and five links.
     assert!(transmitted <= 2 * 2 * 5, "at most once each way over each connection: {transmitted}");
 }
 
@@ -137,11 +143,14 @@ fn transitive_between_clients(cluster: &mut impl Cluster) {
         (2..4).all(|client| (0..2).all(|server| cluster.is_connected(client, server)))
             && cluster.is_connected(0, 1)
     });
+
     for (from, to) in [(2, 3), (3, 2)] {
         relay(cluster, from, to, "by a server").unwrap();
         cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["by a server"]);
     }
+
     let transmitted: u64 = (0..4).map(|node| cluster.counters(node).relay.transmitted).sum();
+    // Two messages, with two hops each.
     assert_eq!(transmitted, 4, "nothing was flooded");
 }
 
@@ -162,12 +171,14 @@ fn transitive_between_clients_of_two_servers(cluster: &mut impl Cluster) {
         let server = |client| (0..2).any(|server| cluster.is_connected(client, server));
         server(2) && server(3) && cluster.is_connected(0, 1)
     });
+
     let texts: Vec<String> = (0..50).map(|number| number.to_string()).collect();
     for text in &texts {
         relay(cluster, 2, 3, text).unwrap();
     }
     cluster.wait("all messages", |cluster| cluster.texts(3, 2).len() >= texts.len());
     assert_eq!(cluster.texts(3, 2), texts);
+
     cluster.crash(1);
     cluster.wait("the other server", |cluster| {
         (2..4).all(|client| cluster.is_connected(client, 0))
@@ -187,17 +198,20 @@ fn transitive_to_a_restarted_target(cluster: &mut impl Cluster) {
         relay(cluster, from, to, "first").unwrap();
         cluster.wait("delivery", |cluster| cluster.texts(to, from) == ["first"]);
     }
+
     cluster.crash(3);
     let lost = cluster.id(3);
     cluster.wait("its end", |cluster| cluster.routes(2).peer(lost).is_none());
     cluster.restart(3, Restart { keep_state: false, new_address: true });
     link(cluster, 2, 3);
     cluster.wait("a line", |cluster| are_linked(cluster, 2, 3));
+
     relay(cluster, 3, 0, "second").unwrap();
     cluster.wait("delivery", |cluster| cluster.texts(0, 3).len() > 1);
     relay(cluster, 0, 3, "second").unwrap();
     cluster.wait("delivery", |cluster| !cluster.texts(3, 0).is_empty());
     cluster.rest();
+
     assert_eq!(
         cluster.texts(0, 3),
         ["first", "second"],
@@ -222,6 +236,7 @@ fn transitive_every_pair_of_a_partial_view(cluster: &mut impl Cluster) {
     cluster.wait("neighbors", |cluster| {
         (0..7).all(|node| cluster.routes(node).peers().any(|peer| peer.is_full()))
     });
+
     for (from, to) in &pairs {
         relay(cluster, *from, *to, "hello").unwrap();
     }
@@ -229,6 +244,7 @@ fn transitive_every_pair_of_a_partial_view(cluster: &mut impl Cluster) {
         pairs.iter().all(|(from, to)| !cluster.texts(*to, *from).is_empty())
     });
     cluster.rest();
+
     for (from, to) in pairs {
         assert_eq!(cluster.texts(to, from), ["hello"], "{from} to {to}");
     }
@@ -241,6 +257,7 @@ fn transitive_to_a_new_neighbor(cluster: &mut impl Cluster) {
     link(cluster, 1, new);
     let id = cluster.id(new);
     cluster.wait("a session", |cluster| cluster.routes(1).peer(id).is_some());
+
     relay(cluster, 0, new, "early").unwrap();
     cluster.wait("delivery", |cluster| cluster.texts(new, 0) == ["early"]);
 }
@@ -251,6 +268,7 @@ fn transitive_failure_is_reported(cluster: &mut impl Cluster) {
     cluster.wait("delivery", |cluster| cluster.texts(3, 0) == ["1"]);
     relay(cluster, 3, 0, "back").unwrap();
     cluster.wait("delivery", |cluster| cluster.texts(0, 3) == ["back"]);
+
     cluster.crash(3);
     let lost = cluster.id(3);
     cluster.wait("its end", |cluster| cluster.routes(2).peer(lost).is_none());
@@ -260,6 +278,8 @@ fn transitive_failure_is_reported(cluster: &mut impl Cluster) {
     cluster.wait_for_note(0, "its failure", |note| {
         matches!(note, Notification::RelayFailed { to, reason: RelayFailure::NoWay, .. } if *to == lost)
     });
+
+    // A node without neighbors fails at once.
     let alone = cluster.add(line_config(5));
     let error = relay(cluster, alone, 0, "x");
     assert_eq!(error, Err(CommandError::NoRelay(cluster.id(0))));
@@ -296,11 +316,14 @@ fn send(cluster: &mut impl Cluster, from: usize, to: usize) -> Result<Answer, Co
 /// An injected partition spreads only as many hops as its TTL allows.
 fn partition_flood_ttl(cluster: &mut impl Cluster) {
     form_line(cluster, 5, 5);
+    // A TTL of 2 reaches nodes 0 to 2.
     inject(cluster, 0, 2);
+
     cluster.wait("three nodes", |cluster| blocked_peers(cluster, 2) == BTreeSet::from([1, 3]));
     assert_eq!(blocked_peers(cluster, 0), BTreeSet::from([1]));
     assert_eq!(blocked_peers(cluster, 1), BTreeSet::from([0, 2]));
     assert_eq!(blocked_peers(cluster, 3), BTreeSet::new());
+
     for (from, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3)] {
         let partitioned = CommandError::Partitioned(cluster.id(to));
         assert_eq!(send(cluster, from, to), Err(partitioned), "{from} to {to}");
@@ -318,6 +341,7 @@ fn resolve_partition_clears_everywhere(cluster: &mut impl Cluster) {
         cluster.wait("all of them", |cluster| {
             (0..5).all(|node| !blocked_peers(cluster, node).is_empty())
         });
+
         let asked = cluster.ask(at, Command::ResolvePartition(id));
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
         cluster
@@ -353,6 +377,7 @@ fn partition_on_every_manager(cluster: &mut impl Cluster) {
         let [one, other] = pair;
         link(cluster, one, other);
         cluster.wait("neighbors", |cluster| are_linked(cluster, one, other));
+
         let id = inject(cluster, one, 1);
         cluster.wait("both", |cluster| {
             pair.iter().all(|node| blocked_peers(cluster, *node).len() == 1)
@@ -362,6 +387,7 @@ fn partition_on_every_manager(cluster: &mut impl Cluster) {
             assert_eq!(send(cluster, from, to), partitioned);
             assert_eq!(relay(cluster, from, to, "x"), partitioned);
         }
+
         let asked = cluster.ask(other, Command::ResolvePartition(id));
         assert_eq!(cluster.wait_for_answer(asked), Ok(Answer::Done));
         cluster.wait("the end", |cluster| blocked_peers(cluster, one).is_empty());

@@ -57,6 +57,7 @@ impl Line {
     }
 }
 
+/// Reads the connections of a release's recorded conversation.
 fn recording(release: &Path, name: &str) -> Vec<Line> {
     let text = fs::read_to_string(release.join("conversations").join(name)).unwrap();
     let mut lines: Vec<Line> = Vec::new();
@@ -66,6 +67,7 @@ fn recording(release: &Path, name: &str) -> Vec<Line> {
             lines.push(Line { dialed, frames: Vec::new(), sent: 0, connection: None, answers: 0 });
             continue;
         }
+
         let mut bytes = BytesMut::from(&unhex(line)[..]);
         let Ok(Decoded::Frame(frame)) = decode(&mut bytes, u32::MAX) else { panic!("{line}") };
         lines.last_mut().unwrap().frames.push(frame);
@@ -92,6 +94,7 @@ impl Present {
             snapshot: None,
             manager: None,
         };
+
         let mut outbox = Outbox::default();
         let node = Node::start(Instant::ZERO, options, config, &mut outbox).unwrap();
         outbox.actions.clear();
@@ -136,6 +139,7 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
     let joiner = if present_joins { "present" } else { "released" };
     let mut lines = recording(release, &format!("{kind}_{joiner}_joins.txt"));
     let mut present = Present::start(Config { manager, ..Config::default() });
+
     if present_joins {
         let command = Command::Join(Contact::at("127.0.0.1:1".parse().unwrap()));
         present.handle(Event::Command { ticket: Ticket(1), command }, &mut lines);
@@ -151,6 +155,7 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
         }
         assert_eq!(lines[number].sent, lines[number].frames.len(), "connection {number} is open");
     }
+
     assert_eq!(present.node.members().len(), 2);
     let is_up = |action: &Action| matches!(action, Action::Notify(Notification::NodeUp { .. }));
     assert!(present.told.iter().any(is_up));
@@ -245,6 +250,7 @@ fn proof(secret: &str, role: u8, hellos: [&Hello; 2]) -> Option<[u8; 32]> {
     for hello in hellos {
         hello.encode(&mut transcript);
     }
+
     let mut mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
     mac.update(&transcript);
     Some(mac.finalize().into_bytes().into())

@@ -41,6 +41,7 @@ fn the_table_of_releases_has_every_folder_and_the_present_version() {
     let page = include_str!("../../../../docs/messages-and-upgrades.md");
     let rows = Vec::from_iter(page.lines().filter(|line| line.starts_with("| 0.")));
     let [present, released @ ..] = &rows[..] else { panic!("there is no table") };
+
     assert!(present.starts_with(concat!("| ", env!("CARGO_PKG_VERSION"), " |")), "{present}");
     assert_eq!(released.len(), RELEASES.len());
     for (row, (version, folder)) in released.iter().rev().zip(RELEASES) {

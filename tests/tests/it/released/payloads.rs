@@ -55,6 +55,7 @@ fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
         ("0.1.5", &["interfaces.txt"]),
     ];
     let files = frozen.iter().flat_map(|(it, files)| files.iter().map(move |file| (*it, *file)));
+
     for (version, file) in files {
         let released = super::release(version).join("tests/vectors").join(file);
         // The core's package has the files that its unit tests read.
@@ -62,6 +63,7 @@ fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
         let tests = if is_of_core { "../partisan-proto/tests" } else { "." };
         let present = std::path::Path::new(tests).join("vectors").join(file);
         let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());
+
         let mut present = present.lines();
         for line in released.lines() {
             assert!(present.any(|it| it == line), "{file} has lost a line of {version}: {line}");
@@ -134,6 +136,7 @@ fn leases(lines: &mut Lines) {
         LeaseCall::Vote(VoteRequest { name: name(), holder: PROCESS, attempt: 400, options }),
         LeaseCall::Voted(name()),
     ];
+
     let replies = [
         LeaseReply::Held(Instant::from_secs(90)),
         LeaseReply::Done,
@@ -144,6 +147,7 @@ fn leases(lines: &mut Lines) {
         LeaseReply::OtherOptions(NODE),
         LeaseReply::Full,
     ];
+
     lines.add_calls::<LeaseServer>("lease", calls, replies);
     let casts = [LeaseCast::GiveBack(name(), PROCESS, 400)];
     lines.add_all("lease cast", ServerRef::<LeaseServer>::write_cast, casts);
@@ -203,6 +207,7 @@ fn supervisors(lines: &mut Lines) {
         Ask::HostChild { number: 400, id: id(), args: vec![1, 2] },
         Ask::ReleaseChild { number: 400 },
     ];
+
     let child = ChildInfo {
         id: id(),
         process: Some(PROCESS),
@@ -235,6 +240,7 @@ fn system(lines: &mut Lines) {
     ];
     lines.add_all("system request", SystemRequest::write, requests);
     lines.add_all("system reply", |reply| write_whole(reply), [Started::Running, Started::Ignored]);
+
     let age = Duration::from_secs(9);
     let statistics =
         Statistics { age, calls: 1, casts: 2, infos: 3, not_understood: 4, held: 5, dropped: 6 };
@@ -258,6 +264,7 @@ impl Actor for Sender {
         let (Some(stream), Input::Signal(signal)) = (&mut self.stream, input) else { return };
         let is_opening = self.progress.is_none();
         self.progress = stream.handle(cx, &signal);
+
         for data in ["first", "second", ""].into_iter().filter(|_| is_opening) {
             let mut piece = Piece::default();
             piece.add(data.as_bytes());
@@ -287,6 +294,7 @@ impl Actor for Receiver {
 fn streams(lines: &mut Lines) {
     let (mut sender, mut receiver) =
         (Solo::start(Sender::default()), Solo::start(Receiver::default()));
+
     // The opening, and then all pieces.
     for _ in 0..2 {
         for effect in sender.take_effects() {
@@ -300,5 +308,6 @@ fn streams(lines: &mut Lines) {
         }
         sender.run();
     }
+
     assert_eq!(sender.actor().progress, Some(Progress::Confirmed));
 }

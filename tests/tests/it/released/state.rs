@@ -52,6 +52,7 @@ fn name(number: usize) -> NodeName {
 fn known_after_restart(manager: ManagerConfig, number: usize, state: &[u8]) -> BTreeSet<NodeId> {
     let snapshot = Snapshot::decode(state).unwrap();
     assert_eq!(snapshot.name, name(number));
+
     let config = Arc::new(Config { manager, ..Config::default() });
     let role = if number == 3 { "client" } else { "server" };
     let tags = vec![Tag::new(role).unwrap()];
@@ -64,6 +65,7 @@ fn known_after_restart(manager: ManagerConfig, number: usize, state: &[u8]) -> B
         manager: None,
     };
     let node = Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap();
+
     let members = node.members().into_iter().map(|member| member.spec.id());
     let views = node.views();
     members.chain(views.active).chain(views.passive).collect()
@@ -93,6 +95,7 @@ fn a_static_node_of_0_1_5_keeps_a_configured_peer_only_while_its_settings_list_i
         let manager = ManagerConfig::Static(StaticConfig { peers, ..StaticConfig::default() });
         known_after_restart(manager, 1, &state)
     };
+
     let second = StaticPeer { name: name(2), addresses: vec!["127.0.0.1:2".parse().unwrap()] };
     assert_eq!(known(vec![second]), [1, 2, 3].map(|number| name(number).id()).into());
     assert_eq!(known(vec![]), [1, 3].map(|number| name(number).id()).into());
@@ -105,8 +108,10 @@ async fn the_driver_reads_files_with_the_names_of_the_releases() {
         let directory = copy(&release.join("state/static"));
         let file = directory.path().join(format!("membership-{}.state", name(1).id()));
         let before = read(&file);
+
         start_and_stop(ManagerConfig::Static(StaticConfig::default()), directory.path()).await;
         let after = read(&file);
+
         assert!(after.incarnation > before.incarnation);
         assert_eq!(after.joined, before.joined, "its membership continues");
     }
@@ -138,6 +143,7 @@ async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
     assert_eq!(node.recovered(), None);
     let options = LeaseOptions::new(&[name(1)]).length(Duration::from_secs(1));
     let leases = node.leases(options).await.unwrap();
+
     let fence = async {
         let mut attempts = tokio::time::interval(Duration::from_millis(50));
         loop {
@@ -150,6 +156,7 @@ async fn a_voter_counts_on_from_the_fencing_number_that_0_1_2_stored() {
             }
         }
     };
+
     let fence = tokio::time::timeout(Duration::from_secs(30), fence).await.unwrap();
     assert!(fence > STORED, "{fence}");
     node.shutdown().await;
@@ -170,6 +177,7 @@ fn first_token_of_endpoint(stored: Snapshot) -> u64 {
     let mut endpoint = Endpoint::start(Instant::ZERO, options).unwrap();
     let holder = endpoint.attach(Instant::ZERO, Default::default()).unwrap();
     let leases = endpoint.leases(Instant::ZERO, LeaseOptions::single_node(&name(1))).unwrap();
+
     let hold = endpoint.request(Instant::ZERO, leases.hold("orders", holder));
     let mut fence = None;
     for now in (0..2_000).map(|millis| Instant::ZERO + Duration::from_millis(millis)) {
@@ -185,6 +193,7 @@ fn first_token_of_endpoint(stored: Snapshot) -> u64 {
     panic!("no fencing token within two seconds");
 }
 
+/// Copies the files of a release, so that a node can change them.
 fn copy(folder: &Path) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {

@@ -145,6 +145,7 @@ impl Golden for Mailbox {
                 Arrival::Info(text) => solo.message(text),
             }
         }
+
         solo.advance(Duration::from_secs(1));
         let log = solo.actor().engine().server().log.lock().unwrap().join(",");
         assert_eq!(format!("[{log}]"), Term::first_of(recorded).to_string());
@@ -167,6 +168,7 @@ impl<F: Future<Output = String>> Golden for OnNode<F> {
             node.shutdown().await;
             (outcome, format!("[{log}]"))
         });
+
         assert_eq!(outcome, without_call_site(&Term::first_of(recorded)));
         let recorded = part(recorded, "log").to_string();
         // The recording has no log for some traces.
@@ -198,6 +200,7 @@ fn ask(what: Do) -> (String, Do) {
     ("a".to_owned(), what)
 }
 
+/// The outcome of a call, in the notation of `without_call_site`.
 fn exit<T>(outcome: Result<T, RequestError>) -> String {
     let reason = match outcome {
         Ok(_) => return "answered".to_owned(),

@@ -54,6 +54,7 @@ impl Run {
         format!("{{{state},[{}]}}", self.log().join(","))
     }
 
+    /// The events that the machine has handled, in the notation of the recording.
     fn log(&self) -> Vec<String> {
         let log = self.machine.actor().engine().machine().log().iter();
         let line = |(state, what, label): &(State, &str, String)| match *what {
@@ -113,9 +114,11 @@ impl Golden for Terminates {
         self.0.machine.advance(LONG);
         let mut log = self.0.log();
         let terminate = log.pop().unwrap_or_default();
+
         // The recorded machine does not log the state enter call in which it ends.
         let entering = log.pop().unwrap_or_default();
         assert_eq!(entering, "{enter,s,t}");
+
         let Some(reason) = self.0.machine.ended() else { panic!("the machine has not ended") };
         assert_eq!(terminate, format!("{{t,terminate,{reason}}}"));
         let ended = format!("{{{reason},t,[{}]}}", log.join(","));
@@ -215,6 +218,7 @@ pub(super) fn again(label: &str) -> Note {
     Note::new(label).when(S, Move::Repeat, [])
 }
 
+/// A run in which the state enter call of `state` takes these actions, and stops if `stops`.
 pub(super) fn entering(state: State, stops: bool, deeds: impl IntoIterator<Item = Deed>) -> Run {
     let entry = Entry { repeats: 0, stops, deeds: deeds.into_iter().collect() };
     Run::new(Manners { enter: [(state, entry)].into(), ..Manners::default() })

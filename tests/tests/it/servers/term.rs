@@ -68,6 +68,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the elements of a tuple or a list, and both of its brackets.
     fn parts(&mut self, close: char) -> Vec<Term> {
         let mut parts = Vec::new();
         self.skip(1);

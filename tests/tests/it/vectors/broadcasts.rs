@@ -30,6 +30,7 @@ pub(super) fn messages() -> Vec<Vector> {
             BroadcastMessage { id: id(), hops: 2, own, stored, handler: HANDLER, key, payload };
         Frame::Broadcast(Arc::new(message))
     };
+
     vec![
         ("broadcast", "a message in the shared tree", broadcast(false, false, b"", b"hello")),
         (

@@ -27,6 +27,7 @@ fn node() -> Node {
     let incarnation = Incarnation(1_700_000_000_000);
     let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
     let mut node = Node::start(Instant::ZERO, options, config, &mut out).unwrap();
+
     let link = Some(Serial(1));
     let name = Some(name("server"));
     let server = SpawnOptions { link, name, trap_exit: true, monitor: None };
@@ -36,6 +37,7 @@ fn node() -> Node {
         let command = Command::Spawn { process: Serial(serial), options };
         node.handle(Instant::ZERO, Event::Command { ticket: Ticket(1), command }, &mut out);
     }
+
     let target = ProcessId { serial: Serial(1), ..node.own_process() }.into();
     let act = ProcessAct::Monitor { number: 1, target, lane: Lane::default(), tag: 0, alias: None };
     node.handle(Instant::ZERO, Event::Process { process: Serial(300), act: act.into() }, &mut out);

@@ -178,8 +178,10 @@ fn every_decodable_refusal_has_a_vector() {
         Frame::Refuse(refuse) => Some(refuse.refusal),
         _ => None,
     };
+
     let mut bytes = bytes_of("refuse_cluster");
     for code in 1..=u8::MAX {
+        // The low byte of the refusal's code.
         bytes[6] = code;
         let found = read(&bytes).and_then(refusal).unwrap();
         let known = !matches!(found, Refusal::Other(_));
@@ -193,6 +195,7 @@ fn every_decodable_relay_failure_has_a_vector() {
         Frame::Control(ControlMessage::Relay(RelayMessage::Failed { reason, .. })) => Some(reason),
         _ => None,
     };
+
     let mut bytes = bytes_of("relay_failed");
     for code in 0..=u8::MAX {
         *bytes.last_mut().unwrap() = code;
@@ -208,6 +211,7 @@ fn every_decodable_call_failure_has_a_vector() {
         Frame::Reply { header, .. } => header.failure,
         _ => None,
     };
+
     let bytes = bytes_of("reply_no_process");
     for code in 0..=u8::MAX {
         // Some failures contain a value. An empty value takes one more byte.
@@ -215,6 +219,7 @@ fn every_decodable_call_failure_has_a_vector() {
             let mut bytes = bytes.clone();
             *bytes.last_mut().unwrap() = code;
             bytes.resize(bytes.len() + usize::from(more), 0);
+            // The low bytes of the frame's length and of the header's length.
             bytes[3] += more;
             bytes[6] += more;
             if let Some(found) = read(&bytes).and_then(failure) {

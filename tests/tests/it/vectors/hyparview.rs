@@ -105,6 +105,7 @@ pub(super) fn views() -> Vec<Vector> {
     let shuffle = Shuffle { number: 300, hops: 6, path: path(), nodes: nodes() };
     let reply = ShuffleReply { number: 300, path: path(), nodes: nodes() };
     let removal = HyParViewMessage::Removal { node: spec().id(), upto: Incarnation(300) };
+
     vec![
         (
             "hyparview_walk",
@@ -138,6 +139,7 @@ pub(super) fn exchanges() -> Vec<Vector> {
     let verdict =
         |accepted, had_room| Box::new(Verdict { round: round(), seen: 2, accepted, had_room });
     let switch = Switch { round: round(), seen: 2, candidate: node() };
+
     vec![
         ("xbot_optimize", "an exchange for a cheaper link", optimize(Some(COSTS))),
         ("xbot_optimize_mix", "an exchange whatever it costs", optimize(None)),

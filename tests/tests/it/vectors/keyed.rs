@@ -48,6 +48,7 @@ fn keyed_server_and_fencing_token_payloads_keep_their_encoding() {
     hosting(&mut lines);
     fencing(&mut lines);
     probation(&mut lines);
+
     let file = super::folder().with_file_name("keyed.txt");
     if std::env::var_os("UPDATE_VECTORS").is_some() {
         fs::write(&file, &lines.0).unwrap();
@@ -77,13 +78,16 @@ fn presence_exchange(lines: &mut Lines) -> Solo<KeyRouter> {
             }
         }
     }
+
     lines.add("the roles", &write(&[Role::Host, Role::CutOff, Role::Client, Role::Leaving]));
     router
 }
 
+/// Records the requests with which a router finds the server of a key and calls it.
 fn routing(lines: &mut Lines, router: &mut Solo<KeyRouter>) {
     let call = |key| KeyedProtocol::<Echo>::write_call(key, SECOND, &9).unwrap();
     lines.add("a call to a router", &call("lobby"));
+
     for key in ["", "größe"] {
         router.request(call(key));
         let (node, find) = answer_call(router, &[1, 5]);
@@ -91,6 +95,7 @@ fn routing(lines: &mut Lines, router: &mut Solo<KeyRouter>) {
         router.advance(SECOND);
         router.take_effects();
     }
+
     let request = router.request(call("lobby"));
     let (node, find) = answer_call(router, &[0, 6, 1, 1]);
     lines.add(&format!("find the shard of \"lobby\", at node {node}"), &find);
@@ -101,6 +106,7 @@ fn routing(lines: &mut Lines, router: &mut Solo<KeyRouter>) {
     lines.add("the answer of the router", &reply);
 }
 
+/// Records the encoding of a successful lookup, and of these errors.
 fn outcomes(lines: &mut Lines) {
     lines.add("a process was found", &write(&Ok::<_, KeyedError>(process(2, 7))));
     for error in [
@@ -118,6 +124,7 @@ fn outcomes(lines: &mut Lines) {
     }
 }
 
+/// Records the presence of a host before and after it is put on probation.
 fn probation(lines: &mut Lines) {
     let create = |_| -> ServerProcess<LeaseServer> { unreachable!("no key is located") };
     let mut router = Solo::start(KeyRouter::new(options(), create));
@@ -161,6 +168,7 @@ fn fencing(lines: &mut Lines) {
     voter.deliver(None);
     let recall = voter.sent(4 * SECOND).unwrap();
     lines.add("a voter asks for its highest number", &recall.content);
+
     let mut exchange = |name, (round, is_answer), content: &[u8], answer_name| {
         let content = Bounded::from_first(content.iter().copied());
         lines.add(name, &content);
@@ -169,6 +177,7 @@ fn fencing(lines: &mut Lines) {
             lines.add(&format!("  {answer_name}"), &answer.content);
         }
     };
+
     let question = (u64::MAX, false);
     let answer = (recall.round, true);
     let raise = [4, 1, 107, 1, 1, b'w', 2, 100, 1];
@@ -239,6 +248,7 @@ fn answer_call(router: &mut Solo<KeyRouter>, answer: &[u8]) -> (u64, Bytes) {
     (node.as_u64(), request)
 }
 
+/// The number, the node and the payload of the only call to a process among `effects`.
 fn only_call(effects: Vec<Effect>) -> (u64, NodeId, Bytes) {
     let calls = effects.into_iter().filter_map(|effect| match effect {
         Effect::Act(ProcessAct::Call { number, server: Server::Process(to), payload, .. }) => {

@@ -19,6 +19,7 @@ pub(super) fn gossip() -> Vec<Vector> {
         present: Incarnation(2),
     }]);
     let summary = Summary { first: NodeId::from_u64(0), last: NodeId::from_u64(u64::MAX), entries };
+
     let present = Entry {
         node,
         removed: Incarnation(1),
@@ -32,6 +33,7 @@ pub(super) fn gossip() -> Vec<Vector> {
     let nodes = Bounded::from_first([node]);
     let entries = Bounded::from_first([present, gone]);
     let digest = Digest { entries: 300, hash: u64::MAX };
+
     vec![
         ("gossip_digest", "a digest of 300 entries", gossip(Gossip::Digest(digest))),
         ("gossip_summary", "a summary of one entry", gossip(Gossip::Summary(summary))),
@@ -46,6 +48,7 @@ pub(super) fn scamp() -> Vec<Vector> {
     let subscribe = ScampMessage::Subscribe { node: node(), hops: 300, renewed: true };
     let forward = ScampMessage::Forward { node: node(), hops: 7 };
     let remove = ScampMessage::Remove { node: spec().id(), upto: Incarnation(9) };
+
     vec![
         ("scamp_holds", "you are in my view", scamp(ScampMessage::Holds(true))),
         ("scamp_subscribe", "a renewed subscription with 300 hops to go", scamp(subscribe)),
@@ -69,6 +72,7 @@ pub(super) fn star() -> Vec<Vector> {
     };
     let nodes = Bounded::from_first([spec().id()]);
     let clients = StarMessage::Clients { nodes, attached: true };
+
     vec![
         (
             "star_attach",

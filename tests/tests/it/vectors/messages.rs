@@ -88,6 +88,7 @@ pub(super) fn relay_failures() -> Vec<Vector> {
         ("relay_frame_too_large", "too long for a connection", RelayFailure::TooLarge),
         ("relay_partitioned", "an injected partition", RelayFailure::Partitioned),
     ];
+
     let failed = |reason| RelayMessage::Failed { notice: notice.into(), reason };
     let vector =
         |(name, about, reason)| (name, about, control(ControlMessage::Relay(failed(reason))));

@@ -127,6 +127,7 @@ fn every_message_of_version_1_keeps_its_encoding() {
         if update {
             fs::write(&file, format!("# {about}\n{}", hex(&bytes))).unwrap();
         }
+
         let text = fs::read_to_string(&file).unwrap_or_else(|error| {
             panic!("{}: {error}; UPDATE_VECTORS=1 writes it", file.display())
         });

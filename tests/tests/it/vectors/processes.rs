@@ -92,6 +92,7 @@ pub(super) fn call() -> Vec<Vector> {
     };
     let thrown = ExitReason::other(b"no").unwrap();
     let ExitReason::Other(bytes) = thrown.clone() else { unreachable!() };
+
     vec![
         ("request_process", "a request to a process", ask(ServerAt::Process(AT))),
         ("request_name", "a request to whoever has the name", ask(ServerAt::Name(named()))),

@@ -14,6 +14,7 @@ pub(super) fn handshake() -> Vec<Vector> {
     let introduced = Confirm { proof: None, spec: Some(spec()), known: Some(Incarnation(6)) };
     let accept = Accept { proof, spec: Some(spec()), epoch: Epoch(8) };
     let stale = Refuse::from(Refusal::StaleIncarnation(Incarnation(300)));
+
     vec![
         (
             "hello_connector",

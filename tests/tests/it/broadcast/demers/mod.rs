@@ -76,12 +76,14 @@ fn trial(protocol: Protocol, seed: u64, faults: &Faults) -> Trial {
         let options = SpawnOptions { name: Some(name()), ..SpawnOptions::default() };
         cluster.world.spawn_with(node, Box::new(gossiper), options).expect("the node is alive");
     }
+
     drop_messages(&mut cluster, faults.clone());
     let destination = Destination::of(&Target::Name(all[0], name()));
     let channel = ChannelId::DEFAULT;
     let payload = new(RUMOR);
     let send = Send { to: all[0], channel, key: None, destination, relay: false, payload };
     cluster.ask(0, Command::Send(send));
+
     if faults.crash {
         cluster.world.run_for(Duration::from_secs(1));
         cluster.crash(0);
@@ -118,6 +120,7 @@ fn counterexample(
         .filter(|set: &BTreeSet<usize>| set.len() <= max_lost)
         .collect();
     sets.sort_by_key(BTreeSet::len);
+
     sets.into_iter().find(|lost| {
         let faults = Faults { lost: lost.clone(), ..Faults::default() };
         bad(trial(protocol, seed, &faults))
@@ -160,7 +163,9 @@ fn acked_mail_fails_if_the_sender_crashes_before_it_retransmits() {
         };
         let survivors: BTreeSet<usize> = (1..NODES).collect();
         let reached = |protocol, lost: &[usize]| trial(protocol, seed, &faults(lost)).reached(LONG);
+
         assert_eq!(reached(Protocol::AckedMail, &[]), survivors);
+        // All nodes but the crashed sender and the one whose message was lost.
         assert_eq!(reached(Protocol::AckedMail, &[1]).len(), NODES - 2, "seed {seed}");
         let none = reached(Protocol::AntiEntropy, &[]);
         assert!(none.is_empty(), "it sent the rumor to no node before it died");
@@ -176,6 +181,7 @@ fn anti_entropy_converges_late_after_lost_messages() {
         if late >= tier::pick(1, 8) {
             break;
         }
+
         let one = (Protocol::AntiEntropy, seed);
         if !trial(one.0, seed, &Faults::default()).reaches_all_in_time() {
             continue;
@@ -183,10 +189,12 @@ fn anti_entropy_converges_late_after_lost_messages() {
         let Some(found) = counterexample(one, 4, |trial| !trial.reaches_all_in_time()) else {
             continue;
         };
+
         let late_one = trial(one.0, seed, &Faults { lost: found, ..Faults::default() });
         assert!(late_one.reaches_all(), "seed {seed}");
         late += 1;
     }
+
     assert!(late > 0, "a few lost messages are enough");
 }
 
@@ -199,10 +207,12 @@ fn rumor_mongering_dies_out_with_the_calculated_probability() {
     let dead: Vec<u64> = (0..TRIALS)
         .filter(|seed| !trial(Protocol::RumorMongering, *seed, &Faults::default()).reaches_all())
         .collect();
+
     let expected = extinction_probability();
     let deviation = (expected * (1.0 - expected) / TRIALS as f64).sqrt();
     let found = dead.len() as f64 / TRIALS as f64;
     assert!((found - expected).abs() < 3.0 * deviation, "{found} of {expected}");
+
     for seed in dead.into_iter().take(16) {
         let helped = trial(Protocol::RumorWithAntiEntropy, seed, &Faults::default());
         assert!(helped.reaches_all(), "seed {seed}");
@@ -212,9 +222,11 @@ fn rumor_mongering_dies_out_with_the_calculated_probability() {
 /// The probability that some node is not reached from node 0 if each node sends the rumor to
 /// [`FANOUT`] random nodes. Calculated by enumerating all possible choices.
 fn extinction_probability() -> f64 {
+    // Each set of nodes is a bit mask. A `way` has one digit for each node: its index in `draws`.
     let draws: Vec<u32> =
         (0..1_u32 << NODES).filter(|set| set.count_ones() as usize == FANOUT).collect();
     let ways = draws.len().pow(NODES as u32);
+
     let dead = (0..ways).filter(|way| {
         let drawn = |node: usize| draws[way / draws.len().pow(node as u32) % draws.len()];
         let mut reached = 1_u32;

@@ -112,6 +112,7 @@ impl Gossiper {
         if !self.known_rumors.lock().expect("not poisoned").insert(rumor) {
             return;
         }
+
         if self.protocol.uses_rumor_mongering() {
             for to in self.random_nodes() {
                 Self::send_rumors(cx, to, PUSH, &[rumor]);
@@ -132,6 +133,7 @@ impl Gossiper {
         for rumor in theirs {
             self.on_rumor(cx, *rumor, false);
         }
+
         let known_rumors = self.known_rumors.lock().expect("not poisoned").clone();
         let lacking: Vec<Rumor> =
             known_rumors.into_iter().filter(|one| !theirs.contains(one)).collect();
@@ -144,9 +146,11 @@ impl Gossiper {
     fn on_timer(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         cx.send_after(PERIOD, me, Bytes::new());
+
         for (rumor, unacked) in &self.unacked {
             unacked.iter().for_each(|to| Self::send_rumors(cx, *to, PUSH, &[*rumor]));
         }
+
         if self.protocol.uses_anti_entropy() {
             let known_rumors: Vec<Rumor> =
                 self.known_rumors.lock().expect("not poisoned").iter().copied().collect();
@@ -172,6 +176,7 @@ impl Actor for Gossiper {
         let Some((what, rumors)) = payload.split_first() else {
             return;
         };
+
         match *what {
             NEW => rumors.iter().for_each(|one| self.on_rumor(cx, *one, true)),
             PUSH => {

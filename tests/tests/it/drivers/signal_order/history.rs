@@ -38,10 +38,12 @@ impl History {
         self.items[usize::from(index)].lane
     }
 
+    /// Records the arrival of an item. Fails if it was overtaken or has arrived before.
     pub(super) fn on_arrived(&mut self, index: u8) -> Result<(), String> {
         let is_late = self.has_taken_effect(index);
         let item = &mut self.items[usize::from(index)];
         item.has_arrived = true;
+
         match &item.overtaken_by {
             Some(signal) => Err(format!("{signal} overtook {:?}", item.kind)),
             None if is_late => Err(format!("{:?} was overtaken or duplicated", item.kind)),

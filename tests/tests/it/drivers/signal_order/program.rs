@@ -116,6 +116,7 @@ impl Party {
         cx.send_after(delay, cx.me(), Bytes::new());
     }
 
+    /// Performs one random operation on the other party.
     fn step(&mut self, cx: &mut ActorContext<'_>, own: &mut History, other: ProcessId) {
         let lane = self.rng.pick(self.lanes);
         match self.rng.below(13) {
@@ -154,6 +155,7 @@ impl Party {
         payload.into()
     }
 
+    /// Checks a signal against both histories. An error describes the violated rule.
     fn on_signal(
         &mut self,
         signal: Signal,

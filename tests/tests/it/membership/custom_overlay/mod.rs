@@ -81,6 +81,7 @@ fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
     let all = [0, 1, 2, 3, 4, 5, 6, 7];
     (1..8).for_each(|node| _ = world.join(node, node - 1));
     assert_rings(&mut world, MINUTE / 3, &[&all]);
+
     world.partition(&[&all[..4], &all[4..]]);
     assert_rings(&mut world, MINUTE, &[&all[..4], &all[4..]]);
     world.heal();
@@ -101,6 +102,7 @@ fn a_failed_custom_check_is_reported_and_shrunk() {
     let scenario = |seed| Scenario { seed, ..base.clone() };
     let fails = |it: &Scenario| it.faults_left().len() > 2 && !it.run().violations.is_empty();
     let failing = (0..20).map(scenario).find(fails).expect("a run with a restart");
+
     let (small, kind) = shrink::shrink(&failing, || {}).unwrap();
     assert_eq!(kind, ViolationKind::Views);
     assert_eq!(small.run().violations[0].explanation, "a node has restarted");
@@ -117,10 +119,12 @@ fn an_overlay_that_cannot_replace_its_gateway_is_found() {
         let base = Scenario { load: Load::None, span: MINUTE / 6, ..overlay.scenario() };
         sweep(0..6, 2, |seed| Scenario { seed, ..base.clone() }.run())
     };
+
     let alone = swept(overlay);
     let (seed, report) = alone.failed.first().expect("a run in which the gateway fails");
     let text = &report.violations[0].explanation;
     assert!(text.starts_with("not healed by itself 300s after node 0 died"), "{alone}");
+
     let command = Scenario { seed: *seed, ..overlay.scenario() }.command("");
     let program = std::env::args().next().unwrap();
     assert!(command.starts_with(&format!("PARTISAN_SIM_SEED={seed} ")), "{command}");
@@ -161,8 +165,10 @@ fn the_explorer_runs_the_ring_and_its_custom_check() {
         let cluster = cluster::Cluster::custom(2, overlay, cluster::Load::Join);
         explore(&cluster, &Scope { order: Order::Sending, ..cluster.scope(tier::pick(0, 1)) })
     };
+
     let sound = run(RING);
     assert!(sound.is_exhausted(), "{sound} {:?}", sound.counterexample);
+
     let counts: CheckOverlay = |nodes| Err(format!("{} nodes are too few", nodes.len()));
     let found = run(CustomOverlay::new("Ring", RING.create, counts)).counterexample;
     let found = found.expect("the check fails").to_string();
@@ -181,6 +187,7 @@ fn a_report_shows_the_ring_and_its_messages() {
 #[test]
 fn a_peer_without_the_feature_gets_no_custom_message() {
     let mut world = world(2);
+    // Node 1 appears to lack the feature. Any custom message to it fails the test.
     world.rule(|sent| match sent.frame {
         Frame::Hello(hello) if sent.from == 1 => {
             let mut hello = hello.clone();
@@ -190,9 +197,12 @@ fn a_peer_without_the_feature_gets_no_custom_message() {
         Frame::Control(ControlMessage::Custom(_)) if sent.to == 1 => panic!("{sent:?}"),
         _ => Verdict::Pass,
     });
+
     world.join(0, 1);
     world.run_for(MINUTE / 6);
+
     let counters = world.hosts()[0].node().unwrap().counters();
+    // A session has opened, but node 0 stays alone.
     assert!(counters.sessions > 0 && world.agree(&[0]), "{counters:?}");
 }
 
@@ -204,6 +214,7 @@ fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
     let incarnation = partisan_proto::Incarnation(1);
     let now = partisan_proto::Instant::ZERO;
     let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
+
     let started = Node::start(now, options, config, &mut Default::default());
     assert_eq!(started.err(), Some(ConfigError::NoManager));
 }
@@ -224,6 +235,7 @@ fn the_ring_runs_on_endpoints_and_recovers_from_their_stored_state() {
         network.run_for(MINUTE / 3);
         assert_eq!((RING.check)(&[0, 1, 2, 3].map(|index| network[index].node())), Ok(()));
     };
+
     for index in 0..4 {
         network.start(|_| {}).unwrap();
         start(&mut network, index, None);
@@ -233,6 +245,7 @@ fn the_ring_runs_on_endpoints_and_recovers_from_their_stored_state() {
         }
     }
     assert_ring(&mut network);
+
     for index in 0..4 {
         let mut stored = None;
         network.restart(index, |options| stored = options.stored.take()).unwrap();
@@ -260,13 +273,16 @@ async fn machines_recover(simulation: Simulation) -> Result<(), Box<dyn Error>> 
         let name = partisan_proto::NodeName::new(name).unwrap();
         simulation.network().node(name.id()).expect("the node runs")
     };
+
     pass(Duration::from_secs(1)).await;
     for name in &names[1..] {
         node(name).sync_join(Contact::at("one:9000".parse()?), MINUTE).await?;
     }
+
     simulation.trouble(MINUTE / 2, &Simulation::FAULTS).await;
     simulation.restart_in_turn().await;
     pass(MINUTE).await;
+
     assert_eq!(names.map(|name| node(name).neighbors().len()), [2; 3]);
     Ok(())
 }
