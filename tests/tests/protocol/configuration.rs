@@ -69,17 +69,20 @@ fn every_duration_may_be_the_maximum() {
         (connections.retry_least, connections.retry_most) = (FOREVER, FOREVER);
         connections.keep_alive.idle_timeout = FOREVER;
         connections.keep_alive.ping_timeout = FOREVER;
+
         let options = WorldOptions { config: Arc::new(config), ..WorldOptions::default() };
         let mut world = World::new(options);
         check::watch(&mut world);
         world.add_nodes(6);
         (1..6).for_each(|node| _ = world.join(node, 0));
         world.run_for(Duration::from_secs(10));
+
         world.broadcast(1, "to all");
         world.relay(1, 5, ChannelId::DEFAULT, None, "to one");
         world.crash(2);
         world.leave(3);
         world.run_for(Duration::from_secs(600));
+
         assert_eq!(world.violations(), []);
     }
 }

@@ -51,6 +51,7 @@ fn options() -> KeyedOptions {
     KeyedOptions::new("witnesses").unwrap()
 }
 
+/// Calls the key `a` through the router on `node`.
 fn call(world: &mut World, node: usize) -> Result<(u64, NodeId), KeyedError> {
     let router = options().router::<Witness>(world.hosts()[node].name().id());
     let call = KeyedCall { key: "a".into(), timeout: Duration::from_secs(20), call: () };
@@ -97,10 +98,13 @@ fn a_server_with_a_pending_call_is_not_idle_until_the_call_times_out() {
     let named = Some(options().router_name().clone());
     world.spawn_with(0, Box::new(router), SpawnOptions { name: named, ..SpawnOptions::default() });
     world.run_for(2 * LEASE);
+
+    // The call is still pending after four lease lengths, and has timed out after six.
     let call = KeyedCall { key: "a".into(), timeout: 5 * LEASE, call: () };
     world.ask(0, &options().router::<Mute>(name.id()), &call, None, |_, _| {});
     world.run_for(4 * LEASE);
     assert_eq!(counts.servers(), 1);
+
     world.run_for(2 * LEASE);
     assert_eq!((counts.servers(), counts.crashes()), (0, 0));
     assert_eq!(world.violations(), []);
@@ -126,6 +130,7 @@ fn a_key_fails_over_to_the_majority_side_with_a_higher_fencing_token() {
             let router = KeyRouter::new(options(), |it| ServerProcess::new(Witness(it)));
             world.spawn_with(node, Box::new(router), named(options().router_name().clone()));
         }
+
         let (fence, owner) = call(&mut world, 0).unwrap();
         assert_eq!([1, 2].map(|node| call(&mut world, node).unwrap()), [(fence, owner); 2]);
 

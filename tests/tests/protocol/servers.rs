@@ -160,6 +160,7 @@ fn check_ledger(seed: u64, ledger: &Ledger, dead_customers: u64) {
         once.dedup();
         assert_eq!(once.len(), sums.len(), "seed {seed}: bank {start_count} replied a sum twice");
     }
+    // Each live customer may have one call pending, and each dead one may have left one.
     let waiting = ledger.sent - ledger.completed;
     assert!(waiting <= (NODES as u64 - 1) + dead_customers, "seed {seed}: too many calls are open");
 }
@@ -173,6 +174,7 @@ fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
         let ledger = Arc::default();
         let mut world = cluster(seed, &ledger);
         let mut killed = 0;
+
         for round in 0..6 {
             world.run_for(Duration::from_secs(3));
             let dice = draw(seed, Label::Application, 99, round);
@@ -188,6 +190,7 @@ fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
                 }
             }
         }
+
         world.heal();
         let before = ledger.lock().unwrap().completed;
         world.run_for(Duration::from_secs(120));

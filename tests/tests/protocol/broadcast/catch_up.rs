@@ -45,11 +45,13 @@ fn a_client_that_restarts_without_its_state_gets_earlier_broadcasts() {
         let (mut world, ledger) = cluster(seed, &["server", "client", "client"]);
         Work::Broadcast { node: 1, count: 3 }.perform(&mut world);
         world.run_for(MINUTE);
+
         world.crash_as(2, Death::Process);
         world.run_for(Duration::from_secs(5 * (seed % 3)));
         world.restart(2, WITHOUT_STATE);
         world.join(2, 0);
         world.run_for(MINUTE);
+
         assert_eq!(broadcast::problem(&world, &ledger), None, "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
@@ -65,8 +67,10 @@ fn a_restarted_client_retries_broadcasts_after_its_first_requests_failed() {
         let client = world.add_tagged(config(true), vec![Tag::new("client").unwrap()]);
         world.join(client, 0);
         world.run_for(MINUTE);
+
         Work::Broadcast { node: 0, count: 3 }.perform(&mut world);
         world.run_for(MINUTE);
+
         world.crash_as(client, Death::Process);
         world.restart(client, WITHOUT_STATE);
         let blocked_until = world.now() + MINUTE;
@@ -74,8 +78,10 @@ fn a_restarted_client_retries_broadcasts_after_its_first_requests_failed() {
             Frame::Broadcast(_) if frame.at < blocked_until => Verdict::Drop,
             _ => Verdict::Pass,
         });
+
         world.join(client, 0);
         world.run_for(2 * MINUTE);
+
         assert_eq!(broadcast::problem(&world, &ledger), None, "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }

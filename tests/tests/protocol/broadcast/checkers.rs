@@ -91,11 +91,14 @@ fn rewrite(sent: &InFlight<'_>, change: impl Fn(&mut BroadcastMessage)) -> Verdi
 #[test]
 fn lost_and_duplicated_broadcasts_are_repaired() {
     assert_eq!(violations(|_| Verdict::Pass), []);
+
     let double = |sent: &InFlight<'_>| match sent.frame {
         Frame::Broadcast(_) => Verdict::Duplicate,
         _ => Verdict::Pass,
     };
     assert_eq!(violations(double), []);
+
+    // Node 4 loses the first 20 broadcast frames that do not belong to the store.
     let mut left = 20;
     let lose = move |sent: &InFlight<'_>| match is_broadcast_to_node_4(sent, false) && left > 0 {
         true => {
@@ -177,6 +180,7 @@ fn hide_parent(sent: &InFlight<'_>) -> Verdict {
 fn a_link_that_is_eager_at_only_one_end_is_reported() {
     let (mut world, _) = cluster(configured(|_| {}));
     assert_eq!(crooked(&world, 0), None);
+
     world.rule(hide_parent);
     broadcast_round(&mut world);
     assert_eq!(crooked(&world, 0).map(|violation| violation.kind), Some(ViolationKind::Tree));
@@ -209,6 +213,7 @@ fn a_second_delivery_is_reported() {
         key: Bytes::new(),
         payload: Notice { from: 1, number: 1_000_000 }.write(),
     });
+
     let mut watch = Watch::default();
     let mut deliver = |node, times| {
         let actions = vec![Action::DeliverBroadcast(message.clone()); times];
@@ -220,6 +225,8 @@ fn a_second_delivery_is_reported() {
         watch.on_step(&step, &world, &mut violations);
         violations.iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
+
+    // `deliver(node, times)`: a duplicate counts both across steps and within one.
     assert_eq!(deliver(2, 1), []);
     assert_eq!(deliver(2, 1), [ViolationKind::Duplicate]);
     assert_eq!(deliver(3, 2), [ViolationKind::Duplicate]);
@@ -232,11 +239,15 @@ fn broadcasts_for_unknown_handlers_do_no_harm() {
         broadcast.handlers.insert(other.clone(), HandlerOptions::default());
     });
     let (mut world, ledger) = cluster(configured(|_| {}));
+
+    // Only this node has the handler `other`.
     let node = world.add_node_with(Arc::new(config), None);
     world.join(node, 0);
     world.run_for(Duration::from_secs(30));
+
     world.broadcast_to(node, HandlerId::of(&other), Bytes::new(), "unknown elsewhere");
     broadcast_round(&mut world);
+
     assert_eq!((problem(&world, &ledger), world.violations()), (None, &[][..]));
     let unhandled = |node: usize| {
         let node = world.hosts()[node].node().expect("the node is live");

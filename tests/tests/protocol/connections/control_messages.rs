@@ -82,6 +82,8 @@ fn a_server_batches_its_reports_of_clients_that_crash_together() {
         }
     }
     world.run_for(5 * SECOND);
+
+    // Count the frames in which server 0 reports lost clients, and the clients in them.
     let reported = std::rc::Rc::new(std::cell::Cell::new(0));
     let lost = reported.clone();
     let frames = count_frames(&mut world, move |sent| match sent.frame {
@@ -93,8 +95,10 @@ fn a_server_batches_its_reports_of_clients_that_crash_together() {
         }
         _ => false,
     });
+
     (2..2 + CLIENTS).for_each(|client| world.crash_as(client, Death::Process));
     world.run_for(SECOND);
+
     assert_eq!(reported.get(), CLIENTS);
     assert!(frames.get() <= 3, "{} frames", frames.get());
     assert_eq!(world.violations(), []);

@@ -30,10 +30,12 @@ fn mesh(seed: u64) -> World {
 fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
     for seed in 0..tier::pick(1, 10) {
         let mut world = mesh(seed);
+
         world.pause(7);
         let noticed =
             |world: &World| (0..NODES).all(|node| node == 7 || !world.is_connected(node, 7));
         assert!(world.run_until(noticed, Duration::from_secs(10)), "seed {seed}");
+
         for node in (0..NODES).filter(|node| *node != 7) {
             let notifications =
                 world.notifications(node).iter().map(|(_, notifications)| notifications);
@@ -50,6 +52,7 @@ fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
                 panic!("seed {seed}, node {node}: {about:?}");
             };
         }
+
         world.resume(7);
         let back = |world: &World| (0..NODES).all(|node| node == 7 || world.is_connected(node, 7));
         assert!(world.run_until(back, Duration::from_secs(60)), "seed {seed}");
@@ -77,6 +80,7 @@ fn all_peers_notice_a_hanging_node(world: &mut World) {
     };
     let max_peers = (0..nodes).map(|node| peers(world, node).len()).max();
     assert!(max_peers > Some(8), "no node has many sessions: {max_peers:?}");
+
     for hanging in 0..nodes {
         let peers = peers(world, hanging);
         world.pause(hanging);
@@ -118,6 +122,7 @@ fn servers_and_clients_notice_each_other_hanging_within_ten_seconds() {
             world.join(number, number % 2);
         }
     }
+
     world.run_for(Duration::from_secs(60));
     all_peers_notice_a_hanging_node(&mut world);
 }

@@ -41,6 +41,8 @@ fn a_lane_that_is_reset_whenever_it_opens_is_redialed_ten_times_a_second() {
         world.hosts().iter().filter_map(|host| host.node()).map(|it| it.counters().dialled).sum()
     };
     let before = dials(&world);
+
+    // Ten seconds in steps of 10 ms, so ten dials a second make 100.
     for _ in 0..1_000 {
         let connections = world.hosts()[0].node().unwrap().connections().len();
         if connections > 1 {
@@ -48,15 +50,19 @@ fn a_lane_that_is_reset_whenever_it_opens_is_redialed_ten_times_a_second() {
         }
         world.run_for(Duration::from_millis(10));
     }
+
     let dials = dials(&world) - before;
     assert!((20..=110).contains(&dials), "{dials}");
 }
 
+/// Resets all connections of node `flaky` for two minutes. Few sessions may open in the second
+/// minute, and the node must reconnect afterward.
 fn check(manager: &ManagerConfig, flaky: usize) {
     let intervals = [200, 2_000].map(Duration::from_millis);
     for seed in 0..tier::pick(1, 4) {
         let interval = intervals[seed as usize % intervals.len()];
         let mut world = formed(seed, manager, NODES);
+
         let mut before = 0;
         for _minute in 0..2 {
             before = sessions(&world);
@@ -66,9 +72,11 @@ fn check(manager: &ManagerConfig, flaky: usize) {
                 world.run_for(interval);
             }
         }
+
         let opened = sessions(&world) - before;
         println!("{opened} sessions a minute with a reset of node {flaky} every {interval:?}");
         assert!(opened < MAX_SESSIONS_PER_MINUTE, "seed {seed}: {opened} under {manager:?}");
+
         let is_back = |world: &World| {
             world.hosts()[flaky].node().is_some_and(|node| !node.connections().is_empty())
         };
@@ -93,6 +101,7 @@ fn formed(seed: u64, manager: &ManagerConfig, nodes: usize) -> World {
 }
 
 /// How many sessions have opened in the cluster.
+/// Both ends report a session, so the notifications are halved.
 fn sessions(world: &World) -> usize {
     let all = (0..NODES).flat_map(|node| world.notifications(node));
     all.filter(|(_, it)| matches!(it, Notification::NodeUp { .. })).count() / 2

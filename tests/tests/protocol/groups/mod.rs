@@ -88,6 +88,7 @@ impl Cluster {
         })
     }
 
+    /// Starts the group server of a node, and a member that follows the group.
     fn start(&mut self, node: usize) {
         let (actor, options) = Service::Groups.program();
         self.world.spawn_with(node, actor, options);
@@ -167,14 +168,18 @@ fn live_nodes_stay_while_their_sessions_break_and_others_join_crash_and_restart(
             cluster.start(node);
             cluster.set(round, "typing");
             cluster.await_agreement(3 * SECOND);
+
             cluster.crash(NODES - 1 - round);
             cluster.await_agreement(SECOND * 9 / 2);
+
             cluster
                 .world
                 .restart(NODES - 1 - round, Restart { keep_state: true, new_address: false });
             cluster.start(NODES - 1 - round);
             cluster.await_agreement(10 * SECOND);
         }
+
+        // The last three nodes are the ones that crashed.
         cluster.assert_none_left(&Vec::from_iter(0..NODES - 3));
     }
 }
@@ -189,10 +194,12 @@ fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
     (1..NODES).for_each(|node| _ = cluster.world.join(node / 2, node));
     cluster.world.run_for(40 * SECOND);
     let mut cluster = cluster.with_group_servers();
+
     let leaf = NODES - 1;
     cluster.world.remove(leaf / 2, leaf);
     cluster.world.run_for(SECOND / 50);
     cluster.crash(leaf);
+
     cluster.await_agreement(10 * SECOND);
 }
 
@@ -205,18 +212,22 @@ fn no_member_is_removed_when_a_session_with_a_still_unknown_joining_node_closes(
     cluster.world.join(node, 0);
     cluster.world.run_for(20 * SECOND);
     let peer = cluster.peer_of(node);
+
+    // Keep `peer` from learning of the new node's member until their session has closed.
     let is_dropping = Rc::new(Cell::new(true));
     let drops = is_dropping.clone();
     cluster.world.rule(move |sent: &InFlight<'_>| match sent.frame {
         Frame::Broadcast(_) | Frame::App { .. } if sent.to == peer && drops.get() => Verdict::Drop,
         _ => Verdict::Pass,
     });
+
     cluster.start(node);
     cluster.world.run_for(SECOND);
     let _block = cluster.separate(&[node], &[peer]);
     cluster.world.run_for(SECOND / 5);
     is_dropping.set(false);
     cluster.world.run_for(10 * SECOND);
+
     cluster.await_agreement(10 * SECOND);
     cluster.assert_none_left(&Vec::from_iter(0..=NODES));
 }
@@ -233,6 +244,7 @@ fn two_nodes_that_cannot_connect_keep_each_others_members_and_get_updates_prompt
             [0, peer].into_iter().for_each(|node| cluster.set(node, text));
             cluster.await_agreement(2 * SECOND);
         }
+
         assert!(!cluster.world.is_connected(0, peer));
         cluster.assert_none_left(&Vec::from_iter(0..NODES));
     }
@@ -257,14 +269,17 @@ fn stale_updates_from_a_healed_minority_remove_no_member_on_the_majority_side() 
         let majority = Vec::from_iter(0..NODES);
         let majority: Vec<_> =
             majority.into_iter().filter(|node| !minority.contains(node)).collect();
+
         let block = cluster.separate(&minority, &majority);
         cluster.world.run_for(5 * SECOND);
         assert!(!cluster.users[&0].2.lock().unwrap().left.is_empty());
         [0, majority[0]].into_iter().for_each(|node| cluster.set(node, "apart"));
         cluster.world.run_for(SECOND);
+
         drop(block);
         cluster.world.join(0, majority[0]);
         cluster.await_agreement(25 * SECOND);
+
         cluster.world.run_for(15 * SECOND);
         cluster.await_agreement(Duration::ZERO);
         cluster.assert_none_left(&majority);
@@ -281,6 +296,7 @@ fn updates_that_all_nodes_missed_are_repaired_by_neighbors_without_relaying() {
             Frame::Broadcast(it) if it.payload.windows(4).any(|it| it == b"lost") => Verdict::Drop,
             _ => Verdict::Pass,
         });
+
         // The group name and the values all contain "lost", so each of these broadcasts is dropped.
         let member = cluster.users[&3].0;
         let join = GroupCall::Join(ProcessName::new("lost").unwrap(), member);
@@ -288,6 +304,7 @@ fn updates_that_all_nodes_missed_are_repaired_by_neighbors_without_relaying() {
         cluster.set(3, "lost");
         cluster.world.run_for(SECOND / 2);
         cluster.set(3, "lost again");
+
         cluster.await_agreement(4 * SECOND);
         assert_eq!(relayed.get(), 0);
     }
@@ -305,6 +322,7 @@ fn a_new_group_server_learns_names_and_values_across_nodes_without_group_servers
     let register = GroupCall::Register(room(), holder);
     cluster.world.ask(far, &GroupServer::on(holder.node), &register, None, |_, _| {});
     cluster.world.run_for(20 * SECOND);
+
     cluster.start(0);
     let rival = cluster.users[&0].0;
     let is_taken = Rc::new(Cell::new(false));
@@ -314,8 +332,10 @@ fn a_new_group_server_learns_names_and_values_across_nodes_without_group_servers
         result.set(reply == Ok(GroupReply::Taken(holder)));
     });
     cluster.world.run_for(2 * SECOND);
+
     assert!(is_taken.get());
     cluster.await_agreement(Duration::ZERO);
+
     cluster.world.run_for(200 * SECOND);
     cluster.assert_none_left(&[0, far]);
 }
@@ -336,10 +356,12 @@ fn a_node_without_the_direct_updates_feature_gets_updates_through_the_broadcast_
     };
     let mut cluster =
         Cluster::without_group_servers(1, Config::default(), hide_feature).with_group_servers();
+
     let listed = count_frames(
         &mut cluster.world,
         |sent| matches!(sent.frame, Frame::Broadcast(it) if it.key.len() == 1 + 4 * 8),
     );
+
     cluster.set(0, "typing");
     cluster.await_agreement(SECOND / 2);
     assert!(listed.get() >= 2 * (NODES - 1), "{}", listed.get());

@@ -107,6 +107,7 @@ fn topics_are_cheap_with_sessions_on_demand() {
         };
         assert!(row.is_complete && is_cheap, "{row:?}");
     }
+
     // The cost of a join depends on its random walks, so the median counts.
     for (event, mut frames) in topics_frames {
         frames.sort_by(f64::total_cmp);

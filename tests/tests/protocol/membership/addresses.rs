@@ -28,6 +28,7 @@ fn all_lanes_to_a_node_without_an_address_are_dialed_and_redialed_at_the_address
     let mut world = world();
     world.join(0, 1);
     assert!(world.run_until(|world| world.is_connected(0, 1), SOON));
+
     world.cut(0, 1, partisan_sim::Cut::Reset);
     assert!(world.run_until(|world| !world.is_connected(0, 1), SOON));
     assert!(world.run_until(|world| world.is_connected(0, 1), SOON));
@@ -41,8 +42,10 @@ fn a_join_succeeds_although_the_contact_forgot_the_last_session() {
     world.join(1, 0);
     let both = |world: &World| world.members(0).len() == 2 && world.members(1).len() == 2;
     assert!(world.run_until(|world| both(world) && world.is_connected(0, 1), SOON));
+
     world.remove(1, 0);
     assert!(world.run_until(|world| !world.is_connected(0, 1), SOON));
+
     world.join(0, 1);
     assert!(world.run_until(|world| world.is_connected(0, 1), 5 * SOON));
 }
@@ -56,6 +59,7 @@ fn a_join_reaches_the_node_that_has_the_address_of_a_dead_peer() {
         world.add_nodes(2);
         world.join(0, 3);
         assert!(world.run_until(|world| world.is_connected(0, 3), SOON));
+
         world.crash_as(3, Death::Machine);
         world.crash(2);
         world.swap_addresses(2, 3);
@@ -64,6 +68,7 @@ fn a_join_reaches_the_node_that_has_the_address_of_a_dead_peer() {
         let suspects = |world: &World| world.notifications(0).iter().any(is_suspicion);
         assert!(!waits_for_suspicion || world.run_until(suspects, 5 * SOON));
         assert!(world.is_connected(0, 3));
+
         world.join(0, 2);
         assert!(world.run_until(|world| world.is_connected(0, 2), SOON));
     }
@@ -77,6 +82,7 @@ fn a_join_succeeds_if_only_the_connected_contact_can_dial() {
     world.network_mut().refuse_dials(2, true);
     world.join(2, 0);
     assert!(world.run_until(|world| world.is_connected(0, 2), SOON));
+
     let before = world.notifications(0).len();
     world.join(0, 2);
     let joined = |(_, note): &_| matches!(note, Notification::JoinEnded { result: Ok(_) });

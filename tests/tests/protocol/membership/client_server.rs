@@ -116,6 +116,8 @@ impl Star {
         self.world.partition(&[&live, &dead]);
     }
 
+    /// Resets all connections of the clients. They must reconnect, and no session between two
+    /// servers may close meanwhile.
     fn disconnect_clients(&mut self) -> Result<(), String> {
         let before = self.losses_among_servers();
         for client in &self.clients {
@@ -168,11 +170,13 @@ impl Star {
     /// clients are balanced over the servers.
     fn check_balance(&mut self) -> Result<(), String> {
         (0..600).try_for_each(|_| self.await_clients(Duration::ZERO))?;
+
         let client_counts = self.client_counts();
         let fair = 2 * self.clients.len() / self.servers.len();
         if !client_counts.iter().all(|share| (fair / 2..=fair * 3 / 2).contains(share)) {
             return Err(format!("the shares are {client_counts:?}, and {fair} is fair"));
         }
+
         let config = ClientServerConfig::default();
         let has_wrong_server_count =
             |it: &&usize| star::kept(&self.world, **it).len() != config.servers;
@@ -191,6 +195,7 @@ fn run_workload(seed: u64) -> Result<(), String> {
     let clients = max_clients - stream.below(max_clients / 4);
     let mut operations = vec![MassDisconnection, RollingRestart, Outage, AddServer, ReplaceServers];
     let mut star = Star::new(seed, clients, OnDemandConfig::enabled());
+
     let mut done = Vec::new();
     let mut result = Ok(());
     while result.is_ok() && !operations.is_empty() {
@@ -199,6 +204,7 @@ fn run_workload(seed: u64) -> Result<(), String> {
         result = star.perform(operation);
         star.world.run_for(stream.span(Duration::ZERO, MINUTE));
     }
+
     result
         .and_then(|()| star.check_balance())
         .map_err(|problem| format!("with {clients} clients, after {done:?}: {problem}"))
@@ -253,14 +259,18 @@ fn a_failover_skips_the_servers_of_earlier_deployments() {
 fn a_client_finds_a_server_that_it_believes_to_be_down() {
     let mut star = Star::new(1, 3, OnDemandConfig::default());
     (0..5).for_each(|_| star.add_server());
+
     star.world.crash(0);
     star.world.run_for(5 * SECOND);
     (1..star.servers.len())
         .for_each(|index| star.world.crash_as(star.servers[index], Death::Process));
     star.world.run_for(SECOND);
+
     star.world.restart(0, WITH_STATE);
     star.silence_dead_hosts();
     star.world.run_for(MINUTE);
+
+    // All three clients are connected to the first server.
     assert_eq!(star.client_counts()[0], 3);
 }
 
@@ -270,6 +280,7 @@ fn rebalancing_clients_loses_no_message_and_no_broadcast() {
     let mut star = Star::new(1, 6, OnDemandConfig::enabled());
     (0..3).for_each(|_| star.add_server());
     let before = star.client_counts();
+
     let mut sent = 0;
     for turn in 0..tier::pick(240, 2_400) {
         for (index, client) in star.clients.iter().copied().enumerate() {
@@ -283,6 +294,7 @@ fn rebalancing_clients_loses_no_message_and_no_broadcast() {
         star.world.run_for(tier::pick(SECOND, SECOND / 10));
     }
     star.world.run_for(10 * SECOND);
+
     assert_ne!(star.client_counts(), before);
     let delivered: usize = star.world.live().map(|node| star.world.deliveries(node).len()).sum();
     assert_eq!(delivered, sent);
@@ -295,34 +307,42 @@ fn rebalancing_clients_loses_no_message_and_no_broadcast() {
 fn a_client_without_sessions_on_demand_is_not_rebalanced() {
     let mut star = Star::new(1, 6, OnDemandConfig::default());
     let before = star.client_counts();
+
     (0..3).for_each(|_| star.add_server());
     star.world.run_for(5 * MINUTE);
+
     assert_eq!(star.client_counts(), [&before[..], &[0, 0, 0]].concat());
 }
 
 #[test]
 fn a_client_keeps_as_many_servers_as_its_application_joins() {
     let mut star = Star::new(1, 4, OnDemandConfig::enabled());
+    // Each client joins all three servers, one more than it keeps by default.
     for client in &star.clients {
         star.servers.iter().for_each(|server| _ = star.world.join(*client, *server));
     }
+
     (0..2).for_each(|_| star.add_server());
     star.world.run_for(5 * MINUTE);
+
     star.clients.iter().for_each(|client| assert_eq!(star.servers_of(*client).len(), 3));
 }
 
 #[test]
 fn rebalancing_keeps_a_session_open_while_monitors_use_it() {
     let mut star = Star::new(1, 8, OnDemandConfig::enabled());
+    // All eight clients monitor a process on the first server.
     let (watched, _) = Probe::spawn(&mut star.world, 0, |_| {});
     let watch =
         |client: &usize| Probe::spawn(&mut star.world, *client, move |cx| _ = cx.monitor(watched));
     let logs: Vec<_> = star.clients.iter().map(watch).collect();
+
     (0..3).for_each(|_| star.add_server());
     star.world.run_for(5 * MINUTE);
     assert_eq!(star.client_counts()[0], 8);
     assert!(logs.iter().all(|(_, log)| log.lock().unwrap().is_empty()));
 
+    // The exit ends the monitors, so clients may leave the first server.
     Probe::spawn(&mut star.world, 0, move |cx| cx.exit(watched, ExitReason::Kill));
     star.world.run_for(MINUTE);
     assert!(star.client_counts()[0] < 8);

@@ -96,9 +96,11 @@ fn nodes_form_one_cluster_under_faults_and_a_node_that_leaves_stays_out() {
         let leaver = random.below(NODES);
         let crash_after = random.below(20) as u64;
         let downtime = 1 + random.below(20) as u64;
+
         world.partition(&[&all[..split_at], &all[split_at..]]);
         let drivers = Default::default();
         let mut cluster = Cluster { world, drivers, random, is_provider_faulty: true };
+
         cluster.run_for(crash_after);
         cluster.world.crash(crashed);
         cluster.run_for(downtime);

@@ -49,8 +49,10 @@ fn handlers_get_each_version_once_and_end_with_the_current_members() {
         assert!(form_mesh(&mut world), "seed {seed}");
         // After this second all event managers have started. The cluster may form faster than that.
         world.run_for(Duration::from_secs(1));
+
         world.leave(NODES - 1);
         world.run_for(Duration::from_secs(30));
+
         for (node, recorded) in recorded.iter().enumerate() {
             let (versions, last) = &*recorded.lock().unwrap();
             let members: BTreeSet<NodeId> = world.hosts()[node]

@@ -63,12 +63,15 @@ fn joined(world: &World, node: usize) -> usize {
 fn all_nodes_forget_a_member_after_the_configured_downtime() {
     for seed in tier::seeds(0..9) {
         let mut world = cluster_with(seed, 5, forget_after_ten_minutes());
+
         world.crash_as(4, if seed % 2 == 0 { Death::Process } else { Death::Machine });
         world.run_for(9 * MINUTE);
         assert!((0..4).all(|node| world.members(node).contains(&4)), "seed {seed}: too early");
+
         world.run_for(4 * MINUTE);
         assert!(are_meshes(vec![vec![0, 1, 2, 3]])(&world), "seed {seed}");
         world.run_for(2 * HOUR);
+
         // Neither a node that restarts with its stored state nor a new node brings the forgotten
         // member back.
         world.crash(1);
@@ -78,6 +81,7 @@ fn all_nodes_forget_a_member_after_the_configured_downtime() {
         world.run_for(HOUR);
         assert!(are_meshes(vec![vec![0, 1, 2, 3, new_node]])(&world), "seed {seed}");
         assert_eq!((forgotten_count(&world, 0), forgotten_count(&world, 3)), (1, 1), "seed {seed}");
+
         world.restart(4, WITH_STATE);
         assert!(world.run_until(are_meshes(vec![(0..6).collect()]), 5 * MINUTE), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
@@ -86,14 +90,17 @@ fn all_nodes_forget_a_member_after_the_configured_downtime() {
 
 #[test]
 fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
+    // The seed, the nodes in each half, and the length of the partition.
     let runs = [(0, 1, 6 * HOUR), (1, 3, 6 * HOUR), (2, 3, 3 * DAY), (3, 1, 3 * DAY)];
     for (seed, half, away) in runs.into_iter().take(tier::pick(1, runs.len())) {
         let mut world = cluster_with(seed, 2 * half, forget_after_ten_minutes());
         let before = incarnations(&world);
+
         let (one, other): (Vec<_>, Vec<_>) = (0..2 * half).partition(|node| *node < half);
         world.partition(&[&one, &other]);
         world.run_for(away);
         assert!(are_meshes(vec![one, other])(&world), "seed {seed}");
+
         world.heal();
         let all = are_meshes(vec![(0..2 * half).collect()]);
         assert!(world.run_until(all, 65 * MINUTE), "seed {seed}");
@@ -108,13 +115,16 @@ fn the_halves_of_a_long_partition_reunite_with_the_same_incarnations() {
 fn only_two_nodes_that_cannot_reach_each_other_forget_each_other() {
     for seed in 0..tier::pick(1, 3) {
         let mut world = cluster_with(seed, 5, forget_after_ten_minutes());
+
         world.partition(&[&[0], &[4]]);
         world.run_for(4 * HOUR);
+        // Node 0 saw each of the four others join once, so node 4 was not added again.
         assert_eq!((forgotten_count(&world, 0), joined(&world, 0)), (1, 4), "seed {seed}");
         for node in 1..4 {
             assert_eq!(forgotten_count(&world, node), 0, "seed {seed}: node {node}");
             assert_eq!(world.members(node).len(), 5, "seed {seed}: node {node}");
         }
+
         world.heal();
         assert!(world.run_until(are_meshes(vec![(0..5).collect()]), 3 * MINUTE), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
@@ -133,9 +143,11 @@ fn a_forgotten_member_is_dialed_at_the_address_that_others_report() {
         (1..3).for_each(|node| _ = world.join(node, 0));
         let all = are_meshes(vec![vec![0, 1, 2]]);
         assert!(world.run_until(&all, MINUTE), "seed {seed}");
+
         world.partition(&[&[1], &[2]]);
         world.run_for(HOUR);
         assert_eq!(forgotten_count(&world, 2), 1, "seed {seed}");
+
         world.crash(1);
         let ahead = false;
         world.turn_clock(1, ahead, DAY);
@@ -145,6 +157,7 @@ fn a_forgotten_member_is_dialed_at_the_address_that_others_report() {
         world.restart(1, Restart { keep_state: false, new_address: true });
         world.join(1, 0);
         world.heal();
+
         assert!(world.run_until(&all, 5 * MINUTE), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
@@ -164,6 +177,7 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
         }
         world.join(1, 0);
         world.run_for(MINUTE);
+
         world.crash(0);
         // Let the client's dial backoff grow. If it were dialing when the server returns, it would
         // refuse the server, which would then raise its incarnation.
@@ -174,6 +188,8 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
         world.join(1, 0);
         let connected = |world: &World| world.is_connected(1, 0);
         assert!(world.run_until(connected, MINUTE), "seed {seed}");
+
+        // After a partition, the client must reconnect without another join.
         world.partition(&[&[0], &[1]]);
         world.run_for(MINUTE);
         assert!(!connected(&world), "seed {seed}");
@@ -200,6 +216,7 @@ fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
             ..PluggableConfig::default()
         };
         let mut world = cluster_with(seed, 6, config);
+
         // The absent nodes either crash, or keep running behind a partition.
         let away: &[usize] = if seed % 3 == 0 { &[4] } else { &[3, 4] };
         if seed % 3 == 2 {
@@ -208,10 +225,12 @@ fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
             away.iter().for_each(|node| world.crash(*node));
         }
         world.run_for(MINUTE);
+
         world.leave(5);
         world.run_for(MINUTE);
         world.crash(5);
         world.run_for(HOUR);
+
         let before = joined(&world, 0);
         world.heal();
         away.iter().for_each(|node| world.restart(*node, WITH_STATE));
@@ -238,6 +257,7 @@ fn a_cluster_of_short_lived_nodes_keeps_accepting_new_ones() {
         world.crash_as(worker, Death::Process);
         world.run_for(MINUTE / 2);
     }
+
     world.run_for(6 * HOUR);
     assert!(are_meshes(vec![vec![0, 1, 2]])(&world));
 }
@@ -246,12 +266,14 @@ fn a_cluster_of_short_lived_nodes_keeps_accepting_new_ones() {
 fn a_join_to_a_full_cluster_reports_cluster_full() {
     let config = PluggableConfig { max_members: 3, ..PluggableConfig::default() };
     let mut world = cluster_with(1, 3, config);
+
     let late = world.add_node();
     let ticket = world.sync_join(late, 0, MINUTE);
     world.run_for(2 * MINUTE);
     let reply = world.reply(late, ticket);
     let last = Some(JoinError::Refused(Refusal::ClusterFull));
     assert_eq!(reply, Some(&Err(CommandError::JoinTimeout { last })));
+
     world.crash(2);
     world.run_for(2 * MINUTE);
     world.join(late, 0);
@@ -276,9 +298,12 @@ fn servers_forget_dead_nodes_but_no_connected_ones() {
             let tag = if node < 4 { "server" } else { "client" };
             world.add_tagged(config.clone(), vec![Tag::new(tag).unwrap()]);
         }
+        // The servers and client 4 join node 0. Clients 5 to 7 join servers 1 to 3.
         (1..8).for_each(|node| _ = world.join(node, node % 4 * usize::from(node > 4)));
         world.run_for(2 * MINUTE);
         assert!((0..4).all(|node| world.members(node).len() == 8), "seed {seed}");
+
+        // One server and one client die.
         world.crash(3);
         world.crash(7);
         world.run_for(HOUR);
@@ -290,10 +315,12 @@ fn servers_forget_dead_nodes_but_no_connected_ones() {
             let expected = [0, 1, 2, client].into();
             assert_eq!(world.members(client), expected, "seed {seed}: client {client}");
         }
+
         // A client that was cut off returns with the same incarnation.
         world.partition(&[&[0, 1, 2, 5, 6], &[4]]);
         world.run_for(HOUR);
         assert!((0..3).all(|server| !world.members(server).contains(&4)), "seed {seed}");
+
         let before = incarnations(&world);
         world.heal();
         world.run_for(3 * MINUTE);
@@ -315,8 +342,10 @@ fn the_halves_of_a_partial_view_find_each_other_after_hours() {
             (1..4).for_each(|node| _ = world.join(node, 0));
             world.run_for(5 * MINUTE);
             let before = incarnations(&world);
+
             world.partition(&[&[0, 1], &[2, 3]]);
             world.run_for(12 * HOUR);
+
             world.heal();
             let meet = |world: &World| {
                 (0..2).any(|one| (2..4).any(|other| world.is_connected(one, other)))

@@ -50,6 +50,7 @@ fn flash_crowd_times(seed: u64, count: usize, latency: Latency) -> [f64; 4] {
     let mut world = world(seed, latency);
     world.add_nodes(count);
     (1..count).for_each(|node| _ = world.join(node, 0));
+
     let mut times = [f64::INFINITY; 4];
     for step in 1..100 {
         world.run_for(Duration::from_millis(100));
@@ -60,6 +61,7 @@ fn flash_crowd_times(seed: u64, count: usize, latency: Latency) -> [f64; 4] {
             min_degree > 0,
             is_connected_overlay(&world),
             min_degree >= 3,
+            // A full active view has five neighbors.
             total_degree * 10 >= count * 5 * 9,
         ];
         for (time, holds) in times.iter_mut().zip(milestones) {
@@ -94,9 +96,11 @@ fn nodes_that_return_at_each_others_addresses_form_one_overlay() {
             world.add_nodes(count);
             (1..count).for_each(|node| _ = world.join(node, 0));
             world.run_for(Duration::from_secs(60));
+
             let away = Duration::from_secs(1);
             Fault::SwapAddresses { nodes: (0..count).collect(), away }.strike(&mut world);
             world.run_for(2 * away);
+
             assert_eq!(world.live().count(), count);
             assert!(
                 world.run_until(is_connected_overlay, Duration::from_secs(30)),
@@ -117,6 +121,7 @@ fn newly_joined_nodes_that_crash_in_turn_stay_in_one_overlay() {
                 world.join(node, 0);
                 world.run_for(Duration::from_millis(200));
             }
+
             for node in 0..count {
                 world.crash(node);
                 world.run_for(Duration::from_millis(500));

@@ -37,8 +37,10 @@ fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
         let [first, second, third] = misconfigurations();
         let (misconfiguration, expected_error) = [first, second, third][seed as usize % 3].clone();
         let mut world = watched(seed, Config::default());
+        // Node 0 is the misconfigured contact.
         world.add_node_with(Arc::new(misconfiguration), None);
         world.add_node();
+
         let ticket = world.sync_join(1, 0, Duration::from_secs(8));
         world.run_for(Duration::from_secs(20));
         let Some(Err(CommandError::JoinTimeout { last: Some(last) })) = world.reply(1, ticket)
@@ -48,6 +50,7 @@ fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
         // The goodbye may be lost if both sides close the connection at the same time.
         let lost = matches!(last, JoinError::Closed(CloseReason::Broken));
         assert!(*last == expected_error || lost, "seed {seed}: {last}");
+
         world.crash(0);
         world.reconfigure(0, Arc::default());
         world.run_for(Duration::from_millis(300 * (seed % 5)));
@@ -65,6 +68,7 @@ fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds()
         world.add_nodes(5);
         assert!(form_mesh(&mut world), "seed {seed}");
         world.run_for(Duration::from_secs(seed % 7));
+
         let node = seed as usize % 5;
         world.crash_as(node, Death::Machine);
         world.run_for(Duration::from_millis(50 + 40 * seed));
@@ -73,6 +77,7 @@ fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds()
         if !how.keep_state {
             world.join(node, (node + 1) % 5);
         }
+
         let groups = [(0..5).collect()];
         let is_reconnected = |world: &World| mesh::connections(world, &groups).is_none();
         assert!(
@@ -95,11 +100,14 @@ fn a_join_by_a_name_that_resolves_to_the_node_itself_ends_once_it_is_in_a_cluste
         world.tell_addresses(1, None);
         world.add_nodes(2);
         let joins = |world: &World| world.hosts()[0].node().unwrap().joins().len();
+
         world.join_by_name(0);
         world.run_for(MINUTE);
         assert_eq!(joins(&world), 1, "alone, the node goes on");
+
         world.join(1, 0);
         assert!(world.run_until(|world| joins(world) == 0, MINUTE), "{:?}", world.members(0));
+        // Seed 0 is the full mesh.
         if seed == 0 {
             world.remove(1, 0);
             world.run_for(MINUTE);

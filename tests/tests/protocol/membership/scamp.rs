@@ -84,6 +84,7 @@ fn with_indirection_a_common_contact_works_like_random_contacts() {
         mean(nodes, Bootstrap::Contact, &config)
     };
     let paper = predicted_view_size(copies, nodes);
+
     assert!(one(0) > 1.3 * paper, "with one contact and no indirection the views are too large");
     assert!(one(ScampConfig::default().indirection) < 1.1 * paper);
 }
@@ -108,10 +109,12 @@ fn the_overlay_survives_the_death_of_a_third() {
     for strategy in [StrategyConfig::ScampV1, StrategyConfig::ScampV2] {
         let config = ScampConfig::default();
         let mut world = formed(3, 60, Bootstrap::Random, strategy, config);
+
         for node in (0..60).step_by(3) {
             world.crash(node);
         }
         assert_eq!(scamp::parts(&world).len(), 1);
+
         world.run_for(Duration::from_secs(300));
         // The dead nodes are in no view any more.
         let mut known = world.live().flat_map(|node| world.members(node));

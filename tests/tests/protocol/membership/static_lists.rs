@@ -49,7 +49,9 @@ fn failed_dials_in_a_minute(world: &mut World) -> usize {
 fn a_peer_that_was_deleted_from_the_configuration_is_neither_a_member_nor_dialed() {
     let mut world = cluster();
     world.crash(2);
+
     restart_first(&mut world, config_with_peers(&[0, 1], false));
+
     assert_eq!(world.members(0), [0, 1].into());
     assert_eq!(failed_dials_in_a_minute(&mut world), 0);
     assert_eq!(world.violations(), []);
@@ -66,13 +68,16 @@ fn refuse_unlisted_refuses_a_peer_that_was_deleted_from_the_configuration() {
 #[test]
 fn a_joined_peer_stays_until_the_configuration_has_listed_and_dropped_it() {
     let mut world = cluster();
+    // Node 3 is in no configuration so far.
     world.join(0, 3);
     world.run_for(MINUTE);
+
     for _ in 0..2 {
         restart_first(&mut world, config_with_peers(&[1], true));
         assert_eq!(world.members(0), [0, 1, 3].into());
         assert!(world.is_connected(0, 3));
     }
+
     restart_first(&mut world, config_with_peers(&[1, 3], true));
     restart_first(&mut world, config_with_peers(&[1], true));
     assert_eq!(world.members(0), [0, 1].into());
@@ -84,8 +89,10 @@ fn update_members_stops_dialing_a_node_that_it_never_reached() {
     let spec = |node: usize| world.hosts()[node].node().unwrap().spec().as_ref().clone();
     let specs: Vec<_> = (0..4).map(spec).collect();
     world.crash(3);
+
     world.command(0, Command::UpdateMembers(specs.clone()));
     assert!(failed_dials_in_a_minute(&mut world) > 0);
+
     world.command(0, Command::UpdateMembers(specs[..3].to_vec()));
     assert_eq!(failed_dials_in_a_minute(&mut world), 0);
 }

@@ -44,12 +44,14 @@ fn churn(clients: usize, stops: bool) -> (usize, usize) {
     let mut out = Outbox::default();
     let mut node = Node::start(now, options, config, &mut out).unwrap();
     out.actions.clear();
+
     for (ticket, client) in (0..).map(Ticket).zip(removed) {
         now += Duration::from_millis(50);
         node.handle(now, Event::Wake, &mut out);
         node.handle(now, Event::Command { ticket, command: Command::Remove(client) }, &mut out);
     }
     let written = writes(&out).map(<[u8]>::len).sum();
+
     if stops {
         node.handle(now, Event::Command { ticket: Ticket(100), command: Command::Stop }, &mut out);
     } else {
@@ -57,6 +59,7 @@ fn churn(clients: usize, stops: bool) -> (usize, usize) {
             node.handle(now + tenths * Duration::from_millis(100), Event::Wake, &mut out);
         }
     }
+
     let last = Snapshot::decode(writes(&out).last().unwrap()).unwrap();
     let specs = last.entries.iter().filter_map(|entry| Some(&entry.presence.as_ref()?.spec));
     (written, specs.filter(|spec| spec.name().as_str().starts_with("client")).count())
@@ -75,6 +78,7 @@ fn a_large_state_is_written_at_the_byte_rate_of_a_small_one_and_no_change_is_los
     for stops in [false, true] {
         let (large, stored) = churn(5_000, stops);
         assert!(large < 2 * small, "{large} bytes with 5,000 members, and {small} with 500");
+        // `churn` has removed 80 clients.
         assert_eq!(stored, 5_000 - 80);
     }
 }

@@ -55,12 +55,15 @@ fn a_pending_message_is_sent_as_soon_as_an_injected_partition_is_resolved() {
 #[test]
 #[ignore = "long tier"]
 fn no_message_of_a_long_burst_on_several_lanes_is_sent_twice() {
+    // Unordered, ordered and causal messages.
     let orders = [(false, None), (true, None), (false, Some(LabelId::of(&label())))];
     for (seed, (ordered, label)) in (0..6).zip(orders.into_iter().cycle()) {
         let (mut world, message) = pair(seed);
         let message = SendReliable { ordered, label, ..message };
+
         (0..10_000).for_each(|_| _ = send(&mut world, &message));
         world.run_for(2 * SECOND);
+
         let sent = world.hosts()[0].node().unwrap().counters().delivery;
         assert_eq!((sent.acknowledged, sent.retransmitted), (10_000, 0), "seed {seed}");
     }

@@ -24,6 +24,7 @@ fn a_relayed_message_crosses_a_cluster_that_has_just_formed() {
                 assert!(world.advance(Instant::ZERO + DEADLINE), "seed {seed}: {node} never joins");
             }
         }
+
         world.relay(0, 9, ChannelId::DEFAULT, None, "to the far end");
         assert!(world.run_until(|world| world.deliveries(9).len() == 1, DEADLINE), "seed {seed}");
     }
@@ -45,6 +46,7 @@ fn one_node_queries_all_others_at_once_and_gets_every_reply() {
             world.run_for(Duration::from_millis(50));
         }
         world.run_for(6 * DEADLINE);
+
         for asker in 0..8 {
             assert_eq!(ask_all(&mut world, asker), nodes - 1, "seed {seed}, node {asker}");
         }
@@ -59,6 +61,7 @@ fn ask_all(world: &mut World, asker: usize) -> usize {
     for node in &pending {
         world.relay(asker, *node, ChannelId::DEFAULT, None, "question");
     }
+
     let end = world.now() + Duration::from_secs(2);
     while world.advance(end) {
         pending.retain(|&node| {

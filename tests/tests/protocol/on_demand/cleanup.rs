@@ -65,10 +65,13 @@ fn a_monotonic_value_queued_for_a_dead_node_expires() {
         let ticket = world.send(0, 2, ChannelId::DEFAULT, None, "value");
         world.reply(0, ticket).unwrap().is_ok()
     };
+
     assert!(is_accepted(&mut world));
     world.run_for(expire_after / 2);
     // After a failure, a value is accepted only during the next attempt to open a session.
+    // With 2,900 tries, this takes less than half of `expire_after`.
     assert!((0..2_900).any(|_| is_accepted(&mut world)));
+
     world.run_for(expire_after * 3 / 4);
     assert_eq!(waiting(&world), 1, "the time counts from the last value");
     world.run_for(expire_after / 2);

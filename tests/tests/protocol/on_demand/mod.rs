@@ -58,6 +58,7 @@ fn counters(world: &World, node: usize) -> OnDemandCounters {
     world.hosts()[node].node().unwrap().counters().on_demand
 }
 
+/// The number of sessions on demand that a node has open.
 fn sessions(world: &World, node: usize) -> usize {
     world.hosts()[node].node().unwrap().routes().on_demand().count()
 }
@@ -67,6 +68,7 @@ fn send(world: &mut World, from: usize, to: usize, number: u8) -> Result<Answer,
     world.reply(from, ticket).unwrap().clone()
 }
 
+/// The numbers that node `at` has received from node `from`, in order.
 fn received(world: &World, from: usize, at: usize) -> Vec<u8> {
     let all = world.deliveries(at).iter().filter(|(_, it)| it.from == id(world, from));
     all.map(|(_, it)| it.payload[0]).collect()
@@ -89,11 +91,14 @@ fn simultaneous_dials_open_one_session_that_is_invisible_to_the_overlay() {
     for seed in tier::seeds(0..100) {
         let mut world = row(seed, vec![config(); 4]);
         let before = [0, 3].map(|node| world.notifications(node).len());
+
+        // The two ends of the line send to each other at once.
         for number in 0..20 {
             send(&mut world, 0, 3, number).unwrap();
             send(&mut world, 3, 0, number).unwrap();
         }
         world.run_for(2 * SOON);
+
         for (from, to, before) in [(3, 0, before[0]), (0, 3, before[1])] {
             assert_eq!(received(&world, from, to), Vec::from_iter(0..20), "seed {seed}");
             let notifications = world.notifications(to)[before..].iter().map(|(_, it)| it);
@@ -144,6 +149,7 @@ fn messages_that_race_with_an_idle_close_arrive_in_order_and_no_monitors_fire() 
         }
 
         let served = served.lock().unwrap();
+        // Each probe sent a call, a message and an exit signal.
         assert_eq!(served.len(), 3 * logs.len());
         for inputs in served.chunks(3) {
             assert!(
@@ -167,16 +173,19 @@ fn monitors_survive_their_session_joining_and_leaving_the_overlay_and_fire_on_a_
     let (_, log) = probe(&mut world, 0, move |cx| _ = cx.monitor(target));
     world.run_for(TIMEOUT);
     assert_eq!((sessions(&world, 0), world.is_connected(0, 2)), (1, false));
+
     world.join(0, 2);
     world.join(2, 0);
     world.run_for(TIMEOUT);
     assert_eq!((sessions(&world, 0), world.is_connected(0, 2)), (0, true));
     assert!(world.members(0).contains(&2) && world.members(2).contains(&0));
+
     world.remove(0, 2);
     world.remove(2, 0);
     world.run_for(TIMEOUT);
     assert_eq!((sessions(&world, 0), world.is_connected(0, 2)), (1, false));
     assert_eq!((log.lock().unwrap().len(), counters(&world, 0).opened), (0, 1));
+
     world.cut(0, 2, Cut::Reset);
     world.run_for(SOON);
     let log = log.lock().unwrap();
@@ -195,6 +204,7 @@ fn hyparview_forms_its_views_while_all_nodes_send_to_all() {
         let config = Config { manager: HyParViewConfig::default().into(), ..config() };
         let mut world = watched(seed, config);
         world.add_nodes(NODES);
+
         let mut logs = Vec::new();
         for node in 1..NODES {
             world.join(node, node / 2);
@@ -208,6 +218,7 @@ fn hyparview_forms_its_views_while_all_nodes_send_to_all() {
             }
         }
         world.run_for(4 * TIMEOUT);
+
         for (from, to) in (0..NODES).flat_map(|to| (0..to).map(move |from| (from, to))) {
             assert_eq!(
                 received(&world, from, to),
@@ -217,6 +228,7 @@ fn hyparview_forms_its_views_while_all_nodes_send_to_all() {
             assert_eq!(world.members(from).contains(&to), world.members(to).contains(&from));
         }
         assert!(logs.iter().all(|(_, log)| log.lock().unwrap().is_empty()), "seed {seed}");
+
         let sum = |of: fn(OnDemandCounters) -> u64| {
             (0..NODES).map(|it| of(counters(&world, it))).sum::<u64>()
         };
@@ -231,10 +243,12 @@ fn a_new_incarnation_is_found_at_its_new_address() {
     let mut world = row(0, vec![config(); 3]);
     send(&mut world, 0, 2, 1).unwrap();
     world.run_for(SOON);
+
     world.crash(2);
     world.restart(2, Restart { keep_state: true, new_address: true });
     world.join(2, 1);
     world.run_for(TIMEOUT);
+
     send(&mut world, 0, 2, 2).unwrap();
     world.run_for(TIMEOUT);
     assert_eq!(received(&world, 0, 2).last(), Some(&2));
@@ -252,8 +266,10 @@ fn a_node_whose_clock_went_back_is_corrected_by_the_only_node_that_remembers_it(
         world.run_for(span);
         matches!(world.reply(2, ticket), Some(Ok(_)))
     };
+
     // The long first wait lets all nodes expire their state about node 2's broadcasts.
     assert!(is_acknowledged(&mut world, 40 * TIMEOUT) && is_acknowledged(&mut world, SOON));
+
     [1, 2].into_iter().for_each(|node| world.crash(node));
     let ahead = false;
     world.turn_clock(2, ahead, 1_000 * TIMEOUT);
@@ -262,6 +278,7 @@ fn a_node_whose_clock_went_back_is_corrected_by_the_only_node_that_remembers_it(
     }
     [(1, 0), (1, 2), (2, 1)].into_iter().for_each(|(node, contact)| _ = world.join(node, contact));
     world.run_for(TIMEOUT);
+
     is_acknowledged(&mut world, TIMEOUT);
     assert!(is_acknowledged(&mut world, TIMEOUT));
 }
@@ -280,9 +297,11 @@ fn under_hyparview_raising_the_incarnation_closes_the_sessions_of_the_old_one() 
         let is_ping = matches!(sent.frame, Frame::Control(ControlMessage::Ping { .. }));
         outdated.take_if(|_| is_ping && sent.to == 0).map_or(Verdict::Pass, Verdict::Rewrite)
     });
+
     let node = id(&world, 0);
     probe(&mut world, 1, move |cx| _ = cx.monitor_node(node));
     world.run_for(6 * TIMEOUT);
+
     let session = world.hosts()[1].node().unwrap().routes().session(node).unwrap();
     assert!(session.instance.incarnation > incarnation);
 }
@@ -303,11 +322,13 @@ fn a_node_without_an_address_dials_back_the_node_that_looks_it_up() {
     world.add_node_with(config().into(), None);
     world.join(1, 2);
     world.join(2, 1);
+
     for number in 0..2 {
         world.run_for(TIMEOUT);
         send(&mut world, 0, 2, number).unwrap();
     }
     world.run_for(SOON);
+
     assert_eq!(received(&world, 0, 2), [0, 1]);
 }
 
@@ -370,16 +391,19 @@ fn max_sessions_evicts_the_longest_idle_session_but_none_in_use() {
     let others = vec![bounded.clone(); 5];
     bounded.on_demand.max_sessions = 2;
     let mut world = row(0, [bounded].into_iter().chain(others));
+
     for to in 2..5 {
         send(&mut world, 0, to, 0).unwrap();
         world.run_for(SOON);
     }
     assert_eq!([2, 3, 4].map(|node| sessions(&world, node)), [0, 1, 1]);
+
     for node in [2, 3] {
         let node = id(&world, node);
         probe(&mut world, 0, move |cx| _ = cx.monitor_node(node));
         world.run_for(SOON);
     }
+
     for (from, to, reason) in [(0, 5, ReachError::TooManySessions), (5, 0, ReachError::PeerIsFull)]
     {
         send(&mut world, from, to, 0).unwrap();
@@ -394,14 +418,17 @@ fn max_sessions_evicts_the_longest_idle_session_but_none_in_use() {
 #[test]
 fn a_node_with_on_demand_disabled_forwards_address_lookups_but_accepts_no_session() {
     let off = Config { on_demand: OnDemandConfig::default(), ..config() };
+    // Nodes 1 and 3 have sessions on demand disabled.
     let mut world = row(0, [config(), off.clone(), config(), off]);
     world.join(0, 3);
     world.run_for(SOON);
     world.remove(0, 3);
     world.run_for(TIMEOUT);
+
     send(&mut world, 0, 2, 7).unwrap();
     send(&mut world, 0, 3, 7).unwrap();
     world.run_for(SOON / 2);
+
     assert_eq!(received(&world, 0, 2), [7]);
     let node = id(&world, 3);
     let reason = ReachError::NotEnabled;
@@ -418,11 +445,14 @@ fn causal_messages_keep_their_order_while_one_waits_for_a_session() {
     let id_of_label = partisan_proto::types::LabelId::of(&label);
     config.delivery.labels.push(label);
     let mut world = row(0, vec![config; 3]);
+
+    // Node 0 sends to node 2, which needs a session on demand, and then to its neighbor.
     let tickets = [2, 1].map(|to| {
         let send =
             SendReliable { label: Some(id_of_label), ..SendReliable::new(id(&world, to), vec![0]) };
         world.command(0, Command::SendReliable(send.into()))
     });
+
     assert!(world.run_until(|world| !world.deliveries(1).is_empty(), SOON));
     assert_eq!(sessions(&world, 0), 1, "the second message waits for the first one's session");
     world.run_for(SOON);
@@ -436,6 +466,7 @@ fn the_queue_for_an_opening_session_is_bounded_and_calls_time_out_in_it() {
     let mut world = row(0, vec![config; 3]);
     let (target, _) = probe(&mut world, 2, |_| {});
     world.crash_as(2, Death::Machine);
+
     let results = [(); 3].map(|()| {
         let ticket = world.send(0, 2, ChannelId::DEFAULT, None, vec![0; 200 << 10]);
         world.reply(0, ticket).unwrap().clone()
@@ -444,10 +475,13 @@ fn the_queue_for_an_opening_session_is_bounded_and_calls_time_out_in_it() {
         results,
         [Ok(Answer::Done), Ok(Answer::Done), Err(CommandError::QueueFull(target.node))]
     );
+
+    // One call exceeds `max_waiting_bytes`, so the second is refused before the first times out.
     let (_, log) = probe(&mut world, 0, move |cx| {
         (0..2).for_each(|_| _ = cx.call(target.into(), vec![0; 100 << 10].into(), Some(IDLE)));
     });
     world.run_for(SOON);
+
     let error = |input: &Input| match input {
         Input::Signal(Signal::Answer { result, .. }) => result.clone().err(),
         _ => None,
@@ -554,12 +588,14 @@ fn a_refused_idle_close_releases_no_sender_while_the_lanes_are_still_opening() {
         }
         _ => Verdict::Pass,
     });
+
     send(&mut world, 0, 2, 0).unwrap();
     for number in 0..2 {
         world.run_for(SOON);
         send(&mut world, 2, 0, number).unwrap();
     }
     world.run_for(TIMEOUT);
+
     assert_eq!((received(&world, 0, 2), received(&world, 2, 0)), (vec![0], vec![0, 1]));
 }
 
@@ -579,6 +615,7 @@ fn warnings(world: &World, node: usize) -> usize {
 #[test]
 fn with_on_demand_disabled_a_node_warns_of_an_unreachable_voter() {
     let partial = HyParViewConfig::default().into();
+    // `expected` is the number of warnings on each node. Node 0 is the only voter.
     for (manager, expected) in
         [(config().manager, [0, 0, 1]), (partial, [0, 1, 1]), (ManagerConfig::default(), [0; 3])]
     {
@@ -588,6 +625,7 @@ fn with_on_demand_disabled_a_node_warns_of_an_unreachable_voter() {
             let server = ServerProcess::new(LeaseServer::new(options.clone()));
             world.spawn_with(node, Box::new(server), named(LEASE_SERVER));
         }
+
         world.run_for(20 * TIMEOUT);
         assert_eq!([0, 1, 2].map(|node| warnings(&world, node)), expected);
     }
@@ -609,10 +647,13 @@ fn with_on_demand_disabled_a_keyed_client_warns_in_a_partial_view() {
 #[test]
 fn with_on_demand_disabled_a_cast_to_a_non_neighbor_is_counted_as_lost() {
     let mut world = line_without_on_demand(config().manager);
+    // Node 1 is a neighbor of node 0, and node 2 is not.
     let receivers = [1, 2].map(|node| probe(&mut world, node, |_| {}).0);
+
     probe(&mut world, 0, move |cx| {
         receivers.into_iter().for_each(|to| cx.send(&to.into(), vec![1].into()));
     });
     world.run_for(SOON);
+
     assert_eq!(world.process_traffic(0).casts_lost, 1);
 }

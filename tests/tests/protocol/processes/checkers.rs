@@ -120,12 +120,17 @@ fn repeated_and_unrequested_signals_of_monitors_are_reported() {
     let found = |events: &[Event], actions: &[Action]| {
         check_history(&mut Monitors::new(truth.clone()), &world, events, actions)
     };
+
+    // A monitor may fire once.
     let watched = [does(watch.clone())];
     assert_eq!(found(&watched, std::slice::from_ref(&down)), []);
     assert_eq!(found(&watched, &[down.clone(), down.clone()]), [ViolationKind::Monitor]);
+
+    // It may not fire after a demonitor.
     let ended = [does(watch), does(ProcessAct::Demonitor { number })];
     assert_eq!(found(&ended, &[]), []);
     assert_eq!(found(&ended, &[down]), [ViolationKind::Monitor]);
+
     // A signal that was already in the mailbox must not be handled either.
     let mut checker = Monitors::new(truth.clone());
     let mut late = Vec::new();
@@ -151,6 +156,7 @@ fn monitors_of_names_that_fire_falsely_are_reported() {
         let watch = Event::Process { process: owner, act: watch.into() };
         check_history(&mut Monitors::new(truth.clone()), &world, &[watch], &[down])
     };
+
     assert_eq!(found("free", ExitReason::NoProcess), []);
     assert_eq!(found("p1", ExitReason::NoProcess), [ViolationKind::Monitor]);
     assert_eq!(found("p1", ExitReason::Normal), [ViolationKind::Monitor]);
@@ -174,11 +180,16 @@ fn repeated_and_false_call_outcomes_are_reported() {
         let ask = Event::Process { process: owner, act: ask.into() };
         check_history(&mut Outcomes::new(truth.clone()), &world, &[ask], &answers)
     };
+
+    // A call may fail once.
     let gone = CallError::Failed(Failure::NoProcess);
     assert_eq!(found(nobody(&world), std::slice::from_ref(&gone)), []);
     assert_eq!(found(nobody(&world), &[gone.clone(), gone.clone()]), [ViolationKind::Call]);
+
+    // `NoProcess` is false here, because `p1` belongs to a live process.
     let named = Target::Name(world.hosts()[1].name().id(), ProcessName::new("p1").unwrap());
     assert_eq!(found(named, &[gone]), [ViolationKind::Call]);
+
     // No connection was lost, and no node is overloaded.
     let remote: Target = world.processes(1)[0].into();
     assert_eq!(found(remote.clone(), &[CallError::NoConnection]), [ViolationKind::Call]);
@@ -195,6 +206,8 @@ fn a_message_for_a_process_of_an_earlier_incarnation_is_reported_if_delivered() 
         world.crash(1);
         world.restart(1, Restart { keep_state: true, new_address: false });
         world.run_for(Duration::from_secs(30));
+
+        // With `diverted`, readdress the message to the new incarnation.
         let birth = world.processes(1)[0].birth;
         world.rule(move |frame| match frame.frame {
             Frame::App { destination: Destination::Process(at), payload } if diverted => {
@@ -205,12 +218,14 @@ fn a_message_for_a_process_of_an_earlier_incarnation_is_reported_if_delivered() 
             }
             _ => Verdict::Pass,
         });
+
         let former = Aim::Process { node: 1, pick: 1, former: true };
         deed(&mut world, 0, 1, Deed::Send(former, ROAD, 1));
         let undeliverable = world.process_traffic(1).undeliverable;
         assert_eq!(undeliverable, u64::from(!diverted));
         world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
+
     assert_eq!(found(false), []);
     assert_eq!(found(true), [ViolationKind::Misdelivered]);
 }
@@ -231,6 +246,7 @@ fn false_and_missing_signals_of_monitors_are_reported() {
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
     assert_eq!(found(pass_all, watch), []);
+
     let falsify = |frame: &InFlight<'_>| match frame.frame {
         Frame::Signal(message) => match &**message {
             ProcessMessage::Down { monitor, .. } => {
@@ -243,6 +259,7 @@ fn false_and_missing_signals_of_monitors_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(falsify, watch), [ViolationKind::Monitor]);
+
     let drop_rule = |frame: &InFlight<'_>| match frame.frame {
         Frame::Signal(_) => Verdict::Drop,
         _ => Verdict::Pass,
@@ -266,6 +283,7 @@ fn monitors_that_a_later_message_overtakes_are_reported() {
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
     assert_eq!(found(pass_all, watch), []);
+
     let late = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Monitor { .. }) => Verdict::Delay(Duration::from_secs(3)),
         _ => Verdict::Pass,
@@ -282,10 +300,13 @@ fn exit_signals_and_links_reordered_with_messages_are_reported() {
         Some(_) => Verdict::Delay(Duration::from_millis(500)),
         None => Verdict::Pass,
     };
+
     assert_eq!(found(pass_all, exit), []);
     assert_eq!(found(late, exit), [ViolationKind::Order]);
     assert_eq!(found(pass_all, link), []);
     assert_eq!(found(late, link), [ViolationKind::Order]);
+
+    // The reverse case: the signal overtakes the message that was sent before it.
     let mut first = true;
     let late_message = move |frame: &InFlight<'_>| match frame.frame {
         Frame::App { .. } if std::mem::take(&mut first) => {
@@ -303,6 +324,7 @@ fn exits_without_a_cause_and_one_sided_links_are_reported() {
         deed(world, 1, 1, Deed::End(Ending::Own(1)));
     };
     assert_eq!(found(pass_all, link), []);
+
     let falsify = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Exit { from, to, linked, .. }) => {
             let reason = ExitReason::other(b"no such thing").unwrap();
@@ -312,6 +334,7 @@ fn exits_without_a_cause_and_one_sided_links_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(falsify, link), [ViolationKind::Exit]);
+
     let drop_rule = |frame: &InFlight<'_>| match signal_to(frame) {
         Some(ProcessMessage::Link { .. }) => Verdict::Drop,
         _ => Verdict::Pass,
@@ -331,6 +354,7 @@ fn wrong_and_missing_replies_are_reported() {
         deed(world, 0, 1, Deed::Ask { whom: remote(1), function: false, manner, timeout, road });
     };
     assert_eq!(found(pass_all, ask), []);
+
     let falsify = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reply { header, .. } => {
             let mut header = header.clone();
@@ -340,6 +364,7 @@ fn wrong_and_missing_replies_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(falsify, ask), [ViolationKind::Call]);
+
     let drop_rule = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reply { .. } => Verdict::Drop,
         _ => Verdict::Pass,
@@ -351,6 +376,7 @@ fn wrong_and_missing_replies_are_reported() {
 fn misdelivered_reordered_and_duplicated_messages_are_reported() {
     let send_messages = |world: &mut World| deed(world, 0, 1, Deed::Send(remote(1), ROAD, 4));
     assert_eq!(found(pass_all, send_messages), []);
+
     let diverts = |frame: &InFlight<'_>| match frame.frame {
         Frame::App { destination: Destination::Process(at), payload } => {
             let at = ProcessAt { serial: Serial(1), ..*at };
@@ -361,16 +387,19 @@ fn misdelivered_reordered_and_duplicated_messages_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(diverts, send_messages), [ViolationKind::Misdelivered]);
+
     let is_app = |frame: &InFlight<'_>| matches!(frame.frame, Frame::App { .. });
     let duplicate =
         move |frame: &InFlight<'_>| if is_app(frame) { Verdict::Duplicate } else { Verdict::Pass };
     assert_eq!(found(duplicate, send_messages), [ViolationKind::Duplicate]);
+
     // Without an ordering key any order is allowed, but duplicates are still violations.
     let by_any_lane = Road { channel: 2, key: None };
     let send_unordered =
         |world: &mut World| deed(world, 0, 1, Deed::Send(remote(1), by_any_lane, 4));
     assert_eq!(found(pass_all, send_unordered), []);
     assert_eq!(found(duplicate, send_unordered), [ViolationKind::Duplicate]);
+
     let mut count = 0;
     let late = move |frame: &InFlight<'_>| {
         count += u32::from(is_app(frame));
@@ -395,6 +424,8 @@ fn send_reliable_messages(world: &mut World, label: Option<u8>) {
 fn false_acknowledgements_and_repeated_deliveries_are_reported() {
     let send = |world: &mut World| send_reliable_messages(world, None);
     assert_eq!(found(pass_all, send), []);
+
+    // The receiver acknowledges a payload that was never sent.
     let swaps = |frame: &InFlight<'_>| match frame.frame {
         Frame::Reliable { header, .. } => {
             let header = header.clone();
@@ -403,6 +434,7 @@ fn false_acknowledgements_and_repeated_deliveries_are_reported() {
         _ => Verdict::Pass,
     };
     assert_eq!(found(swaps, send), [ViolationKind::Acknowledgement]);
+
     // Dropping the acknowledgements forces retransmissions. Each gets a new sequence number.
     let mut sequence = 0;
     let renumbers = move |frame: &InFlight<'_>| match frame.frame {
@@ -436,6 +468,8 @@ fn a_message_that_expires_too_early_is_reported() {
         let sent = Event::Command { ticket, command };
         check_history(&mut Acknowledged::default(), &world, &[sent], &[expired])
     };
+
+    // No time passes in this history, so only a lifetime of zero has expired.
     assert_eq!(found(Some(Duration::ZERO)), []);
     assert_eq!(found(None), [ViolationKind::Acknowledgement]);
 }
@@ -461,6 +495,7 @@ fn a_violated_causal_order_is_reported() {
             _ => Verdict::Pass,
         }
     };
+
     let send = |world: &mut World| send_reliable_messages(world, Some(0));
     assert_eq!(found(delay_first(false), send), []);
     assert_eq!(found(delay_first(true), send), [ViolationKind::Causality]);
@@ -484,6 +519,7 @@ fn a_violated_lane_order_is_reported() {
             _ => Verdict::Pass,
         }
     };
+
     // The channel has several lanes, and the first message is delayed, so the second one overtakes
     // it.
     let send = |world: &mut World| {
@@ -496,6 +532,7 @@ fn a_violated_lane_order_is_reported() {
         let key = Some(1);
         Work::Parcels { from, to, channel, key, label, expires, count }.perform(world);
     };
+
     assert_eq!(found(delay_first(false), send), []);
     assert_eq!(found(delay_first(true), send), [ViolationKind::Order]);
 }
@@ -516,12 +553,16 @@ fn repeated_and_late_node_signals_are_reported() {
     let target = world.processes(1)[0].into();
     let reason = ExitReason::NoConnection;
     let late = told(Signal::Down { number: 1, target, reason, tag: 0 });
+
     let found = |actions: &[Action]| {
         let filter = partisan_proto::interface::NodeFilter { tag: None, present: true };
         let act = ProcessAct::MonitorNodes(filter).into();
         let event = Event::Process { process, act };
         check_history(&mut NodeNews::new(truth.clone()), &world, &[event], actions)
     };
+
+    // Up and down may alternate. The violations are a second up, a down without an up, and a
+    // monitor that fires after its node's down.
     assert_eq!(found(&[up.clone(), down.clone(), up.clone()]), []);
     assert_eq!(found(&[up.clone(), up.clone()]), [ViolationKind::Alternation]);
     assert_eq!(found(&[other]), [ViolationKind::Alternation]);
@@ -546,6 +587,7 @@ fn a_message_that_overtakes_an_exit_signal_is_reported() {
         let run = Scenario { seed, nodes: 3, load, span, prepare, ..Scenario::default() };
         run.run().violations.first().map(|violation| (seed, violation.kind))
     };
+
     let (seed, kind) =
         (0..10).find_map(|seed| found(seed, Some(delay_exits as fn(&mut World)))).unwrap();
     assert_eq!(kind, ViolationKind::Order);

@@ -67,6 +67,7 @@ fn a_crash_kills_all_processes_and_a_restart_starts_new_ones() {
     }));
     let (old, _) = Probe::spawn(&mut world, 1, |_| {});
     run_one_second(&mut world);
+
     world.crash(1);
     assert_eq!(world.processes(1), []);
     world.restart(1, Restart { keep_state: true, new_address: false });
@@ -74,12 +75,15 @@ fn a_crash_kills_all_processes_and_a_restart_starts_new_ones() {
     assert!(world.run_until(|world| world.is_connected(0, 1), Duration::from_secs(60)));
     let new = world.processes(1)[0];
     assert_eq!((new.serial, old.serial), (Serial(1), Serial(1)));
+
     send_to(&mut world, 0, old, b"for the old one");
     run_one_second(&mut world);
     assert_eq!((inputs.lock().unwrap().len(), world.process_traffic(1).undeliverable), (0, 1));
+
     send_to(&mut world, 0, new, b"for the new one");
     run_one_second(&mut world);
     assert_eq!(inputs.lock().unwrap().len(), 1);
+
     send_to(&mut world, 0, new, b"end");
     run_one_second(&mut world);
     send_to(&mut world, 0, new, b"too late");
@@ -94,16 +98,20 @@ fn a_full_mailbox_applies_backpressure_rejects_requests_and_accepts_signals() {
     let mut world = cluster();
     let (busy, inputs) = Probe::spawn(&mut world, 1, |_| {});
     run_one_second(&mut world);
+
+    // One message more than the mailbox holds, so the last send waits.
     for _ in 0..=MAILBOX {
         send_to(&mut world, 1, busy, b"x");
     }
     assert_eq!((world.process_traffic(1).delivered, world.waiting_sends(1)), (MAILBOX as u64, 1));
+
     let (_, answers) = Probe::spawn(&mut world, 1, move |cx| {
         cx.call(Server::Process(busy.into()), "x".into(), None);
         cx.exit(busy, ExitReason::Shutdown);
     });
     assert!(world.run_until(|world| world.processes(1).len() == 1, Duration::from_secs(1)));
     run_one_second(&mut world);
+
     let refused = Err(CallError::Failed(Failure::Overloaded));
     let ended = Err(CallError::Failed(Failure::Exited(ExitReason::Shutdown)));
     let outcomes = signals(&answers);
@@ -121,6 +129,7 @@ fn revoked_signals_are_removed_from_the_mailbox() {
     let mut world = cluster();
     let (server, _) = Probe::spawn(&mut world, 0, |_| {});
     run_one_second(&mut world);
+
     // The node replies to both at once, so both signals are already in the mailbox.
     let (_, inputs) = Probe::spawn(&mut world, 0, move |cx| {
         let nobody = ProcessId { serial: Serial(99), ..server };
@@ -131,6 +140,7 @@ fn revoked_signals_are_removed_from_the_mailbox() {
         cx.send_after(Duration::from_millis(1), server, "x".into());
     });
     run_one_second(&mut world);
+
     assert_eq!(signals(&inputs), []);
 }
 
@@ -140,17 +150,21 @@ fn a_reply_is_held_until_an_injected_partition_is_resolved() {
     let slow = Duration::from_millis(500);
     world.register_function(name("slow"), Rc::new(move |asked| (slow, Ok(asked.clone()))));
     let node = world.hosts()[1].name().id();
+
     let (_, answers) = Probe::spawn(&mut world, 0, move |cx| {
         let server = Server::Function(node, ProcessName::new("slow").unwrap());
         cx.call(server, "x".into(), None);
     });
     let asked = |world: &World| world.hosts()[1].node().is_some_and(|node| node.calls().1 == 1);
     assert!(world.run_until(asked, Duration::from_secs(1)));
+
+    // Partition node 1 while its function is still running.
     world.command(1, Command::InjectPartition { ttl: 0 });
     run_one_second(&mut world);
     assert_eq!(signals(&answers), []);
     let answered = world.hosts()[1].node().is_some_and(|node| node.calls().1 == 0);
     assert!(answered, "the function has replied");
+
     let id = world.partitions(1).first().copied().unwrap();
     world.command(1, Command::ResolvePartition(id));
     run_one_second(&mut world);
@@ -181,9 +195,11 @@ fn a_node_gets_the_result_of_its_own_call_unless_it_dies() {
             shared.set(shared.get() + 1);
         });
     };
+
     ask(&mut world);
     run_one_second(&mut world);
     assert_eq!(shared.get(), 1);
+
     ask(&mut world);
     world.crash(0);
     run_one_second(&mut world);
@@ -195,16 +211,19 @@ fn a_node_gets_the_result_of_its_own_call_unless_it_dies() {
 #[test]
 fn an_actors_timers_still_fire_while_its_output_is_under_backpressure() {
     const COUNT: usize = 3 * MAILBOX;
+    // The sender is on node 0, so the receiver is first local and then remote.
     for node in [0, 1] {
         let mut world = cluster();
         let (receiver, received) = Probe::spawn(&mut world, node, |_| {});
         run_one_second(&mut world);
+
         let (_, signaled) = Probe::spawn(&mut world, 0, move |cx| {
             (0..COUNT).for_each(|number| cx.send(&receiver.into(), number.to_string().into()));
             cx.send_after(Duration::from_millis(1), cx.me(), Bytes::new());
         });
         run_one_second(&mut world);
         assert_eq!(signals(&signaled).len(), 1);
+
         world.run_for(Duration::from_secs(120));
         let received = received.lock().unwrap();
         let in_order = |(number, input): (usize, &Input)| matches!(input, Input::Message { payload, .. } if *payload == number.to_string());

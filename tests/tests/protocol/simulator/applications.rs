@@ -51,11 +51,13 @@ fn violations_with<A: Application + 'static>(
     world.run_application(Rc::new(application), 3);
     world.add_nodes(3);
     assert!(form_mesh(&mut world));
+
     world.rule(rule);
     run_workload(&mut world);
     if world.violations().is_empty() {
         world.settle_application();
     }
+
     let mut kinds: Vec<_> = world.violations().iter().map(|violation| violation.kind).collect();
     kinds.dedup();
     kinds
@@ -183,6 +185,7 @@ mod the_directory {
     #[test]
     fn two_activations_of_an_actor_are_reported() {
         assert_eq!(violations_with(actors::Trial::default(), pass_all), []);
+
         let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
         world.run_application(Rc::<actors::Trial>::default(), 3);
         // Each node is its only voter.
@@ -195,6 +198,7 @@ mod the_directory {
         }));
         world.add_nodes(3);
         world.run_for(Duration::from_secs(2));
+
         run_workload(&mut world);
         assert_eq!(world.violations()[0].kind, ViolationKind::Promise);
     }
@@ -228,10 +232,12 @@ mod the_directory {
         world.add_nodes(4);
         (1..4).for_each(|node| _ = world.join(node, 0));
         world.run_for(Duration::from_secs(20));
+
         world.partition(&[&[0, 1], &[2, 3]]);
         world.run_for(Duration::from_secs(120));
         // Each half has its own candidate, which gets only half of the votes.
         assert_eq!(call_from_all_nodes(&mut world, 20), 0);
+
         world.heal();
         let connected = |world: &World| (1..4).all(|node| world.is_connected(0, node));
         let all =
@@ -240,6 +246,8 @@ mod the_directory {
             call_from_all_nodes(&mut world, 1);
         }
         call_from_all_nodes(&mut world, 5);
+
+        // Four nodes call twice a second for ten seconds.
         assert_eq!(call_from_all_nodes(&mut world, 10), 80);
         assert_eq!(world.violations(), []);
     }

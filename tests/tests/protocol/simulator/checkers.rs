@@ -58,6 +58,7 @@ fn a_run_without_an_injected_bug_has_no_violations() {
 #[test]
 fn reordered_frames_are_reported() {
     let mut world = cluster();
+    // Delay the fifth message, so that later ones overtake it.
     let mut count = 0;
     world.rule(move |frame| {
         count += u32::from(is_app(frame.frame));
@@ -66,6 +67,7 @@ fn reordered_frames_are_reported() {
             false => Verdict::Pass,
         }
     });
+
     send_numbered_messages(&mut world);
     assert_eq!(kinds(&world), [ViolationKind::Order]);
 }
@@ -88,11 +90,13 @@ fn a_removal_that_does_not_spread_is_reported() {
                 _ => Verdict::Pass,
             });
         }
+
         world.crash(2);
         world.remove(0, 2);
         world.run_for(Duration::from_secs(60));
         mesh::members(&world, &[vec![0, 1]])
     };
+
     assert_eq!(stale(false), None);
     assert_eq!(stale(true).map(|violation| violation.kind), Some(ViolationKind::Membership));
 }
@@ -110,6 +114,7 @@ fn relay_around_ring(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Ve
         world.join((node + 1) % 4, node);
     }
     world.run_for(Duration::from_secs(10));
+
     world.rule(rule);
     let channel = ChannelId::DEFAULT;
     let key = Some(1);
@@ -193,6 +198,8 @@ fn a_message_that_crosses_a_partition_is_reported() {
     let id = PartitionId { origin, incarnation, number: 1 };
     let ticket = world.command(0, Command::InjectPartition { ttl: 0 });
     assert_eq!(world.reply(0, ticket), Some(&Ok(partisan_proto::Answer::Partition(id))));
+
+    // The node sends nothing across the partition, so the checker gets fabricated actions.
     let link = world.network().links(0).next().expect("a connection");
     let frame = Frame::App { destination: Default::default(), payload: Bytes::new() };
     let begins = Action::Notify(Notification::PartitionInjected { id });
@@ -207,6 +214,7 @@ fn a_message_that_crosses_a_partition_is_reported() {
         check::Checker::on_step(&mut checker, &step, &world, &mut found);
         found.iter().map(|violation| violation.kind).collect::<Vec<_>>()
     };
+
     assert_eq!(found(std::slice::from_ref(&begins)), []);
     assert_eq!(found(std::slice::from_ref(&crosses)), [], "it is allowed before the partition");
     assert_eq!(found(&[begins, crosses]), [ViolationKind::Partition]);
@@ -317,6 +325,7 @@ fn the_right_checker_reports_each_broken_manager() {
         world.check_end();
         kinds(&world)
     };
+
     assert_eq!(found(Bug::Nothing), []);
     assert_eq!(found(Bug::Resurrects), [ViolationKind::Resurrection]);
     assert_eq!(found(Bug::DownTwice), [ViolationKind::Alternation]);
@@ -347,6 +356,7 @@ fn seeded_overlay_without(seed: u64, lost: fn(&HyParViewMessage) -> bool) -> Opt
         Frame::Control(ControlMessage::HyParView(message)) if lost(message) => Verdict::Drop,
         _ => Verdict::Pass,
     });
+
     world.add_nodes(8);
     for node in 1..8 {
         world.join(node, 0);
@@ -370,6 +380,7 @@ fn a_leave_that_is_not_announced_is_reported() {
         HyParViewMessage::Disconnect(end) => end.why == DisconnectReason::Leaving,
         _ => false,
     };
+
     let found = overlay_without(leaves).expect("the problem is reported");
     assert_eq!(found.kind, ViolationKind::Membership);
     assert!(found.to_string().contains("remembers node 7"), "{found}");
@@ -499,6 +510,7 @@ fn each_invalid_view_is_reported_at_once() {
         world.violations().first().map(|violation| (violation.kind, violation.to_string()))
     };
     assert_eq!(found(ViewBug::Nothing), None);
+
     for (bug, text) in [
         (ViewBug::OwnView, "is in one of its own views"),
         (ViewBug::BothViews, "in both views"),

@@ -66,6 +66,7 @@ impl Machine for Chaos {
 }
 
 impl Chaos {
+    /// Derives from the bits of `hash` which other nodes get a message, and whether to set a timer.
     fn react(&self, hash: u64, left: u32, out: &mut Output<(u64, u32)>) {
         for (bit, to) in [1, 2].map(|step| (step, (out.me() + step) % 3)) {
             if left > 0 && hash >> (8 * bit) & 3 != 0 {
@@ -92,6 +93,7 @@ fn partial_order_reduction_misses_no_final_state() {
             let explored = explore(&chaos, &scope);
             explored.is_exhausted().then(|| (explored.states, chaos.ends.into_inner()))
         };
+
         if let Some((all, expected)) = run(true)
             && let Some((some, found)) = run(false)
         {
@@ -226,6 +228,7 @@ fn a_frame_that_is_lost_without_notice_breaks_monitors() {
     let run = counterexample_with_losses((2, ManagerConfig::default(), Load::Monitor), &[], 1)
         .expect("one lost frame is enough");
     assert_eq!((run.wrong.as_str(), run.faults()), ("the monitor did not fire", 1));
+
     let text = run.to_string();
     assert!(text.contains("monitor the server of n1") && text.contains("(FAULT: lost)"), "{text}");
     let picture = run.picture().inline();
@@ -279,6 +282,7 @@ fn renumbered_retransmissions_are_delivered_twice_after_a_loss() {
     let scope = |faults| Scope { kinds: vec![Fault::Loss], ..cluster.scope(faults) };
     let renumbering = Renumbering(cluster.clone());
     assert!(explore(&renumbering, &scope(0)).is_exhausted());
+
     let run = explore(&renumbering, &scope(1)).counterexample.expect("a lost acknowledgement");
     assert!(run.wrong.starts_with("message 1 arrives after [1"), "{run}");
     assert!(run.to_string().contains("Acknowledge"), "{run}");

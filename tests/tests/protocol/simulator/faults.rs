@@ -46,8 +46,10 @@ fn a_clock_set_back_gives_a_smaller_incarnation() {
     let mut world = cluster(3);
     let before = incarnation(&world, 1);
     let how = Restart { keep_state: false, new_address: false };
+    // `false` turns the clock back, not ahead.
     let clock = Some((false, Duration::from_secs(3_600)));
     let away = Duration::from_secs(1);
+
     Fault::Return { node: 1, death: Death::Process, away, how, clock, joins: false }
         .strike(&mut world);
     assert!(world.run_until(|world| incarnation(world, 1).is_some(), away * 2));
@@ -63,6 +65,7 @@ fn swapped_and_renumbered_nodes_restart_at_other_addresses() {
     Fault::SwapAddresses { nodes: vec![0, 1], away }.strike(&mut world);
     world.run_for(away * 2);
     assert_eq!(addresses(&world), [second, first, third]);
+
     let before = addresses(&world);
     Fault::Renumber { away }.strike(&mut world);
     world.run_for(away * 2);
@@ -80,6 +83,8 @@ fn a_long_message_arrives_late_and_a_lost_one_is_reported() {
                 false => Verdict::Pass,
             });
         }
+
+        // The transfer takes ten seconds.
         let bandwidth = Bandwidth { bytes_per_second: 100_000, shared: true };
         let length = 1_000_000;
         let span = Duration::from_secs(20);
@@ -91,6 +96,7 @@ fn a_long_message_arrives_late_and_a_lost_one_is_reported() {
         let kinds: Vec<_> = world.violations().iter().map(|violation| violation.kind).collect();
         (world.deliveries(1).len(), kinds)
     };
+
     assert_eq!(run(false), (1, vec![]));
     assert_eq!(run(true), (0, vec![ViolationKind::Undelivered]));
 }
@@ -103,9 +109,11 @@ fn a_message_that_takes_longer_than_every_timeout_arrives() {
         let bandwidth = Bandwidth { bytes_per_second: 120_000, shared };
         let length = 15_000_000;
         let span = Duration::from_secs(200);
+
         Fault::LongMessage { from: 0, to: 1, length, bandwidth, span }.strike(&mut world);
         world.run_for(Duration::from_secs(120));
         assert_eq!(world.deliveries(1), []);
+
         world.run_for(Duration::from_secs(20));
         assert_eq!(world.deliveries(1).len(), 1, "shared: {shared}");
         world.check_end();
@@ -134,9 +142,11 @@ fn a_peer_may_lack_the_default_channel() {
         Some(frame) if sent.from == 0 => Verdict::Rewrite(frame.into()),
         _ => Verdict::Pass,
     });
+
     world.join(1, 0);
     world.run_for(Duration::from_secs(5));
     assert!(world.is_connected(1, 0));
+
     for key in [None, Some(7)] {
         let sent = world.send(1, 0, ChannelId::DEFAULT, key, "hello");
         let to = world.hosts()[0].name().id();
@@ -149,12 +159,14 @@ fn a_peer_may_lack_the_default_channel() {
 fn a_paused_inbox_applies_backpressure_and_loses_nothing() {
     let mut world = cluster(2);
     world.pause_receiver(1, &Destination::Inbox);
+
     for number in 0..200_u32 {
         world.send(0, 1, ChannelId::DEFAULT, Some(0), number.to_be_bytes().to_vec());
         world.run_for(Duration::from_millis(1));
     }
     assert!(world.waiting_sends(0) > 100);
     assert_eq!(world.deliveries(1), []);
+
     world.run_for(Duration::from_secs(600));
     world.resume_receiver(1, &Destination::Inbox);
     world.run_for(Duration::from_secs(1));

@@ -86,6 +86,8 @@ fn a_restarted_supervisor_waits_until_the_old_children_have_exited() {
 #[test]
 fn a_restarted_supervisor_also_waits_for_old_grandchildren() {
     assert_recovers(supervised("killed", supervised("middle", servers(4 * SECOND))), 13 * SECOND);
+
+    // The same with a middle supervisor that has no registered name.
     let middle = ChildSpec::new("middle", || SupervisorProcess::new(servers(4 * SECOND)));
     let killed = Supervisor::new(Strategy::OneForOne).child(middle.supervisor());
     assert_recovers(supervised("killed", killed), 13 * SECOND);
@@ -93,6 +95,7 @@ fn a_restarted_supervisor_also_waits_for_old_grandchildren() {
 
 #[test]
 fn the_failure_escalates_if_a_name_stays_taken() {
+    // The old servers hold their names for an hour.
     let (mut world, before) = start_and_kill(supervised("killed", servers(3_600 * SECOND)));
     world.run_for(29 * SECOND);
     assert!(world.processes(0).contains(&before[0]), "the top supervisor still waits");

@@ -141,8 +141,10 @@ fn each_remote_child_runs_exactly_once_after_faults_and_ends_with_its_supervisor
         let mut world = cluster(seed);
         world.run_for(Duration::from_secs(10));
         assert_eq!(workers(&world).len(), CHILDREN.len(), "seed {seed}");
+
         inject_faults(&mut world, seed);
         heal(&mut world);
+
         let mut known = known(&mut world);
         known.sort_unstable();
         let mut running = workers(&world);
@@ -151,6 +153,7 @@ fn each_remote_child_runs_exactly_once_after_faults_and_ends_with_its_supervisor
         assert_eq!(known.len(), CHILDREN.len(), "seed {seed}");
         moved += usize::from(known.iter().zip(1..).any(|(child, node)| child.node != id(node)));
         assert_eq!(world.violations(), [], "seed {seed}");
+
         world.crash(0);
         world.run_for(RECOVERY_TIME);
         assert_eq!(workers(&world), [], "seed {seed}: their supervisor is dead");
@@ -163,6 +166,7 @@ fn remote_children_shut_down_with_their_supervisor() {
     let mut world = cluster(7);
     world.run_for(Duration::from_secs(10));
     let owner = world.hosts()[0].node().and_then(|node| node.whereis(&name("owner"))).unwrap();
+
     world.ask(0, &ServerRef::<Supervisor>::new(owner), &Ask::CountChildren, None, |_, answer| {
         match answer {
             Ok(Answer::Count(count)) => assert_eq!(count.active, CHILDREN.len()),
@@ -170,6 +174,7 @@ fn remote_children_shut_down_with_their_supervisor() {
         }
     });
     world.run_for(Duration::from_secs(1));
+
     world.spawn(0, Stop(owner));
     world.run_for(Duration::from_secs(2));
     assert_eq!(workers(&world), [], "all workers have shut down");

@@ -377,11 +377,14 @@ fn a_publication_goes_once_to_each_node_with_a_subscriber_and_to_no_other() {
         counted.set(copies);
         Verdict::Pass
     });
+
     trial.spawn_publisher(&mut world, 0, Topic(0), 5);
     world.run_for(10 * SECOND);
+
     assert_eq!((copies.get(), trial.problem(&mut world)), ([0, 5, 0], None));
     let ledger = trial.ledger();
     let events = ledger.subscribers.values().flat_map(|it| &it.events);
+    // Each of the two subscribers gets all five publications.
     assert_eq!(events.filter(|(_, it)| matches!(it, TopicEvent::Message(_))).count(), 10);
 }
 
@@ -389,11 +392,13 @@ fn a_publication_goes_once_to_each_node_with_a_subscriber_and_to_no_other() {
 #[test]
 fn trailing_losses_are_reported_as_missed_and_the_checker_fails_until_then() {
     let (mut world, trial) = subscribed();
+
     trial.spawn_publisher(&mut world, 0, Topic(0), 3);
     world.run_for(SECOND / 2);
     drop_frames(&mut world, is_publication);
     world.run_for(SECOND / 2);
     assert!(trial.problem(&mut world).is_some_and(|(_, text)| text.contains("lacks")));
+
     world.run_for(5 * SECOND);
     assert_eq!(trial.problem(&mut world), None);
     let ledger = trial.ledger();
@@ -406,6 +411,7 @@ fn trailing_losses_are_reported_as_missed_and_the_checker_fails_until_then() {
 fn publications_lost_in_a_partition_cause_a_gap_even_if_the_publisher_restarts() {
     for subscriber_restarts in [false, true] {
         let (mut world, trial) = subscribed();
+
         world.partition(&[&[0], &[1, 2]]);
         world.run_for(200 * SECOND);
         if subscriber_restarts {
@@ -414,6 +420,7 @@ fn publications_lost_in_a_partition_cause_a_gap_even_if_the_publisher_restarts()
             trial.spawn_subscriber(&mut world, 1, Topic(0));
         }
         world.run_for(10 * SECOND);
+
         trial.spawn_publisher(&mut world, 0, Topic(0), 1);
         world.run_for(SECOND);
         world.crash(0);
@@ -421,6 +428,7 @@ fn publications_lost_in_a_partition_cause_a_gap_even_if_the_publisher_restarts()
         world.restart(0, RESTART);
         world.heal();
         world.run_for(60 * SECOND);
+
         let ledger = trial.ledger();
         let here = world.processes(1).into_iter().filter_map(|it| ledger.subscribers.get(&it));
         let last: Vec<_> = here.map(|it| it.events.last().cloned()).collect();
@@ -488,6 +496,7 @@ fn an_old_version_gets_one_topic_call_from_each_node_and_no_unreadable_message()
     let frames = count_frames(&mut world, |sent| {
         sent.to == 3 && (is_publication(sent) || format!("{:?}", sent.frame).contains(TOPIC_SERVER))
     });
+
     world.set_program(Rc::new(|_, _| Vec::new()));
     let old = world.add_node();
     world.join(old, 0);
@@ -495,6 +504,7 @@ fn an_old_version_gets_one_topic_call_from_each_node_and_no_unreadable_message()
     let (actor, options) =
         process(groups::server_name(), ServerProcess::new(Released(Arc::clone(&unknown))));
     let server = world.spawn_with(old, actor, options).unwrap();
+
     [0, 0].into_iter().for_each(|node| trial.spawn_publisher(&mut world, node, Topic(0), 3));
     world.run_for(30 * SECOND);
     assert_eq!((frames.get(), world.processes(old).contains(&server)), (3, true));
@@ -511,9 +521,11 @@ fn an_old_version_gets_one_topic_call_from_each_node_and_no_unreadable_message()
         copies.sort_unstable();
         assert_eq!(copies, [(false, false, 2), (true, true, 1), (true, true, 1)]);
     }
+
     let ledger = trial.ledger();
     assert!(ledger.subscribers.values().all(|it| it.since.is_some()));
     let events = ledger.subscribers.values().flat_map(|it| &it.events);
     let is_message = events.map(|(_, it)| matches!(it, TopicEvent::Message(_)));
+    // Two subscribers each get the three publications of two publishers.
     assert_eq!(is_message.collect::<Vec<_>>(), [true; 12]);
 }

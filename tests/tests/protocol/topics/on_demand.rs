@@ -39,8 +39,10 @@ fn publications_need_no_relay_or_address_lookup_and_survive_idle_closes() {
         &mut world,
         |sent| matches!(sent.frame, Frame::Broadcast(it) if it.handler == HandlerId::of(&"partisan.addresses".parse().unwrap())),
     );
+
     publish(&mut world, &trial, non_neighbor, 6);
     world.run_for(5 * SECOND);
+
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
     assert_eq!((relayed.get(), broadcasts.get()), (0, 0));
 }
@@ -49,12 +51,14 @@ fn publications_need_no_relay_or_address_lookup_and_survive_idle_closes() {
 #[ignore = "long tier"]
 fn a_publisher_that_crashes_after_its_session_has_closed_causes_a_gap() {
     let (mut world, trial, non_neighbor) = cluster();
+
     trial.spawn_publisher(&mut world, non_neighbor, Topic(0), 2);
     world.run_for(SECOND / 2);
     drop_frames(&mut world, is_publication);
     world.run_for(SECOND * 3 / 4);
     let sessions = |node: usize| world.hosts()[node].node().unwrap().routes().on_demand().count();
     assert_eq!((sessions(1), events(&trial)), (0, vec![Message(0)]));
+
     world.crash(non_neighbor);
     world.run_for(30 * SECOND);
     assert_eq!(events(&trial)[..2], [Message(0), Gap]);
@@ -65,11 +69,15 @@ fn a_publisher_that_crashes_after_its_session_has_closed_causes_a_gap() {
 fn publications_are_relayed_while_their_node_cannot_be_dialed() {
     let (mut world, trial, non_neighbor) = cluster();
     world.network_mut().refuse_dials(1, true);
+
     trial.spawn_publisher(&mut world, non_neighbor, Topic(0), 70);
     world.run_for(12 * SECOND);
     let got = events(&trial);
+    // A user publishes every 2/3 s, so number 17 is the last one within 12 s.
     assert!(matches!(got[..], [Gap | Missed(_), Message(_), .., Message(17)]), "{got:?}");
     assert!(got[1..].iter().all(|it| matches!(it, Message(_))), "{got:?}");
+
+    // Once dials succeed again, the relaying stops.
     world.network_mut().refuse_dials(1, false);
     world.run_for(25 * SECOND);
     let relayed = count_frames(&mut world, is_relayed_publication);
@@ -86,8 +94,10 @@ fn publications_are_relayed_when_max_sessions_allows_no_session_for_them() {
         |world: &World| world.hosts()[non_neighbor].node().unwrap().counters().on_demand.opened;
     let before = opened(&world);
     let relayed = count_frames(&mut world, is_relayed_publication);
+
     publish(&mut world, &trial, non_neighbor, 6);
     world.run_for(5 * SECOND);
+
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
     assert!(relayed.get() >= 6);
     assert_eq!(opened(&world), before);

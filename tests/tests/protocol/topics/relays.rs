@@ -59,14 +59,17 @@ fn relayed_syncs(world: &mut World) -> Rc<Cell<usize>> {
 /// many messages and how many gaps the subscriber received.
 fn subscribe_and_publish_from_all(world: &mut World, trial: &Trial, pause: u32) -> (usize, usize) {
     trial.spawn_subscriber(world, 2, Topic(2));
+
     let is_confirmed = |_: &World| trial.ledger().subscribers.values().all(|it| it.since.is_some());
     world.run_for(SECOND / 100);
     assert!(world.run_until(is_confirmed, SECOND));
     world.run_for(pause * SECOND);
+
     world.live().collect::<Vec<_>>().into_iter().for_each(|node| {
         trial.spawn_publisher(world, node, Topic(2), 1);
     });
     world.run_for(5 * SECOND);
+
     let ledger = trial.ledger();
     let subscriber = ledger.subscribers.values().find(|it| it.topic.as_str() == "topic 2").unwrap();
     let count = |is: fn(&_) -> bool| subscriber.events.iter().filter(|(_, it)| is(it)).count();
@@ -88,6 +91,7 @@ fn a_round_confirms_a_subscription_on_all_nodes() {
 fn a_joining_node_learns_all_subscriptions_in_a_round_and_its_shutdown_causes_no_gap() {
     let (mut world, trial) = cluster();
     let syncs = relayed_syncs(&mut world);
+
     let node = world.add_node();
     let began = world.now();
     world.join(node, 7);
@@ -96,6 +100,7 @@ fn a_joining_node_learns_all_subscriptions_in_a_round_and_its_shutdown_causes_no
     assert_eq!(subscribe_and_publish_from_all(&mut world, &trial, 0), (NODES + 1, 0));
     // Four messages on each new link would take more than eight frames for each node.
     assert!(syncs.get() < 4 * NODES, "{} frames", syncs.get());
+
     stop(&mut world, node);
     world.run_for(10 * SECOND);
     assert_eq!(events(&trial), [Message(0), Message(1)]);
@@ -112,9 +117,11 @@ fn servers_that_miss_a_round_are_synced_by_unicast_and_the_delay_causes_a_gap() 
         let (mut world, trial) = cluster();
         (0..NODES).for_each(|node| trial.spawn_publisher(&mut world, node, Topic(topic), 1));
         drop_frames(&mut world, move |sent| wire_tag(sent) == Some(lost));
+
         let node = world.add_node();
         world.join(node, 7);
         world.run_for(10 * SECOND);
+
         let (messages, gaps) = subscribe_and_publish_from_all(&mut world, &trial, 5);
         assert_eq!((messages, gaps > 0), (NODES + 1, topic == 2), "{lost}, topic {topic}");
         assert_eq!(trial.problem(&mut world), None);
@@ -127,11 +134,13 @@ fn replies_to_a_round_are_routed_around_a_frozen_node() {
     let (mut world, trial) = cluster();
     let frozen = (3..NODES).min_by_key(|node| world.hosts()[*node].name().id()).unwrap();
     world.pause(frozen);
+
     trial.spawn_subscriber(&mut world, 2, Topic(2));
     world.run_for(3 * SECOND);
     let others = (0..NODES).filter(|node| *node != frozen);
     others.for_each(|node| trial.spawn_publisher(&mut world, node, Topic(2), 1));
     world.run_for(SECOND);
+
     world.resume(frozen);
     world.run_for(10 * SECOND);
     assert_eq!(trial.problem(&mut world), None);
@@ -147,16 +156,19 @@ fn a_new_publisher_reaches_its_subscriber_whichever_other_node_is_frozen() {
         let (mut world, trial) = subscribed(manager.into(), nodes);
         start_services(&mut world, &[|| Service::Groups]);
         let mut sent = Vec::new();
+
         for frozen in (0..nodes).filter(|node| *node != 1) {
             let node = world.add_node();
             world.join(node, 0);
             world.run_for(20 * SECOND);
+
             world.pause(frozen);
             let (server, options) = Service::Topics.program();
             world.spawn_with(node, server, options);
             publish(&mut world, &trial, node, 3);
             world.resume(frozen);
             world.run_for(10 * SECOND);
+
             sent.extend([0, 1, 2].map(Message));
             let got = Vec::from_iter(events(&trial).into_iter().filter(|it| *it != Gap));
             assert_eq!(got, sent, "node {frozen} of {nodes} was frozen");
@@ -185,11 +197,13 @@ fn the_first_publication_of_a_node_reaches_a_subscriber_whose_server_has_just_st
                 world.spawn_with(node, server, options);
             }
         };
+
         start(&mut world, reader);
         trial.spawn_subscriber(&mut world, reader, Topic(0));
         let is_confirmed =
             |_: &World| trial.ledger().subscribers.values().any(|it| it.since.is_some());
         assert!(world.run_until(is_confirmed, SECOND));
+
         start(&mut world, writer);
         publish(&mut world, &trial, writer, 2);
         assert_eq!(events(&trial), [Message(0), Message(1)], "from {writer} to {reader}");
@@ -205,12 +219,14 @@ fn a_server_that_stops_before_its_first_round_completes_causes_no_gap() {
     let node = world.add_node();
     world.join(node, 7);
     world.run_for(20 * SECOND);
+
     let (server, options) = Service::Topics.program();
     let began = world.now();
     world.spawn_with(node, server, options);
     world.run_for(SECOND / 4);
     stop(&mut world, node);
     world.run_for(40 * SECOND);
+
     let ledger = trial.ledger();
     let mut all = ledger.subscribers.values().flat_map(|it| &it.events);
     assert_eq!(all.find(|(at, it)| *it == Gap && *at >= began), None);
@@ -221,13 +237,16 @@ fn a_crashed_server_that_the_group_never_listed_is_declared_dead_with_a_gap() {
     let (mut world, trial) = subscribed(ManagerConfig::Static(StaticConfig::default()), 2);
     start_services(&mut world, &[|| Service::Groups]);
     let node = world.add_node();
+    // A line, with node 0 between the subscriber and the new node.
     [(0, 1), (0, node), (node, 0)].into_iter().for_each(|(from, to)| _ = world.join(from, to));
     world.run_for(20 * SECOND);
+
     drop_frames(&mut world, move |sent| sent.from == node && is_group_traffic(sent));
     let (server, options) = Service::Topics.program();
     world.spawn_with(node, server, options);
     publish(&mut world, &trial, node, 2);
     assert_eq!(events(&trial), [Message(0), Message(1)]);
+
     world.crash(node);
     world.run_for(30 * SECOND);
     assert_eq!(events(&trial), [Message(0), Message(1), Gap]);
@@ -242,12 +261,14 @@ fn a_subscription_waits_for_a_former_neighbor() {
     [0, 2].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
     world.cut(0, 2, Cut::Reset);
     world.run_for(20 * SECOND);
+
     world.pause(0);
     let syncs = relayed_syncs(&mut world);
     trial.spawn_subscriber(&mut world, 2, Topic(2));
     let is_confirmed = |_: &World| trial.ledger().subscribers.values().all(|it| it.since.is_some());
     assert!(world.run_until(|_| syncs.get() > 0, SECOND));
     assert!(!world.run_until(is_confirmed, SECOND / 4));
+
     world.resume(0);
     assert!(world.run_until(is_confirmed, SECOND / 4));
 }
@@ -259,6 +280,7 @@ fn a_joining_node_does_not_reply_to_rounds_from_before_its_join() {
     let node = world.add_node();
     let answers =
         count_frames(&mut world, move |sent| sent.from == node && wire_tag(sent) == Some(REPORT));
+
     world.join(node, 7);
     world.run_for(10 * SECOND);
     assert_eq!(answers.get(), 0);
@@ -278,12 +300,15 @@ fn nodes_that_join_a_line_do_not_report_an_old_round_as_a_missed_broadcast() {
     };
     world.join(0, 1);
     lengthen(&mut world, 4);
+
+    // The subscription's round falls between two ordinary broadcasts of the same node.
     world.broadcast(0, vec![1]);
     trial.spawn_subscriber(&mut world, 0, Topic(2));
     world.run_for(2 * SECOND);
     world.broadcast(0, vec![2]);
     lengthen(&mut world, 2);
     world.run_for(600 * SECOND);
+
     let mut notifications = (0..8).flat_map(|node| world.notifications(node)).map(|(_, it)| it);
     assert_eq!(notifications.find(|it| matches!(it, Notification::BroadcastsMissed { .. })), None);
 }

@@ -75,12 +75,14 @@ fn publications_delayed_at_a_relay_are_not_delivered_after_their_publisher_stops
     let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
     trial.spawn_publisher(&mut world, 0, Topic(0), 3);
     world.run_for(SECOND / 2);
+
     world.clog(2, 1, true);
     [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
     world.cut(0, 1, Cut::Reset);
     world.run_for(SECOND / 2);
     [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, false));
     world.run_for(2 * SECOND);
+
     stop(&mut world, 0);
     world.clog(2, 1, false);
     world.run_for(20 * SECOND);
@@ -98,6 +100,7 @@ fn a_graceful_restart_causes_a_gap_unless_stored_state_rules_out_a_missed_incarn
             let non_neighbor = (2..nodes).find(|node| !world.is_connected(1, *node)).unwrap_or(2);
             publish(&mut world, &trial, non_neighbor, 1);
             stop(&mut world, non_neighbor);
+
             if runs_between {
                 world.partition(&[
                     &[non_neighbor],
@@ -110,6 +113,7 @@ fn a_graceful_restart_causes_a_gap_unless_stored_state_rules_out_a_missed_incarn
             }
             let case = format!("{nodes} nodes, state: {keep_state}, between: {runs_between}");
             assert_eq!(events(&trial), [Message(0)], "{case}");
+
             world.restart(non_neighbor, Restart { keep_state, ..RESTART });
             world.join(non_neighbor, 0);
             world.run_for(20 * SECOND);
@@ -128,6 +132,8 @@ fn a_partitioned_incarnation_causes_a_gap_even_if_the_previous_or_next_one_has_n
         world.join(node, 0);
         world.run_for(5 * SECOND);
         stop(&mut world, node);
+
+        // The second incarnation publishes, and never reaches the cluster.
         world.partition(&[&[0, 1], &[node]]);
         start_services(&mut world, BOTH);
         world.restart(node, RESTART);
@@ -135,6 +141,7 @@ fn a_partitioned_incarnation_causes_a_gap_even_if_the_previous_or_next_one_has_n
         stop(&mut world, node);
         world.heal();
         assert_eq!(events(&trial), []);
+
         start_services(&mut world, after);
         world.restart(node, RESTART);
         world.run_for(20 * SECOND);
@@ -179,6 +186,7 @@ fn an_impostor_that_an_old_node_lists_as_a_topic_server_delays_no_subscription()
     world.spawn_with(node, actor, options);
     world.join(node, 0);
     world.run_for(5 * SECOND);
+
     world.spawn(node, Impostor(true));
     world.run_for(SECOND);
     assert!(can_subscribe(&mut world, &trial));
@@ -196,6 +204,7 @@ fn an_impostor_with_the_topic_servers_name_delays_subscriptions_only_at_first() 
         SpawnOptions { name, ..SpawnOptions::default() },
     );
     world.join(node, 0);
+
     world.run_for(6 * SECOND);
     assert!(can_subscribe(&mut world, &trial));
 }
@@ -212,6 +221,7 @@ fn under_a_partial_view_a_gap_follows_a_publisher_that_restarted_before_the_firs
     for (contact, has_restarted) in [(1, true), (7, true), (7, false)] {
         let (mut world, trial) = partial_view();
         let node = world.add_node();
+
         if has_restarted {
             world.partition(&[&[node], &Vec::from_iter(0..node)]);
             world.join(node, contact);
@@ -220,6 +230,7 @@ fn under_a_partial_view_a_gap_follows_a_publisher_that_restarted_before_the_firs
             world.restart(node, RESTART);
             world.heal();
         }
+
         world.join(node, contact);
         world.run_for(30 * SECOND);
         assert_eq!(events(&trial), *has_restarted.then_some(Gap).as_slice(), "through {contact}");
@@ -234,16 +245,19 @@ fn under_a_partial_view_a_proven_restart_leaves_no_gap_when_its_server_starts_la
     world.join(node, 1);
     world.run_for(10 * SECOND);
     stop(&mut world, node);
+
     start_services(&mut world, &[]);
     world.restart(node, RESTART);
     world.join(node, 1);
     assert!(world.run_until(|world| world.is_connected(node, 1), 10 * SECOND));
     world.run_for(2 * SECOND);
+
     for service in BOTH {
         let (actor, options) = service().program();
         world.spawn_with(node, actor, options);
     }
     world.run_for(10 * SECOND);
+
     publish(&mut world, &trial, node, 1);
     assert_eq!(events(&trial), [Message(0)]);
 }

@@ -43,6 +43,7 @@ fn nodes_that_all_return_at_each_others_addresses_are_one_cluster_again() {
 /// Node 3 leaves, and then restarts at an address that the members remember for one of their own.
 #[test]
 fn a_node_that_has_left_stays_alone_at_the_address_of_a_member() {
+    // All managers but the static one.
     for (name, manager) in &managers()[..5] {
         let mut world = cluster(manager, 0, (4, 0), ALL_SERVERS);
         world.leave(3);
@@ -58,6 +59,7 @@ fn a_node_that_has_left_stays_alone_at_the_address_of_a_member() {
 fn a_node_does_not_join_an_unknown_node_that_took_over_a_members_address() {
     let [mesh, star, .., fixed] = managers();
     for (name, manager) in [mesh, star, fixed] {
+        // Node 3 has never joined the other three.
         let mut world = cluster(&manager, 0, (3, 1), ALL_SERVERS);
         rotate(&mut world, &[0, 1, 2, 3]);
         world.run_for(90 * SECOND);

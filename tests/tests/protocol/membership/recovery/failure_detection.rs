@@ -33,8 +33,10 @@ fn both_sides_of_a_partition_notice_it_within_ten_seconds() {
         for size in [1, 2, 5, NODES / 2] {
             let (mut world, ring) = mesh(seed);
             let (few, many) = ring.split_at(size);
+
             world.partition(&[few, many]);
             let start = world.now();
+
             assert!(is_detected_in_time(&mut world, few, many), "seed {seed}, {size} nodes");
             assert!(is_detected_in_time(&mut world, many, few), "seed {seed}, {size} nodes");
             assert!(world.now().since(start) <= 10 * SECOND, "seed {seed}, {size} nodes");
@@ -65,13 +67,16 @@ fn a_short_pause_closes_no_session_and_the_ping_rate_returns_to_normal() {
         let (mut world, ring) = mesh(seed);
         let idle_pings = pings_in_a_minute(&mut world);
         let seen = world.notifications(ring[0]).len();
+
         ring[5..10].iter().for_each(|node| world.pause(*node));
         world.run_for(4 * SECOND);
         ring[5..10].iter().for_each(|node| world.resume(*node));
         world.run_for(30 * SECOND);
+
         let notes = world.notifications(ring[0])[seen..].iter();
         let is_down = |(_, note): &&_| matches!(note, Notification::NodeDown { .. });
         assert_eq!(notes.filter(is_down).count(), 0, "seed {seed}");
+
         let after = pings_in_a_minute(&mut world);
         assert!(after <= idle_pings * 11 / 10, "seed {seed}: {after} pings, {idle_pings} before");
     }
