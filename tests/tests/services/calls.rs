@@ -79,6 +79,7 @@ async fn ask(node: Node, server: ProcessId, first: u64) -> usize {
     answered
 }
 
+/// Runs twelve callers against `echo` servers on other nodes. Returns how many calls got a reply.
 async fn call_each_other(cluster: &LocalCluster) -> Outcome<usize> {
     let nodes: Vec<&Node> = (0..3).map(|index| cluster.node(index)).collect();
     let mut servers = Vec::new();
@@ -86,6 +87,7 @@ async fn call_each_other(cluster: &LocalCluster) -> Outcome<usize> {
         let helper = nodes[(index + 1) % 3].spawn(help).await?;
         servers.push(node.spawn(move |process| echo(process, helper)).await?);
     }
+
     let mut callers = tokio::task::JoinSet::new();
     for caller in 0..12 {
         let node = nodes[caller % 3].clone();
@@ -104,6 +106,7 @@ fn calls_between_nodes_have_one_outcome_and_leak_no_state() {
         let trouble = simulation.trouble(MINUTE, &FAULTS);
         let (answered, ()) = tokio::join!(call_each_other(&cluster), trouble);
         ANSWERED.fetch_add(answered?, Relaxed);
+
         // Wait longer than any call's timeout.
         pass(MINUTE).await;
         for index in 0..3 {
@@ -112,6 +115,7 @@ fn calls_between_nodes_have_one_outcome_and_leak_no_state() {
         }
         Outcome::Ok(())
     };
+
     Sweep::new(0..10).run(calls);
     // Each seed runs twice with 1,200 calls, of which a quarter never gets a reply.
     assert!(ANSWERED.load(Relaxed) > 2 * 10 * 300, "{ANSWERED:?}");

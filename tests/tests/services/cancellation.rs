@@ -43,6 +43,7 @@ fn canceling_hold_at_any_time_leaks_no_leases() {
         let (cluster, leases) = with_leases(&simulation).await?;
         let first = attach(cluster.node(1)).await;
         let second = attach(cluster.node(1)).await;
+
         for after in [0, 1, 3, 1_000].map(Duration::from_millis) {
             abandon(leases.hold("writer", first.id()), after).await;
             abandon(leases.acquire("reader", first.id()), after).await;
@@ -51,6 +52,7 @@ fn canceling_hold_at_any_time_leaks_no_leases() {
                 (leases.holder("writer").await?, leases.holder("reader").await?),
                 (None, None)
             );
+
             // A second candidate on the same node queues behind the one that is canceled.
             let given_up =
                 abandon(leases.hold("writer", first.id()), after.min(SECOND / 1_000) / 2);
@@ -61,6 +63,7 @@ fn canceling_hold_at_any_time_leaks_no_leases() {
             pass(SECOND).await;
             assert_eq!(leases.holder("writer").await?, None);
         }
+
         pass(2 * LEASE).await;
         assert!(leases.hold("writer", first.id()).await?.is_valid(), "it was not killed");
         Ok(())
@@ -73,12 +76,14 @@ fn canceling_hold_keeps_leases_that_another_hold_acquired() {
         let (cluster, leases) = with_leases(&simulation).await?;
         let holder = attach(cluster.node(1)).await;
         let hold = || leases.hold("writer", holder.id());
+
         let ((), lease) = tokio::join!(abandon(hold(), SECOND), hold());
         // Exceed the number of requests that the lease server tracks per holder (`MAX_BIDS`).
         for _ in 0..100 {
             abandon(hold(), Duration::ZERO).await;
             hold().await?;
         }
+
         pass(2 * LEASE).await;
         lease?.check().await?;
         assert_eq!(leases.holder("writer").await?, Some(holder.id()));
@@ -92,9 +97,11 @@ fn a_registration_canceled_during_the_initial_name_sync_registers_nothing() {
         let cluster = cluster(&simulation, 2).await?;
         let node = cluster.node(1);
         let process = attach(cluster.node(1)).await;
+
         // The other node runs no group server, so this node waits one second for its names.
         timeout(SECOND / 2, node.register_in_cluster("clock", process.id())).await.unwrap_err();
         pass(5 * SECOND).await;
+
         assert_eq!(node.whereis_in_cluster("clock").await?, None);
         Ok(())
     });
@@ -109,6 +116,8 @@ fn canceled_group_followers_and_fencing_token_requests_leak_no_process() {
         let group = node.group("g").await?;
         let lease = leases.hold("writer", holder.id()).await?;
         let before = node.processes();
+
+        // Drop the three futures after one to seven polls.
         for polls in 1..8 {
             let follow = group.follow();
             let changes = group.changes();
@@ -119,6 +128,7 @@ fn canceled_group_followers_and_fencing_token_requests_leak_no_process() {
                 yield_now().await;
             }
         }
+
         pass(SECOND).await;
         assert_eq!((node.processes(), node.group_counts().followers), (before, 0));
         Ok(())
@@ -138,6 +148,8 @@ fn pick_never_returns_a_process_whose_down_signal_the_caller_has_seen() {
             members.push(member);
         }
         pass(5 * SECOND).await;
+
+        // End the members one by one. The one on node 2 dies with its node.
         while let Some(member) = members.pop() {
             let id = member.id();
             let mut monitor = cluster.node(0).monitor(member.id()).await?;
@@ -147,6 +159,7 @@ fn pick_never_returns_a_process_whose_down_signal_the_caller_has_seen() {
                 false => drop(member),
             }
             timeout(MINUTE, monitor.down()).await?;
+
             for _ in 0..4 {
                 let picked = groups[0].pick().await?;
                 let lives = members.iter().any(|member| Some(member.id()) == picked);

@@ -134,6 +134,7 @@ pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> 
         let seed = simulation.seed();
         let ledger = Ledger::new();
         workload(simulation, ledger.clone()).await?;
+
         let entries = ledger.entries();
         let mut totals = totals.lock().unwrap();
         for (guarantee, tally) in &entries.guarantees {

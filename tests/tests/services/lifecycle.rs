@@ -60,6 +60,7 @@ fn work_in_flight_finishes_and_can_still_call_other_servers() {
         let node = cluster.node(1);
         let store = start(node, Worker(None)).await;
         let worker = caller.server::<Worker>(start(node, Worker(Some(store.clone()))).await);
+
         let store = node.server::<Worker>(store);
         let function = move |span: Duration| {
             let store = store.clone();
@@ -73,12 +74,15 @@ fn work_in_flight_finishes_and_can_still_call_other_servers() {
             pass(delay).await;
             caller.rpc::<_, ()>(node.id(), "work", &(SECOND / 2), MINUTE).await
         };
+
+        // The shutdown begins after 0.1 s, between the two function calls.
         let (function, late, handler, took) = tokio::join!(
             rpc(Duration::ZERO),
             rpc(SECOND / 5),
             worker.call(&SECOND),
             shut_down(node)
         );
+
         assert_eq!(late.unwrap_err().failure(), Some(&Failure::Overloaded));
         assert!(took < SECOND, "{took:?}");
         function.and(handler)
@@ -98,12 +102,14 @@ fn work_in_flight_gets_the_whole_grace_period_and_no_more() {
                 Ok::<_, ()>(())
             };
             node.register_function("work", function).unwrap();
+
             let (function, handler, queued, took) = tokio::join!(
                 caller.rpc::<_, ()>(node.id(), "work", &span, MINUTE),
                 worker.call_with(&span, MINUTE),
                 worker.call_with(&span, MINUTE),
                 shut_down(node)
             );
+
             assert_eq!([function.is_ok(), handler.is_ok()], [span < GRACE; 2]);
             let reason = if span < GRACE { ExitReason::Shutdown } else { ExitReason::Killed };
             assert_eq!(queued.unwrap_err().failure(), Some(&Failure::Exited(reason)));
@@ -143,9 +149,11 @@ fn an_endpoint_finishes_its_handlers() {
     let client = AsyncServerProcess::of_async(Client(ServerRef::new(worker), sender));
     network[0].spawn(now, client, SpawnOptions::default()).unwrap();
     network.run_for(SECOND / 10);
+
     let now = network.now();
     network[0].stop(now);
     network.run_for(4 * SECOND);
+
     assert_eq!(outcomes.try_recv(), Ok(true));
     assert!(outcomes.is_closed(), "the client ends with its handler");
 }

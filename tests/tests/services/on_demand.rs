@@ -41,6 +41,8 @@ fn messages_calls_and_signals_keep_their_order_when_idle_sessions_close() {
         let mut server = there.attach(SpawnOptions::default()).await?;
         let target = server.id();
         let plain = SendOptions::default();
+
+        // The pauses grow by 1 ms from the idle timeout, so that sends race with the idle close.
         for number in 0..80u64 {
             let call = here.send_request::<_, u64>(target, &number, CallOptions::default()).await?;
             here.send_to(target, &number, &plain).await?;
@@ -48,16 +50,20 @@ fn messages_calls_and_signals_keep_their_order_when_idle_sessions_close() {
             request.reply(&number).await?;
             let Some(Input::Message(message)) = server.receive().await else { panic!("{number}") };
             assert_eq!((call.answer().await?, message.decode()?), (number, number));
+
             pass(IDLE + Duration::from_millis(number)).await;
             here.send_to(target, &number, &plain).await?;
             let Some(Input::Message(message)) = server.receive().await else { panic!("{number}") };
             assert_eq!(message.decode::<u64>()?, number);
             pass(IDLE + Duration::from_millis(number)).await;
         }
+
+        // A monitor keeps the session open.
         let mut monitor = here.monitor(target).await?;
         assert!(tokio::time::timeout(50 * IDLE, monitor.down()).await.is_err());
         drop(server);
         assert!(monitor.down().await.reason.is_normal());
+
         let counters = here.counters().protocol.on_demand;
         assert!(counters.idle > 30 && counters.lost + counters.failed == 0, "{counters:?}");
         Ok(())
@@ -71,6 +77,7 @@ fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
         let cluster = overlay(&simulation, IDLE).await?;
         let node = cluster.node(0);
         let nobody = NodeId::from_u64(7);
+
         let began = simulation.elapsed();
         let error = node.send(nobody, "lost", &SendOptions::default()).await.unwrap_err();
         assert!(matches!(error, SendError::Command(CommandError::Unreachable { .. })), "{error}");
@@ -118,6 +125,7 @@ fn a_publication_arrives_although_its_session_opens_slowly() {
         pass(Duration::from_secs(10)).await;
         let (here, there) = non_neighbors(&cluster);
         let mut subscriber = there.topic::<u8>("t").await?.subscribe().await?;
+
         for number in 0..3 {
             pass(Duration::from_secs(10)).await;
             here.topic::<u8>("t").await?.publish(&number).await?;
@@ -137,8 +145,10 @@ fn the_first_publication_of_a_node_reaches_non_neighbors() {
             subscribers.push(node.topic::<u8>("t").await?.subscribe().await?);
         }
         pass(Duration::from_secs(5)).await;
+
         cluster.node(0).topic::<u8>("t").await?.publish(&7).await?;
         pass(Duration::from_secs(5)).await;
+
         for subscriber in &mut subscribers {
             let mut events = Vec::new();
             while let Ok(event) = tokio::time::timeout(IDLE, subscriber.recv()).await {
@@ -174,6 +184,7 @@ fn a_graceful_shutdown_of_a_host_breaks_no_call_from_a_non_neighbor() {
         Keyed::start(&host.leases(voters).await?, options.clone(), move |_| Constant(id)).await?;
         let rooms = Keyed::<Constant<NodeId>>::client(client, options).await?;
         pass(Duration::from_secs(20)).await;
+
         let call = async |pause| {
             pass(Duration::from_micros(pause)).await;
             loop {
@@ -182,6 +193,7 @@ fn a_graceful_shutdown_of_a_host_breaks_no_call_from_a_non_neighbor() {
                 }
             }
         };
+
         let stop = pass(10 * IDLE).then(|()| host.shutdown());
         let (errors, ()) = tokio::join!(join_all([0, 1_500, 3_000].map(call)), stop);
         assert!(!errors.contains(&KeyedError::NoConnection), "{errors:?}");
@@ -196,6 +208,7 @@ fn sessions_with_a_voter_never_count_against_the_session_limit() {
         let mut config = partial_view(IDLE);
         config.on_demand.max_sessions = 1;
         let cluster = start_unjoined(&simulation, NODES, config).await?;
+
         for node in cluster.nodes() {
             node.leases(LeaseOptions::new(&[cluster.node(0).name()])).await?;
         }
@@ -204,6 +217,7 @@ fn sessions_with_a_voter_never_count_against_the_session_limit() {
             pass(10 * IDLE).await;
         }
         pass(Duration::from_secs(10)).await;
+
         for here in cluster.nodes() {
             for there in cluster.nodes() {
                 here.send(there.id(), &(), &SendOptions::default()).await?;
@@ -227,6 +241,7 @@ fn keyed_servers_spread_over_all_hosts_and_fail_over_after_a_crash() {
             callers.push(Keyed::start(&leases, options.clone(), move |_| Constant(id)).await?);
         }
         pass(Duration::from_secs(20)).await;
+
         callers.insert(0, Keyed::client(cluster.node(NODES - 1), options).await?);
         let before = owners(&callers).await?;
         let has_keys = |node: &usize| before.contains(&cluster.node(*node).id());
@@ -234,6 +249,7 @@ fn keyed_servers_spread_over_all_hosts_and_fail_over_after_a_crash() {
         pass(Duration::from_secs(12)).await;
         assert_eq!(owners(&callers).await?, before, "no shard moves without a reason");
 
+        // Crash a host that is no voter. The client is first in `callers`, which shifts the hosts.
         let dead = (3..NODES).find(has_keys).unwrap();
         simulation.network().crash(cluster.node(dead).id());
         cluster.kill(dead).await;
@@ -255,12 +271,14 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
             let id = node.id();
             Keyed::start(&leases, KeyedOptions::new("rooms")?, move |_| Constant(id)).await?;
         }
+
         let heartbeats = |node: &Node| node.counters().protocol.broadcast.heartbeats;
         pass(Duration::from_secs(15)).await;
         let before: u64 = cluster.nodes().iter().map(heartbeats).sum();
         pass(Duration::from_secs(16)).await;
         let sent = cluster.nodes().iter().map(heartbeats).sum::<u64>() - before;
         // The shared tree sends at most two heartbeats in this time, on three links per node.
+        // The bound allows three heartbeats on each link.
         assert!(sent <= 3 * 3 * NODES as u64, "{sent} heartbeats");
         Ok(())
     });
@@ -275,6 +293,7 @@ fn an_idle_cluster_with_topics_and_keys_holds_no_sessions_on_demand() {
         let idle = Duration::from_secs(60);
         let cluster = start_unjoined(&simulation, IDLE_NODES, partial_view(idle)).await?;
         join_as_tree(&cluster, IDLE_NODES, IDLE).await?;
+
         let mut handles = Vec::new();
         for node in cluster.nodes() {
             let subscriber = node.topic::<u8>("news").await?.subscribe().await?;
@@ -284,6 +303,7 @@ fn an_idle_cluster_with_topics_and_keys_holds_no_sessions_on_demand() {
             ));
         }
         pass(3 * idle).await;
+
         let mut samples = Vec::new();
         for _ in 0..60 {
             pass(Duration::from_secs(1)).await;
@@ -297,6 +317,7 @@ fn an_idle_cluster_with_topics_and_keys_holds_no_sessions_on_demand() {
             }
             samples.push(sessions);
         }
+
         // A sample may catch a session while it closes.
         assert!(samples.iter().filter(|sessions| **sessions > 0).count() <= 12, "{samples:?}");
         Ok(())

@@ -45,6 +45,8 @@ fn a_crash_is_reported_after_a_grace_period_and_a_normal_exit_after_all_output()
     run(async |simulation| {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
+        // The server sends three messages to a mailbox that holds one, and exits. The client reads
+        // only afterward.
         for (reason, received) in [(ExitReason::Normal, 3), (ExitReason::from_text("a bug"), 1)] {
             let mut client = node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await?;
             let to = client.id().into();
@@ -55,10 +57,12 @@ fn a_crash_is_reported_after_a_grace_period_and_a_normal_exit_after_all_output()
             }));
             let server = server.await?;
             let mut monitor = node.monitor(server).await?;
+
             let began = Instant::now();
             node.cast(server, &()).await;
             assert_eq!(timeout(MINUTE, monitor.down()).await.is_err(), is_orderly);
             assert!(is_orderly || began.elapsed().abs_diff(CRASH_GRACE) < CRASH_GRACE / 10);
+
             let mut count = 0;
             while timeout(MINUTE, client.receive()).await.is_ok() {
                 count += 1;
@@ -83,11 +87,13 @@ fn queued_short_messages_do_not_pin_large_buffers() {
             cx.send(&to, Bytes::from(vec![number; 256 << 10]).slice(..10));
         }));
         let server = server.await?;
+
         let before = (PROBE.in_use)();
         for _ in 0..100 {
             node.cast(server, &()).await;
         }
         pass(Duration::from_secs(1)).await;
+
         let grown = (PROBE.in_use)().saturating_sub(before);
         assert!(grown < 2 << 20, "{grown} bytes");
         Ok(())
@@ -103,6 +109,7 @@ fn canceled_spawns_monitors_and_aliases_leak_nothing() {
         let watched = node.attach(SpawnOptions::default()).await?;
         let idle = async |mut process: partisan_tokio::Process| _ = process.receive().await;
         let alias = MonitorOptions { alias: Some(AliasUntil::TakenBack), ..Default::default() };
+
         assert!(node.spawn(idle).now_or_never().is_none());
         assert!(process.spawn_link(idle).now_or_never().is_none());
         assert!(process.spawn_monitor(SpawnOptions::default(), idle).now_or_never().is_none());
@@ -114,10 +121,13 @@ fn canceled_spawns_monitors_and_aliases_leak_nothing() {
             assert!(attaching.as_mut().now_or_never().is_none());
             pass(Duration::from_secs(1)).await;
         }
+
         let next = process.alias().await;
         assert_eq!(node.processes(), [process.id(), watched.id()]);
         let info = node.process_info(process.id()).await?.ok_or("the process runs")?;
         assert_eq!((info.links, info.monitors), (vec![], vec![]));
+
+        // No earlier alias and no monitor may still deliver anything.
         for number in 1..next.number {
             node.cast(partisan_proto::interface::Alias { number, ..next }, &()).await;
         }

@@ -54,9 +54,13 @@ fn a_resume_wakes_only_the_senders_of_its_receiver() {
             receivers.push(receiver);
         }
         pass(5 * SECOND).await;
+
         let senders: Vec<_> = receivers.iter().map(|to| counted_send(&a, to.id(), 0)).collect();
         pass(SECOND).await;
         assert!(!senders.iter().any(JoinHandle::is_finished));
+
+        // Resume the receivers one at a time. A sender that woke for each would be polled too
+        // often.
         for receiver in &mut receivers {
             while receiver.try_receive().is_some() {}
             pass(SECOND / 10).await;
@@ -70,11 +74,13 @@ fn the_senders_of_a_full_local_mailbox_wake_one_by_one_and_in_order() {
     run(async |simulation| {
         let (node, _) = pair(&simulation).await?;
         let mut receiver = node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await?;
+
         let mut senders = Vec::new();
         for number in 0..SENDERS {
             senders.push(counted_send(&node, receiver.id(), number));
             pass(SECOND / 100).await;
         }
+
         for number in 0..SENDERS {
             let input = receiver.receive().await.ok_or("stopped")?;
             assert_eq!(input.payload().map(|payload| payload[0]), Some(number as u8));
@@ -92,6 +98,7 @@ fn canceled_senders_release_their_queue_slot_and_capacity_and_send_nothing() {
         let options = SendOptions::default();
         simulation.network().slow(a.id(), b.id(), Some(1_000_000));
         let [filling, canceled] = [1, 2].map(|byte| Bytes::from(vec![byte; QUEUE]));
+
         for round in 0..20 {
             while a.try_send_bytes(b.id(), &filling, &options).is_ok() {}
             let mut waiting = Box::pin(a.send_bytes(b.id(), canceled.clone(), &options));
@@ -99,6 +106,8 @@ fn canceled_senders_release_their_queue_slot_and_capacity_and_send_nothing() {
             // In odd rounds the sender is granted capacity before it is dropped.
             pass(round % 2 * SECOND).await;
         }
+
+        // Payload 3 marks the end. Only `filling` may arrive before it, never `canceled`.
         timeout(2 * SECOND, a.send(b.id(), &3_u8, &options)).await??;
         while let Some(message) = inbox.recv().await.filter(|it| it.payload[0] != 3) {
             assert_eq!(message.payload[0], 1);
@@ -122,6 +131,7 @@ fn broadcasts_are_paced_when_two_handlers_alternate() {
         a.broadcast("default", &()).await?;
         pass(30 * SECOND).await;
         simulation.network().slow(a.id(), b.id(), Some(500_000));
+
         // Together they exceed the first window of a sender.
         let payload = "x".repeat(1_000);
         let began = simulation.elapsed();
@@ -130,6 +140,7 @@ fn broadcasts_are_paced_when_two_handlers_alternate() {
         }
         let took = simulation.elapsed() - began;
         assert!(took >= Duration::from_millis(15), "{COUNT} broadcasts in {took:?}");
+
         for _ in 0..COUNT / 2 {
             assert!(matches!(timeout(MINUTE, heard.recv()).await?, Some(Broadcast::Message(_))));
         }

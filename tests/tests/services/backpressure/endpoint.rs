@@ -124,10 +124,12 @@ impl Pair {
 fn any_two_kinds_of_traffic_share_a_saturated_lane_fairly() {
     for (busy, other) in KINDS.into_iter().flat_map(|busy| KINDS.map(|other| (busy, other))) {
         let mut pair = Pair::new();
+
         let mut sent = [0; 2];
         let mut arrived = [0; 2];
         for _ in (0..200).filter(|_| busy != other) {
             for (place, kind) in [busy, other].into_iter().enumerate() {
+                // Keep up to 30 items of each kind in flight.
                 while sent[place] < arrived[place] + 30 && pair.send(kind, LONG.clone()) {
                     sent[place] += 1;
                 }
@@ -137,6 +139,7 @@ fn any_two_kinds_of_traffic_share_a_saturated_lane_fairly() {
                 pair.net.run_for(Duration::from_millis(1));
             }
         }
+
         let is_fair = 8 * arrived[1] >= arrived[0] && arrived[0] > 0;
         assert!(is_fair || busy == other, "{other:?} beside {busy:?}: {arrived:?}");
     }
@@ -159,6 +162,7 @@ fn consecutive_publications_are_batched_into_one_frame() {
     }
     ask(&mut net, 1, subscriber, &TopicCall::Subscribe(topic.clone(), subscriber, WhenFull::Miss));
     net.run_for(Duration::from_secs(5));
+
     let frames = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&frames);
     net[1].interposers().add("count", move |passing: &Passing<'_>| {
@@ -167,10 +171,12 @@ fn consecutive_publications_are_batched_into_one_frame() {
         counted.fetch_add(is_message.into(), Ordering::Relaxed);
         Verdict::Pass
     });
+
     for number in 0..100_u8 {
         ask(&mut net, 0, caller, &TopicCall::publish(&topic, ChannelId::DEFAULT, &number).unwrap());
     }
     net.run_for(Duration::from_secs(1));
+
     let events = from_fn(|| net[1].receive(subscriber)).filter_map(|input| match input {
         Input::Message { payload, .. } => TopicEvent::<u8>::read_unnamed(&payload),
         _ => None,
@@ -183,12 +189,16 @@ fn consecutive_publications_are_batched_into_one_frame() {
 fn queued_short_messages_do_not_pin_read_buffers() {
     let mut pair = Pair::new();
     let before = (PROBE.in_use)();
+
+    // The short messages of the four other kinds stay queued. The long ones, 20 MB in all, are
+    // received, so their buffers must be freed.
     for round in 0..1000 {
         assert!(pair.send(KINDS[1 + round % 4], Bytes::from_static(b"short")));
         assert!(pair.send(Kind::Message, LONG.clone()));
         pair.net.run_for(Duration::ZERO);
         assert_eq!(pair.take(Kind::Message), 1);
     }
+
     let grown = (PROBE.in_use)().saturating_sub(before);
     assert!(grown < 2 << 20, "{grown} bytes");
 }

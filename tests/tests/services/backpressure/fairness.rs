@@ -181,6 +181,7 @@ async fn probe_under_load(
 ) -> Outcome {
     let (a, b) = pair(simulation).await?;
     simulation.network().slow(a.id(), b.id(), Some(SPEED));
+
     let time = async |(name, probe)| {
         let began = Instant::now();
         let outcome: Result<Outcome, _> = timeout(3 * MAX_LATENCY, probe).await;
@@ -191,6 +192,7 @@ async fn probe_under_load(
         pass(2 * MAX_LATENCY).await;
         join_all(probes(&a, &b).into_iter().map(time)).await
     };
+
     tokio::select! {
         biased;
         ended = fill(load, senders, &a, &b) => Err(format!("{load:?} ended: {ended:?}").into()),
@@ -258,6 +260,7 @@ fn a_key_lookup_overtakes_any_number_of_queued_calls() {
             let keys = Keyed::<Constant<()>>::client(client, options).await?;
             pass(5 * MAX_LATENCY).await;
             keys.call_with("first", &(), MINUTE).await?;
+
             simulation.network().slow(a.id(), b.id(), Some(SPEED));
             // The call itself queues for four seconds, but the lookups before it must not.
             let call = async {
@@ -267,6 +270,7 @@ fn a_key_lookup_overtakes_any_number_of_queued_calls() {
                 assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
                 Ok(())
             };
+
             tokio::select! {
                 biased;
                 ended = fill(load, 200, &a, &b) => Err(format!("{ended:?}").into()),
@@ -283,11 +287,13 @@ fn a_shutdown_flushes_messages_that_are_queued_behind_calls() {
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
         let server = sink(&b).await?;
         let mut named = b.register("named")?;
+
         let mut handles = Vec::new();
         for _ in 0..200 {
             handles.push(a.send_request_bytes(server, LONG.clone(), MINUTE).await?);
         }
         a.send(b.id(), "last words", &SendOptions::default().destination("named")?).await?;
+
         a.shutdown().await;
         assert!(timeout(MAX_LATENCY, named.recv()).await?.is_some());
         Ok(())
@@ -301,6 +307,7 @@ fn messages_and_requests_keep_their_order_while_they_wait_for_a_lane() {
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
         let mut receiver = b.attach(SpawnOptions::default()).await?;
         let to = receiver.id();
+
         let mut handles = Vec::new();
         for number in 0..100_u8 {
             let payload = Bytes::from(vec![number; LONG.len()]);
@@ -309,6 +316,7 @@ fn messages_and_requests_keep_their_order_while_they_wait_for_a_lane() {
                 _ => handles.push(a.send_request_bytes(to, payload, MINUTE).await?),
             }
         }
+
         for number in 0..100 {
             let input = receiver.receive().await.ok_or("stopped")?;
             assert_eq!(input.payload().map(|payload| payload[0]), Some(number));
@@ -329,6 +337,7 @@ fn relayed_messages_are_not_starved_on_either_hop() {
             node.sync_join(cluster.contact(0), MINUTE).await?;
         }
         assert!(!a.view().is_connected(b.id()));
+
         simulation.network().slow(a.id(), hub.id(), Some(SPEED));
         simulation.network().slow(hub.id(), b.id(), Some(SPEED));
         let relayed = async {
@@ -340,6 +349,7 @@ fn relayed_messages_are_not_starved_on_either_hop() {
             }
             Ok(())
         };
+
         tokio::select! {
             biased;
             ended = fill(Load::Messages, 4, a, hub) => Err(format!("{ended:?}").into()),

@@ -25,8 +25,11 @@ fn queued_short_messages_of_any_kind_do_not_pin_read_buffers() {
         let options = SendOptions::default();
         let short = Bytes::from_static(b"short");
         let long = Bytes::from(vec![0; 50_000]);
+
         let before = (PROBE.in_use)();
         let mut requests = Vec::new();
+        // Nobody receives the short messages. The long ones, 50 MB in all, are received, so their
+        // buffers must be freed.
         for round in 0..1000 {
             match round % 5 {
                 0 => a.send_bytes_to(idle.id(), short.clone(), &options).await?,
@@ -43,6 +46,7 @@ fn queued_short_messages_of_any_kind_do_not_pin_read_buffers() {
             a.send_bytes(b.id(), long.clone(), &options).await?;
             inbox.recv().await;
         }
+
         let grown = (PROBE.in_use)().saturating_sub(before);
         assert!(grown < MAX_MEMORY, "{grown} bytes");
         Ok(())
@@ -60,13 +64,16 @@ fn a_local_stream_does_not_retain_the_data_it_has_carried() {
         let mut writer = writer?;
         let mut reader = reader.ok_or("stopped")?;
         let piece = vec![0; 64 << 10];
+
         let before = (PROBE.in_use)();
+        // Keep only the first piece, which must not pin the later ones.
         let mut first = None;
         for _ in 0..300 {
             writer.write_all(&piece).await?;
             writer.flush().await?;
             first.get_or_insert(reader.next().await?);
         }
+
         let grown = (PROBE.in_use)().saturating_sub(before);
         assert!(grown < MAX_MEMORY, "{grown} bytes");
         Ok(())

@@ -20,6 +20,7 @@ async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
     cluster.join_all(MINUTE).await?;
     let to = cluster.node(0).id();
     let mut inbox = cluster.node(0).inbox()?;
+
     for sender in 0..2_usize {
         let node = cluster.node(1 + sender).clone();
         tokio::spawn(async move {
@@ -29,6 +30,7 @@ async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
             }
         });
     }
+
     let mut expected = [0; 2];
     for count in 0..2 * MESSAGES {
         if count == 20 {
@@ -53,6 +55,7 @@ fn the_sweep_finds_a_planted_bug_where_a_mailbox_never_resumes_its_senders() {
         let _planted = Bug::NeverResumes.plant_until_dropped();
         a_receiver_pauses(simulation).await
     };
+
     let found = Sweep::new(0..6).once().first_failure(with_bug).expect("a seed shows the bug");
     println!("NeverResumes: {} seeds", found.seed + 1);
     assert_eq!(found.kind, FailureKind::Error, "{found}");

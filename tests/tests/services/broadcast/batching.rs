@@ -85,12 +85,14 @@ async fn burst_under_faults(simulation: Simulation, nodes: usize, config: Config
     let (crashing, survivors) = cluster.nodes().split_last().unwrap();
     let receivers = survivors.iter().enumerate().map(|(index, node)| receive_all(node, index == 4));
     let receivers: Vec<_> = receivers.collect();
+
     let senders = send_all(&cluster);
     // The first batches are in flight by now.
     pass(ms(15)).await;
     network.kill(crashing.id());
     network.reset(survivors[0].id(), survivors[1].id());
     senders.join_all().await;
+
     for receiver in receivers {
         receiver.await?;
     }
@@ -127,10 +129,12 @@ fn the_messages_of_a_burst_share_a_header() {
         let cluster = start(&simulation, NODES, Config::default()).await?;
         let receivers = Vec::from_iter(cluster.nodes().iter().map(|node| receive_all(node, false)));
         let bytes = count_bytes(simulation.network());
+
         send_all(&cluster).join_all().await;
         for receiver in receivers {
             receiver.await?;
         }
+
         let per_copy = bytes.load(Relaxed) / (TOTAL as usize * (NODES - 1));
         assert!(per_copy < SINGLE_HEADER / 2, "{per_copy} bytes for each copy");
         Outcome::Ok(())

@@ -9,6 +9,7 @@ use crate::support::{MINUTE, Outcome, SECOND, cluster, join_as_tree, ms, pass, s
 
 const NODES: usize = 20;
 
+/// Broadcasts 1 MB over slow links, and checks how many copies that takes.
 async fn spread(simulation: Simulation, config: Config, bytes_per_second: u64) -> Outcome {
     let cluster = start_unjoined(&simulation, NODES, config).await?;
     join_as_tree(&cluster, NODES, SECOND).await?;
@@ -19,9 +20,11 @@ async fn spread(simulation: Simulation, config: Config, bytes_per_second: u64) -
         }
     }
     _ = simulation.network().clone().latency(ms(10), ms(20));
+
     let payload = Bytes::from(vec![7; 1_000_000]);
     cluster.node(3).broadcast_bytes("default", Bytes::new(), payload).await?;
     pass(2 * MINUTE).await;
+
     let counters = cluster.nodes().iter().map(|node| node.counters().protocol.broadcast);
     let received: u64 = counters.clone().map(|counters| counters.received).sum();
     let copies: u64 = counters.map(|counters| counters.payloads).sum();
@@ -54,6 +57,7 @@ fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
         let cluster = cluster(&simulation, SENDERS as usize).await?;
         cluster.node(0).broadcast("default", "builds the shared tree").await?;
         pass(3 * SECOND).await;
+
         for node in cluster.nodes() {
             simulation.network().limit_uplink(node.id(), Some(UPLINK));
             let node = node.clone();
@@ -64,6 +68,8 @@ fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
                 }
             });
         }
+
+        // The one extra broadcast is the one that built the tree.
         let expected = (SENDERS - 1) * (SENDERS * COUNT + 1);
         let received = || -> u64 {
             cluster.nodes().iter().map(|node| node.counters().protocol.broadcast.received).sum()
@@ -73,6 +79,7 @@ fn the_first_bursts_of_all_nodes_take_little_longer_than_their_uplinks_need() {
             pass(ms(10)).await;
         }
         let took = simulation.elapsed() - began;
+
         let ideal = ms((SENDERS - 1) * COUNT * SIZE * 1_000 / UPLINK);
         assert!(took < ideal * 3 / 2, "{took:?} instead of {ideal:?}");
         Ok(())

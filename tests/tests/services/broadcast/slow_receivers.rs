@@ -31,6 +31,7 @@ struct Tally {
 }
 
 impl Tally {
+    /// The numbers of received and of missed broadcasts.
     fn read(&self) -> (u64, u64) {
         (self.received.load(Relaxed), self.missed.load(Relaxed))
     }
@@ -105,9 +106,11 @@ fn a_slow_subscriber_paces_the_sender_and_is_named() {
     sweep(async |simulation| {
         let cluster = start(&simulation, |_| {}).await?;
         let slow = subscribe(cluster.node(SLOW), "default", Duration::ZERO, SECOND);
+
         let sender = tokio::spawn(send(cluster.node(0).clone(), 150));
         pass(10 * SECOND).await;
         assert_metric_names(cluster.node(0), "broadcasts_held_back_by", cluster.node(SLOW)).await;
+
         assert!(sender.await? > 40 * SECOND);
         pass(2 * MINUTE).await;
         assert_eq!(slow.read(), (150, 0));
@@ -125,8 +128,10 @@ fn a_stalled_subscriber_is_skipped_keeps_what_caches_hold_and_is_told_the_rest()
                 start(&simulation, |it| it.broadcast.stall_timeout = stall_timeout).await?;
             let fast = subscribe_eagerly(cluster.node(1), "default");
             let stalled = subscribe(cluster.node(SLOW), "default", MINUTE, Duration::ZERO);
+
             let took = send(cluster.node(0).clone(), count).await;
             assert!(took < stall_timeout + 2 * SECOND, "{took:?}");
+
             pass(MINUTE).await;
             let (received, missed) = stalled.read();
             assert!(received >= 2 * CAPACITY && received + missed == count, "{received} {missed}");
@@ -150,12 +155,14 @@ fn a_link_is_waited_for_only_above_the_minimum_rate() {
             let [fast, slow] =
                 [1, SLOW].map(|node| subscribe_eagerly(cluster.node(node), "default"));
             throttle(&simulation, &cluster, rate);
+
             let took = send(cluster.node(0).clone(), COUNT).await;
             assert_eq!(took > 10 * SECOND, is_waited_for, "{took:?} at {rate}");
             if !is_waited_for {
                 let metric = "broadcast_receiver_skipped";
                 assert_metric_names(cluster.node(0), metric, cluster.node(SLOW)).await;
             }
+
             pass(2 * MINUTE).await;
             let (received, missed) = slow.read();
             assert_eq!(missed == 0, is_waited_for, "at {rate}");
@@ -181,6 +188,7 @@ fn a_suspended_node_is_told_of_its_loss_within_ten_seconds() {
             let process = cluster.node(SLOW).attach(Default::default()).await?;
             process.subscribe("default").await?;
             let of_process = count_inputs(process, Duration::ZERO);
+
             simulation.network().pause(cluster.node(SLOW).id());
             let took = send(cluster.node(0).clone(), 200).await;
             pass(pause - took).await;
@@ -191,6 +199,7 @@ fn a_suspended_node_is_told_of_its_loss_within_ten_seconds() {
                 pass(ms(100)).await;
             }
             pass(10 * SECOND).await;
+
             for (received, missed) in [loud.read(), of_process.read()] {
                 assert!(missed > 0 && received + missed == 200, "{received} {missed}");
             }
@@ -213,10 +222,12 @@ fn a_node_whose_slow_links_recover_is_told_of_its_loss_within_ten_seconds() {
             network.slow(cluster.node(from).id(), cluster.node(to).id(), Some(rate));
         }
         let slow = subscribe_eagerly(cluster.node(SLOW), "default");
+
         for _ in 0..COUNT {
             cluster.node(0).broadcast_bytes("default", Bytes::new(), vec![7; 100].into()).await?;
         }
         pass(10 * SECOND).await;
+
         network.heal();
         pass(10 * SECOND).await;
         let (received, missed) = slow.read();
@@ -238,17 +249,20 @@ fn a_node_with_a_small_frame_limit_and_a_backlog_loses_only_the_large_messages()
         let small = Node::start(settings).await?;
         small.sync_join(&*cluster.node(0).spec(), MINUTE).await?;
         pass(10 * SECOND).await;
+
         let network = simulation.network().clone().latency(ms(54), ms(60));
         network.slow(cluster.node(0).id(), cluster.node(1).id(), Some(10_000_000));
         for node in cluster.nodes() {
             network.slow(node.id(), small.id(), Some(500_000));
         }
         let tally = subscribe_eagerly(&small, "default");
+
         for number in 0..COUNT {
             let payload = vec![7; if number % LARGE_EVERY == 0 { 1_100 } else { 8 }];
             cluster.node(0).broadcast_bytes("default", Bytes::new(), payload.into()).await?;
         }
         pass(2 * MINUTE).await;
+
         assert_eq!(tally.read(), (COUNT - COUNT / LARGE_EVERY, COUNT / LARGE_EVERY));
         Ok(())
     });
@@ -279,8 +293,10 @@ fn a_process_with_a_full_mailbox_is_told_what_it_has_missed() {
         let process = cluster.node(SLOW).attach(Default::default()).await?;
         process.subscribe("default").await?;
         let tally = count_inputs(process, 10 * SECOND);
+
         send(cluster.node(0).clone(), 100).await;
         pass(11 * SECOND).await;
+
         assert_eq!(tally.read(), (CAPACITY, 100 - CAPACITY));
         Ok(())
     });
@@ -314,8 +330,10 @@ fn a_hung_store_is_skipped_and_holds_about_one_cache() {
         let cluster = cluster.await?;
         let keep = |node: &Node| node.keep_broadcasts("default", HungStore).unwrap();
         let _stores = Vec::from_iter(cluster.nodes().iter().map(keep));
+
         assert!(send(cluster.node(0).clone(), COUNT).await < 8 * SECOND);
         pass(2 * SECOND).await;
+
         let held = COUNT - cluster.node(SLOW).counters().protocol.broadcast.missed;
         assert!((CAPACITY..2 * CAPACITY).contains(&held), "{held}");
         Ok(())

@@ -42,6 +42,7 @@ impl Store {
         Self { latency, ..Self::default() }
     }
 
+    /// The number of keys that were merged successfully.
     fn len(&self) -> usize {
         self.merges.lock().unwrap().values().filter(|merges| **merges > self.failures).count()
     }
@@ -197,8 +198,10 @@ fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
             let stores = [(); 2].map(|()| Store::slow(latency));
             let _first = cluster.node(1).keep_broadcasts(HANDLER, stores[0].clone())?;
             let _second = cluster.node(2).keep_broadcasts(HANDLER, stores[1].clone())?;
+
             write(cluster.node(0), burst, Duration::ZERO).await?;
             pass(latency * 2 * burst as u32 + 30 * SECOND).await;
+
             for store in &stores {
                 assert_eq!((store.len(), store.merges()), (burst, burst));
             }
@@ -223,8 +226,10 @@ fn a_slow_store_next_to_a_fast_one_reports_the_missed_tail_of_a_burst() {
             let slow = Store::slow(100 * MILLISECOND);
             let _fast = cluster.node(1).keep_broadcasts(HANDLER, Store::default())?;
             let _slow = cluster.node(2).keep_broadcasts(HANDLER, slow.clone())?;
+
             write(cluster.node(0), COUNT, MILLISECOND).await?;
             pass(2 * MINUTE).await;
+
             let missed = missed(cluster.node(2));
             assert!(slow.len() + missed >= COUNT, "{} merged, {missed} reported", slow.len());
             Ok(())
@@ -242,6 +247,9 @@ fn a_store_that_recovers_from_a_long_hang_applies_backpressure_again() {
         let hangs_until = Some(Instant::now() + MINUTE);
         let store = Store { hangs_until, ..Store::slow(100 * MILLISECOND) };
         let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+
+        // The writer is twice as fast as the store. Broadcasts are missed at first, but none in the
+        // fifth minute.
         let recovery = async {
             pass(4 * MINUTE).await;
             let before = missed(cluster.node(1));
@@ -264,8 +272,10 @@ fn a_merge_that_succeeds_after_its_timeout_is_not_reported_as_missed() {
         let cluster = cluster_with(&simulation, 2, config).await?;
         let store = Store::slow(1_500 * MILLISECOND);
         let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+
         write(cluster.node(0), 50, Duration::ZERO).await?;
         pass(8 * MINUTE).await;
+
         assert_eq!((store.len(), missed(cluster.node(1))), (50, 0));
         Ok(())
     });
@@ -279,11 +289,13 @@ fn a_slow_store_applies_backpressure_to_the_sender() {
         let cluster = cluster_with(&simulation, 2, config).await?;
         let store = Store::slow(20 * MILLISECOND);
         let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+
         for number in 0..400 {
             let key = Bytes::from(number.to_string());
             cluster.node(0).broadcast_bytes(HANDLER, key, payload.clone()).await?;
         }
         assert!(store.len() > 300, "the store has {} when the sender is done", store.len());
+
         pass(5 * SECOND).await;
         assert_eq!(store.len(), 400);
         Ok(())
@@ -297,6 +309,7 @@ fn a_store_that_registers_late_gets_what_arrived_before() {
             let cluster = cluster_with(&simulation, 2, config(1_024)).await?;
             write(cluster.node(0), 100, Duration::ZERO).await?;
             pass(delay).await;
+
             let store = Store::default();
             let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
             pass(6 * SECOND).await;
@@ -314,6 +327,7 @@ fn a_replacement_store_gets_the_backlog_of_its_predecessor() {
         let first = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
         write(cluster.node(0), 50, Duration::ZERO).await?;
         pass(SECOND).await;
+
         drop(first);
         let _second = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
         pass(20 * SECOND).await;
@@ -328,8 +342,11 @@ fn a_failed_merge_is_retried() {
         let cluster = cluster_with(&simulation, 2, config(1_024)).await?;
         let store = Store { failures: 3, ..Store::default() };
         let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+
         write(cluster.node(0), 100, Duration::ZERO).await?;
         pass(10 * SECOND).await;
+
+        // Each key takes three failed merges and a successful one.
         assert_eq!((store.len(), store.merges()), (100, 400));
         Ok(())
     });
@@ -347,11 +364,13 @@ fn a_failing_store_reports_missed_broadcasts_and_does_not_stall_forwarding() {
             let healthy = Store::default();
             let _failing = cluster.node(1).keep_broadcasts(HANDLER, failing.clone())?;
             let _healthy = cluster.node(2).keep_broadcasts(HANDLER, healthy.clone())?;
+
             let began = Instant::now();
             write(cluster.node(0), COUNT, 10 * MILLISECOND).await?;
             assert!(began.elapsed() < 7 * SECOND, "the sender took {:?}", began.elapsed());
             pass(6 * SECOND).await;
             assert_eq!(healthy.len(), COUNT);
+
             pass(3 * MINUTE).await;
             assert_eq!(missed(cluster.node(1)), COUNT);
             assert!(failing.merges() <= 40 * COUNT, "{} merges", failing.merges());
@@ -369,10 +388,13 @@ fn broadcasts_evicted_from_all_caches_during_a_partition_are_reported_as_missed(
         let [writer, reader] = cluster.nodes() else { unreachable!() };
         let _kept = reader.keep_broadcasts(HANDLER, Store::default())?;
         write(writer, 1, SECOND).await?;
+
+        // These seven broadcasts expire from the cache before the cut heals.
         simulation.network().cut(writer.id(), reader.id());
         pass(MINUTE).await;
         write(writer, 7, Duration::ZERO).await?;
         pass(MINUTE).await;
+
         simulation.network().heal();
         pass(MINUTE).await;
         write(writer, 1, MINUTE).await?;
@@ -390,10 +412,12 @@ fn a_slow_store_behind_an_endpoint_applies_backpressure_and_gets_everything() {
     let now = network.now();
     network[0].join(now, Contact::at(Network::address(1))).unwrap();
     network.run_for(SECOND);
+
     let handler = HandlerId::of(&HANDLER.parse().unwrap());
     let mut questions = std::collections::VecDeque::<(QuestionId, MessageId)>::new();
     let mut merged = BTreeSet::new();
     let mut sent = 0;
+
     // In each round the sender tries to send five messages, and the store merges one.
     for _ in 0..2 * COUNT {
         let now = network.now();
@@ -413,6 +437,7 @@ fn a_slow_store_behind_an_endpoint_applies_backpressure_and_gets_everything() {
         assert!(sent - merged.len() < 50, "{sent} are sent, and {} merged", merged.len());
         network.run_for(10 * MILLISECOND);
     }
+
     assert_eq!(merged.len(), COUNT);
 }
 
@@ -449,9 +474,12 @@ fn a_typed_store_gets_what_decodes_and_the_rest_is_forwarded_and_reported() {
         let untyped = Store::default();
         let _typed = cluster.node(1).keep_broadcasts_in(HANDLER, typed.clone())?;
         let _untyped = cluster.node(2).keep_broadcasts(HANDLER, untyped.clone())?;
+
         cluster.node(0).broadcast_with_key(HANDLER, &7_u32, "seven").await?;
+        // This value does not decode as a `String`.
         cluster.node(0).broadcast_with_key(HANDLER, &8_u32, &200_u8).await?;
         pass(3 * MINUTE).await;
+
         assert_eq!(*typed.0.lock().unwrap(), [(7, "seven".to_owned())].into());
         assert_eq!((untyped.len(), missed(cluster.node(1))), (2, 1));
         assert!(cluster.node(1).counters().protocol.broadcast.exchanges_failed > 0);

@@ -74,6 +74,7 @@ fn the_traffic_of_an_idle_client_does_not_grow_with_the_number_of_clients() {
             let star = Star::start(&simulation, clients).await?;
             let metered: Vec<_> = star.clients()[..5].iter().collect();
             let views = star.follow(&metered).await?;
+
             let ids: Vec<_> = metered.iter().map(|node| node.id()).collect();
             let counted = bytes.clone();
             simulation.network().observe(move |_, event| {
@@ -83,12 +84,14 @@ fn the_traffic_of_an_idle_client_does_not_grow_with_the_number_of_clients() {
                     counted.fetch_add(data.len(), Relaxed);
                 }
             });
+
             pass(4 * MINUTE).await;
             assert!(views.iter().all(|view| !view.has_changed().unwrap()));
             Ok(())
         });
         bytes.load(Relaxed)
     });
+
     assert!(traffic[1] < traffic[0] + traffic[0] / 20, "{traffic:?}");
 }
 
@@ -99,6 +102,7 @@ fn all_nodes_remove_the_group_members_of_a_crashed_client() {
         let star = Star::start(&simulation, 6).await?;
         let (victim, others) = star.nodes.split_last().unwrap();
         let views = star.follow(&others.iter().collect::<Vec<_>>()).await?;
+
         simulation.network().kill(victim.id());
         pass(4 * SECOND).await;
         assert!(views.iter().all(|view| view.borrow().len() == others.len()));
@@ -115,15 +119,18 @@ fn a_server_that_returns_from_isolation_removes_no_member_on_a_client() {
         sweep().run(async |simulation: Simulation| -> Outcome {
             let star = Star::start(&simulation, 9).await?;
             let [returning, stays, _] = &star.nodes[..SERVERS] else { unreachable!() };
+
             for node in &star.nodes[1..] {
                 simulation.network().cut(returning.id(), node.id());
             }
             pass(absence).await;
+
             // The server can learn of other nodes only from the clients, which need it as their
             // second server.
             simulation.network().heal();
             simulation.network().cut(returning.id(), stays.id());
             simulation.network().kill(star.nodes[2].id());
+
             let clients = || star.members[SERVERS..].iter().map(Process::id);
             for _ in 0..600 {
                 for client in star.clients() {
@@ -147,6 +154,7 @@ fn clients_carry_the_heartbeats_between_servers_that_cannot_reach_each_other() {
             simulation.network().cut(star.nodes[0].id(), other.id());
         }
         pass(MINUTE).await;
+
         let views = star.follow(&star.nodes.iter().collect::<Vec<_>>()).await?;
         pass(10 * MINUTE).await;
         assert!(views.iter().all(|view| !view.has_changed().unwrap()));

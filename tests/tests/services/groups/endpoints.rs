@@ -126,8 +126,11 @@ fn sync(from: ProcessId, number: u64, known: Option<u64>) -> Bytes {
 fn a_forwarder_on_an_endpoint_resumes_as_soon_as_a_member_has_capacity() {
     let mut pair = Pair::new(Load { messages: 8, bytes: 1 << 20 });
     let (forwarder, other) = pair.forwarder_of_group();
+
     (0..30).for_each(|_| pair.send(1, forwarder, Bytes::new()));
     pair.network.run_for(SECOND);
+
+    // No time passes in this loop, so the forwarder cannot rely on a timer.
     let mut received = 0;
     for _ in 0..10 {
         received += pair.inputs(0).len();
@@ -142,6 +145,7 @@ fn a_forwarder_that_joins_its_own_group_forwards_each_message_once() {
     let mut pair = Pair::new(Load::MAILBOX);
     let (forwarder, _) = pair.forwarder_of_group();
     pair.join(1, forwarder);
+
     pair.send(1, forwarder, Bytes::new());
     assert_eq!(pair.inputs(0).len(), 1);
 }
@@ -149,15 +153,18 @@ fn a_forwarder_that_joins_its_own_group_forwards_each_message_once() {
 #[test]
 fn state_of_topics_for_forged_servers_is_bounded_and_expires() {
     let mut pair = Pair::new(Load::MAILBOX);
+    // The topic servers of the two nodes.
     let to = pair.servers[0][1];
     let real = pair.servers[1][1];
     let nodes = |pair: &Pair| {
         pair.network[0].host().overview(pair.network.now()).topics.unwrap().counts.nodes
     };
+
     for serial in 1_000..1_100 {
         pair.send(1, to, sync(ProcessId { serial: Serial(serial), ..real }, 1, None));
         assert!(nodes(&pair) <= 4);
     }
+
     pair.network.run_for(SECOND);
     assert_eq!(nodes(&pair), 1);
     pair.check_topic("t", "invented servers");
@@ -168,6 +175,7 @@ fn topics_recover_in_the_next_session_after_a_corrupted_message() {
     for case in ["link", "confirmation", "batch", "goodbye", "stamp"] {
         let mut pair = Pair::new(Load::MAILBOX);
         pair.check_topic("t", case);
+
         let to = pair.servers[0][1];
         let from = pair.servers[1][1];
         let link = (from, LINK, LINK, Some(1_u64), true);
@@ -189,6 +197,7 @@ fn topics_recover_in_the_next_session_after_a_corrupted_message() {
                 (pair.labeled("topic "), write_behind(&[], &tally).unwrap())
             }
         };
+
         pair.send(1, to, payload);
         let now = pair.network.now();
         pair.network[1].command(now, Command::Disconnect(to.node));
@@ -207,9 +216,13 @@ fn a_group_server_supersedes_a_corrupted_version_of_its_own_record() {
                 RecordState { node, server: ServerRun { term, birth, serial }, beat, version };
             let part = RecordPart { state, after: 0, anew: false, changes: Vec::new() };
             let news = if is_lost { GroupNews::Lost(state) } else { GroupNews::Record(part) };
+
+            // Node 0's group server gets a false record of node 1's. A later join must still reach
+            // it.
             pair.send(1, pair.servers[0][0], ServerRef::<GroupServer>::write_cast(&news).unwrap());
             pair.join(1, pair.users[1]);
             pair.network.run_for(25 * SECOND);
+
             let known =
                 pair.ask(0, &GroupServer::on(pair.users[0].node), &GroupCall::Processes(group()));
             assert_eq!(known, GroupReply::Processes(vec![pair.users[1]]), "{news:?}");

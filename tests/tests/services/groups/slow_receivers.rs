@@ -35,9 +35,11 @@ fn a_stalled_member_stops_blocking_its_group_when_it_leaves() {
             let mut reader = member(cluster.node(reader), 1 << 10).await;
             let group = cluster.node(0).group("g").await?;
             pass(2 * SECOND).await;
+
             let sender = send(group, 600);
             pass(5 * SECOND).await;
             assert!(!sender.is_finished());
+
             there.leave(blocker.id()).await?;
             timeout(2 * SECOND, sender).await??;
             for number in 0..600_u32 {
@@ -58,10 +60,12 @@ fn a_forwarder_resumes_as_soon_as_a_member_has_capacity() {
         let _fast = member(node, count).await;
         let group = node.group("g").await?;
         pass(SECOND).await;
+
         for number in 0..count {
             group.send(&number).await?;
         }
         pass(SECOND).await;
+
         // Virtual time advances only while all tasks wait, so this fails if the forwarder needs a
         // timer.
         let read = async {
@@ -81,6 +85,7 @@ fn a_dead_member_causes_no_flood_of_relays_and_is_reported_as_unconfirmed() {
         let group = cluster.node(0).group("g").await?;
         let dead = cluster.node(1).id();
         pass(2 * SECOND).await;
+
         let sender = tokio::spawn(async move {
             let mut is_reported = false;
             for _ in 0..500 {
@@ -90,6 +95,7 @@ fn a_dead_member_causes_no_flood_of_relays_and_is_reported_as_unconfirmed() {
             }
             is_reported
         });
+
         assert!(growth_of_traffic(&network, || network.kill(dead)).await < 2);
         assert!(timeout(SECOND, sender).await??);
         Ok(())
@@ -103,10 +109,12 @@ fn group_messages_are_relayed_when_only_the_direct_link_is_lost() {
         let group = from.group("g").await?;
         let mut member = member(to, 1).await;
         pass(2 * SECOND).await;
+
         network.cut(from.id(), to.id());
         network.reset(from.id(), to.id());
         pass(SECOND / 10).await;
         assert!(!from.is_connected(to.id()));
+
         assert_eq!(timeout(SECOND / 10, group.send(&())).await??, 1);
         timeout(SECOND, member.receive()).await?.ok_or("ended")?;
         Ok(())
@@ -127,10 +135,12 @@ fn a_burst_waits_for_a_session_on_demand_instead_of_overflowing_a_relay() {
         let mut member = member(cluster.node(2), 1 << 10).await;
         pass(5 * SECOND).await;
         network.slow(cluster.node(1).id(), cluster.node(2).id(), Some(1_000_000));
+
         let message = "x".repeat(10_000);
         for _ in 0..200 {
             assert_eq!(group.send(&message).await?, 1);
         }
+
         for _ in 0..200 {
             timeout(SECOND, member.receive()).await?;
         }
@@ -145,16 +155,20 @@ fn only_the_first_group_message_waits_for_a_node_that_cannot_be_dialed() {
         let mut member = member(cluster.node(2), 1 << 10).await;
         pass(5 * SECOND).await;
         network.cut(cluster.node(0).id(), cluster.node(2).id());
+
         // With a deadline, half of it remains for the relay.
         let options = SendOptions::default().deadline(2 * SECOND);
         assert_eq!(timeout(2 * SECOND, group.send_with(&(), &options)).await??.sent, 1);
         assert_eq!(group.send(&()).await?, 1);
+
         for _ in 0..60 {
             pass(SECOND / 2).await;
             let began = Instant::now();
             assert_eq!(group.send(&()).await?, 1);
             assert!(began.elapsed() < SECOND / 2);
         }
+
+        // The two first messages, and the 60 of the loop.
         for _ in 0..62 {
             timeout(SECOND, member.receive()).await?;
         }

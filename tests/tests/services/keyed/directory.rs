@@ -84,9 +84,11 @@ fn calls_do_not_wait_for_a_host_that_stopped_or_crashed() {
     Sweep::new(tier::pick(0..1, 0..2)).once().run(async |simulation: Simulation| -> Outcome {
         let nodes = start_all(&simulation, HYPARVIEW, 10).await?;
         let hosts = host_all(&nodes).await?;
+        // The last three nodes are the victims.
         let callers = &hosts[..nodes.len() - 3];
         let locate_all =
             async || try_join_all(callers.iter().map(|rooms| locate(rooms, SECOND))).await;
+
         for (step, victim) in nodes.iter().rev().take(3).enumerate() {
             assert!(locate_all().await?[0].contains(&victim.id()));
             // Let the idle sessions close. The callers keep their cached routes.
@@ -106,11 +108,13 @@ fn calls_do_not_wait_for_a_host_that_stopped_or_crashed() {
 #[ignore = "long tier"]
 fn a_call_that_dials_a_crashed_host_fails_over() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        // The session timeout is far longer than the 14 s that the calls get below.
         let overlay = HYPARVIEW.replace("idle", "timeout = '60s', idle");
         let nodes = start_all(&simulation, &overlay, 10).await?;
         let hosts = host_all(&nodes).await?;
         let before = locate(&hosts[1], SECOND).await?;
         pass(5 * SECOND).await;
+
         let is_indirect =
             |node: &&Node| !nodes[1].is_connected(node.id()) && before.contains(&node.id());
         simulation.network().crash(nodes[2..].iter().find(is_indirect).unwrap().id());
@@ -127,10 +131,13 @@ fn a_client_with_cut_links_causes_no_rebalancing() {
         let client = Keyed::client(outsider, KeyedOptions::new("rooms")?).await?;
         let hosts = host_all(others).await?;
         let before = locate(&client, SECOND).await?;
+
+        // Cut the client off from one host that is its neighbor, and from one that is not.
         for is_neighbor in [false, true] {
             let host = before.iter().find(|host| outsider.is_connected(**host) == is_neighbor);
             simulation.network().cut(outsider.id(), *host.unwrap());
         }
+
         for round in 0..10 {
             let (located, ()) = tokio::join!(locate(&client, 2 * SECOND), pass(3 * SECOND));
             // The calls take detours once the client has detected the cuts.
@@ -155,11 +162,13 @@ fn clients_that_were_partitioned_together_cause_no_rebalancing_when_they_return(
         let hosts = host_all(&nodes).await?;
         let before = locate(&client, SECOND).await?;
         pass(5 * SECOND).await;
+
         let links =
             nodes.iter().flat_map(|node| [(node.id(), first.id()), (node.id(), second.id())]);
         links.for_each(|(one, other)| simulation.network().cut(one, other));
         let (located, ()) = tokio::join!(locate(&client, 12 * SECOND), pass(13 * SECOND));
         assert!(located.is_err());
+
         simulation.network().heal();
         pass(25 * SECOND).await;
         assert_eq!(locate(&client, 5 * SECOND).await?, before);
@@ -179,9 +188,12 @@ fn group_members_do_not_expire_across_a_node_without_a_group_server() {
             line.node(number - 1).join(line.contact(number)).await?;
         }
         pass(2 * SECOND).await;
+
+        // Node 2, in the middle of the line, never uses groups.
         let pairs = [0, 1, 3, 4].map(|number| line.node(number).clone());
         let _members = join_users(&pairs).await?;
         pass(4 * MINUTE).await;
+
         for node in &pairs {
             assert_eq!(node.group("users").await?.count().await?, 4);
         }
@@ -201,6 +213,7 @@ fn a_host_that_is_not_ready_takes_shards_only_if_no_host_is_ready() {
                 pass(2 * SECOND).await;
                 Ok(BTreeSet::from_iter(locate(&hosts[0], SECOND).await?).len())
             };
+
             assert_eq!(count_hosts().await?, 3, "a cold start uses all hosts");
             guards.pop();
             assert_eq!(count_hosts().await?, 3, "the first ready host does not take everything");
@@ -223,7 +236,10 @@ fn a_host_in_a_crash_loop_takes_no_shards_until_it_is_stable() {
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let nodes = start_all(&simulation, overlay, size).await?;
             let hosts = host_all(&nodes).await?;
+
             let mut has_keys = Vec::new();
+            // How long each incarnation lives. After two early crashes, only the long one gets
+            // keys.
             for seconds in [2, 2, 2, 2, 32] {
                 let node = start(&simulation, overlay, size).await?;
                 host(&node).await?;
@@ -232,6 +248,7 @@ fn a_host_in_a_crash_loop_takes_no_shards_until_it_is_stable() {
                 simulation.network().kill(node.id());
                 pass(SECOND).await;
             }
+
             assert_eq!(has_keys, [true, true, false, false, true]);
             Ok(())
         });
@@ -246,6 +263,7 @@ fn nodes_that_die_together_leave_their_groups_within_seconds() {
         let nodes = start_all(&simulation, overlay, tier::pick(20, 40)).await?;
         let _members = join_users(&nodes).await?;
         pass(25 * SECOND).await;
+
         let (alive, dead) = nodes.split_at(nodes.len() * 4 / 5);
         dead.iter().for_each(|node| simulation.network().kill(node.id()));
         // The second check catches a dead node that stale gossip has revived.
@@ -269,6 +287,8 @@ fn the_first_read_of_presence_is_complete() {
             let nodes = start_all(&simulation, overlay, 10).await?;
             let _members = join_users(&nodes[..7]).await?;
             pass(5 * SECOND).await;
+
+            // The last three nodes have not used groups before.
             let read = async |node: &Node| node.group("users").await?.values::<NodeId>().await;
             for values in join_all(nodes[7..].iter().map(read)).await {
                 assert_eq!(values?.len(), 7);
@@ -286,6 +306,7 @@ fn a_group_read_right_after_the_first_session_opens_is_complete() {
         let node = start_alone(&simulation, MESH, 1).await?;
         let users = node.group("users").await?;
         assert_eq!(users.count().await?, 0);
+
         node.discover(vec![contact(0)]).detach();
         let read = tokio::spawn(async move {
             let has_peer = |view: &View| view.routes().peers().next().is_some();
@@ -326,6 +347,7 @@ fn a_first_call_over_a_slow_link_survives_the_shutdown_of_its_host() {
         let client = Keyed::<Room>::client(&nodes[3], KeyedOptions::new("rooms")?).await?;
         let hosts = host_all(&nodes[1..3]).await?;
         let first = hosts[0].call("a", &()).await?;
+
         let shut_down = async {
             pass(ROUND_TRIP * simulation.seed() as u32).await;
             nodes.iter().find(|node| node.id() == first).unwrap().shutdown().await;
@@ -342,6 +364,8 @@ fn a_node_at_its_session_limit_evicts_a_session_instead_of_refusing_a_caller() {
         let callee = &nodes[1];
         callee.register_function("ping", async |()| Ok::<_, ()>(()))?;
         pass(5 * SECOND).await;
+
+        // The limit is two sessions, so the second pair of callers displaces the first.
         for callers in nodes[2..].chunks(2) {
             let ping = async |caller: &Node| caller.rpc(callee.id(), "ping", &(), 5 * SECOND).await;
             let _: Vec<()> = try_join_all(callers.iter().map(ping)).await?;
@@ -362,6 +386,8 @@ fn nodes_at_their_session_limit_that_dial_each_other_in_a_ring_do_not_deadlock()
             node.register_function("ping", async |()| Ok::<_, ()>(()))?;
         }
         pass(5 * SECOND).await;
+
+        // Each node dials the next two, which takes both of its sessions.
         let pairs = (0..ring.len()).flat_map(|from| [(from, from + 1), (from, from + 2)]);
         let ping = async |(from, to): (usize, usize)| {
             ring[from].rpc(ring[to % ring.len()].id(), "ping", &(), 5 * SECOND).await

@@ -55,12 +55,14 @@ async fn run(
     let create = move |_| Device { node: node.clone(), topic: None };
     let devices =
         Keyed::start(&leases, KeyedOptions::new("devices").unwrap(), create).await.unwrap();
+
     let keys: Vec<_> = (0..servers).map(|key| key.to_string()).collect();
     for keys in keys.chunks(10) {
         // Ignore errors here, because each failure shows in the count of survivors.
         join_all(keys.iter().map(async |key| devices.call(key, &gateway.id()).await)).await;
     }
     pass(MINUTE / 60).await;
+
     let mut settings = Vec::new();
     while let Some(Some(event)) = events.next().now_or_never() {
         if let NodeEvent::Notification(Notification::LimitReached { setting, .. }) = event {
@@ -81,6 +83,7 @@ fn the_default_limits_suffice_for_the_maximum_number_of_keyed_servers() {
         config.processes.max_monitors /= factor;
         config.processes.max_links /= factor;
         config.processes.max_timers /= factor;
+
         let servers = MAX_SERVERS / factor;
         assert_eq!(run(&simulation, config, servers).await, (servers, vec![]));
         Ok::<_, String>(())
@@ -91,6 +94,7 @@ fn the_default_limits_suffice_for_the_maximum_number_of_keyed_servers() {
 fn a_limit_that_is_reached_often_names_its_setting_once() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| {
         let mut config = Config::default();
+        // Monitors for 30 devices and timers for 40, so 50 devices exceed both limits.
         config.processes.max_monitors = 30;
         config.processes.max_timers = 4 * 40;
         let (_, settings) = run(&simulation, config, 50).await;

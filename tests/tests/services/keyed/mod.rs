@@ -82,6 +82,7 @@ fn a_rolling_restart_fails_no_request_and_delays_none_by_over_a_second() {
             // Fencing tokens must increase even if the clocks go back.
             set_clock_back(&simulation, name(number).id(), 60 * SECOND);
         }
+
         simulation.restart_in_turn().await;
         pass(SECOND).await;
         check_answered(&service)
@@ -98,6 +99,7 @@ fn moving_a_shard_does_not_wait_for_queued_requests() {
         let (_, owner, _) = service.lock().newest["room 0"];
         let caller = (0..MACHINES).find(|number| name(*number).id() != owner).unwrap();
         let rooms = service.lock().handles[&caller].clone();
+
         let calls = join_all((0..1_600).map(|_| service.call(&rooms, "room 0", 20 * SECOND)));
         let stop = async {
             pass(SECOND / 10).await;
@@ -107,6 +109,7 @@ fn moving_a_shard_does_not_wait_for_queued_requests() {
         };
         let (outcomes, began) = tokio::join!(calls, stop);
         outcomes.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())?;
+
         let pause = service.lock().newest["room 0"].2.duration_since(began);
         assert!(pause < SECOND, "{pause:?}");
         service.check()
@@ -122,10 +125,12 @@ fn keys_fail_over_within_a_lease_length_and_a_second_after_a_kill() {
         let (_, victim, _) = service.lock().newest[SINGLETON];
         let survivor = (0..MACHINES).find(|number| name(*number).id() != victim).unwrap();
         let rooms = service.lock().handles[&survivor].clone();
+
         let killed = Instant::now();
         simulation.kill(victim);
         // Wait until the node detects the broken connection, because earlier requests may be lost.
         pass(SECOND / 10).await;
+
         let keys: Vec<_> = (0..CALM.keys).map(|number| format!("room {number}")).collect();
         let calls = keys.iter().map(|key| service.call(&rooms, key, LEASE + SECOND * 9 / 10));
         join_all(calls)
@@ -133,6 +138,7 @@ fn keys_fail_over_within_a_lease_length_and_a_second_after_a_kill() {
             .into_iter()
             .collect::<Result<(), _>>()
             .map_err(|it| it.to_string())?;
+
         pass((killed + LEASE + SECOND).duration_since(Instant::now())).await;
         assert_ne!(service.lock().newest[SINGLETON].1, victim, "the singleton runs again");
         service.check()
@@ -145,14 +151,18 @@ fn power_loss_on_all_voters_fails_calls_with_no_majority_and_preserves_fencing_t
     sweep(1).run(async |simulation: Simulation| {
         let service = Service::start(&simulation, CALM).await;
         pass(2 * SECOND).await;
+
         for number in 0..3 {
             set_clock_back(&simulation, name(number).id(), 3600 * SECOND);
             simulation.crash(name(number).id());
         }
         pass(20 * SECOND).await;
+
+        // Machine 4 is no voter, so it still runs.
         let rooms = service.lock().handles[&4].clone();
         assert_eq!(service.call(&rooms, "room 0", SECOND).await, Err(KeyedError::NoMajority));
         assert_eq!((rooms.counts().shards(), rooms.counts().servers()), (0, 0));
+
         (0..3).for_each(|number| simulation.restart(name(number).id()));
         pass(10 * SECOND).await;
         service.forget_outcomes();

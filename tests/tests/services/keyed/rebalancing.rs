@@ -68,21 +68,25 @@ fn deferred_and_delegated_replies_survive_a_join_and_a_shutdown() {
 #[ignore = "long tier"]
 fn two_hosts_that_shut_down_together_serve_each_others_nested_calls() {
     with_lab(3, Plan::DEFAULT, async |lab| {
+        // The keys on host 1, and those on host 2.
         let mut on = [Vec::new(), Vec::new()];
         for key in keys(24) {
             let (_, host) = lab.call(&key, QUICK, SECOND).await.unwrap();
             (1..3).filter(|it| name(*it).id() == host).for_each(|it| on[it - 1].push(key.clone()));
         }
+
         // Each handler calls a key in the other handler's shard.
         let pairs = [(&on[0][0], &on[1][0]), (&on[1][0], &on[0][0])].map(async |(key, other)| {
             let job = Job::Call(ms(300), keys_in_same_shard(other).next().unwrap());
             lab.call(key, job, 2 * SECOND).await.unwrap();
+            // The key's third job, on the only host that is left.
             assert_eq!(lab.call(key, QUICK, SECOND).await, Ok((3, name(3).id())));
         });
         let stops = [1, 2].map(async |number| {
             pass(ms(100)).await;
             lab.simulation.stop(name(number).id()).await;
         });
+
         join!(join_all(pairs), join_all(stops));
     });
 }
@@ -105,6 +109,7 @@ fn the_grace_period_bounds_the_final_write_of_a_server_that_stops_itself() {
     with_lab(1, Plan { final_write: 100 * MINUTE, ..Plan::DEFAULT }, async |lab| {
         lab.call("a", Job::End, SECOND).await.unwrap();
         let began = Instant::now();
+        // The count starts again at 1, because the final write was cut off.
         assert_eq!(lab.call("a", QUICK, MINUTE).await, Ok((1, name(1).id())));
         assert!((3 * SECOND..5 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
     });
@@ -115,11 +120,13 @@ fn a_server_is_idle_only_when_its_requests_are_answered_or_timed_out() {
     with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::DEFAULT }, async |lab| {
         let clerks = lab.on(0).clerks;
         let host = lab.on(1).clerks;
+
         for by_helper in [false, true] {
             assert!(clerks.call_with("a", &(6 * SECOND, by_helper), MINUTE).await.is_ok());
             pass(ms(1_200)).await;
             assert_eq!(host.counts().servers(), 0);
         }
+
         assert_eq!(clerks.call_with("a", &(MINUTE, false), SECOND).await, Err(KeyedError::Timeout));
         pass(ms(1_200)).await;
         assert_eq!((host.counts().servers(), host.counts().crashes()), (0, 0));
@@ -143,6 +150,7 @@ fn the_next_activation_starts_after_the_final_write_which_sees_its_stop_cause() 
             step().await;
         });
         join!(join_all(load), replace_host(lab));
+
         let causes = lab.record().causes.clone();
         let all = [StopCause::Idle, StopCause::Move, StopCause::Shutdown];
         assert!(all.iter().all(|cause| causes.contains(cause)), "{causes:?}");
@@ -165,17 +173,20 @@ fn rebalancing_waits_for_long_handlers_without_blocking_other_keys_of_the_shard(
             join!(long, short);
             lab.call(&key, QUICK, SECOND).await.unwrap().1
         });
+
         let add_host = async {
             pass(SECOND).await;
             lab.add(2);
             pass(5 * SECOND).await;
             lab.on(1).workers.counts().moving()
         };
+
         let (hosts, moving) = join!(join_all(pairs), add_host);
         let moved = hosts.into_iter().filter(|host| *host == name(2).id()).count();
         let counts = lab.on(1).workers.counts().clone();
         assert!(moved > 0);
         assert_eq!((moving, counts.moves(), counts.moving()), (moved, moved, 0));
+        // Six pairs of keys start once, and each pair that moved starts again.
         assert_eq!(lab.record().starts, 12 + 2 * moved, "no server starts needlessly");
     });
 }
@@ -206,6 +217,7 @@ fn a_shard_that_is_always_busy_moves_eventually() {
                 };
                 join!(caller(), caller());
             });
+
             let add_host = async {
                 pass(SECOND).await;
                 lab.add(2);
@@ -239,8 +251,10 @@ fn the_shutdown_grace_period_is_configurable_and_bounds_handlers_and_final_write
     let plan =
         Plan { final_write: 2 * SECOND, options: |it| it.grace(8 * SECOND), ..Plan::DEFAULT };
     with_lab(1, plan, async |lab| {
+        // Seconds of work. With the final write, only the first job fits into the grace period.
         let jobs = [("done", 5), ("cut in its last write", 7), ("cut", 50)];
         let calls = jobs.map(|(key, seconds)| lab.call(key, Job::Work(seconds * SECOND), MINUTE));
+
         let stop = async {
             pass(ms(200)).await;
             lab.add(2);
@@ -249,6 +263,7 @@ fn the_shutdown_grace_period_is_configurable_and_bounds_handlers_and_final_write
             join!(lab.simulation.stop(name(1).id()), lab.call("cut", QUICK, MINUTE)).1.unwrap();
             began.elapsed()
         };
+
         let (outcomes, span) = join!(join_all(calls), stop);
         let done = Ok((1, name(1).id()));
         assert_eq!(outcomes, [done.clone(), done, Err(KILLED)]);
@@ -269,6 +284,7 @@ fn losing_the_lease_aborts_a_final_write() {
         lab.call("a", QUICK, SECOND).await.unwrap();
         pass(SECOND).await;
         assert_eq!(lab.on(1).workers.counts().servers(), 1);
+
         lab.simulation.network().cut(name(0).id(), name(1).id());
         pass(plan.lease).await;
         assert_eq!((lab.on(1).workers.counts().servers(), lab.record().causes.len()), (0, 0));
@@ -286,6 +302,7 @@ fn shutdown_and_short_idle_timeouts_fail_no_call_at_450_ms_of_latency() {
         let hosts: BTreeSet<_> = first.into_iter().map(|outcome| outcome.unwrap().1).collect();
         assert_eq!((hosts.len(), lab.record().starts), (2, 8));
     });
+
     for delay in [0, 300, 600] {
         with_lab(2, Plan { options: |it| it.grace(15 * SECOND), ..plan }, async |lab| {
             _ = lab.simulation.network().clone().latency(ms(450), ms(450));
@@ -297,6 +314,7 @@ fn shutdown_and_short_idle_timeouts_fail_no_call_at_450_ms_of_latency() {
                 let step = async || _ = lab.call(&key, job.clone(), MINUTE).await.unwrap();
                 repeat(30 * SECOND, step).await;
             });
+
             let stop = async {
                 pass(20 * SECOND + ms(delay)).await;
                 lab.simulation.stop(name(1).id()).await;
@@ -313,6 +331,7 @@ fn a_hung_handler_is_reported_and_its_key_recovers_after_the_hang_limit() {
         let warnings = host.node.counters().reported_warnings;
         assert_eq!(lab.call("a", HANG, 10 * SECOND).await, Err(KeyedError::Timeout));
         assert_eq!(host.node.counters().reported_warnings, warnings, "its caller has waited");
+
         let gone = Instant::now();
         lab.call("a", QUICK, MINUTE).await.unwrap();
         assert!((7 * SECOND..9 * SECOND).contains(&gone.elapsed()), "{:?}", gone.elapsed());
@@ -335,6 +354,8 @@ fn an_error_says_whether_the_request_may_have_run() {
     with_lab(1, Plan::DEFAULT, async |lab| {
         let garbled = lab.call("a", Job::Garble, SECOND).await.unwrap_err();
         assert!(garbled.may_have_run(), "{garbled}");
+
+        // A crashing request and a quick one queue behind a running one.
         let later = async |job| {
             pass(ms(50)).await;
             lab.call("a", job, SECOND).await
@@ -347,6 +368,7 @@ fn an_error_says_whether_the_request_may_have_run() {
         assert!(crash.is_err_and(|error| error.may_have_run()) && behind.is_ok(), "{behind:?}");
         assert_eq!(lab.on(1).workers.counts().crashes(), 1);
 
+        // A request that the server cannot decode has not run, nor has one from a stopped node.
         let node = lab.on(1).node;
         let leases =
             node.leases(LeaseOptions::new(&[name(0)]).length(Plan::DEFAULT.lease)).await.unwrap();
@@ -370,8 +392,10 @@ fn a_timed_out_call_reports_what_it_was_waiting_for() {
     with_lab(2, plan, async |lab| {
         assert_eq!(lab.call(NEVER_STARTS, QUICK, SECOND).await, Err(KeyedError::Starting));
         let (_, host) = lab.call("a", QUICK, SECOND).await.unwrap();
+        // After this delay the idle server is in its final write.
         pass(ms(600)).await;
         assert_eq!(lab.call("a", QUICK, SECOND).await, Err(KeyedError::Stopping));
+
         let other = keys_in_same_shard("a").next().unwrap();
         lab.simulation.network().pause(host);
         assert_eq!(lab.call(&other, QUICK, ms(2_500)).await, Err(KeyedError::Unreachable(host)));

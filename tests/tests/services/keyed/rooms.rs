@@ -85,6 +85,7 @@ impl AsyncServer for Room {
 }
 
 impl Room {
+    /// Records a violation if a later activation of this key has started.
     fn step(&self) {
         let Activation { key, fence, .. } = &self.activation;
         let mut record = self.service.lock();
@@ -130,6 +131,7 @@ impl Service {
         record.broken.first().cloned().map_or(Ok(()), Err)
     }
 
+    /// Calls a room with a unique request, and records it if its error says that it did not run.
     pub(super) async fn call(
         &self,
         rooms: &Keyed<Room>,

@@ -63,6 +63,7 @@ fn renewals_do_not_wait_for_one_hop_per_shard() {
             }
         });
         load.await?;
+
         assert!(try_join_all((0..300).map(call)).await? == before, "servers were restarted");
         Ok(())
     });

@@ -101,10 +101,13 @@ fn a_suspended_holder_is_killed_even_if_its_lease_is_free_again() {
         let (cluster, leases) = three_voters(&simulation).await;
         let node = cluster.node(0);
         let mut lease = hold(node, &leases[0]).await;
+
+        // During the suspend, the lease expires, and node 1 takes and releases it.
         simulation.network().suspend(node.id());
         pass(LENGTH * 9 / 8).await;
         hold(cluster.node(1), &leases[1]).await.release().await.unwrap();
         simulation.network().resume(node.id());
+
         assert!(!lease.is_valid());
         assert!(matches!(lease.check().await, Err(LeaseError::Ended(_) | LeaseError::Unavailable)));
         pass(LENGTH).await;
@@ -120,6 +123,7 @@ fn a_short_suspend_or_a_backward_jump_only_invalidates_a_lease_until_its_renewal
         let network = simulation.network();
         let node = cluster.node(0).id();
         let mut lease = hold(cluster.node(0), &leases[0]).await;
+
         for _ in 0..4 {
             network.suspend(node);
             pass(LENGTH / 4).await;
@@ -127,6 +131,7 @@ fn a_short_suspend_or_a_backward_jump_only_invalidates_a_lease_until_its_renewal
             assert!(!lease.is_valid());
             lease.check().await.unwrap();
         }
+
         set_clock_back(&simulation, node, 60 * MINUTE);
         assert!(!lease.is_valid());
         lease.check().await
@@ -146,6 +151,7 @@ fn a_single_node_keeps_its_holders_and_servers_whatever_its_clocks_do() {
         let servers =
             Keyed::start(&leases, kind, |it: Activation| Constant(it.fence)).await.unwrap();
         let server_token = servers.call("key", &()).await.unwrap();
+
         let mut token = 0;
         for span in [8 * SECOND, SECOND, MINUTE, HOUR] {
             for jump in [Jump::Forward, Jump::Backward, Jump::Suspend, Jump::Pause] {
@@ -165,6 +171,7 @@ fn a_single_node_keeps_its_holders_and_servers_whatever_its_clocks_do() {
                 assert!(simulation.elapsed() < began + SECOND / 4, "{jump:?} of {span:?} delays");
             }
         }
+
         pass(LENGTH).await;
         assert_eq!(node.counters().named()["leases_lost"], 0);
         lease.release().await?;
@@ -207,6 +214,7 @@ fn fencing_tokens_increase_across_restarts_without_stored_state_at_any_rate_of_u
             let node = cluster.node(0);
             let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
             let lease = hold(node, &leases).await;
+
             let began = simulation.elapsed();
             for _ in 0..300 {
                 let token = lease.fence().await.unwrap();

@@ -140,6 +140,8 @@ fn goodput_holds_when_callers_have_a_long_round_trip() {
     });
 }
 
+/// Runs a spike in which each call passes through another key, which calls the hot key `nested`
+/// times.
 fn check_chain(nested: u32, outer_timeout: Duration, tries: u32) {
     sweep().run(move |simulation: Simulation| async move {
         let client = Client::start(&simulation).await;
@@ -173,6 +175,7 @@ fn callers_with_short_timeouts_do_not_cause_a_burst_with_long_timeouts_to_be_she
             let patient = client.clone();
             let burst = Load { per_second: 3 * CAPACITY, lasts: SECOND, tries: 1 }
                 .offer(move || patient.call(0, DEFAULT_TIMEOUT));
+
             let (impatient, burst) = tokio::join!(impatient, burst);
             assert!(impatient.ended().await.failed() > CAPACITY);
             assert_eq!(burst.ended().await.failed(), 0);
@@ -190,6 +193,7 @@ fn a_pool_of_callers_that_keeps_the_server_busy_recovers_from_a_spike() {
         let other = client.clone();
         let spike = Load { per_second: 3 * CAPACITY, lasts: 3 * SECOND, tries: 1 };
         let spike = spike.offer(move || other.call(0, SECOND)).await;
+
         let ended = Instant::now();
         let worker = async |_| {
             while ended.elapsed() < 3 * SECOND {

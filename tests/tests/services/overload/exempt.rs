@@ -17,12 +17,14 @@ fn an_overloaded_server_still_executes_a_stop_request() {
         for node in [cluster.node(0), cluster.node(1)] {
             let server = cluster.node(0).start_async_server(Clerk(50 * MILLISECOND)).await?;
             let (server, caller) = (node.server::<Clerk>(server.reference().clone()), server);
+
             let call = move || {
                 let caller = caller.clone();
                 async move { caller.call_with(&(), TIMEOUT).await.into() }
             };
             let calls = Load { per_second: 60, lasts: 4 * TIMEOUT, tries: 1 }.offer(call).await;
             assert!(calls.so_far().refused > 0);
+
             // The request times out in the long queue, but still takes effect.
             server.stop(ExitReason::Normal, TIMEOUT / 4).await.unwrap_err();
             pass(2 * TIMEOUT).await;
@@ -74,9 +76,11 @@ fn a_postponed_call_that_already_has_a_reply_does_not_expire() {
         let cluster = cluster(&simulation, 1).await?;
         let count = Arc::<AtomicU32>::default();
         let machine = cluster.node(0).start_statem(Confirming(count.clone())).await?;
+
         machine.call_with(&(), TIMEOUT).await?;
         machine.call_with(&(), TIMEOUT).await?;
         pass(2 * TIMEOUT).await;
+
         machine.cast(&()).await;
         pass(TIMEOUT).await;
         assert_eq!(count.load(Relaxed), 2);
@@ -90,6 +94,7 @@ fn an_expired_call_to_a_subscriber_does_not_cancel_its_subscription() {
         let cluster = cluster(&simulation, 1).await?;
         let topic = cluster.node(0).topic::<u8>("numbers").await?;
         let mut subscriber = topic.subscribe().await?;
+
         cluster.node(0).call::<_, ()>(subscriber.id(), &(), TIMEOUT).await.unwrap_err();
         let publish = async { (pass(TIMEOUT).await, topic.publish(&7).await).1 };
         let (event, published) = tokio::join!(biased; subscriber.recv(), publish);

@@ -23,6 +23,7 @@ async fn leave_requests(caller: &Node, server: &Process) -> impl Sized + use<> {
     awaited
 }
 
+/// Drains the mailbox. Returns the text of each request and its remaining time in seconds.
 fn received(server: &mut Process) -> Vec<(String, Option<u64>)> {
     let describe = |input| {
         let Input::Request(request) = input else { panic!("{input:?}") };
@@ -46,6 +47,7 @@ fn abandoned_requests_are_dropped_unless_the_process_opts_in_or_they_have_no_tim
             let _awaited = leave_requests(caller, &server).await;
             assert_eq!(received(&mut server).len(), 4);
         }
+        // The requests `expired` and `dropped`, once for each of the two callers.
         assert_eq!(cluster.node(1).counters().protocol.calls.expired(ServerKind::Process), 4);
         Ok::<_, String>(())
     });
@@ -57,6 +59,7 @@ fn a_request_that_a_selective_receive_has_skipped_expires_too() {
         let cluster = cluster(&simulation, 1).await.unwrap();
         let node = cluster.node(0);
         let mut server = node.attach(SpawnOptions::default()).await.unwrap();
+
         let asked = node.send_request::<_, ()>(server.id(), &(), TIMEOUT).await.unwrap();
         tokio::time::timeout(2 * TIMEOUT, server.receive_match(|_| false)).await.unwrap_err();
         assert!(asked.answer().await.unwrap_err().is_timeout());
@@ -83,6 +86,7 @@ fn a_function_sees_its_remaining_time_and_a_late_reply_is_not_sent() {
         let call = async |span: Duration, options: CallOptions| {
             caller.rpc::<_, Option<Duration>>(to, "wait", &span, options).await
         };
+
         let left = call(300 * MILLISECOND, TIMEOUT.into()).await.unwrap().unwrap();
         assert!(left.abs_diff(700 * MILLISECOND) <= MILLISECOND, "{left:?}");
         assert_eq!(call(TIMEOUT, CallOptions::default().no_timeout()).await, Ok(None));

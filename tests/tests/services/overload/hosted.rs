@@ -102,6 +102,7 @@ fn check_spike<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
         let now = network.now();
         let server =
             ServerRef::new(network[0].spawn(now, server(), SpawnOptions::default()).unwrap());
+
         let mut offer = |calls, seconds: u32| {
             let server = server.clone();
             let tally = Arc::<Mutex<Tally>>::default();
@@ -111,7 +112,9 @@ fn check_spike<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
             network.run_for((seconds + 1) * TIMEOUT);
             *tally.lock().unwrap()
         };
+
         let (spike, calm) = (offer(3, 4), offer(1, 1));
+        // The server handles 100 calls a second.
         assert!(spike.answered >= 400 && spike.refused > spike.timed_out, "{spike:?}");
         assert_eq!(calm.answered, 100, "{calm:?}");
         let counters = network[0].node().counters().calls;

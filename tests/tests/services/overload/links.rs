@@ -48,6 +48,7 @@ fn check_spike(request: &'static [u8], times: u32, declared: Duration) {
                 if declared > TIMEOUT { dropped_after(TIMEOUT, call).await } else { call.await }
             }
         };
+
         let seconds = tier::pick(3, 20);
         let tries = if times < 10 { 2 } else { 1 };
         let spike = |lasts| Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone());
@@ -55,6 +56,7 @@ fn check_spike(request: &'static [u8], times: u32, declared: Duration) {
         let rest = spike(seconds * TIMEOUT).await;
         let during = rest.so_far();
         assert!(during.answered >= (seconds - 1) * CAPACITY * 8 / 10, "{during:?}");
+
         pass(TIMEOUT).await;
         let calm = Load { per_second: CAPACITY * 8 / 10, lasts: 3 * TIMEOUT, tries: 1 };
         let after = calm.offer(call).await.ended().await;
@@ -105,6 +107,7 @@ fn calls_with_short_timeouts_neither_fail_nor_slow_down_uploads_with_long_ones()
                 dropped_after(2 * TIMEOUT, call)
             }
         };
+
         for options in [CallOptions::from(5 * TIMEOUT), CallOptions::default().no_timeout()] {
             let uploads = Load { per_second: 1_000, lasts: TIMEOUT / 2, tries: 1 };
             let small = Load { per_second: 50, lasts: 4 * TIMEOUT, tries: 1 };
@@ -112,6 +115,7 @@ fn calls_with_short_timeouts_neither_fail_nor_slow_down_uploads_with_long_ones()
                 uploads.offer(call(&LONG, options)),
                 small.offer(call(b"x", (TIMEOUT / 10).into()))
             );
+
             let uploads = uploads.ended().await;
             let small = small.ended().await;
             assert_eq!(uploads.failed(), 0, "{uploads:?}");
@@ -154,6 +158,8 @@ fn requests_and_replies_that_wait_for_a_lane_are_bounded_in_bytes() {
                     .map(move |_| caller.rpc_bytes(to, "f", Bytes::from_static(request), options)),
             )
         };
+
+        // Large requests first, and then large replies.
         let outcomes = calls(&LONG).await.into_iter().map(Outcome::from);
         let answered = outcomes.filter(|outcome| *outcome == Outcome::Answered).count();
         assert!((20..250).contains(&answered), "{answered}");
@@ -179,10 +185,12 @@ fn a_cast_beyond_the_byte_limit_fails_and_every_accepted_cast_is_executed() {
         let text = "x".repeat(LONG.len());
         let served = server.counters();
         let options = CallOptions::default().no_timeout();
+
         let casts = (0..300).map(|_| caller.rpc_cast(server.id(), "f", &text, options));
         let outcomes: Vec<_> = join_all(casts).await.into_iter().map(Outcome::from).collect();
         let sent = outcomes.iter().filter(|outcome| **outcome == Outcome::Answered).count();
         assert!(outcomes.contains(&Outcome::Refused), "{sent}");
+
         pass(MINUTE).await;
         let served = server.counters().protocol.calls.served - served.protocol.calls.served;
         assert_eq!(served, sent as u64);

@@ -64,6 +64,7 @@ impl Slow {
             let during = spike.so_far();
             let possible = CAPACITY * lasts.as_secs() as u32;
             assert!(during.answered >= possible * 9 / 10, "{times} times: {during:?}");
+
             pass(TIMEOUT).await;
             let begun = self.0.load(Relaxed);
             let calm = Load { per_second: CAPACITY * 9 / 10, lasts: TIMEOUT, tries: 1 };
@@ -87,6 +88,7 @@ fn a_process_keeps_its_goodput_in_a_load_spike_and_recovers_within_a_timeout() {
             let caller = caller.clone();
             async move { caller.call::<_, ()>(server, &(), TIMEOUT).await.into() }
         };
+
         slow.check_spikes(call).await;
         let counters = cluster.node(1).counters().protocol.calls;
         assert!(
@@ -109,6 +111,7 @@ fn a_server_keeps_its_goodput_in_a_load_spike_from_its_own_node() {
             let server = server.clone();
             async move { server.call_with(&(), TIMEOUT).await.into() }
         };
+
         slow.check_spikes(call).await;
         assert!(node.counters().protocol.calls.refused(ServerKind::GenServer) > 0);
         Ok::<_, String>(())
@@ -123,6 +126,7 @@ fn callers_that_retry_without_backoff_do_not_starve_the_server() {
         let node = cluster.node(0);
         let end = Instant::now() + 4 * TIMEOUT;
         let server = slow.spawn_process(node).await;
+
         let caller = async |_| {
             let mut answered = 0;
             while Instant::now() < end {
@@ -130,12 +134,14 @@ fn callers_that_retry_without_backoff_do_not_starve_the_server() {
             }
             answered
         };
+
         let answered: u32 = join_all((0..3 * CAPACITY).map(caller)).await.into_iter().sum();
         assert!(answered >= 4 * CAPACITY * 9 / 10, "{answered}");
         Ok::<_, String>(())
     });
 }
 
+/// Hosts the keys on `host`, which is the only voter. Returns a client on `front`.
 async fn keyed(host: &Node, front: &Node, slow: &Slow) -> Keyed<Slow> {
     let leases = host.leases(LeaseOptions::new(&[host.name()]).length(TIMEOUT)).await.unwrap();
     let options = KeyedOptions::new("slow").unwrap();
@@ -157,6 +163,7 @@ fn a_key_keeps_its_goodput_in_a_load_spike_and_recovers_within_a_timeout() {
             let front = front.clone();
             async move { front.call_with("hot", &(), TIMEOUT).await.into() }
         };
+
         slow.check_spikes(call).await;
         assert!(cluster.node(1).counters().protocol.calls.refused(ServerKind::Keyed) > 0);
         Ok::<_, String>(())
@@ -170,12 +177,14 @@ fn a_canceled_keyed_call_is_removed_from_its_router_and_never_runs() {
         let cluster = cluster(&simulation, 2).await.unwrap();
         let slow = Slow::default();
         let front = keyed(cluster.node(1), cluster.node(0), &slow).await;
+
         tokio::select! {
             outcome = front.call_with("key", &(), 60 * TIMEOUT) => panic!("{outcome:?}"),
             () = pass(50 * MILLISECOND) => assert_eq!(front.counts().waiting(), 1),
         }
         pass(150 * MILLISECOND).await;
         assert_eq!(front.counts().waiting(), 0);
+
         front.call("key", &()).await.unwrap();
         assert_eq!(slow.0.load(Relaxed), 1);
         Ok::<_, String>(())
@@ -194,6 +203,8 @@ fn a_burst_that_drains_in_time_is_not_shed_even_with_canceled_calls_or_after_a_s
             let caller = caller.clone();
             async move { caller.call::<_, ()>(server, &(), TIMEOUT).await.into() }
         };
+
+        // A burst of 90 calls.
         let burst = Load { per_second: 90_000, lasts: MILLISECOND, tries: 1 };
         let calls = burst.offer(call.clone()).await;
         pass(MILLISECOND).await;

@@ -62,13 +62,17 @@ fn a_timer_keeps_its_server_alive_and_never_fires_early_by_the_wall_clock() {
         network.set_wall_clock(node.id(), network.wall_clock(node.id()) + 600 * MINUTE);
         let closes_at = time_of_day(&simulation, node) + 20 * SECOND;
         house.client.call("vase", &Ask::Open { closes_at }).await??;
+
+        // This puts the closing time 30 s away.
         set_clock_back(&simulation, node.id(), 10 * SECOND);
         pass(29 * SECOND).await;
         assert_eq!((house.closed_at("vase").await, house.host.counts().servers()), (None, 1));
+
         pass(IDLE).await;
         let late = house.closed_at("vase").await.ok_or("open")? - closes_at;
         assert!(late < SECOND / 100, "{late:?}");
         assert_eq!(house.host.counts().servers(), 1, "the idle time begins with the timer");
+
         pass(2 * SECOND).await;
         assert_eq!(house.host.counts().servers(), 0);
         Ok(())
@@ -80,6 +84,7 @@ fn a_timer_does_not_keep_a_shard_from_moving() {
     Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
         house.client.call("vase", &Ask::Open { closes_at: Duration::MAX }).await??;
+
         let before = simulation.elapsed();
         house.cluster.node(0).shutdown().await;
         assert!(simulation.elapsed() - before < 2 * SECOND);
@@ -119,9 +124,11 @@ fn a_background_timer_does_not_prevent_the_idle_timeout() {
         let house = House::start(&simulation).await?;
         let options = KeyedOptions::new("ticking")?.idle(IDLE);
         let ticking = Keyed::start(&house.leases, options, |_| Ticking(0)).await?;
+
         ticking.call("a", &()).await?;
         pass(SECOND * 7 / 2).await;
         assert_eq!(ticking.call("a", &()).await?, 3);
+
         pass(IDLE + SECOND).await;
         assert_eq!(ticking.counts().servers(), 0);
         Ok(())
@@ -139,12 +146,14 @@ fn a_startup_error_reaches_the_callers_and_the_code_that_starts_the_server() {
                 Err(KeyedError::Start(reason.clone()))
             );
         }
+
         let node = house.cluster.node(1);
         let wallets = Wallets::fake(|_, _| Ok(true));
         let auction = |key| Auction::new(Activation::new(key, 1), &house.database, &wallets);
         let failed = node.start_async_server(auction("broken")).await;
         assert_eq!(failed.unwrap_err(), ServerStartError::Init(reason));
         assert!(house.database.lock().await.is_empty(), "`terminate` has run");
+
         let plain = node.start_async_server(auction("vase")).await?.by_messages();
         assert_eq!(plain.call(&bid("ada", 5)).await??.best, 5);
         Ok(())
@@ -160,6 +169,7 @@ fn blocking_work_is_deterministic() {
         let bids: Vec<_> = (1..=40).map(|amount| bid("ada", amount)).collect();
         let calls = keys.iter().cycle().zip(&bids).map(|(key, bid)| house.client.call(key, bid));
         assert!(join_all(calls).await.iter().all(|outcome| matches!(outcome, Ok(Ok(_)))));
+        // The 40th bid goes to the last of the eight lots.
         assert_eq!(house.database.lock().await["lot 7"].best, 40);
 
         // Blocking work also runs in order outside a node's tasks, although the first job is the
@@ -171,6 +181,7 @@ fn blocking_work_is_deterministic() {
         });
         join_all(works).await;
         assert_eq!(order.try_iter().collect::<Vec<_>>(), [300_000, 10_000, 0]);
+
         let panicked = spawn_blocking(|| std::panic::resume_unwind(Box::new(()))).await;
         assert!(panicked.is_err_and(|error| error.is_panic()));
         Ok(())

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::auction::{Ask, Auction, Database, Wallets, bid};
 use crate::support::{MINUTE, SECOND, pass};
 
+/// An auction whose wallets let `ada` pay up to 100, and time out for all other users.
 fn auction(activation: Activation, database: &Database) -> Auction {
     let wallets = Wallets::fake(|user, amount| match user {
         "ada" => Ok(*amount <= 100),
@@ -27,11 +28,13 @@ async fn a_test_server_takes_typed_calls_with_fake_dependencies_in_virtual_time(
     let lot = auction(Activation::new("vase", 7), &Database::default());
     let mut lot = TestServer::start(lot).await.unwrap();
     let closes_at = lot.time_of_day() + 10_000 * MINUTE;
+
     assert_eq!(lot.call(&Ask::Open { closes_at }).await.unwrap().fence, 7);
     assert_eq!(lot.call(&bid("ada", 30)).await.unwrap().best, 30);
     assert_eq!(lot.call(&bid("ada", 101)).await.unwrap().best, 30);
     assert_eq!(lot.call(&bid("bob", 40)).await, Err(KeyedError::Timeout));
     assert_eq!(lot.call(&bid(&"a".repeat(256), 40)).await, Err(KeyedError::KeyTooLong));
+
     lot.advance(10_000 * MINUTE - SECOND).await;
     assert_eq!(lot.state().lot.closed_at, None);
     lot.advance(SECOND).await;
@@ -74,6 +77,8 @@ async fn a_cast_is_handled() {
     let lot = auction(Activation::new("vase", 1), &Database::default());
     let mut lot = TestServer::start(lot).await.unwrap();
     lot.call(&Ask::Open { closes_at: lot.time_of_day() + SECOND }).await.unwrap();
+
+    // The cast withdraws the lot, which cancels its closing timer.
     lot.cast(&()).await;
     lot.advance(MINUTE).await;
     assert_eq!(lot.state().lot.closed_at, None);
@@ -138,6 +143,8 @@ async fn run(steps: Vec<Step>) -> TestServer<Script> {
 async fn a_timer_fires_once_unless_it_is_replaced_or_canceled_even_when_it_is_due() {
     let set = |name: &str, seconds| Step::Set(name.into(), seconds);
     let cancel = || Step::Cancel("a".into());
+
+    // The steps, and the timers that fire, each with its second.
     for (steps, expected) in [
         (vec![set("a", 2), set("b", 1), set("", 0)], vec![("", 0), ("b", 1), ("a", 2)]),
         (vec![set("a", 1), set("a", 3)], vec![("a", 3)]),

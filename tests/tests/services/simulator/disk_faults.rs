@@ -34,20 +34,24 @@ async fn store(settings: Settings, syncs: bool) -> Outcome {
     Ok(())
 }
 
+/// Stores five numbers, crashes the store, and fails unless all five survive.
 async fn numbers_survive(simulation: Simulation, syncs: bool) -> Outcome {
     simulation.start("store@one", move |settings| store(settings, syncs));
     let client = Settings::new(NodeName::new("client@two")?).driver(simulation.driver());
     let client = Node::start(client).await?;
     client.sync_join(Contact::at("one:9000".parse()?), MINUTE).await?;
     let store = NodeName::new("store@one")?.id();
+
     for number in 0..5_u8 {
         let () = client.rpc(store, "put", &number, CallOptions::default()).await?;
     }
+
     simulation.crash(store);
     pass(Duration::from_secs(1)).await;
     simulation.restart(store);
     client.wait_until(MINUTE, |view| !view.is_connected(store)).await?;
     client.wait_until(MINUTE, |view| view.is_fully_connected(store)).await?;
+
     let numbers: Vec<u8> = client.rpc(store, "all", &(), CallOptions::default()).await?;
     if numbers == [0, 1, 2, 3, 4] { Ok(()) } else { Err(format!("only {numbers:?}").into()) }
 }
@@ -55,6 +59,7 @@ async fn numbers_survive(simulation: Simulation, syncs: bool) -> Outcome {
 #[test]
 fn a_crash_loses_only_what_was_not_synced() {
     Sweep::new(0..10).run(|simulation| numbers_survive(simulation, true));
+
     let found = Sweep::new(0..10).first_failure(|simulation| numbers_survive(simulation, false));
     let found = found.unwrap();
     assert_eq!(found.kind, FailureKind::Error);
@@ -68,6 +73,7 @@ fn a_program_that_fails_ends_the_run() {
         pass(MINUTE).await;
         Ok::<_, String>(())
     };
+
     let found = Sweep::new(0..1).first_failure(starts).unwrap();
     assert_eq!((found.kind, found.at), (FailureKind::Error, Duration::ZERO));
     assert_eq!(found.explanation, "bad@one ended: no such table");

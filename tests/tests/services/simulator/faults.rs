@@ -36,9 +36,11 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
                 member(settings, nodes.clone())
             });
         }
+
         simulation.trouble(MINUTE, &Simulation::FAULTS).await;
         // The last crashed machines are still restarting.
         pass(MINUTE).await;
+
         let nodes: Vec<Node> = nodes.lock().unwrap().values().cloned().collect();
         assert_eq!(nodes.len(), 4);
         for (node, other) in nodes.iter().flat_map(|one| nodes.iter().map(move |two| (one, two))) {
@@ -49,6 +51,7 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
         }
         Outcome::Ok(())
     };
+
     Sweep::new(0..10).run(recovers);
     // Each seed runs twice, with four machines.
     assert!(STARTS.load(Relaxed) > 80 + 10, "crashes were among the faults");
@@ -64,6 +67,7 @@ fn a_failure_is_shrunk_to_the_fault_that_causes_it() {
         simulation.trouble(MINUTE, &[FaultClass::Partition, FaultClass::Slow]).await;
         if ended.load(Relaxed) { Err("a session has ended".into()) } else { Outcome::Ok(()) }
     };
+
     let found = Sweep::new(0..100).first_failure(never_disconnected).unwrap();
     assert_eq!(found.kind, FailureKind::Error);
     assert_eq!(found.faults.len(), 1, "{found}");

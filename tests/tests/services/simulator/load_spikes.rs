@@ -37,8 +37,10 @@ fn a_report_distinguishes_a_service_that_stays_overloaded_from_one_that_recovers
         let wasteful = simulation.rush(&queue(true), 3, 5 * SECOND).await;
         assert!(wasteful.requests > 300, "callers retry: {wasteful}");
         assert!(wasteful.useful < 0.3 && wasteful.recovery > Some(30 * SECOND), "{wasteful}");
+
         let hopeless = simulation.rush(&queue(true), 10, 10 * SECOND).await;
         assert_eq!(hopeless.recovery, None, "{hopeless}");
+
         let careful = simulation.rush(&queue(false), 3, 5 * SECOND).await;
         assert!(careful.recovery.is_some_and(|span| span <= SECOND), "{careful}");
         Ok::<_, &str>(())
@@ -56,6 +58,7 @@ fn the_frames_of_a_load_spike_are_counted() {
             let node = node.clone();
             async move { node.rpc::<_, ()>(to, "echo", &(), SECOND).await }
         });
+
         let report = simulation.rush(&rush, 2, SECOND).await;
         assert!((395..450).contains(&report.frames), "a request and an answer each: {report}");
         Outcome::Ok(())
@@ -73,6 +76,7 @@ fn a_failure_is_shrunk_to_the_load_spike_that_causes_it() {
         let after = simulation.rush(&rush, 1, SECOND).await;
         if after.answered > 0 { Ok(()) } else { Err("the queue is still full") }
     };
+
     let found = Sweep::new(0..100).first_failure(stays_fast).unwrap();
     assert_eq!((&found.explanation[..], found.faults.len()), ("the queue is still full", 1));
     assert!(found.faults[0].contains("callers of the queue ask"), "{found}");

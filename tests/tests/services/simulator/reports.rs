@@ -60,6 +60,7 @@ fn assert_in_order(failure: &Failure, wanted: &[&str]) {
     }
 }
 
+/// Calls a key, publishes and broadcasts, and then fails on purpose, to produce a report.
 async fn chat(simulation: Simulation) -> Outcome {
     simulation.decode::<Say>("");
     let cluster = cluster(&simulation, 2).await?;
@@ -71,6 +72,7 @@ async fn chat(simulation: Simulation) -> Outcome {
     let there = Keyed::<Room>::client(two, options).await?;
     let _subscriber = two.topic::<Say>("news").await?.subscribe().await?;
     pass(5 * SECOND).await;
+
     here.call("lobby", &Say("near".into())).await?;
     there.call("lobby", &Say("far".into())).await?;
     one.topic("news").await?.publish(&Say("to all".into())).await?;
@@ -83,6 +85,7 @@ async fn chat(simulation: Simulation) -> Outcome {
 #[test]
 fn a_report_decodes_application_messages_and_omits_library_messages() {
     let found = failure(Sweep::new(0..1), chat);
+
     let all = [
         "n1 starts",
         "n2 starts",
@@ -97,6 +100,7 @@ fn a_report_decodes_application_messages_and_omits_library_messages() {
     ];
     assert_in_order(&found, &all);
     assert_eq!(events(&found).len(), all.len(), "{found}");
+
     let report = found.to_string();
     assert!(report.lines().next().unwrap().ends_with("wrong at n2@127.0.0.1"), "{found}");
     let picture = found.picture.inline();
@@ -116,6 +120,7 @@ fn the_messages_of_the_library_appear_on_request_and_recording_changes_nothing()
             .push((simulation.network().fingerprint(), simulation.elapsed()));
         outcome
     };
+
     let found = failure(Sweep::new(0..1).once().lines(5_000).with_library_messages(), test);
     assert_in_order(&found, &["Hello", "partisan-leases", r#"Say("far")"#]);
     let runs = fingerprints.into_inner().unwrap();
@@ -197,6 +202,7 @@ fn a_filter_selects_events_by_node_time_kind_and_text() {
     let found = failure(Sweep::new(0..1).filter(filter), early_fault);
     let report = found.to_string();
     let polls: Vec<_> = report.lines().filter_map(|it| Some(it.split_once("poll ")?.1)).collect();
+    // Node `n3` makes the odd notes. `poll 77` itself comes before 30 s.
     assert_eq!(polls, ["771", "773", "775", "777", "779"], "{report}");
     assert!(found.picture.standalone().contains("poll 775"));
 }
@@ -210,10 +216,12 @@ fn a_report_decodes_compressed_and_encrypted_messages_and_truncates_long_ones() 
         let secret = Some(Secret("a secret of simulated nodes".into()));
         let config = Config { channels, secret, ..Config::default() };
         let cluster = cluster_with(&simulation, 2, config).await?;
+
         // The test's own observer must not replace the one that records the report.
         simulation.network().observe(|_, event| {
             assert!(!matches!(event, NetworkEvent::Sent { data, .. } if data.len() > 2_000));
         });
+
         let (one, two) = (cluster.node(0), cluster.node(1));
         let options = SendOptions::default().channel(one.channel("packed").ok_or("no channel")?);
         for length in [5_000, 50_000] {
@@ -222,6 +230,7 @@ fn a_report_decodes_compressed_and_encrypted_messages_and_truncates_long_ones() 
         pass(SECOND).await;
         Err("wrong".into())
     };
+
     let found = failure(Sweep::new(0..1), test);
     assert_in_order(&found, &[r#"n1 -> n2 send to inbox: Say("zzzz"#, "… 50003 bytes"]);
     assert!(found.conversation.lines().all(|line| line.len() < 400), "{found}");
@@ -248,6 +257,7 @@ fn a_report_is_bounded_and_escapes_application_text() {
         simulation.note(format_args!("{MARKUP}\nagain: no"));
         Err(format!("wrong {MARKUP}").into())
     };
+
     let found = failure(Sweep::new(0..1).lines(3), test);
     let escaped = r"</text><script>&\u{1b}[2J\u{202e}\0é";
     let report = found.to_string();
@@ -260,6 +270,7 @@ fn a_report_is_bounded_and_escapes_application_text() {
         &["note: 999", "n1 send to inbox: [07]", &format!(r"{escaped}\nagain")],
     );
     assert_eq!(found.conversation.lines().count(), 60);
+
     let picture = found.picture.standalone();
     assert!(picture.contains("&lt;script&gt;&amp;") && !picture.contains("<script"), "{picture}");
     assert!(!picture.contains(|letter: char| letter.is_control() && letter != '\n'));

@@ -54,17 +54,22 @@ fn a_pause_freezes_a_whole_node_or_only_its_receivers() {
         let (node, peer) = (cluster.node(0), cluster.node(1));
         let counters = counters(&simulation, node).await?;
         assert_eq!(running(&counters).await, [true; 4]);
+
         node.groups().await?;
         network.pause_receivers(node.id());
         assert_eq!(node.groups().await, Ok(Vec::new()), "the servers of the node go on");
+        // Only the application task and the named process count as receivers.
         assert_eq!(running(&counters).await, [false, false, true, true]);
         network.resume_receivers(node.id());
+
         network.pause(node.id());
         assert_eq!(running(&counters).await, [false; 4]);
         peer.wait_until(MINUTE, |view| !view.is_connected(node.id())).await?;
         network.resume(node.id());
         assert_eq!(running(&counters).await, [true; 4]);
         peer.wait_until(MINUTE, |view| view.is_connected(node.id())).await?;
+
+        // A paused node can still be killed.
         network.pause(node.id());
         network.kill(node.id());
         node.stopped().await;
@@ -93,6 +98,7 @@ fn a_graceful_shutdown_notifies_peers_and_a_rolling_restart_replaces_every_node(
         let [a, b] = machines(&simulation).await;
         let node = |id| simulation.network().node(id).ok_or("the node is down");
         let mut events = node(a)?.events();
+
         simulation.stop(b).await;
         assert!(!simulation.is_running(b) && node(b).is_err());
         while let Some(event) = events.next().await {
@@ -101,6 +107,7 @@ fn a_graceful_shutdown_notifies_peers_and_a_rolling_restart_replaces_every_node(
                 break;
             }
         }
+
         simulation.restart(b);
         pass(2 * SECOND).await;
         let before = [node(a)?.instance(), node(b)?.instance()];
@@ -119,11 +126,13 @@ fn a_node_without_state_takes_its_incarnation_from_the_wall_clock() {
         let [a, b] = machines(&simulation).await;
         let network = simulation.network();
         let before = network.node(a).ok_or("down")?.instance().incarnation;
+
         set_clock_back(&simulation, a, MINUTE);
         simulation.stop(a).await;
         simulation.stop(b).await;
         simulation.restart(a);
         pass(SECOND).await;
+
         assert_eq!(network.wall_clock(a) + MINUTE, network.wall_clock(b));
         assert!(network.node(a).ok_or("down")?.instance().incarnation < before);
         Ok::<_, &str>(())
@@ -137,6 +146,7 @@ fn bulk_data_delays_the_default_channel_while_it_lasts() {
         let node = cluster.node(0);
         let to = [cluster.node(1).id()];
         let mut inbox = cluster.node(1).inbox()?;
+
         let mut delay = async |after| {
             pass(after).await;
             let sent = simulation.elapsed();
@@ -144,6 +154,7 @@ fn bulk_data_delays_the_default_channel_while_it_lasts() {
             inbox.recv().await;
             Outcome::Ok(simulation.elapsed() - sent)
         };
+
         let (during, ()) =
             tokio::join!(delay(SECOND), simulation.flood(node.id(), &to, 256_000, 5 * SECOND));
         assert!(during? > 2 * SECOND);
@@ -162,6 +173,7 @@ fn a_failure_is_shrunk_to_the_service_fault_that_causes_it() {
         assert!(simulation.is_running(a), "every fault is healed");
         node.joins().await.map(drop).map_err(|_| "the node has stopped")
     };
+
     let found = Sweep::new(0..100).first_failure(stays_up).unwrap();
     assert_eq!(
         (&found.explanation[..], found.faults.len()),
@@ -179,6 +191,7 @@ fn an_absence_outlasts_the_caches_of_broadcasts() {
         let mut config = partisan_tokio::Config::default();
         config.broadcast.cache.age = 25 * SECOND;
         let cluster = crate::support::cluster_with(&simulation, 2, config).await?;
+
         let write = async {
             while cluster.node(0).broadcast("default", &()).await.is_ok() {
                 pass(SECOND).await;
@@ -190,6 +203,7 @@ fn an_absence_outlasts_the_caches_of_broadcasts() {
             pass(2 * MINUTE).await;
         };
         tokio::select! { biased; () = write => {} () = test => {} }
+
         assert!(cluster.node(0).is_connected(cluster.node(1).id()), "the absence has ended");
         assert!(cluster.node(1).counters().protocol.broadcast.missed > 0);
         Ok(())
@@ -213,6 +227,7 @@ fn scaled_faults_grow_with_the_number_of_nodes() {
         });
         cuts.load(Relaxed)
     };
+
     let usual = cuts(Sweep::new(0..8), 3);
     assert_eq!(cuts(Sweep::new(0..8).scale_faults(), 3), usual);
     assert_eq!(cuts(Sweep::new(0..8), 15), usual);

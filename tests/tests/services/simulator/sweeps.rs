@@ -15,6 +15,7 @@ async fn add_one(node: &Node, keeper: &Node) -> Result<(), RequestError> {
     node.rpc(keeper.id(), "write", &(count + 1), CallOptions::default()).await
 }
 
+/// Two nodes increment one counter 9 ms apart, which loses an update with some seeds.
 async fn no_update_is_lost(simulation: Simulation) -> Outcome {
     let cluster = cluster(&simulation, 3).await?;
     let keeper = cluster.node(0);
@@ -29,6 +30,7 @@ async fn no_update_is_lost(simulation: Simulation) -> Outcome {
         *written.lock().unwrap() = count;
         async { Ok::<_, ()>(()) }
     })?;
+
     let later = async {
         pass(Duration::from_millis(9)).await;
         add_one(cluster.node(2), keeper).await
@@ -47,6 +49,7 @@ fn a_race_is_found_and_its_seed_reproduces_it() {
     let write = "n2@127.0.0.1 -> n1@127.0.0.1  call write: [01]";
     assert!(found.conversation.contains(write), "{found}");
     assert!(found.picture.inline().contains("call write: [01]"), "{found}");
+
     let again = Sweep::new(found.seed..found.seed + 1).first_failure(no_update_is_lost).unwrap();
     assert_eq!((again.at, again.to_string()), (found.at, found.to_string()));
     assert!(Sweep::new(0..found.seed).first_failure(no_update_is_lost).is_none());
@@ -60,6 +63,7 @@ fn a_panic_and_a_missed_deadline_are_failures() {
         assert!(simulation.seed() < 3, "a large seed");
         Ok::<_, String>(())
     };
+
     let found = Sweep::new(0..8).first_failure(panics).unwrap();
     assert_eq!((found.seed, found.kind, found.at), (3, FailureKind::Panic, MINUTE));
     assert!(found.explanation.contains("a large seed"), "{found}");
@@ -88,6 +92,7 @@ fn nondeterminism_is_reported_with_the_time_at_which_the_runs_diverge() {
         pass(MINUTE).await;
         Outcome::Ok(())
     };
+
     let found = Sweep::new(0..1).first_failure(differs).unwrap();
     assert_eq!(found.kind, FailureKind::Difference);
     assert!(found.at > MINUTE && found.at < MINUTE + Duration::from_secs(2), "{found}");
@@ -105,6 +110,7 @@ fn nondeterminism_does_not_hide_a_failure_of_the_same_or_a_later_seed() {
         pass(Duration::from_secs(1)).await;
         if simulation.seed() == 2 { Err("wrong".into()) } else { Outcome::Ok(()) }
     };
+
     let found = Sweep::new(0..4).first_failure(differs).unwrap();
     assert_eq!((found.seed, found.kind), (2, FailureKind::Error));
     assert!(found.explanation.starts_with("wrong\nThe failure may not repeat"), "{found}");
@@ -133,6 +139,7 @@ async fn kill_node_with_waiters(simulation: Simulation, calls: bool) -> Outcome 
             other.send(&to, &number, &SendOptions::default()).await
         });
     }
+
     pass(Duration::from_secs(1)).await;
     cluster.kill(0).await;
     pass(Duration::from_secs(1)).await;
@@ -165,12 +172,14 @@ fn a_run_with_a_large_backlog_is_deterministic() {
         let topic = cluster.node(1).topic::<String>("bulk").await?;
         let mut subscriber = topic.subscribe_with(WhenFull::Wait, mailbox).await?;
         let topic = cluster.node(0).topic::<String>("bulk").await?;
+
         tokio::spawn(async move {
             for _ in 0..MESSAGES {
                 topic.publish(&"x".repeat(10_000)).await.unwrap();
             }
         });
         pass(Duration::from_millis(1_500)).await;
+
         for _ in 0..MESSAGES {
             assert!(subscriber.recv().await.is_some());
         }

@@ -119,6 +119,7 @@ fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
             let cluster = start(&simulation, 7, config.clone(), WAN).await?;
             // The job's contact runs no topic server, so it cannot name the subscribers.
             let mut subscribers = subscribe(&cluster.nodes()[1..7], "news").await?;
+
             let job = cluster.node(7);
             job.discover(vec![cluster.contact(0)]).detach();
             while job.ready().await.is_err() {
@@ -126,6 +127,7 @@ fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
             }
             job.topic::<usize>("news").await?.publish(&0).await?;
             job.retire().await?;
+
             assert_received(&mut subscribers, 1).await;
             Ok(())
         });
@@ -141,6 +143,7 @@ fn only_sessions_with_voters_are_exempt_from_the_session_limit() {
         for node in nodes {
             node.leases(LeaseOptions::new(&[nodes[0].name()])).await?;
         }
+
         send_to_all(&nodes[5], nodes).await?;
         let mut sessions = sessions_on_demand(&nodes[5]);
         sessions.remove(&nodes[0].id());
@@ -156,9 +159,12 @@ fn a_publisher_near_the_session_limit_relays_and_leaves_sessions_for_other_sende
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(nodes, "news").await?;
+
         publish(&nodes[5], "news", 60).await?;
         assert_received(&mut subscribers, 60).await;
+        // Publications may open three quarters of the four sessions.
         assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
+
         tokio::try_join!(publish(&nodes[5], "news", 20), send_to_all(&nodes[5], nodes))?;
         assert_received(&mut subscribers, 20).await;
         Ok(())
@@ -172,13 +178,16 @@ fn a_publisher_that_uses_the_topic_server_also_relays_near_the_session_limit() {
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(nodes, "news").await?;
+
         let server = nodes[5].server::<TopicServer>(TopicServer::on(nodes[5].id()));
         let topic = TopicName::new("news")?;
         for number in 0..20_usize {
             server.call(&TopicCall::publish(&topic, ChannelId::DEFAULT, &number)?).await?;
             pass(SECOND / 10).await;
         }
+
         assert_received(&mut subscribers, 20).await;
+        // Publications may open three quarters of the four sessions.
         assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
         Ok(())
     });
@@ -191,11 +200,14 @@ fn a_subscriber_at_the_session_limit_evicts_no_session_for_a_publisher() {
         let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(&nodes[5..6], "news").await?;
+
         for (number, node) in nodes.iter().enumerate() {
             node.topic("news").await?.publish(&number).await?;
             pass(SECOND / 2).await;
         }
+
         assert_received(&mut subscribers, NODES).await;
+        // Publishers may open three quarters of the subscriber's four sessions.
         assert_eq!(nodes[5].counters().protocol.on_demand.opened, 3);
         Ok(())
     });
@@ -223,8 +235,10 @@ fn no_publication_is_lost_when_its_first_relay_shuts_down() {
         sweep().run(async |simulation: Simulation| -> Outcome {
             let cluster = ring(&simulation).await?;
             let mut subscribers = subscribe(&cluster.nodes()[3..4], "news").await?;
+
             let stop = pass(6 * SECOND).then(|()| cluster.node(relay).shutdown());
             tokio::join!(publish(cluster.node(0), "news", 80), stop).0?;
+
             assert_received(&mut subscribers, 80).await;
             assert!(cluster.node(3).counters().protocol.relay.delivered >= 80);
             Ok(())
@@ -242,6 +256,7 @@ fn a_new_subscriber_gets_no_gap_for_a_publisher_that_has_left_before() {
             publish(cluster.node(6), "news", 1).await?;
             cluster.node(6).retire().await?;
             pass(5 * SECOND).await;
+
             cluster.node(7).sync_join(cluster.contact(0), MINUTE).await?;
             let mut subscribers = subscribe(&cluster.nodes()[7..], "news").await?;
             pass(MINUTE / 2).await;
@@ -267,6 +282,7 @@ fn an_idle_session_is_pinged_rarely_until_monitors_need_it() {
             pass(MINUTE).await;
             pings() - before
         };
+
         let overlay = pings_in_a_minute().await;
         try_join_all(nodes.iter().map(|node| send_to_all(node, nodes))).await?;
         pass(5 * SECOND).await;

@@ -95,6 +95,7 @@ fn frozen_nodes_are_skipped_and_their_subscribers_learn_how_many_messages_they_m
             let _other = read(cluster.node(3), WhenFull::Miss).await;
             // A dropped `WhenFull::Wait` subscriber must not cause backpressure.
             drop(subscribe(cluster.node(2), "t", WhenFull::Wait).await);
+
             let publisher = publish(cluster.node(0), sender, 400, 20_000);
             pass(SECOND / 2).await;
             [2, 3].into_iter().for_each(|node| network.pause(cluster.node(node).id()));
@@ -102,6 +103,7 @@ fn frozen_nodes_are_skipped_and_their_subscribers_learn_how_many_messages_they_m
             [2, 3].into_iter().for_each(|node| network.resume(cluster.node(node).id()));
             publisher.await?;
             pass(5 * SECOND).await;
+
             let healthy = healthy();
             let frozen = frozen();
             assert!(healthy.messages == 400 && healthy.longest_pause < SECOND, "{healthy:?}");
@@ -121,10 +123,12 @@ fn publishers_wait_for_a_frozen_node_that_has_a_when_full_wait_subscriber() {
             publisher.await?;
             let _first = read(cluster.node(1), WhenFull::Miss).await;
             let patient = read(cluster.node(1), WhenFull::Wait).await;
+
             network.pause(cluster.node(1).id());
             let publisher = publish(cluster.node(0), sender, 200, 20_000);
             pass(3 * SECOND).await;
             assert!(!publisher.is_finished());
+
             network.resume(cluster.node(1).id());
             publisher.await?;
             pass(5 * SECOND).await;
@@ -149,9 +153,11 @@ fn publishers_wait_for_a_subscriber_on_a_non_neighbor() {
             let small = SpawnOptions::default().mailbox(1, 1 << 10);
             let topic = to.topic::<Publication>("t").await?;
             let mut subscriber = topic.subscribe_with(WhenFull::Wait, small).await?;
+
             let publisher = publish(from, sender, 600, 20_000);
             pass(20 * SECOND).await;
             assert!(!publisher.is_finished(), "{sender:?}");
+
             for number in 0..600 {
                 let event = subscriber.recv().await;
                 assert!(
@@ -192,16 +198,19 @@ fn subscribing_does_not_wait_for_a_frozen_node_and_its_late_confirmation_causes_
         // Only a node that has published to the topic can have caused a loss.
         frozen.topic::<Publication>("new").await?.publish(&(0, String::new())).await?;
         pass(SECOND).await;
+
         network.pause(frozen.id());
         let timed = async |node, name| {
             let began = Instant::now();
             (subscribe(node, name, WhenFull::Miss).await, began.elapsed())
         };
+
         assert_eq!(timed(here, "old").await.1, Duration::ZERO);
         let (mut new, took) = timed(here, "new").await;
         assert!((NODE_PATIENCE..SECOND).contains(&took), "{took:?}");
         assert!(timed(here, "next").await.1 < SECOND / 10, "the node is known to be late");
         assert!(timed(cluster.node(1), "first").await.1 < SECOND, "the node was never heard");
+
         network.resume(frozen.id());
         assert_eq!(timeout(5 * SECOND, new.recv()).await?, Some(Gap));
         assert!(timeout(5 * SECOND, old.recv()).await.is_err());
@@ -217,11 +226,13 @@ fn a_dead_subscriber_causes_no_flood_of_relays() {
             run(7, async |network, cluster| {
                 let _dead = read(cluster.node(1), when_full).await;
                 let healthy = read(cluster.node(2), WhenFull::Miss).await;
+
                 let publisher = publish(cluster.node(0), sender, 400, 1_000);
                 let kill = || network.kill(cluster.node(1).id());
                 assert!(growth_of_traffic(&network, kill).await < 2, "{sender:?}");
                 publisher.await?;
                 pass(SECOND).await;
+
                 let seen = healthy();
                 assert_eq!(seen.messages, 400);
                 assert!(when_full == WhenFull::Wait || seen.longest_pause < SECOND / 2, "{seen:?}");
@@ -238,12 +249,15 @@ fn publications_are_relayed_when_only_the_direct_link_is_lost() {
         run(3, async |network, cluster| {
             let (from, to) = (cluster.node(0), cluster.node(1));
             let seen = read(to, WhenFull::Miss).await;
+            // Start the publisher's topic server without publishing.
             publish(from, sender, 0, 0).await?;
             pass(SECOND).await;
+
             network.cut(from.id(), to.id());
             network.reset(from.id(), to.id());
             pass(SECOND).await;
             assert!(!from.is_connected(to.id()));
+
             publish(from, sender, 300, 100).await?;
             pass(SECOND).await;
             assert_eq!(seen().messages, 300, "{sender:?}: {:?}", seen());
@@ -261,12 +275,15 @@ fn canceled_subscriptions_to_a_blocked_topic_leak_nothing_and_the_blocker_can_un
         let blocker = topic.subscribe_with(WhenFull::Wait, small).await?;
         let seen = read(node, WhenFull::Miss).await;
         publish(node, Sender::Task, 5, 0).await?;
+
         for _ in 0..partisan_sim::tier::pick(500, MAX_WAITING + 1) {
             assert!(timeout(MILLISECOND, topic.subscribe()).await.is_err());
         }
         pass(SECOND).await;
         let overview = node.overview().await.topics.ok_or("no topics")?;
+        // The two subscribers are the blocker and the reader.
         assert_eq!((overview.waiting, node.topic_counts().subscribers), (0, 2));
+
         timeout(MILLISECOND, subscribe(node, "other", WhenFull::Miss)).await?;
         topic.unsubscribe(blocker.id()).await?;
         timeout(SECOND / 2, topic.subscribe()).await??;
@@ -286,18 +303,21 @@ fn batched_publications_are_counted_and_delivered_individually() {
         let mut large = there.subscribe().await?;
         let mut process = cluster.node(1).attach(SpawnOptions::default()).await?;
         there.feed(process.id(), WhenFull::Wait).await?;
+
         for burst in 0..10 {
             for number in 8 * burst..8 * (burst + 1) {
                 topic.publish(&number).await?;
             }
             pass(SECOND).await;
         }
+
         for number in 0..80 {
             assert_eq!(large.recv().await, Some(Message(number)));
             let Some(Input::Message(message)) = process.receive().await else { panic!("{number}") };
             assert_eq!(message.from, cluster.node(0).id());
             assert_eq!(TopicEvent::read(&message.payload), Some(("t", Message(number))));
         }
+
         for number in 0..BOUND {
             assert_eq!(small.recv().await, Some(Message(number)));
         }

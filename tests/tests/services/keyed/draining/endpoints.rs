@@ -54,6 +54,7 @@ fn a_simulated_node_hands_off_its_shards_when_it_leaves_or_retires() {
     _ = [1, 2].map(|node| world.join(node, 0));
     world.run_for(LEASE + 2 * SECOND);
     let first = place.get();
+    // The hosts are nodes 1 and 2, so this is the other one.
     let second = 3 - place.get();
 
     let ticket = world.leave(first);
@@ -84,6 +85,7 @@ fn an_endpoint_hands_off_its_shards_when_it_leaves_or_retires() {
     [1, 2].into_iter().for_each(|node| net[node].join(now, contact.clone()).unwrap());
     net.run_for(LEASE + 2 * SECOND);
     let first = place.get();
+    // The hosts are nodes 1 and 2, so this is the other one.
     let second = 3 - place.get();
 
     // The join is issued before the leave completes, and must still take effect after it.

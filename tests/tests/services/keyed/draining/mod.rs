@@ -27,6 +27,7 @@ fn a_host_that_leaves_fails_no_call_and_hosts_again_after_it_rejoins() {
         let service = Service::start(&simulation, 4).await;
         let node = service.cluster.node(3);
         let bystander = node.spawn(idle).await?;
+
         for is_removal in [false, true] {
             assert!(service.keys_per_host(3, KEYS).await?.contains_key(&node.id()));
             match is_removal {
@@ -39,6 +40,7 @@ fn a_host_that_leaves_fails_no_call_and_hosts_again_after_it_rejoins() {
                 .await?;
             pass(SECOND).await;
         }
+
         assert!(node.processes().contains(&bystander));
         Ok(())
     });
@@ -55,8 +57,11 @@ fn a_node_that_leaves_stops_its_holders_and_releases_their_leases_immediately() 
         let stubborn = node.spawn_with(SpawnOptions::default().trap_exit(), idle).await?;
         service.leases[2].hold("plain", plain).await?;
         service.leases[2].hold("stubborn", stubborn).await?;
+
         let began = Instant::now();
         let heir = other.spawn(idle).await?;
+        // While the node leaves, `plain` is free already, `stubborn` is still held, and the node
+        // grants no new lease.
         let early = async {
             pass(SECOND / 10).await;
             service.leases[1].hold("plain", heir).await?;
@@ -68,6 +73,7 @@ fn a_node_that_leaves_stops_its_holders_and_releases_their_leases_immediately() 
         let (left, early) = tokio::join!(node.leave(), early);
         left?;
         early?;
+
         assert!(
             (5 * SECOND..6 * SECOND).contains(&began.elapsed()),
             "the grace period of processes"
@@ -84,13 +90,16 @@ fn a_host_that_retires_fails_no_call_and_is_removed_from_the_membership() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 5).await;
         let [_, _, both, one, other] = service.cluster.nodes() else { unreachable!() };
+
         let retire = async { tokio::try_join!(one.retire(), other.retire()) };
         service.under_load(SECOND / 2, retire).await?;
+
         // This node shuts down without waiting for its `leave` to complete.
         let (left, ()) = service
             .under_load(SECOND / 2, async { tokio::join!(both.leave(), both.shutdown()) })
             .await;
         left?;
+
         assert!(one.retire().await.is_err());
         Ok(service.cluster.await_members(&[0, 1], SECOND).await?)
     });
@@ -114,6 +123,7 @@ fn a_process_that_squats_on_a_router_name_does_not_block_retirement() {
         let cluster = cluster(&simulation, 2).await?;
         let options = SpawnOptions::default().name(kind().router_name().clone());
         cluster.node(1).spawn_with(options, idle).await?;
+
         cluster.node(1).retire().await?;
         Ok(cluster.await_members(&[0], SECOND).await?)
     });
@@ -138,12 +148,14 @@ fn a_drained_host_runs_no_servers_until_undrained_but_can_still_call() {
         let kind = kind();
         let [operator, other, host] = service.cluster.nodes() else { unreachable!() };
         let before = service.keys_per_host(0, KEYS).await?;
+
         assert!(service.under_load(SECOND / 2, operator.drain(host.id(), &kind, MINUTE)).await?);
         assert_eq!(service.keys_per_host(2, KEYS).await?, [(other.id(), KEYS)].into());
         let overview = operator.overview_on(host.id(), SECOND).await?;
         let details = overview.keyed[0].details.unwrap();
         assert!(details.is_drained && details.moves > 0 && overview.keyed[0].shards.is_empty());
 
+        // With both hosts drained, no key has a host.
         assert!(other.drain(other.id(), &kind, MINUTE).await?);
         assert_eq!(service.keys_per_host(0, 1).await, Err(KeyedError::NoHost));
         other.undrain(other.id(), &kind, SECOND).await?;
@@ -160,6 +172,7 @@ fn no_host_has_more_than_one_shard_above_its_fair_share() {
         let service = Service::start(&simulation, 8).await;
         service.keys_per_host(0, 2_000).await?;
         let shards = service.rooms.iter().map(|rooms| rooms.counts().shards());
+        // The keys start nearly all shards. Node 0 only calls, so there are seven hosts.
         assert!(shards.clone().sum::<usize>() > SHARDS - 3);
         assert!(shards.max() <= Some(SHARDS.div_ceil(7) + 1));
         Ok(())
@@ -172,16 +185,19 @@ fn nodes_that_see_different_hosts_serve_all_keys_and_move_no_shard_back_and_fort
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 7).await;
         let id = |number| service.cluster.node(number).id();
+
         for (one, other) in [(1, 2), (1, 3), (4, 5)] {
             simulation.network().cut(id(one), id(other));
         }
         pass(15 * SECOND).await;
+
         let first = service.keys_per_host(0, 300).await?;
         let starts = service.starts.load(Ordering::Relaxed);
         for from in [6, 0, 6] {
             pass(2 * SECOND).await;
             assert_eq!(service.keys_per_host(from, 300).await?, first);
         }
+        // Each of the 300 servers has started exactly once.
         assert_eq!((starts, service.starts.load(Ordering::Relaxed)), (300, 300));
         Ok(())
     });

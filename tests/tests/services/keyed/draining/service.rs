@@ -89,6 +89,7 @@ impl Service {
         self.keys_per_host(0, KEYS).await.unwrap();
         let is_over = &AtomicBool::new(false);
         let longest = &Mutex::new(Duration::ZERO);
+
         let call = async |key| {
             while !is_over.load(Ordering::Relaxed) {
                 let began = Instant::now();
@@ -104,6 +105,7 @@ impl Service {
             is_over.store(true, Ordering::Relaxed);
             outcome
         };
+
         let (_, outcome) = tokio::join!(join_all((0..KEYS).map(call)), change);
         let longest = *longest.lock().unwrap();
         assert!(longest <= within, "a call took {longest:?}");

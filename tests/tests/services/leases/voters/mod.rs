@@ -103,15 +103,19 @@ fn a_returning_voter_frees_its_vote_for_a_lease_released_in_its_absence() {
         other.leases(options.clone()).await?;
         away.leases(options).await?;
         pass(2 * MINUTE).await;
+
         let first = holder.attach(SpawnOptions::default()).await?;
         let lease = leases.hold("writer", first.id()).await?;
         pass(SECOND).await;
+
         away.leave().await?;
         pass(SECOND).await;
         lease.release().await?;
         pass(SECOND).await;
         away.join(Contact::from(&*holder.spec())).await?;
         pass(3 * SECOND).await;
+
+        // Without `other`, the quorum needs the vote of `away`.
         other.shutdown().await;
         let second = holder.attach(SpawnOptions::default()).await?;
         leases.hold("writer", second.id()).await?;
@@ -128,6 +132,8 @@ fn a_change_is_rolled_back_from_its_second_rollout() {
         let both = to.clone().previous(from.clone());
         let service = Service::start(simulation, 5, &from).await;
         let machines = restart_order(&service, 5);
+
+        // The first rollout and a part of the second, and then both in reverse.
         service.rolling_restart(&machines, &both).await;
         service.rolling_restart(&[3, 4], &to).await;
         service.rolling_restart(&[3, 4], &both).await;
@@ -143,10 +149,13 @@ fn a_node_that_missed_the_first_rollout_cannot_become_a_second_holder() {
         let from = voters(&[0, 1]);
         let to = voters(&[2, 3]);
         let service = Service::start(simulation, 6, &from).await;
+
+        // Machine 5 is never restarted, and keeps the old options.
         service.rolling_restart(&[0, 1, 2, 3, 4], &to.clone().previous(from.clone())).await;
         service.rolling_restart(&[4], &to).await;
         pass(3 * LENGTH).await;
         service.rolling_restart(&[2, 3], &to).await;
+
         let ready = service.node(5).ready().await;
         assert!(matches!(ready, Err(HealthError::Leases(LeaseStatus::OtherOptions(_)))));
         service.settle().await;
@@ -161,6 +170,7 @@ fn a_change_in_one_rollout_stops_both_sides_and_elects_no_second_holder() {
     for to in all.into_iter().take(tier::pick(1, 3)) {
         sweep(2).run(async |simulation: Simulation| {
             let service = Service::start(simulation, 5, &voters(&[0, 1, 2])).await;
+
             let mut were_stopped = 0;
             for number in restart_order(&service, 5) {
                 service.stop(number).await;
@@ -171,6 +181,7 @@ fn a_change_in_one_rollout_stops_both_sides_and_elects_no_second_holder() {
                     were_stopped += usize::from(matches!(ready, Err(HealthError::Leases(_))));
                 }
             }
+
             assert!(were_stopped >= 5, "{were_stopped}");
             service.settle().await;
             service.check_all().await
@@ -189,8 +200,10 @@ fn a_misconfigured_node_blocks_only_itself_and_its_error_names_both_configuratio
     for (options, own, theirs) in cases {
         sweep(1).run(async |simulation: Simulation| {
             let service = Service::start(simulation, 3, &voters(&[0, 1, 2])).await;
+
             service.add(3, &options);
             pass(SECOND).await;
+
             let misconfigured = service.node(3);
             let text = misconfigured.ready().await.unwrap_err().to_string();
             assert!(text.contains(own) && text.contains(theirs), "{text}");
@@ -198,8 +211,10 @@ fn a_misconfigured_node_blocks_only_itself_and_its_error_names_both_configuratio
             let holder =
                 misconfigured.leases(options.clone()).await.unwrap().holder("writer").await;
             assert!(matches!(holder, Err(LeaseError::OtherOptions(_))), "{holder:?}");
+
             service.rolling_restart(&[0, 1], &voters(&[0, 1, 2])).await;
             assert_eq!(service.node(0).health().await, Ok(()));
+            // The misconfigured machine has never worked as the holder.
             assert!(!service.record().steps.contains_key(&3));
             service.check_all().await
         });
@@ -225,6 +240,7 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
     sweep(2).run(async |simulation: Simulation| {
         let single = LeaseOptions::single_node(&name(0));
         let service = Service::start(simulation, 0, &single).await;
+
         for _ in 0..2 {
             service.stop(0).await;
             let (answers, fence) = {
@@ -235,6 +251,7 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
             pass(SECOND).await;
             assert!(service.record().answers > answers && service.record().fence > fence);
         }
+
         let from = voters(&[0]);
         let to = voters(&[0, 1, 2]);
         service.rolling_restart(&[0], &from).await;
@@ -245,6 +262,7 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
         for number in 0..3 {
             assert_eq!(service.node(number).ready().await, Ok(()));
         }
+
         change(&service, &[0, 1, 2], &from, &to).await;
         service.settle().await;
         service.check_all().await
@@ -261,11 +279,13 @@ fn the_health_check_explains_why_no_keyed_server_can_start() {
             Err(HealthError::Leases(status)) => status,
             other => other.map(|()| LeaseStatus::Working).unwrap(),
         };
+
         service.stop(1).await;
         service.stop(2).await;
         pass(SECOND).await;
         assert_eq!(status(0).await, LeaseStatus::NoMajority);
 
+        // Voter 1 returns without its stored fencing token, while voter 2 is still down.
         let disk = service.simulation.network().disk(name(1).id());
         let node = name(1).id();
         disk.remove(format!("state/fence-{node}")).await.unwrap();

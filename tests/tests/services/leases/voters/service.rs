@@ -139,6 +139,7 @@ impl Service {
             pass(STEP).await;
             let Ok(mut lease) = leases.hold("writer", me).await else { continue };
             self.record().holder = Some(me);
+
             if let Ok(fence) = lease.fence().await {
                 let mut record = self.record();
                 let before = std::mem::replace(&mut record.fence, fence);
@@ -148,6 +149,7 @@ impl Service {
                         .push(format!("n{number} got the fencing token {fence} after {before}"));
                 }
             }
+
             for _ in 0..3 {
                 pass(STEP).await;
                 if lease.check().await.is_ok() {

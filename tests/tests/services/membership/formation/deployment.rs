@@ -98,6 +98,7 @@ impl Network {
         format!("advertise = ['{advertised}:9000']\ntags = ['{role}']\n{source}\n{manager}")
     }
 
+    /// The DNS answer for `host`, which is either a machine's name or the cluster's.
     fn resolve(&mut self, asker: NodeId, host: &str) -> Option<Vec<IpAddr>> {
         if host != CLUSTER_NAME {
             let number: usize = host.strip_prefix('h')?.parse().ok()?;
@@ -106,6 +107,7 @@ impl Network {
         if let Addressing::Balancer { .. } = self.plan.addressing {
             return Some(vec![BALANCER.into()]);
         }
+
         let asker = self.number(asker);
         let mut found = self.visible_to(asker);
         found.retain(|number| !self.plan.lists_running || self.running.contains(number));
@@ -114,6 +116,7 @@ impl Network {
             Order::Shuffled => found.sort_by_cached_key(|_| self.random.next_u64()),
             Order::Nearest => found.sort_by_key(|number| number ^ asker),
         }
+
         let mut records: Vec<IpAddr> = found.iter().map(|number| self.addresses[*number]).collect();
         if self.plan.addressing == Addressing::DualStack {
             let ipv6 = |number: &usize| Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 1, *number as u16);
@@ -122,6 +125,7 @@ impl Network {
         Some(records)
     }
 
+    /// The node that a dial to `ip` reaches.
     fn route(&mut self, dialer: NodeId, ip: IpAddr) -> Option<NodeId> {
         if ip == IpAddr::from(NAT_ADAPTER) {
             return Some(dialer);

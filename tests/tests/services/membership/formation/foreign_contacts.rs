@@ -19,10 +19,12 @@ fn two_meshes_stay_apart_when_an_address_passes_from_one_to_the_other() {
         let addressing = [Addressing::Plain, Addressing::Nat][seed % 2];
         let plan = Plan { addressing, ..Plan::new(Manager::Mesh, 6, Source::Discovery) };
         let deployment = Deployment::new(&simulation, &plan);
+        // Machines 0 to 2 form one mesh, and machines 3 to 5 the other.
         deployment.network().group = Some(3);
         (0..5).for_each(|number| deployment.start(number));
         pass(SECOND * (21 + seed as u32)).await;
 
+        // Machine 5 starts at the address that machine 2 had.
         deployment.stop(2).await;
         pass(2 * SECOND).await;
         deployment.network().addresses.swap(2, 5);

@@ -134,6 +134,7 @@ impl Run {
         }
     }
 
+    /// Stops four of five nodes, but leaves at least two, which must remain one cluster.
     async fn scale_in(&self) {
         let mut random = Stream::new(self.deployment.simulation.seed(), Label::Story, 1);
         let mut all: Vec<usize> = (0..self.plan.nodes).collect();
@@ -143,9 +144,12 @@ impl Run {
         self.check_cluster("the rest is one cluster after a scale-in", staying).await;
     }
 
+    /// Kills all nodes. Nodes 0 and 2, of separate clusters, each return at the address of the
+    /// other's former peer.
     async fn take_over_addresses(&self) {
         let simulation = &self.deployment.simulation;
         pass(MINUTE).await;
+
         (0..self.plan.nodes).for_each(|number| simulation.kill(id(number)));
         {
             let mut network = self.deployment.network();
@@ -154,6 +158,7 @@ impl Run {
             network.listed = vec![0, 2];
             network.group = None;
         }
+
         simulation.restart(id(0));
         simulation.restart(id(2));
         self.check_cluster("nodes meet at the addresses of absent members", &[0, 2]).await;
@@ -162,10 +167,12 @@ impl Run {
     async fn remove_while_down(&self, all: &[usize]) -> Outcome {
         let simulation = &self.deployment.simulation;
         let last = id(self.plan.nodes - 1);
+
         simulation.stop(last).await;
         pass(SECOND).await;
         self.deployment.node(0).remove(last).await?;
         pass(5 * SECOND).await;
+
         simulation.restart(last);
         // Its first sessions still belong to the membership that was removed.
         pass(5 * SECOND).await;
@@ -181,6 +188,7 @@ impl Run {
             others.iter().for_each(|other| network.cut(id(*other), removed.id()));
             pass(MINUTE).await;
         }
+
         // Under SCAMP, only a node that has another one in its view can remove it.
         let mut nodes = others.iter().map(|number| self.deployment.node(*number));
         let knows = |node: &Node| node.members().iter().any(|it| it.spec.id() == removed.id());
@@ -188,6 +196,7 @@ impl Run {
         remover.remove(removed.id()).await?;
         pass(SECOND).await;
         network.heal();
+
         // The discovery of a member that starts later has not seen the removal.
         let is_discovered_mesh =
             self.plan.manager == Manager::Mesh && self.plan.source == Source::Discovery;
@@ -199,6 +208,7 @@ impl Run {
             self.deployment.simulation.restart(id(1));
         }
         pass(3 * MINUTE).await;
+
         let peers = removed.neighbors().len();
         self.ledger.check("a node that is removed while it runs stays out", peers == 0, || {
             format!("it has {peers} neighbors")
@@ -222,11 +232,13 @@ impl Run {
         while !self.is_one_cluster(&nodes) && self.ledger.now() < deadline {
             pass(SECOND).await;
         }
+
         let is_one = self.is_one_cluster(&nodes);
         self.ledger.check(guarantee, is_one, || {
             let counts: Vec<_> = nodes.iter().map(|node| node.neighbors().len()).collect();
             format!("the nodes have {counts:?} neighbors")
         });
+
         pass(5 * SECOND).await;
         let pairs = nodes.iter().flat_map(|node| neighbors(node).map(move |peer| (node, peer)));
         join_all(pairs.map(|(node, peer)| self.check_link(node, peer))).await;
@@ -237,6 +249,7 @@ impl Run {
         if self.plan.manager == Manager::Mesh {
             return nodes.iter().all(|node| node.neighbors().len() == nodes.len() - 1);
         }
+
         let mut reached = vec![nodes[0].id()];
         let mut next = 0;
         while let Some(current) = reached.get(next).copied() {
@@ -274,6 +287,7 @@ impl Run {
             let extra = dials() - before;
             self.ledger.check("a mesh at rest does not dial", extra == 0, || format!("{extra}"));
         }
+
         for node in &nodes {
             let joins = node.joins().await?;
             let has_ended = joins.is_empty() || source == Source::Discovery;
@@ -284,6 +298,7 @@ impl Run {
             concerns.retain(|concern| !concern.contains("secret"));
             self.ledger.check("nothing needs attention", concerns.is_empty(), || concerns.concat());
         }
+
         for client in &nodes[listed..] {
             // During rebalancing, a client briefly has one more.
             let expected = listed.min(SERVERS_PER_CLIENT);

@@ -55,17 +55,21 @@ impl<'a> Operator<'a> {
             OptionsChange::InOneRollout,
             OptionsChange::Misconfigured,
         ];
+        // Three of the eight draws select no change.
         let change = CHANGES.get(random.below(8)).filter(|_| run.plan.reaches_all());
+
         let mut shuffled = |count| {
             let mut left: Vec<usize> = (0..count).collect();
             Vec::from_iter((0..count).map(|_| left.remove(random.below(left.len()))))
         };
+
         let count = run.plan.names.len().min(CANDIDATES);
         let machines = shuffled(count);
         let mut voters = shuffled(count);
         voters.truncate(3 + random.below(count - 2));
         let voters: Vec<_> = voters.iter().map(|it| run.plan.names[*it].clone()).collect();
         let new = LeaseOptions::new(&voters).length(SECOND * (2 + 2 * random.below(2) as u32));
+
         Self {
             run,
             random,

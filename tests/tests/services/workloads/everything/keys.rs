@@ -63,6 +63,7 @@ impl Checker {
         Self { run: member.run.clone(), key: (kind, key), fence, number: 0 }
     }
 
+    /// Records this activation as the newest of its key, and checks the handover from the last.
     fn start(&mut self) {
         let Self { run, key, fence, .. } = self;
         let record = &mut run.records().keys;
@@ -70,6 +71,7 @@ impl Checker {
         self.number = record.starts;
         let server = Server { number: self.number, fence: *fence, unsaved: None };
         let Some(before) = record.servers.insert(key.clone(), server) else { return };
+
         if run.must_tokens_increase() {
             run.check("keys: fencing tokens increase", before.fence < *fence, || {
                 format!("{key:?} starts with {fence} after {}", before.fence)
@@ -79,6 +81,7 @@ impl Checker {
         run.check("keys: moving a shard loses no update", !is_lost, || format!("{key:?}"));
     }
 
+    /// Checks that this activation is still the newest, and records its unsaved update, if any.
     fn step(&self, unsaved: Option<Instant>) {
         let record = &mut self.run.records().keys;
         let server =
@@ -87,6 +90,7 @@ impl Checker {
         self.run.check("keys: one server", is_newest, || format!("{:?}", self.key));
     }
 
+    /// Checks that a request has neither run before nor been reported as not run.
     fn execute(&self, request: u64) {
         let record = &mut self.run.records().keys;
         let is_first = record.executed.insert(request);
@@ -179,6 +183,7 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
     let ticket = move |it| ServerProcess::new(Ticket(Checker::new(&second, KINDS[1], it), vec![]));
     let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
     let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
+
     let run = member.run.clone();
     let hot = accounts.clone();
     let rush =
@@ -189,11 +194,13 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
         });
     member.run.simulation.add_rush(rush.clone());
     member.run.records().keys.rushes.insert(member.node.id(), rush);
+
     member.spawn(|member| call(member, accounts, KINDS[0])).await?;
     member.spawn(|member| call(member, tickets, KINDS[1])).await?;
     Ok(())
 }
 
+/// Calls random keys until the run is over.
 async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
     let run = &member.run;
     let mut random = member.random(kind);
@@ -222,6 +229,7 @@ async fn request<P: Protocol<Call = u64, Reply = u64>>(
         record.requests += 1;
         record.requests
     };
+
     let outcome = keyed.call(key, &request).await;
     if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
         let record = &mut run.records().keys;
@@ -229,6 +237,7 @@ async fn request<P: Protocol<Call = u64, Reply = u64>>(
         let has_run = record.executed.contains(&request);
         run.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
     }
+
     let answer = outcome?;
     run.check("keys: the reply matches the request", answer == request, || format!("{answer}"));
     Ok(())

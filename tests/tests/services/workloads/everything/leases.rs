@@ -98,6 +98,7 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
     };
 }
 
+/// Checks that a `Taken` error does not name a holder that ended a second or more before.
 fn check_taken(run: &Run, holder: ProcessId, asked: Instant) {
     let Some(ended) = run.records().leases.ends.get(&holder).copied() else { return };
     if run.plan.reaches_all() && run.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
@@ -140,6 +141,7 @@ async fn work(
     true
 }
 
+/// Records a step of a holder, and checks that no later holder has begun to work.
 fn step(run: &Run, name: &'static str, me: ProcessId) {
     let record = &mut run.records().leases;
     record.last_steps.insert(name, Instant::now());
@@ -199,6 +201,7 @@ pub(super) async fn race(run: &Run) -> Outcome {
     for node in run.nodes().into_iter().take(CANDIDATES) {
         candidates.push((node.leases(run.lease_options(0)).await?, node.spawn(idle).await?, node));
     }
+
     for round in 0..3 {
         let name = format!("race-{round}");
         let asking = candidates.iter().map(|(leases, process, _)| leases.acquire(&name, *process));
@@ -213,6 +216,7 @@ pub(super) async fn race(run: &Run) -> Outcome {
             }
         }
     }
+
     for (_, process, node) in candidates {
         node.exit(process, ExitReason::Kill).await?;
     }

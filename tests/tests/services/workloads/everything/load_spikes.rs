@@ -99,6 +99,7 @@ impl Scene {
     }
 }
 
+/// Plays the plan's overload scene on a random node.
 pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(run, random)?;
     let peer = &peers[0];
@@ -108,6 +109,7 @@ pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
         pass(BASELINE_TIME).await;
         run.records().baseline_frames = run.simulation.frames() - before;
     }
+
     match run.plan.scene {
         Scene::Server => {
             let rush = of_clerk(&node, if run.plan.reaches_all() { peer.id() } else { node.id() });
@@ -149,11 +151,13 @@ async fn measure(
     let report = run.simulation.rush(rush, times, span).await;
     let grown = (PROBE.peak)() - before;
     let text = || format!("{rush:?} x {times}: {report}");
+
     run.check("load spike: memory is bounded", grown <= MAX_MEMORY, || {
         format!("{grown} B; {}", text())
     });
     let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
     run.check("load spike: all calls work one timeout after it", has_recovered, text);
+
     // The background workload is random, so allow it a quarter more frames than its baseline.
     let others = run.records().baseline_frames * span.as_secs() / BASELINE_TIME.as_secs();
     let is_cheap = report.frames <= FRAMES_PER_REQUEST * report.requests + others * 5 / 4;
@@ -210,6 +214,7 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
     let mut viewer = to.topic::<String>("video").await?.subscribe().await?;
     let topic = from.topic::<String>("video").await?;
     let text = "x".repeat(LONG);
+
     let view = async { while viewer.recv().await.is_some() {} };
     let publish = async {
         // The loop is bounded, because a publisher without backpressure would stop virtual time.
@@ -218,6 +223,7 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
         }
         Err("the publisher does not wait for the slow link".into())
     };
+
     let view = view.map(|()| Err("the topic has ended".into()));
     let ended =
         timeout(span, async { tokio::select!(biased; it = view => it, it = publish => it) });

@@ -82,11 +82,14 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     member.spawn(|member| receive_broadcasts(member, broadcasts)).await?;
     member.spawn(announce).await?;
     member.spawn(send_orders).await?;
+
     if let Some(channel) = node.channel("level") {
         let mailbox = node.register("level")?;
         member.spawn(|member| read_levels(member, mailbox)).await?;
         member.spawn(move |member| send_levels(member, channel)).await?;
     }
+
+    // The receiver starts late, so that messages may arrive before it exists.
     let load_data = async |member: Member| {
         pass(SECOND / 2).await;
         let options = SpawnOptions::default().name(ProcessName::new(ORDERS).unwrap());
@@ -185,6 +188,7 @@ fn receive_orders(member: Member, mut process: Process) -> impl Future<Output = 
     }
 }
 
+/// Records the arrival of a message, and whether a later one has overtaken it.
 fn on_order(member: &Member, number: usize) {
     let run = &member.run;
     let record = &mut member.run.records().messages;
@@ -192,6 +196,7 @@ fn on_order(member: &Member, number: usize) {
     let is_first = !order.receivers.contains(&member.start);
     run.check("acknowledged: once per incarnation", is_first, || describe(run, order));
     order.receivers.push(member.start);
+
     match order.kind {
         Kind::Acknowledged => {}
         Kind::Ordered => {
@@ -218,6 +223,7 @@ fn describe(run: &Run, order: &Order) -> String {
     format!("{:?} from {from} to {to}, sent at {at:?}, {outcome}", order.kind)
 }
 
+/// Sends a growing number to random peers on the monotonic channel.
 async fn send_levels(member: Member, channel: ChannelId) {
     let mut random = member.random("levels");
     let mut level = 0_u32;
@@ -257,10 +263,12 @@ async fn broadcast(run: &Run, node: &Node, origin: u32, length: usize) {
         broadcasts.push(SentBroadcast { origin, sent: None, receivers: BTreeSet::new() });
         broadcasts.len() - 1
     };
+
     let mut payload = vec![0; length];
     payload[..4].copy_from_slice(&(number as u32).to_le_bytes());
     let sent = node.broadcast_bytes("default", Bytes::new(), payload.into()).await;
     run.records().messages.broadcasts[number].sent = sent.is_ok().then(Instant::now);
+
     let is_full = sent.as_ref().is_err_and(SendError::is_full);
     run.check("broadcasts: wait for queue capacity", !is_full, || {
         format!("{}: {sent:?}", node.name())

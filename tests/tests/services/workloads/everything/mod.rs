@@ -53,6 +53,7 @@ async fn play(simulation: Simulation, plan: Plan, ledger: Ledger) {
         let program = move |settings| member::program(run.upgrade().unwrap(), number, settings);
         simulation.start(name.as_str(), program);
     }
+
     let outcome = run_phases(&run).await;
     run.enter(Phase::Over);
     run.check("cluster: works again after its faults", outcome.is_ok(), || format!("{outcome:?}"));
@@ -124,6 +125,7 @@ async fn settle(run: &Run, span: Duration) -> Outcome {
     if nodes.len() < plan.names.len() {
         return Err("a node has stopped".into());
     }
+
     for node in nodes {
         let is_connected = |view: &View| match plan.overlay {
             Overlay::Mesh => plan.ids().all(|id| id == node.id() || view.is_fully_connected(id)),
@@ -160,12 +162,14 @@ async fn isolate_holder(run: &Run, random: &mut Stream) {
     let Some(holder) = holder.filter(|_| random.one_in(2)) else { return };
     let simulation = &run.simulation;
     let span = run.plan.lease_length + 5 * SECOND;
+
     let others: Vec<_> = run.plan.ids().filter(|id| *id != holder).collect();
     let mut links: Vec<_> = others.iter().map(|other| (*other, holder)).collect();
     let sends_bulk = random.one_in(2);
     if sends_bulk {
         links.extend(others.iter().map(|other| (holder, *other)));
     }
+
     links.iter().for_each(|(from, to)| simulation.network().cut_one_way(*from, *to));
     let flood = sends_bulk.then(|| simulation.flood(holder, &others[..2], 256_000, span));
     tokio::join!(OptionFuture::from(flood), pass(span));

@@ -37,6 +37,7 @@ pub(super) async fn begin_singleton(member: &Member) -> Outcome {
     Ok(())
 }
 
+/// Keeps one worker in the group, and replaces it at random intervals. The last one stays.
 async fn replace_workers(member: &Member, group: &Group) -> Outcome {
     let mut random = member.random("workers");
     loop {
@@ -51,6 +52,7 @@ async fn replace_workers(member: &Member, group: &Group) -> Outcome {
     }
 }
 
+/// Monitors random workers, and checks that no monitor reports the exit of a live one.
 async fn watch_workers(member: Member, group: Group) {
     let run = &member.run;
     let mut random = member.random("monitors");
@@ -58,6 +60,7 @@ async fn watch_workers(member: Member, group: Group) {
         let Ok(workers) = group.processes().await else { continue };
         let is_sorted = workers.is_sorted_by_key(|worker| worker.node != member.node.id());
         run.check("groups: local processes come first", is_sorted, || format!("{workers:?}"));
+
         let Some(&worker) = workers.get(random.below(workers.len().max(1))) else { continue };
         let Ok(mut monitor) = member.node.monitor(worker).await else { return };
         if let Ok(down) = timeout(3 * SECOND, monitor.down()).await
@@ -78,6 +81,7 @@ async fn keep_singleton(member: &Member) -> Outcome {
     while node.ready().await.is_err() {
         pass(SECOND / 10).await;
     }
+
     loop {
         let asked = Instant::now();
         if node.whereis_in_cluster(SINGLETON).await == Ok(None) {
@@ -113,6 +117,7 @@ async fn check_unrivaled(member: &Member, asked: Instant) {
     if !run.has_lasted(&[Phase::Upgrade, Phase::Healed], asked) {
         return;
     }
+
     let mut rival = None;
     for (process, _) in older.into_iter().filter(|(process, _)| run.is_alive(*process)) {
         if let Some(home) = simulation.network().node(process.node)
@@ -136,12 +141,14 @@ pub(super) async fn check_agreement(run: &Run) -> Outcome {
         pass(SECOND).await;
         (groups, names) = (wrong_group(run, &nodes).await?, known_names(&nodes).await?);
     }
+
     run.check("groups: all nodes know the live processes", groups.is_none(), || {
         format!("{groups:?}")
     });
     let is_one =
         names.len() == 1 && names.iter().all(|name| name.is_some_and(|it| run.is_alive(it)));
     run.check("names: all nodes know one holder", is_one, || format!("{names:?}"));
+
     let mut running = run.records().names.singletons.clone();
     running.retain(|(process, _)| run.is_alive(*process));
     run.check("names: the loser exits", running.len() <= 1, || {

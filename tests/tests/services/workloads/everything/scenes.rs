@@ -95,12 +95,14 @@ pub(super) async fn busy_async_server(run: &Run, node: &Node, peer: &Node) -> Ou
     let other = peer.start_server(Counter(Arc::default())).await?.reference().clone();
     let count = Arc::new(AtomicU32::new(0));
     let server = node.start_async_server(Slow { count: count.clone(), other }).await?;
+
     for _ in 0..1100 {
         server.cast(&()).await;
     }
     pass(2 * SECOND).await;
     let count = count.load(Relaxed);
     run.check("async servers: no cast is dropped", count == 1100, || format!("{count} of 1100"));
+
     // HyParView may have replaced the neighbor meanwhile, and calls need a session.
     if run.plan.reaches_all() || node.neighbors().iter().any(|other| other.node == peer.id()) {
         let answered = server.call(&40).await;
@@ -134,6 +136,7 @@ pub(super) async fn shut_down_with_queued_work(run: &Run, leaver: &Node, peer: &
     let watched = peer.spawn(idle).await?;
     let channel = leaver.channel("second").ok_or("no channel")?;
     let options = SendOptions::default().channel(channel).key(1).destination("farewell")?;
+
     let leave = async {
         let stream = timeout(10 * SECOND, listener.accept()).await?.ok_or("no stream")?;
         let stream = streams::read(run, stream).await?;
@@ -148,6 +151,7 @@ pub(super) async fn shut_down_with_queued_work(run: &Run, leaver: &Node, peer: &
     let stream = streams::send(run, peer, (leaver.id(), name), 1000, CallOptions::default());
     let (left, sent) = tokio::join!(leave, stream);
     left?;
+
     run.check("shutdown: stream confirmations are flushed", sent.is_ok(), || format!("{sent:?}"));
     let mut count = 0;
     while let Ok(Some(_)) = timeout(Duration::from_millis(500), mailbox.recv()).await {

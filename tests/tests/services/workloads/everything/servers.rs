@@ -65,6 +65,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     Ok(())
 }
 
+/// Calls `echo` on random peers until the run is over, and checks each outcome.
 async fn call(member: Member) {
     let run = &member.run;
     let mut random = member.random("calls");
@@ -74,6 +75,7 @@ async fn call(member: Member) {
         let began = Instant::now();
         let answer: Result<u64, RequestError> =
             member.node.rpc(to, "echo", &request, TIMEOUT).await;
+
         let text = || {
             format!(
                 "{} to {}: {answer:?} after {:?}",
@@ -191,6 +193,7 @@ impl GenServer for Pump {
                 format!("none for {gap:?} on {}", node.name())
             });
         }
+
         let must_follow =
             run.plan.reaches_all() && run.has_lasted(&[Phase::Load, Phase::Healed], self.last);
         (self.count, self.last) = (self.count + 1, Instant::now());
@@ -201,6 +204,7 @@ impl GenServer for Pump {
     }
 }
 
+/// Checks that the numbers of each `Pump` arrive in order, and without a gap where required.
 async fn sink(member: Member, mut process: Process) {
     let run = &member.run;
     let mut counts = BTreeMap::new();

@@ -80,6 +80,7 @@ async fn send_some(member: Member) {
     }
 }
 
+/// Sends one stream, and checks that `finish` returns only after the receiver has read it all.
 pub(super) async fn send(
     run: &Run,
     node: &Node,
@@ -92,6 +93,7 @@ pub(super) async fn send(
         confirmed.push(false);
         confirmed.len() - 1
     };
+
     let began = Instant::now();
     let opened = node.open_stream(to, &(number, length), options.timeout(5 * SECOND)).await;
     check_waited(
@@ -103,6 +105,7 @@ pub(super) async fn send(
     let mut stream = opened?;
     stream.write_all(content(number, length)).await?;
     stream.finish().await?;
+
     let is_confirmed = run.records().streams.confirmed[number];
     run.check("streams: `finish` means confirmed", is_confirmed, || format!("stream {number}"));
     Ok(())

@@ -113,6 +113,7 @@ fn a_relay_that_loses_the_host_too_takes_no_second_detour() {
     });
 }
 
+/// Moves shards to `SICK` across a dead link, and checks that the timer of each key still fires.
 async fn check_timers(simulation: &Simulation, ledger: &Ledger, cause: Move, config: &Config) {
     let service = Service::start(simulation, ledger, config).await;
     let [sick, peer] = [SICK, PEER].map(|number| service.node(number));

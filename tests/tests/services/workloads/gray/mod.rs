@@ -118,12 +118,14 @@ fn a_restart_of_all_voters_begins_no_probation() {
         let load_ends = Instant::now() + 30 * SECOND;
         tokio::spawn(service.clone().load(CLIENT, 50, load_ends));
         pass(5 * SECOND).await;
+
         let voters = [0, 1, 2].map(|number| name(number).id());
         voters.iter().for_each(|voter| simulation.kill(*voter));
         for voter in voters {
             pass(ms(700 * (simulation.seed() % 8))).await;
             simulation.restart(voter);
         }
+
         check_no_probation(&service, ledger, 40).await;
         service.finish();
     });
@@ -136,6 +138,7 @@ fn a_rolling_restart_of_the_voters_begins_no_probation() {
         let service = Service::start(simulation, ledger, &Config::default()).await;
         tokio::spawn(service.clone().load(CLIENT, 50, Instant::now() + 50 * SECOND));
         pass(5 * SECOND).await;
+
         for voter in [0, 1, 2].map(|number| name(number).id()) {
             simulation.kill(voter);
             pass(ms(700 * (simulation.seed() % 8))).await;
@@ -163,6 +166,7 @@ fn a_node_that_starts_behind_a_dead_link_finds_the_detour_before_any_call() {
     sweep(async |simulation, ledger| {
         let service = Service::start(simulation, ledger, &Config::default()).await;
         let [sick, peer] = [SICK, PEER].map(|number| name(number).id());
+
         let restart = async {
             simulation.kill(sick);
             pass(10 * SECOND).await;
@@ -176,8 +180,11 @@ fn a_node_that_starts_behind_a_dead_link_finds_the_detour_before_any_call() {
             () = simulation.degrade(LastingFault::Cut, sick, &peers, Duration::MAX) => unreachable!(),
             detours = restart => detours,
         };
+
         let is_found = detours.iter().any(|detour| detour.host == peer);
         ledger.check("the detour is found", is_found, || format!("{detours:?}"));
+
+        // The `select!` has dropped the future of the fault.
         pass(7 * SECOND).await;
         let is_repaired = service.node(SICK).is_connected(peer);
         ledger.check("a fault ends with its future", is_repaired, String::new);
@@ -190,10 +197,12 @@ fn one_reset_after_a_repair_causes_no_long_backoff() {
     sweep(async |simulation, ledger| {
         let service = Service::start(simulation, ledger, &Config::default()).await;
         let [sick, peer] = [SICK, PEER].map(|number| name(number).id());
+
         simulation.degrade(LastingFault::Cut, sick, &[peer], MINUTE).await;
         while !service.node(SICK).is_connected(peer) {
             pass(ms(100)).await;
         }
+
         simulation.network().reset(sick, peer);
         pass(ms(6_500)).await;
         ledger.check("the link is back", service.node(SICK).is_connected(peer), String::new);
@@ -205,12 +214,14 @@ fn one_reset_after_a_repair_causes_no_long_backoff() {
 fn a_client_that_keeps_crashing_is_not_on_probation() {
     sweep(async |simulation, ledger| {
         let service = Service::start(simulation, ledger, &Config::default()).await;
+
         for _ in 0..4 {
             simulation.kill(name(CLIENT).id());
             pass(SECOND).await;
             simulation.restart(name(CLIENT).id());
             pass(3 * SECOND).await;
         }
+
         let nodes = service.node(PEER).overview().await.keyed[0].on_probation.clone();
         ledger.check("only hosts are on probation", nodes.is_empty(), || format!("{nodes:?}"));
     });
@@ -233,12 +244,14 @@ async fn for_seed(
 ) {
     let fault = faults[simulation.seed() as usize % faults.len()];
     let report = run(simulation, ledger, Fault::Link(fault), config).await;
+
     // A link that is reset comes back now and then, and loses the calls that are in flight.
     if matches!(fault, LastingFault::Resets(_)) {
         let failed = report.failed().count();
         let is_rare = failed * 100 < report.calls.len();
         return ledger.check("resets fail under 1 % of the calls", is_rare, || failed.to_string());
     }
+
     report.check_no_failure(
         ledger,
         "no call fails 15 s after a link died",

@@ -70,6 +70,7 @@ pub(super) async fn direct(run: Arc<Run>) -> Outcome {
             }
         })?;
     }
+
     let send = |_, sender| call_nodes(calls.clone(), sender, callee);
     run.play((callee, calls.timeout), send).await;
     calls.check();
@@ -112,6 +113,7 @@ impl Calls {
         Arc::new(Self { run: run.clone(), timeout, refused: Mutex::default() })
     }
 
+    /// Records the outcome of a call. Only the backlog that the plan allows may excuse a failure.
     fn on_outcome(&self, message: Message, receiver: usize, outcome: Result<String, Reason>) {
         let Self { run, timeout, refused } = self;
         let reason = match outcome {
@@ -122,6 +124,7 @@ impl Calls {
             }
             Err(reason) => reason,
         };
+
         run.tally().progress += 1;
         let plan = &run.plan;
         let in_flight = plan.window.min(plan.count) * plan.senders.len();
@@ -136,6 +139,7 @@ impl Calls {
             Reason::Timeout => is_late,
             Reason::Other(_) => false,
         };
+
         run.ledger.check("a call fails only behind a backlog", is_excused, || match reason {
             Reason::Timeout => format!("{message:?} times out behind {time_needed:?}"),
             Reason::Refused(error) | Reason::Other(error) => format!("{message:?}: {error}"),
@@ -144,6 +148,7 @@ impl Calls {
 
     fn check(&self) {
         self.run.check_deliveries(|_, _| true);
+
         let tally = self.run.tally();
         let mut executed = BTreeSet::new();
         for (receiver, flows) in tally.flows.iter().enumerate() {
@@ -249,6 +254,7 @@ async fn call_nodes(calls: Arc<Calls>, sender: usize, callee: Callee) -> Outcome
         }
         let server = (to, ProcessName::new(SERVER)?);
         let calls = calls.clone();
+
         in_flight.spawn(async move {
             let payload = message.payload(calls.run.plan.size);
             let reply = match callee {

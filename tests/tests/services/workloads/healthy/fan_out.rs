@@ -76,6 +76,7 @@ pub(super) async fn group(run: Arc<Run>) -> Outcome {
             });
         }
     }
+
     run.play(format!("{members} members on each node"), send_to_group).await;
     run.check_deliveries(|sender, receiver| run.avoids_lossy_relays(sender, receiver));
     run.check_order(|sender, receiver| run.are_neighbors(sender, receiver));

@@ -55,6 +55,7 @@ async fn latest(run: Arc<Run>) -> Outcome {
     run.play((), |run, sender| send(run, sender, Method::Send, options.clone())).await;
     run.check_deliveries(|_, _| false);
     run.check_order(|_, _| true);
+
     // A shutdown waits one second for a session to open, which takes up to twelve round trips. In
     // a line, the address lookup adds one for each hop.
     let has_slow_dial = |sender: usize, receiver: usize| {
@@ -68,6 +69,7 @@ async fn latest(run: Arc<Run>) -> Outcome {
             && tally.flows[receiver][sender].arrived.is_empty()
             && tally.shutdowns[sender].is_some_and(|it| it.duration >= SECOND)
     };
+
     let applies = |sender, receiver| !run.was_cut_short(sender) && !is_undialed(sender, receiver);
     run.check_flows("the last value arrives", applies, |flow| {
         let last = flow.accepted.last();
@@ -167,6 +169,8 @@ async fn send_acknowledged(run: Arc<Run>, sender: usize, order: Order) -> Outcom
     Ok(())
 }
 
+/// Records the outcome of an acknowledged send. Only an expiry that the plan explains excuses a
+/// failure.
 fn on_outcome(
     run: &Run,
     message: Message,
@@ -184,9 +188,11 @@ fn on_outcome(
         let hop = 2 * plan.latency + plan.time_to_drain(1);
         time_needed += hop * (round_trips * plan.nodes) as u32;
     }
+
     let has_path = run.is_direct(message.sender, receiver) || run.is_within_ttl();
     let has_expired = began.elapsed() >= delivery.expire_after;
     let is_excused = has_expired && (!has_path || time_needed > delivery.expire_after / 2);
+
     run.tally().progress += 1;
     run.ledger.check("a send fails only behind a backlog that outlasts it", is_excused, || {
         format!("{message:?} to n{receiver}, with a backlog of {time_needed:?}: {error}")

@@ -296,6 +296,7 @@ impl Plan {
             }
             Overlay::Line => ManagerConfig::Static(StaticConfig::default()),
         };
+
         if self.has_sessions_on_demand {
             settings.config.on_demand = OnDemandConfig::enabled();
         }

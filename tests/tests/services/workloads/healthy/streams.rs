@@ -32,6 +32,7 @@ pub(super) async fn play(run: Arc<Run>) -> Outcome {
             }
         });
     }
+
     run.play(flush, |run, sender| write(run, sender, flush)).await;
     run.check_deliveries(|_, _| true);
     run.check_order(|_, _| true);
@@ -40,6 +41,7 @@ pub(super) async fn play(run: Arc<Run>) -> Outcome {
 
 async fn read(mut stream: StreamReader, mut sink: Sink, size: usize) -> Outcome {
     let mut payload = vec![0; size];
+    // Read the first byte separately, to tell the end of the stream from a truncated payload.
     while stream.read(&mut payload[..1]).await? > 0 {
         stream.read_exact(&mut payload[1..]).await?;
         sink.take(&payload).await;
@@ -55,6 +57,7 @@ async fn write(run: Arc<Run>, sender: usize, flush: Flush) -> Outcome {
         // The request may queue behind the streams of other senders.
         streams.push(run.nodes[sender].open_stream(listener, &(), MINUTE).await?);
     }
+
     let mut source = run.source(sender);
     while let Some(message) = source.next().await {
         let turn = message.number % targets.len();
@@ -64,6 +67,7 @@ async fn write(run: Arc<Run>, sender: usize, flush: Flush) -> Outcome {
         }
         run.on_accepted(message, targets[turn]);
     }
+
     for stream in streams {
         stream.finish().await?;
     }

@@ -84,6 +84,7 @@ impl Callers {
         Calls(calls.buffer_unordered(concurrency as usize).collect().await)
     }
 
+    /// Calls an account, and retries a failure after 100 ms while retries remain.
     pub(super) async fn call(
         mut self,
         service: &Service,

@@ -119,6 +119,7 @@ impl Run {
         });
     }
 
+    /// Offers three times the capacity, and checks the goodput and the recovery.
     async fn spike(&self) {
         let shape = &self.service.shape;
         let capacity = shape.capacity();
@@ -131,6 +132,7 @@ impl Run {
             pass(length).await;
             self.traffic(pass(10 * SECOND)).await
         });
+
         let share = spike.goodput(measured) / capacity as f64;
         println!("seed {}: {share:.2} of the capacity was useful", self.service.simulation.seed());
         self.ledger.check("spike: the service keeps its goodput", share >= min_share, || {
@@ -140,6 +142,7 @@ impl Run {
         self.ledger.check_ok("spike: calls succeed one timeout after it", recovery);
     }
 
+    /// Sets timers, and then adds, drains and shuts down a host under traffic.
     async fn rebalance(&self) {
         let service = &self.service;
         let reminder = Request::Remind(30 * SECOND);
@@ -163,6 +166,7 @@ impl Run {
         self.check_writes("shutdown: no write is lost", excused);
     }
 
+    /// Waits until all servers have stopped, and audits the timers and the balances.
     async fn go_idle(&self) {
         let service = &self.service;
         service.await_none(KeyedCounts::servers).await;
@@ -170,6 +174,7 @@ impl Run {
         let state = service.state();
         let dropped = state.reminders.len();
         self.ledger.check("timers: all fire", dropped == 0, || format!("{dropped} never fired"));
+
         let is_wrong = |(key, deposits): &(&String, &u64)| {
             !state.unsaved.contains(*key) && state.balances.get(*key) != Some(deposits)
         };

@@ -274,6 +274,7 @@ impl Account {
             pass(stall).await;
             return false;
         }
+
         let host = cx.me().node;
         self.service.state().count_query(host, 1);
         let has_run = pools[store].query(shape.stores[store].latency(number).min(max)).await;
@@ -311,6 +312,7 @@ impl AsyncServer for Account {
         {
             return Err("the parent does not answer".into());
         }
+
         let state = self.service.state();
         self.balance = state.balances.get(&self.key).copied().unwrap_or(0);
         if let Some(due) = state.reminders.get(&self.key) {

@@ -75,6 +75,7 @@ impl Store {
                 self.query - jitter + ms(hash(number) % (2 * jitter.as_millis() as u64 + 1))
             }
             LatencyDistribution::LogNormal(sigma) => {
+                // The Box-Muller transform.
                 let fraction = |number| (hash(number) % 1_000 + 1) as f64 / 1_001.0;
                 let radius = (-2.0 * fraction(2 * number).ln()).sqrt();
                 let normal = radius * (TAU * fraction(2 * number + 1)).cos();

@@ -98,22 +98,27 @@ impl Plan {
             let lost = std::mem::take(&mut service.state().lost_writes);
             ledger.check(guarantee, lost == 0, || format!("{lost} final writes were lost"));
         };
+
         // Skip the loads, which could take an hour. Retry, because a call may hit a start that is
         // still hanging from the outage and then fails.
         service.state().skips_loads = true;
         let callers = Callers { timeout: 10 * MINUTE, retries: 30, ..Callers::DEFAULT };
         let deposits = callers.call_each(service, 0..self.shape.keys, Request::Deposit, 1_000);
         ledger.check_ok("all accounts start", deposits.await.check());
+
         if self.has_shutdown {
             service.simulation.stop(name(1).id()).await;
             check_writes("shutdown: no write is lost");
         }
+
         service.add(self.shape.hosts);
         pass(3 * SECOND).await;
         service.await_none(KeyedCounts::moving).await;
         check_writes("join: no write is lost");
+
         service.drain(2).await;
         check_writes("drain: no write is lost");
+
         service.await_none(KeyedCounts::servers).await;
         check_writes("idleness: no write is lost");
     }
@@ -145,6 +150,8 @@ fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..1, 0..3));
     let sweep = || Sweep::new(seeds.clone()).deadline(1_800 * SECOND);
     let references = Mutex::new(BTreeMap::new());
+
+    // The reference runs, without automatic limits.
     ledger::sweep(sweep(), async |simulation: Simulation, _| {
         let mut plan = Plan::draw(simulation.seed());
         plan.shape.options = plan.shape.options.automatic_limits(false);
@@ -156,6 +163,7 @@ fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
         service.close();
         Ok(())
     });
+
     ledger::sweep(sweep(), async |simulation: Simulation, ledger| {
         let plan = Plan::draw(simulation.seed());
         println!("seed {}: {plan:?}", simulation.seed());

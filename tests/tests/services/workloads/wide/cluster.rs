@@ -129,6 +129,7 @@ impl Cluster {
         let voters: Vec<_> = (0..VOTERS).map(|number| name(number).id()).collect();
         let clients = members.iter().filter(|it| !self.plan.is_host(it.number));
         let clients: Vec<_> = clients.map(|it| it.node.id()).collect();
+
         for member in members {
             let Member { number, ref node, participant, .. } = *member;
             // Sessions between a voter and a host are exempt, because they carry the leases.
@@ -139,6 +140,7 @@ impl Cluster {
             let mut peers: BTreeSet<_> = node.connections().iter().map(|it| it.peer).collect();
             peers.retain(|peer| is_bounded(peer) && !node.is_connected(*peer));
             self.history().check_sessions(number, peers.len(), self.plan.max_sessions);
+
             let read = async {
                 let listed = node.group(PRESENCE).await?.processes().await?;
                 self.history().check_presence(participant, &listed.into_iter().collect());
@@ -159,6 +161,7 @@ impl Cluster {
         self.ledger.check_ok(guarantee, outcome.map_err(|error| format!("n{number}: {error}")));
     }
 
+    /// Starts a machine whose node discovers the voters and runs `program`.
     fn start<T>(&self, simulation: &Simulation, number: usize, program: fn(Self, usize, Node) -> T)
     where
         T: Future<Output = Outcome> + Send + 'static,
@@ -187,12 +190,14 @@ impl Cluster {
             Keyed::client(&node, options).await?
         };
         self.greet(number, &node).await?;
+
         let process = node.attach(SpawnOptions::default()).await?;
         let participant = process.id();
         node.group(PRESENCE).await?.join_with(participant, &number).await?;
         self.history().on_present(number, participant);
         self.subscribe(number, &node, NEWS).await;
         self.subscribe(number, &node, TEAMS[number % TEAMS.len()]).await;
+
         let publishing = tokio::sync::Mutex::new(());
         let member = Member { number, node: node.clone(), publishing, rooms, participant };
         self.members().insert(number, Arc::new(member));

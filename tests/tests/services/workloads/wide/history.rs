@@ -82,6 +82,7 @@ impl History {
         nodes.iter().for_each(|node| self.on_departure(*node));
     }
 
+    /// Checks that a call has succeeded, unless it overlaps the outage.
     pub(super) fn on_reply(
         &mut self,
         node: usize,
@@ -121,6 +122,7 @@ impl History {
         self.subscriptions.len() - 1
     }
 
+    /// Checks an event of a live subscription: the order of a message, or the cause of a loss.
     pub(super) fn on_topic_event(&mut self, index: usize, event: &TopicEvent<usize>) {
         let now = self.ledger.now();
         let is_excused = self.overlaps_outage(now, now);

@@ -161,6 +161,7 @@ impl Run {
         .await;
     }
 
+    /// Retires a node or shuts it down for good, at random.
     async fn depart(&self, number: usize) {
         let Some(node) = self.cluster.withdraw(number).await else { return };
         self.cluster.history().on_departure(number);
@@ -202,6 +203,7 @@ impl Run {
             self.cluster.withdraw(victim).await;
             victims.push(victim);
         }
+
         self.with_traffic(async {
             pass(2 * SECOND).await;
             self.cluster.history().on_outage(&victims);

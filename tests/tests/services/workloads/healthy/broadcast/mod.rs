@@ -75,12 +75,14 @@ fn has_good_path(run: &Run, sender: usize, receiver: usize) -> bool {
         || is_fast(sender) && is_fast(receiver) && run.has_path(sender, receiver, is_usable)
 }
 
+/// Checks that a receiver is told of each loss that it can learn of, and of none without a loss.
 fn check_reports(run: &Run, receiver: usize, kind: Receiver) {
     let plan = &run.plan;
     let missed = match kind {
         Receiver::Subscriber(_) => run.tally().missed[receiver],
         Receiver::Store => run.nodes[receiver].counters().protocol.broadcast.missed as usize,
     };
+
     // Nothing can tell a node of broadcasts that only nodes which have shut down knew of.
     let can_be_told = |sender: &usize| {
         let has_path =
@@ -92,6 +94,7 @@ fn check_reports(run: &Run, receiver: usize, kind: Receiver) {
     let lost_from = |sender: &usize| run.tally().flows[receiver][*sender].lost().len();
     let reportable: usize = plan.senders.iter().filter(|it| can_be_told(it)).map(lost_from).sum();
     let lost: usize = plan.senders.iter().map(lost_from).sum();
+
     let report = || format!("n{receiver} has lost {lost}, and is told {missed}");
     run.ledger.check("a loss is reported", missed >= reportable, report);
     run.ledger.check("nothing is reported without a loss", missed == 0 || lost > 0, report);

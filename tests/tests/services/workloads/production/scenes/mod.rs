@@ -71,14 +71,17 @@ fn timers_survive_a_rolling_restart_only_with_restart_for_timers() {
         if is_requested {
             shape.options = shape.options.restart_for_timers();
         }
+
         run(&shape, async |service| {
             let reminder = Request::Remind(80 * SECOND);
             CALLERS.call_each(service, 0..shape.keys, reminder, 10).await.check()?;
+
             for host in 0..3 {
                 service.simulation.restart_in_order(name(host).id()).await;
                 pass(12 * SECOND).await;
             }
             pass(50 * SECOND).await;
+
             let dropped = service.state().reminders.len() as u64;
             ensure(
                 dropped == if is_requested { 0 } else { shape.keys },
@@ -92,10 +95,12 @@ fn timers_survive_a_rolling_restart_only_with_restart_for_timers() {
 fn a_slow_background_timer_keeps_no_server_alive() {
     let mut shape = Shape::new(1, DATABASE);
     shape.options = shape.options.idle(7 * SECOND);
+
     run(&shape, async |service| {
         deposit(service).await?;
         CALLERS.call(service, 0, &Request::Refresh).await?;
         pass(14 * SECOND).await;
+
         ensure(service.total(KeyedCounts::servers) == 0, "the server still runs".into())?;
         no_write_is_lost(service)
     });

@@ -33,6 +33,7 @@ fn a_cold_start_activates_only_servers_that_a_caller_still_waits_for() {
             let goodput =
                 CALLERS.offer(service, 150, new_key, pass(length * SECOND)).await.goodput(seconds);
             ensure(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
+
             pass(10 * SECOND).await;
             let starts = service.state().starts;
             ensure(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
@@ -58,6 +59,7 @@ fn nightly_an_overload_that_hits_the_pool_timeout_is_not_mistaken_for_an_outage(
         let store = Store { max_wait: Some(ms(max_wait)), ..Store::pooled(2, ms(20)) };
         run(&Shape::new(6_000, store), async |service| {
             deposit(service).await?;
+
             let next = Cell::new(0);
             let query = |random| (next.replace(next.get() + 1) % 6_000, Request::Query(random));
             let goodput = CALLERS.offer(service, 300, query, pass(MINUTE)).await.goodput(30..60);
@@ -75,6 +77,7 @@ fn nightly_the_automatic_limit_protects_a_large_pool_with_uneven_query_latency()
     for keys in [750, 2_500] {
         run(&Shape::new(keys, store), async |service| {
             deposit(service).await?;
+
             let callers = Callers { cancel_after: 2 * SECOND, retries: 1, ..CALLERS };
             let query = |random| (random % keys, Request::Query(random));
             let goodput = callers.offer(service, 750, query, pass(MINUTE)).await.goodput(30..60);
@@ -91,6 +94,7 @@ fn nightly_the_automatic_limit_engages_although_calls_to_idle_keys_succeed() {
     for keys in [375, 500] {
         run(&Shape::new(keys, Store::pooled(5, ms(20))), async |service| {
             deposit(service).await?;
+
             let callers = Callers { cancel_after: 2 * SECOND, ..CALLERS };
             let query = |random| (random % keys, Request::Query(random));
             let goodput =
@@ -108,6 +112,7 @@ fn nightly_chains_of_keys_survive_a_load_spike_and_recover() {
     for (forward, slots_per_call) in forwards.into_iter().zip([1, 2]) {
         under_each_limit(&slow_database(), slots_per_call, async |service, seconds, _| {
             deposit(service).await?;
+
             let chain = |random| (random % 1_000, forward(1_000 + hash(random) % 1_000));
             let callers = Callers { retries: 2, ..CALLERS };
             let length = seconds.end * SECOND;
@@ -116,6 +121,7 @@ fn nightly_chains_of_keys_survive_a_load_spike_and_recover() {
                     pass(length).await;
                     callers.offer(service, 50, chain, pass(15 * SECOND)).await
                 });
+
             let goodput = spike.goodput(seconds);
             ensure(goodput >= 50.0, format!("{:?}: {goodput} of 100 a second", forward(0)))?;
             afterwards
@@ -131,6 +137,7 @@ fn nightly_chains_of_keys_survive_a_load_spike_and_recover() {
 fn cheap_requests_pass_while_expensive_ones_are_shed() {
     under_each_limit(&slow_database(), 1, async |service, seconds, share| {
         deposit(service).await?;
+
         // A stated limit counts every method that awaits something.
         let cheap = if seconds.start == 0 { Request::Read } else { Request::Wait(ms(2)) };
         let query = |random| (random % 1_800, Request::Query(random));
@@ -140,6 +147,7 @@ fn cheap_requests_pass_while_expensive_ones_are_shed() {
             callers.offer(service, 300, query, pass(seconds.end * SECOND)),
             callers.offer(service, 400, cheap, pass(seconds.end * SECOND)),
         );
+
         let goodput = queries.goodput(seconds);
         ensure(goodput >= share * 100.0, format!("{goodput} of 100 a second"))?;
         cheap.check()
@@ -151,6 +159,8 @@ fn cheap_requests_pass_while_expensive_ones_are_shed() {
 fn a_service_recovers_from_a_stall_of_its_database() {
     run(&slow_database(), async |service| {
         deposit(service).await?;
+
+        // Take both connections of the pool for ten seconds.
         let stall = async {
             pass(2 * SECOND).await;
             let connections = service.pools[0].connections.acquire_many(2).await;
@@ -158,6 +168,7 @@ fn a_service_recovers_from_a_stall_of_its_database() {
             drop(connections);
             pass(30 * SECOND).await;
         };
+
         let callers = Callers { retries: 1, ..CALLERS };
         let calls = callers.offer(service, 70, |it| (it % 2_000, Request::Query(it)), stall).await;
         // The handlers that began during the stall keep the database busy for another 10 s.
@@ -171,8 +182,10 @@ fn by_default_nothing_is_shed_and_the_log_advises_a_limit() {
     let shape = Shape { options: default_options(), ..slow_database() };
     run(&shape, async |service| {
         deposit(service).await?;
+
         let query = |random| (random % 2_000, Request::Query(random));
         let goodput = CALLERS.offer(service, 300, query, pass(40 * SECOND)).await.goodput(30..40);
+
         let shed = service.total(KeyedCounts::shed);
         ensure(service.warnings() > 0, "no warning".into())?;
         ensure(shed == 0 && goodput < 10.0, format!("{shed} were shed, {goodput} of 100 a second"))
@@ -184,6 +197,7 @@ fn a_stated_limit_bounds_the_starts_and_handlers_of_each_host() {
     let keys = tier::pick(60, 1_000);
     let mut shape = Shape::new(keys, Store::unlimited(ms(100)));
     shape.options = shape.options.max_concurrency(3).automatic_limits(false);
+
     run(&shape, async |service| {
         PATIENT.call_each(service, 0..keys, Request::Query(0), keys).await.check()?;
         let max = service.state().max_queries;
@@ -209,6 +223,7 @@ fn nested_calls_beyond_a_stated_limit_cause_one_warning() {
     run(&Shape { options, ..Shape::new(200, Store::unlimited(ms(100))) }, async |service| {
         PATIENT.call_each(service, 0..200, Request::Read, 4).await.check()?;
         ensure(service.warnings() == 0, "a warning without nested calls".into())?;
+
         // Each of the three hosts admits two callers, so up to six nested calls meet at one.
         let forward = |random| (random % 100, Request::Forward(100 + hash(random) % 100));
         PATIENT.offer(service, 100, forward, pass(2 * SECOND)).await.check()?;

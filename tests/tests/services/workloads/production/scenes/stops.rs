@@ -8,6 +8,7 @@ fn a_fast_database_is_not_slowed() {
     for (query, within) in [(ms(1), ms(1_500)), (ms(20), SECOND), (ms(250), 4 * SECOND)] {
         run(&Shape::new(3_000, Store::unlimited(query)), async |service| {
             deposit(service).await?;
+
             let began = Instant::now();
             service.drain(2).await;
             ensure(began.elapsed() < within, format!("the drain took {:?}", began.elapsed()))?;
@@ -38,6 +39,7 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
     run(&Shape { final_queries: 2, ..slow_database() }, async |service| {
         deposit(service).await?;
         service.simulation.stop(name(1).id()).await;
+
         let killed = service.counts(1).killed();
         let state = service.state();
         ensure(killed == state.lost_writes, format!("{killed} of {}", state.lost_writes))?;
@@ -51,11 +53,13 @@ fn a_shutdown_that_is_too_short_saves_what_it_can_and_counts_the_rest() {
 fn a_shutdown_that_is_too_short_fails_no_nested_call_of_another_host() {
     run(&slow_database(), async |service| {
         deposit(service).await?;
+
         let chain = |random| (random % 1_000, Request::Forward(1_000 + hash(random) % 1_000));
         let ((), calls) = join!(service.simulation.stop(name(1).id()), async {
             pass(ms(2_500)).await;
             CALLERS.offer(service, 60, chain, pass(SECOND / 2)).await
         });
+
         ensure(service.counts(1).killed() > 0, "the grace was long enough".into())?;
         calls.check()
     });
@@ -70,12 +74,15 @@ fn no_final_write_is_lost_if_some_keys_have_a_faster_store() {
         let stores = vec![fast, Store { weight: 9, ..Store::pooled(pool, ms(50)) }];
         let mut shape = Shape { stores, has_key_ranges, ..Shape::new(4_000, fast) };
         shape.options = shape.options.idle(2 * MINUTE);
+
         run(&shape, async |service| {
             deposit(service).await?;
+
             service.add(3);
             pass(3 * SECOND).await;
             service.await_none(KeyedCounts::moving).await;
             service.drain(2).await;
+
             PATIENT.call_each(service, 0..4_000, Request::Deposit, 500).await.check()?;
             PATIENT.call_each(service, 0..4_000, Request::Deposit, 4_000).await.check()?;
             service.await_none(KeyedCounts::servers).await;
@@ -90,12 +97,15 @@ fn hung_final_writes_are_aborted_and_block_neither_a_drain_nor_a_shutdown() {
     for percent in [2, 33, 100] {
         run(&Shape::new(3_000, DATABASE), async |service| {
             deposit(service).await?;
+
             service.state().outage = Some(Outage { percent, stall: 1_000 * MINUTE });
             let began = Instant::now();
             service.drain(2).await;
             ensure(began.elapsed() < MINUTE, format!("the drain took {:?}", began.elapsed()))?;
             let lost = service.state().lost_writes as u64;
+            // The drained host has about 1,000 keys, so each percent is about ten writes.
             ensure(lost <= 11 * percent + 10, format!("{lost} writes were lost"))?;
+
             let began = Instant::now();
             service.simulation.stop(name(1).id()).await;
             ensure(began.elapsed() < 4 * SECOND, format!("the shutdown took {:?}", began.elapsed()))
