@@ -80,6 +80,7 @@ impl Downs {
             }
             return;
         }
+
         if self.order.len() == MAX_DOWNS
             && let Some(oldest) = self.order.pop_front()
         {
@@ -108,12 +109,16 @@ mod tests {
     fn an_unreachable_process_is_down_temporarily_and_the_oldest_exit_is_evicted() {
         let mut downs = Downs::default();
         let later = || Instant::ZERO + DISCONNECTED_TIME;
+
+        // Process 1 has exited for good. The others, which fill the table, are only unreachable.
         downs.on_action(Instant::ZERO, &down(1, ExitReason::Normal));
         for serial in 1..=MAX_DOWNS as u64 {
             downs.on_action(Instant::ZERO, &down(serial, ExitReason::NoConnection));
         }
         assert!(downs.contains(process(1), later) && downs.contains(process(2), || Instant::ZERO));
         assert!(!downs.contains(process(2), later));
+
+        // One more entry evicts process 1.
         downs.on_action(Instant::ZERO, &down(u64::MAX, ExitReason::Normal));
         assert!(!downs.contains(process(1), later));
         assert_eq!(downs.until.len(), MAX_DOWNS);

@@ -80,6 +80,8 @@ impl GroupServer {
         Self::send(cx, client.node, MemberMessage::Digest { state, digest }.write());
     }
 
+    /// Compares a hub's digest with the local one. After one mismatch the hub is asked again, and a
+    /// second one in a row starts an exchange of heartbeats with all neighboring hubs.
     pub(super) fn on_digest(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -89,6 +91,7 @@ impl GroupServer {
         self.apply(cx, RecordPart::empty(hub));
         let is_equal = digest == Some(self.records.digest());
         self.digests.is_retrying = !is_equal && !self.digests.is_retrying;
+
         if is_equal {
             self.digests.has_old_heartbeats = true;
             self.records.vouch_for_all(cx.now());

@@ -117,6 +117,7 @@ impl Directory {
             let is_missing = |server: &ProcessId| update.joined.binary_search(server).is_err();
             update.left = self.servers.iter().copied().filter(is_missing).collect();
         }
+
         for server in &update.left {
             self.servers.remove(server);
         }
@@ -149,9 +150,11 @@ impl Enlisted {
         if self.changed.is_empty() {
             return;
         }
+
         let changed = mem::take(&mut self.changed);
         let me = cx.me().node;
         for &(service, receiver) in self.servers.iter().filter(|(_, server)| server.node == me) {
+            // A server that has just enlisted gets the whole list, and the others only the changes.
             let is_first = changed.contains(&(service, receiver));
             let entries = if is_first { &self.servers } else { &changed };
             let servers =

@@ -67,12 +67,15 @@ impl GroupServer {
                 self.begin_catch_up(cx);
             }
         }
+
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.on_node_up(cx.now(), node);
         }
+
         self.refresh_heartbeats(cx);
         self.connected.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
+
         match self.records.state(node) {
             // The scheduled greeting will reach this peer too.
             _ if self.is_scheduled(Task::Greet) => {}

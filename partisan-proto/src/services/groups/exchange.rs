@@ -235,10 +235,12 @@ impl GroupServer {
             self.on_own_state(cx, &state);
             return false;
         }
+
         let version = |known: Option<RecordState>| known.map(|it| (it.server, it.version));
         let before = version(self.records.state(state.node));
         let Outcome { changes, is_behind } = self.records.apply(cx.now(), part);
         self.propagate(cx, changes);
+
         let has_grown = version(self.records.state(state.node)) != before;
         if is_behind || has_grown {
             self.note_gap(cx, state, is_behind);
@@ -357,11 +359,13 @@ impl GroupServer {
         if roster != self.records.roster() {
             return self.exchange_all(cx, from);
         }
+
         for (own, (beat, version)) in self.records.states().zip(numbers).collect::<Vec<_>>() {
             if beat > own.beat || version > own.version {
                 self.apply(cx, RecordPart::empty(RecordState { beat, version, ..own }));
             }
         }
+
         if !is_answer {
             let is_answer = true;
             self.send_heartbeats(cx, from, is_answer);

@@ -67,6 +67,7 @@ impl Followers {
         self.on_change(member, was_member, is_member);
     }
 
+    /// Notes a member's change for each follower of its group, to be delivered by `flush`.
     fn on_change(&mut self, (group, process): &Member, was_member: bool, is_member: bool) {
         let of_group = (group.clone(), Serial(0))..=(group.clone(), Serial(u64::MAX));
         for (follower, updates) in self.updates.range_mut(of_group) {

@@ -84,12 +84,14 @@ impl GroupServer {
         if self.probes.waiting.len() >= MAX_WAITING {
             return caller.reply(cx, &self.reachable(&group, is_offer));
         }
+
         let needs_probe = |node: &NodeId| self.probe_of(*node) == Some(Probe::NotSent);
         for node in self.sizes.nodes(&group).filter(needs_probe).collect::<Vec<_>>() {
             self.probes.suspected.entry(node).and_modify(|(_, probe)| *probe = Probe::InFlight);
             self.request_records(cx, node, &[node]);
             self.schedule(cx, cx.rtt().overlay(PROBE_TIMEOUT), Task::ProbeTimeout(node));
         }
+
         self.probes.waiting.push((MemberRequest::Reachable { group, is_offer }, caller));
     }
 

@@ -88,9 +88,12 @@ impl Record {
         // snapshot.
         let anew = version > 0 && version < self.expired_version;
         let after = if anew { 0 } else { version };
+
         let later = after.checked_add(1).into_iter().flat_map(|next| self.changes.range(next..));
         let changes: Vec<_> =
             later.take(room).map(|(number, (change, _))| (*number, change.clone())).collect();
+
+        // A part that may be truncated claims only the version of its last change.
         let mut state = self.state;
         if let Some((last, _)) = changes.last().filter(|_| changes.len() == room) {
             state.version = *last;
@@ -117,6 +120,7 @@ impl Records {
         if self.joined.contains_key(&key) == *joined {
             return false;
         }
+
         record.state.version += 1;
         let version = record.state.version;
         let serial = process.serial;
@@ -149,6 +153,8 @@ impl Records {
             true => joined.insert(key, version),
             false => joined.remove(&key),
         };
+
+        // The new change supersedes the member's earlier join.
         before.and_then(|before| record.changes.remove(&before));
         let applied = Change { place: change.place.clone(), process, joined: change.joined };
         record.changes.insert(version, (change, now));
@@ -234,6 +240,7 @@ impl Records {
         if !self.can_keep(lost) {
             return Vec::new();
         }
+
         let beginning = RecordState { version: 0, ..*lost };
         // The notice may overtake the node's record, so even an unknown node gets a tombstone.
         let record = self.by_node.entry(lost.node);
@@ -243,6 +250,7 @@ impl Records {
         if !is_no_fresher(&record.state, lost) {
             return Vec::new();
         }
+
         let left = self.clear(lost.node);
         if let Some(record) = self.by_node.get_mut(&lost.node) {
             record.state = beginning;
@@ -296,6 +304,7 @@ impl Records {
         let silent: Vec<_> =
             self.by_node.values().filter(silent).map(|record| record.state).collect();
         let left = silent.iter().flat_map(|state| self.mark_dead(now, state)).collect();
+
         self.by_node
             .retain(|_, record| !record.is_dead || now.since(record.heartbeat_at) <= TOMBSTONE_TTL);
         for record in self.by_node.values_mut() {

@@ -72,6 +72,7 @@ impl GroupServer {
         if !is_behind && self.values.request(&self.records, state.node).is_none() {
             return;
         }
+
         // Values are broadcast right after their changes, so they are probably still in flight.
         let expects_more = !is_behind && self.records.can_gossip(state.node);
         let due = if expects_more { cx.now() + MIN_BACKOFF } else { cx.now() };
@@ -176,6 +177,7 @@ impl GroupServer {
             self.gaps.by_node.remove(&node);
             return None;
         }
+
         let attempts = gap.attempts;
         let backoff = MIN_BACKOFF + (MIN_BACKOFF / 2).saturating_mul(attempts);
         gap.due = cx.now() + cx.rtt().exchange(backoff.min(MAX_BACKOFF));

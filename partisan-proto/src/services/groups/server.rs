@@ -446,10 +446,12 @@ impl GroupServer {
         if !self.values.has_room(&member, &value) {
             return MemberReply::ValuesFull;
         }
+
         let (ref group, process) = member;
         if self.join(cx, Place::Group(group.clone()), process) == GroupReply::Full {
             return MemberReply::Full;
         }
+
         if self.values.get(&member) != Some(&value) && !self.forwarders.contains(process.serial) {
             self.followers.on_new_value(&member);
             self.values.set(&mut self.records, cx.now(), cx.me(), member, value);
@@ -502,6 +504,7 @@ impl GroupServer {
         for group in local.follows {
             self.followers.remove(&(group, serial));
         }
+
         self.entries -= local.joined.len();
         let process = ProcessId { serial, ..cx.me() };
         for place in local.joined {
@@ -536,11 +539,13 @@ impl GenServer for GroupServer {
         self.records.begin(cx.now(), own);
         let first = Change { place: gossip_name(node), process: cx.me(), joined: true };
         self.records.change(cx.now(), &first);
+
         for name in [GROUP_HANDLER, NEWS_HANDLER] {
             cx.subscribe(HandlerId::of_library(name));
         }
         cx.monitor_nodes(NodeFilter { tag: None, present: true });
         cx.await_members(None);
+
         self.begin_catch_up(cx);
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
         Init::Run(Next::Wait)
@@ -583,6 +588,7 @@ impl GenServer for GroupServer {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;
         }
+
         ReceiverPoll::answer(cx, call, from, |group, process| {
             let joined = self.local.get(&process).map(|local| &local.joined);
             let group = ProcessName::new(group).ok().map(Place::Group);
@@ -598,6 +604,7 @@ impl GenServer for GroupServer {
 
     fn inspect(&self, _: Instant, overview: &mut Overview) {
         let mut groups = Groups::new(self.counts(), self.sizes.all());
+        // Escaped names are shown as the application wrote them.
         for group in &mut groups.largest {
             let name = ProcessName::new(&group.name).ok();
             if let Some(text) = name.and_then(|it| GROUP_NAMES.to_application(&it).unescape()) {

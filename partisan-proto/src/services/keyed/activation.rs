@@ -211,9 +211,11 @@ impl KeyedProcess {
         let server = self.server.insert((self.kind.create)(self.activation.clone()));
         server.mark_refusals();
         server.pace();
+
         if let Some(trace) = self.trace.take() {
             cx.set_trace(Some(*trace));
         }
+
         // A behavior answers this when its `init` or `started` has returned. The request bypasses
         // the node's call table, so the limits on calls cannot fail a start.
         let ProcessId { node, birth, serial: owner } = self.shard;
@@ -430,6 +432,7 @@ impl KeyedProcess {
         if self.work.is_awaited() && self.question.is_none() {
             self.question = ask_which_ended(cx, &self.work.begun());
         }
+
         let Activation { key, activity, .. } = &self.activation;
         let options = &self.kind.options;
         // The shard enforces the timeouts for starting and stopping.
@@ -437,6 +440,7 @@ impl KeyedProcess {
         // A server that ends by itself gets the grace period too.
         let is_ending = self.server.as_ref().is_some_and(|server| server.is_ending());
         let limit = if is_ending { Some(options.grace) } else { options.hang_limit };
+
         let handler = self.work.handler.as_mut().filter(|_| is_running);
         let Some((handler, gone)) = handler.zip(activity.awaited_until()) else { return };
         let waited = cx.now().since(handler.began.max(gone));

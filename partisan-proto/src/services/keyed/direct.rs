@@ -86,6 +86,7 @@ impl DirectCalls {
         let has_room = self.count < MAX_WAITING && self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let direct = self.locations.visit(key, |it| it.begin_call(now, key, *timeout, false, drop));
         let open = self.keys.entry(key.clone()).or_default();
+
         let path = match direct {
             _ if has_room && open.is_returning => Path::Held { since: now },
             Some((call, _)) if has_room && open.routed == 0 => {
@@ -95,6 +96,7 @@ impl DirectCalls {
             }
             _ => return Some(self.route(call)),
         };
+
         self.count += 1;
         self.bytes += payload.len();
         Some(Attempt { call, path })
@@ -158,6 +160,7 @@ impl DirectCalls {
             self.count -= 1;
             self.bytes -= call.call.len();
         }
+
         let Some(open) = self.keys.get_mut(&call.key) else { return };
         match *path {
             Path::Router => open.routed -= 1,
@@ -167,6 +170,7 @@ impl DirectCalls {
             }
             Path::Direct { .. } | Path::Held { .. } => {}
         }
+
         if open.routed == 0 && open.last_direct.is_none() {
             self.keys.remove(&call.key);
         }

@@ -343,6 +343,7 @@ impl HostList {
         self.listing(me).filter(Listing::is_host)?;
         let hosts_before = self.listed.range(..me).filter(|(_, (listing, _))| listing.is_host());
         let position = hosts_before.take(MAX_POSITION).count();
+
         let due = match (self.listed_at, self.asked_at) {
             (Some(listed), Some(asked)) => asked.max(listed + STAGGER),
             (None, Some(asked)) => asked,
@@ -436,12 +437,16 @@ mod tests {
         let mut me = host(1, 1);
         let mut own = host_list(me);
         let mut other = host_list(host(2, 1));
+
+        // The other host gets the report, the refutation, and then the stale report again.
         let death = news(NewsKind::Changes, &[(me, true)]);
         own.on_message(NOW, &mut me, &death);
         for payload in [&death, &news(NewsKind::Changes, &[(me, false)]), &death] {
             other.on_message(NOW, &mut host(2, 1), payload);
         }
         assert_eq!(other.get(me.router.node), Some(me));
+
+        // A list that omits the host causes its second refutation.
         own.on_message(NOW, &mut me, &news(NewsKind::List, &[]));
         assert_eq!(own.news, [Listing { presence: me, is_dead: false }; 2]);
     }
@@ -452,9 +457,11 @@ mod tests {
         let dead = host(2, 9);
         let next = host(2, 5);
         let mut list = host_list(me);
+
         list.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(dead, true)]));
         list.on_message(NOW, &mut me, &news(NewsKind::List, &[(dead, false)]));
         assert_eq!(list.get(dead.router.node), None);
+
         list.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(next, false), (dead, true)]));
         assert_eq!(list.get(dead.router.node), Some(next));
     }
@@ -464,10 +471,13 @@ mod tests {
         let mut me = host(1, 1);
         let mut list = host_list(me);
         let runs = [host(2, 5), host(2, 9)];
+
         for mut router in runs {
             router.update(Role::Leaving, true);
             list.on_message(NOW, &mut me, &news(NewsKind::Changes, &[(router, false)]));
         }
+
+        // Old lists still show both routers of node 2 as hosts. Only this node may count as one.
         for router in runs.into_iter().rev() {
             list.on_message(NOW, &mut me, &news(NewsKind::List, &[(router, false)]));
             assert_eq!(list.listings().filter(Listing::is_host).count(), 1);
@@ -480,8 +490,11 @@ mod tests {
         let mut list = host_list(me);
         let node = me.router.node;
         assert_eq!(list.list_due(node), Some(NOW + LIST_INTERVAL));
+
+        // A question makes the list due at once, but host 1 now has the first turn.
         list.on_message(NOW, &mut me, &news(NewsKind::Question, &[(host(1, 1), false)]));
         assert_eq!(list.list_due(node), Some(NOW + STAGGER));
+
         (0..MAX_LISTED as u64 + 9).for_each(|node| _ = list.note(NOW, host(node, 1)));
         assert_eq!(list.all().count(), MAX_LISTED);
     }

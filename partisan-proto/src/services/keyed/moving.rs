@@ -92,6 +92,7 @@ impl Move {
             self.pause = Some((now, self.pause_length(now)));
             return Some(Gate::Closed);
         };
+
         // If no work is left during a pause, the shard can move.
         oldest?;
         Some(match now.since(began) {

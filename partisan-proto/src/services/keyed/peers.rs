@@ -237,10 +237,12 @@ impl Peers {
         if !self.me.update(role, is_ready) {
             return;
         }
+
         self.has_changed = true;
         if let Some(list) = &mut self.host_list {
             list.on_own_change(cx.now(), self.me);
         }
+
         for peer in self.neighbors.values().flatten() {
             let call = Question::Tell(self.me).ask(cx, peer.presence.router);
             self.calls.insert(call, (peer.presence.router.node, Purpose::Tell));
@@ -372,6 +374,7 @@ impl Peers {
                 self.call(cx, node, Purpose::Probe, Bytes::new());
             }
         }
+
         let neighbors = self.neighbors.values().flatten().map(|peer| peer.presence);
         let relays = neighbors.filter(|it| it.role != Role::Leaving).map(|it| it.router);
         for host in self.detours.run(cx, relays) {

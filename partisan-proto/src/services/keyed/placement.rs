@@ -144,6 +144,7 @@ impl Placement {
         if let Some(process) = self.shards.get(&shard) {
             return Ok(*process);
         }
+
         // If there is no host, ask a router that lacks a quorum, because its error names the cause.
         let mut cut_off = self.peers.all().filter(|it| it.role == Role::CutOff).map(|it| it.router);
         let router = self.shares.owner(shard).or_else(|| match self.peers.me.role {
@@ -151,6 +152,7 @@ impl Placement {
             _ => cut_off.next(),
         });
         drop(cut_off);
+
         match router.ok_or(KeyedError::NoHost)? {
             router if router == cx.me() => self.open(cx, shard),
             router => Ok(router),

@@ -600,10 +600,12 @@ impl Requests {
         let Some(Entry { key, call: Some(call), tries, .. }) = self.entries.get_mut(&id) else {
             return;
         };
+
         let error = match result {
             Ok(reply) => return self.finish(cx, id, Ok(reply)),
             Err(error) => error,
         };
+
         let mut verdict = Ok(());
         self.locations.at(key, |it| verdict = it.on_failure(key, server, error.clone()));
         match verdict {
@@ -691,6 +693,7 @@ impl Requests {
         }
     }
 
+    /// Replies to a caller. With `is_counted`, the outcome also enters the call statistics.
     fn answer(
         &mut self,
         cx: &mut ActorContext<'_>,

@@ -75,6 +75,7 @@ impl Restarts {
             self.add(requests.take_restarts());
             return self.transfer(cx, host);
         }
+
         while requests.restarts() < MAX_IN_FLIGHT
             && let Some(key) = self.queued.pop_first()
         {

@@ -231,6 +231,7 @@ impl KeyRouter {
             placement.leave(cx);
             self.ending_since.get_or_insert_with(|| cx.now());
         }
+
         placement.on_signal(cx, &signal);
         self.restarts.on_signal(&signal);
         self.requests.on_signal(cx, placement, signal);
@@ -296,11 +297,13 @@ impl KeyRouter {
         if let Some(next_poll) = admission.poll(cx) {
             self.alarm.is_due(cx, next_poll);
         }
+
         let shed = self.counts.shed_by_limit();
         let before = mem::replace(&mut self.reported_shed, shed);
         if before == shed || cx.now() < self.next_overload_report {
             return;
         }
+
         self.next_overload_report = cx.now() + Duration::from_secs(REPORT_INTERVAL as u64);
         let kind = self.options.kind().into();
         let (waiting, limit) = admission.backlog();
@@ -334,6 +337,7 @@ impl KeyRouter {
         let linger =
             if placement.peers.can_be_dialed() { rtt.dial(LINGER) } else { rtt.exchange(LINGER) };
         let known = placement.peers.settled().map_or(latest, |at| latest.min(at + linger));
+
         let has_restarts = self.restarts.count() + self.requests.restarts() > 0;
         let for_calls = match (self.requests.has_calls(), placement.has_hosts()) {
             (_, true) if has_restarts => CALLS_TIMEOUT,
@@ -355,16 +359,20 @@ impl Actor for KeyRouter {
         self.run(cx);
     }
 
+    /// Dispatches one input, and then advances all pending work.
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Request { reply_to, payload } => self.on_request(cx, reply_to, &payload),
             Input::Signal(signal) => self.on_signal(cx, signal),
             Input::Message { from, payload, .. } => {
                 if let Some(notice) = Notice::read(cx, from, &payload) {
+                    // The node is about to stop or leave, or has left.
                     self.on_notice(cx, notice);
                 } else if let Some(key) = RESTART.read(&payload).filter(|_| from == cx.me().node) {
+                    // A local shard asks for the restart of one of its keys.
                     self.restarts.add([key]);
                 } else if let Some(placement) = &mut self.placement {
+                    // What remains is a hedged lookup or its answer, or news about the hosts.
                     match HEDGE.read(&payload) {
                         Some(hedge) => self.requests.on_hedge(cx, placement, hedge),
                         None => placement.peers.on_message(cx, from, &payload),
@@ -372,6 +380,7 @@ impl Actor for KeyRouter {
                 }
             }
         }
+
         self.run(cx);
     }
 

@@ -279,6 +279,7 @@ impl Shard {
             shard = self.number(),
             process = cx.me().serial.0
         );
+
         self.phase = Phase::Serving;
         self.was_asked = true;
         self.permit = self.kind.counts.shards.take(usize::MAX);
@@ -453,12 +454,14 @@ impl Actor for Shard {
             Input::Signal(signal) => self.on_signal(cx, signal),
             Input::Message { payload, .. } => self.on_message(cx, &payload),
         }
+
         while let Some(task) = self.agenda.take(cx) {
             self.perform(cx, task);
         }
         if mem::take(&mut self.queued.has_dropped) {
             self.kind.admission.dispatch(cx);
         }
+
         if self.phase == Phase::Draining && self.servers.is_empty() {
             self.tenure.end();
             self.report_move(cx);

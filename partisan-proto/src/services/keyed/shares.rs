@@ -58,10 +58,13 @@ impl Shares {
     /// Computes the owner of each shard, as an index into `hosts`.
     fn assign(&self) -> Vec<usize> {
         let mut free: Vec<usize> = self.hosts.iter().map(|host| self.capacity(*host)).collect();
+
+        // The score comes first in a pair, so the heap assigns the highest scores first.
         let best_pair = |shard, free: &[usize]| {
             let with_room = self.hosts.iter().enumerate().filter(|(index, _)| free[*index] > 0);
             with_room.map(|(index, host)| (score(*host, shard), index, shard)).max()
         };
+
         let mut pairs: BinaryHeap<_> =
             (0..=ShardId::MAX).filter_map(|shard| best_pair(shard, &free)).collect();
         let mut owners = vec![0; pairs.len()];

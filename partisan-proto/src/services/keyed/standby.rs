@@ -143,6 +143,7 @@ impl Standby {
             self.is_hosting =
                 knows_hosts && self.is_needed(now, routers().filter(|it| it.router != me));
         }
+
         if !self.is_hosting || self.is_on_probation(now) {
             self.alarm.is_due(cx, now + POLL_INTERVAL);
         }
@@ -220,6 +221,8 @@ mod tests {
     fn only_a_quorum_that_is_lost_again_soon_begins_a_probation() {
         let is_on_probation =
             |changes, at| after_changes(changes).is_on_probation(Instant::from_secs(at));
+
+        // "Soon" is less than 30 s after a recovery. The probation ends 30 s after the next one.
         assert!(!is_on_probation(&[0, 5, 200], 200));
         assert!(!is_on_probation(&[0, 5, 10, 40, 45], 45));
         assert!(is_on_probation(&[0, 5, 10, 39], 1_000), "it lasts while the quorum is lost");
@@ -235,11 +238,13 @@ mod tests {
             standby.on_check_failed(Instant::from_secs(failed_at));
             standby.is_on_probation(Instant::from_secs(failed_at + 29))
         };
+
         assert!(is_on_probation(&[0, 5, 10, 15, 20], 49));
         assert!(!is_on_probation(&[0, 5, 10, 15, 20], 50));
         assert!(is_on_probation(&[0, 5, 10], 11));
         assert!(!is_on_probation(&[0, 5, 10], 40));
         assert!(!is_on_probation(&[0], 1), "a start is no loss");
+
         let mut rejoined = after_changes(&[0, 5, 10]);
         rejoined.on_quorum_reached(Instant::from_secs(100));
         rejoined.on_check_failed(Instant::from_secs(101));
@@ -256,6 +261,7 @@ mod tests {
             });
             standby.is_needed(Instant::from_secs(5), others)
         };
+
         assert!(is_needed(&[]) && is_needed(&[false]) && is_needed(&[true, false]));
         assert!(!is_needed(&[true]) && !is_needed(&[true, true, false]));
     }
@@ -268,9 +274,11 @@ mod tests {
             let router = ProcessId { node, birth: Incarnation(second), serial: Serial(3) };
             starts.on_router(Instant::ZERO + Duration::from_secs(second), router)
         };
+
         // A new router starts at each of these seconds. The repeated 0 is the same router.
         let verdicts = [0, 0, 20, 40, 60, 90, 95].map(|second| start(&mut starts, second));
         assert_eq!(verdicts, [false, false, false, true, true, false, false]);
+
         starts.on_graceful_shutdown(node);
         assert!(!start(&mut starts, 96));
     }

@@ -124,6 +124,8 @@ mod tests {
             |monotonic, wall| (Duration::from_millis(monotonic), Duration::from_millis(wall));
         let at = Instant::from_secs;
         let mut clocks = Clocks::new(reading(1_000, 990), at(1));
+
+        // The wall clock gains 20 ms, which is tolerated, and then 1 ms more.
         assert_eq!(clocks.compare(reading(2_000, 2_010), at(2)), at(1));
         assert_eq!(clocks.compare(reading(3_000, 3_011), at(3)), at(3), "small steps add up");
         assert_eq!(clocks.compare(reading(4_000, 4_011), at(4)), at(3));

@@ -48,6 +48,7 @@ impl Conflicts {
                 self.ends_at.get_or_insert_with(|| now + peers.options.max_length());
             }
         }
+
         if self.ends_at.take_if(|at| *at <= now).is_some() {
             self.contradiction = None;
         }
@@ -75,6 +76,7 @@ impl Difference {
             0 => format!("{name} has"),
             more => format!("{name} and {more} more have"),
         };
+
         let text = format!(
             "{} has {}, but {them} {}",
             peers.name.as_ref().map_or("this node", |name| name.as_str()),
@@ -92,16 +94,19 @@ fn contradicting_peer(peers: &Peers) -> Option<NodeId> {
     if let Some(rival) = rival_cluster(peers, &peers.options) {
         return Some(rival);
     }
+
     // A node before 0.1.3 only says that its options differ, and never yields. Assume that two have a quorum.
     let mut legacy_peers = peers.servers.iter().filter(|(_, server)| server.options.is_none());
     if let Some((second, _)) = legacy_peers.nth(1) {
         return Some(*second);
     }
+
     let is_alone = peers.quorum.is_met(|node| node == peers.me)
         && !peers.servers.keys().any(|node| peers.agrees(*node));
     if !is_alone {
         return None;
     }
+
     // Of two lone nodes that are each their own quorum, the one that started later yields.
     let started_earlier = |node: &NodeId| {
         let incarnation = peers.servers.get(node).map(|server| server.incarnation);

@@ -244,6 +244,7 @@ impl Fences {
         self.run_recovery(cx, peers);
         // Starts a write to the store if one is due, such as a retry.
         self.highest.raise(cx, READ_ONLY);
+
         loop {
             if let Some(ballot) = self.ballot.take_if(|ballot| ballot.is_decided(now, peers)) {
                 self.on_ballot_decided(cx, rounds, ballot);
@@ -255,7 +256,9 @@ impl Fences {
                 break;
             }
         }
+
         self.run_sync(cx, rounds);
+
         let is_backing_off = self.ballot.is_none() && !self.waiting.is_empty();
         let backoff_until = is_backing_off.then_some(self.backoff_until);
         let due =
@@ -269,6 +272,7 @@ impl Fences {
         if self.next_recovery.take(now) {
             self.recovery = Some(self.ask(cx, peers, &Question::Recover(cx.me())));
         }
+
         let Some(round) = self.recovery.take_if(|round| round.is_over(now)) else { return };
         let reports = round.answers.iter().filter_map(|(voter, answer)| match answer {
             Answer::Recovered(report) => Some((*voter, *report)),

@@ -143,6 +143,7 @@ impl HighestToken {
             return false;
         }
         *highest = token.max(*highest);
+
         let Some(store) = &mut self.store else { return true };
         let is_reserve_low = store.stored < highest.saturating_add(RESERVE / 2);
         let is_backing_off = store.failure.as_ref().is_some_and(|(_, until)| cx.now() < *until);

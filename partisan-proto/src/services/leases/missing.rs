@@ -51,14 +51,17 @@ pub(super) fn missing_voters(peers: &Peers) -> Option<String> {
     let is_missing = |node: &&NodeId| !peers.agrees(**node);
     // The added voters start first, perhaps one at a time, so they do not wait for each other.
     let awaits_change = previous != options.voters() && !is_added(&peers.me);
+
     let warning = peers.name.as_ref().and_then(|name| options.warning(name));
     if !awaits_change && warning.is_none() {
         return None;
     }
+
     let lacks_added = awaits_change && options.voters().iter().filter(is_missing).any(is_added);
     if !lacks_added && peers.quorum.is_met(|node| peers.agrees(node)) {
         return None;
     }
+
     let missing = peers.quorum.nodes().iter().filter(is_missing).take(MAX_NAMED);
     let mut names: Vec<_> = missing.map(|voter| options.name_of(*voter)).collect();
     names.sort_unstable();

@@ -245,11 +245,13 @@ impl Peers {
         {
             self.quorum.learn(node, options);
         }
+
         let old_options = self.options_of(node);
         let was_at_other_stage = self.agrees(node) && old_options != Some(&self.options);
         if was_at_other_stage && old_options != options {
             self.needs_token_sync = true;
         }
+
         self.has_changed = true;
         match server {
             Some(server) => self.servers.insert(node, server),

@@ -453,6 +453,7 @@ impl Rounds {
             tally.count(voter, verdict);
             self.decisions.extend(round.decide(number, index, &self.peers));
         }
+
         if round.undecided == 0 {
             round.items = Vec::new();
             if was_undecided {

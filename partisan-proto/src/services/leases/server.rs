@@ -370,6 +370,7 @@ impl LeaseServer {
         if let State::Holder { renewed } = claim.state {
             self.by_wall_time.remove(&(renewed.wall, name.clone()));
         }
+
         let options = self.rounds.options();
         let (release_at, callers) = match claim.state {
             State::Candidate { callers, .. } => (now, callers),
@@ -381,6 +382,7 @@ impl LeaseServer {
             State::Holder { .. } => (now, Vec::new()),
             State::Lost { until } => (until.max(now), Vec::new()),
         };
+
         self.release_votes(release_at, name, claim.process);
         self.callers -= callers.len();
         callers
@@ -402,10 +404,12 @@ impl LeaseServer {
         self.compare_options(cx);
         self.kill_lapsed_holders(cx);
         self.rounds.expire(cx.now());
+
         self.apply_decisions(cx);
         while KINDS.into_iter().any(|kind| self.rounds.can_begin(kind) && self.begin(cx, kind)) {
             self.apply_decisions(cx);
         }
+
         let deadlines = [self.run_fences(cx), self.report_condition(cx), self.rounds.timeout()];
         self.set_timer(cx, deadlines.into_iter().flatten().min());
     }
@@ -421,6 +425,7 @@ impl LeaseServer {
             .into_iter()
             .filter(|(kind, _)| self.rounds.can_begin(*kind))
             .filter_map(|(_, at)| at);
+
         // Timers are never canceled. Forget those that have fired, and add one only if it is the earliest.
         self.timers.remove_below(&(cx.now() + Duration::from_nanos(1)));
         if let Some(at) = due.chain(other_deadline).min()
@@ -439,6 +444,7 @@ impl LeaseServer {
             let fence = fence.filter(|_| self.is_from_holder(cx.now(), &request));
             request.reply(cx, fence);
         }
+
         // A token needs a quorum of live voters that vote for the holder. One of those that elected it may be
         // gone, so renew early to collect the other votes.
         for name in mem::take(&mut self.fences.to_renew) {
@@ -534,6 +540,7 @@ impl GenServer for LeaseServer {
         caller: Caller<LeaseReply>,
         cx: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
+        // The application's names are escaped, so that they cannot collide with the library's.
         let to_wire = |name| Namespace::LEASES.to_wire(&name);
         let call = match call {
             LeaseCall::Acquire(name, process) => LeaseCall::Acquire(to_wire(name), process),
@@ -552,6 +559,7 @@ impl GenServer for LeaseServer {
             self.serve_holder(cx, call, from);
             return true;
         }
+
         let Some(call) = read_library_call::<Self>(call) else { return false };
         self.serve(cx, call, Caller::new(from));
         true

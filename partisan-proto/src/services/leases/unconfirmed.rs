@@ -89,14 +89,17 @@ mod tests {
         let [a, b] = [1, 2].map(NodeId::from_u64);
         let at = Instant::from_secs;
         let mut unconfirmed = Unconfirmed::default();
+
         for number in 1..=3 {
             unconfirmed.add(number, at(number), vec![a, b], vec![subject.clone()]);
             unconfirmed.on_answer(number, a);
         }
+
         // Round 2 is confirmed by all, and round 1 expires. Only `b` has missed round 3.
         unconfirmed.on_answer(2, b);
         unconfirmed.expire(at(1));
         assert_eq!((unconfirmed.take(a).len(), unconfirmed.take(b).len()), (0, 1));
+
         // Round 5 fills the limit, which evicts round 4.
         unconfirmed.add(4, at(9), vec![a], vec![subject.clone()]);
         unconfirmed.add(5, at(9), vec![b], vec![subject; MAX_LEASES]);

@@ -91,6 +91,7 @@ impl Absent {
                 self.nodes.entry(*node).or_insert(Absence::Unreached(*run));
             }
         }
+
         let mut has_gap = false;
         for node in before.difference(&self.members) {
             // Under a partial view a stopped node leaves the membership. Keep its entry for when it

@@ -146,6 +146,7 @@ impl Audiences {
             self.by_server.entry(server).or_default();
         topics.remove(&topic);
         *digest ^= removed;
+
         if let Some(forwarder) = forwarder.filter(|_| topics.len() < MAX_TOPICS) {
             topics.insert(topic.clone());
             let audience = self.by_topic.get_or_default(topic.clone());
@@ -322,6 +323,7 @@ impl Audiences {
                 cx.relay(&forwarder.into(), ForwarderMessage::NeverSent(stamp).write());
             } else if stamp.feed == feed.next.feed {
                 feed.confirmed = feed.confirmed.max(stamp.number);
+                // Resets `longest` once the whole feed is confirmed.
                 feed.longest *= usize::from(feed.is_unconfirmed());
             }
         }

@@ -148,10 +148,12 @@ impl Forwarder {
         let key = (first.run, first.path);
         let feed = self.feeds.get_mut(&key);
         let feed = feed.filter(|it| it.next == (first.feed, first.number) && is_eligible(it))?;
+
         let is_ready = |(to, it): (&Serial, &Subscriber)| {
             it.is_up_to_date() && it.detached_copies == 0 && mailboxes.has_room(*to, load)
         };
         self.subscribers.iter().all(is_ready).then_some(())?;
+
         feed.next = (first.feed, first.number.saturating_add(load.messages as u64));
         feed.bytes = feed.bytes.saturating_add(message.len());
         // The last subscriber gets the original, because the first clone of a buffer allocates.
@@ -373,6 +375,7 @@ impl Forwarder {
         if self.retry.on_timer(number) {
             self.resume(cx);
             if number != ROOM_NUMBER && self.retry.is_slow() {
+                // The wait is long, so the blocked subscribers may have unsubscribed meanwhile.
                 self.poll.ask(cx, self.server, self.topic.as_str(), &self.blocked);
             }
         } else if self.unreported.timer == Some(number) {
@@ -417,6 +420,7 @@ impl Actor for Forwarder {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         match input {
             Input::Message { from, channel, mut payload } => {
+                // The fast path takes a whole run of publications at once.
                 if self.on_run(cx, (from, channel), &mut payload).is_none() {
                     self.on_message(cx, (from, channel), &payload);
                 }
@@ -430,6 +434,7 @@ impl Actor for Forwarder {
             }
             Input::Request { .. } => {}
         }
+
         if !self.reorder.is_empty() {
             self.deliver_reordered(cx);
         }

@@ -265,6 +265,7 @@ impl Peer {
         let backoff =
             self.retransmission.map_or(MIN_BACKOFF, |(_, backoff)| (backoff * 2).min(MAX_BACKOFF));
         self.retransmission = Some((now + rtt.scale(backoff), backoff));
+        // The third transmission means that two have gone unanswered.
         self.is_silent |= backoff > MIN_BACKOFF * 2;
         self.note_if_behind(now, interests);
         self.is_linked().then(|| interests.batch(self.confirmed.unwrap_or(0)))?

@@ -118,6 +118,7 @@ mod tests {
         let mut run = EventRun::new(records, load);
         assert_eq!(run.load(), load);
         assert_eq!((first.number, run.load()), (4, Load { messages: 3, bytes: 6 }));
+
         let events: Vec<_> = iter::from_fn(|| Some(run.next_event()?.0.to_vec())).collect();
         assert_eq!(events, [[4, 4], [5, 5], [6, 6]]);
         assert_eq!(run.load(), Load::default());

@@ -90,6 +90,7 @@ impl Restarts {
             has_gap |= !is_open && check.stopped.is_some();
             is_open
         });
+
         for (node, check) in &mut self.checks {
             if discovery.is_connected(*node) {
                 check.call.get_or_insert_with(|| call(cx, *node));
@@ -126,6 +127,7 @@ impl Restarts {
         if self.own_call.take_if(|own| own == number).is_some() {
             self.previous = previous;
         }
+
         let asked = self.checks.iter_mut().find(|(_, it)| it.call == Some(*number));
         let Some((&node, check)) = asked else { return false };
         check.call = None;

@@ -274,6 +274,7 @@ mod tests {
             Report { to: from, round: 2, answers: vec![Answer { link, digest: 300, offer }] };
         let links = vec![LinkDigest::of(from, (4, 5))];
         let batch = interests.batch(4).unwrap().0;
+
         let payloads = [
             ("round", ServerMessage::Round(round).write()),
             ("report", ServerMessage::Report(report).write()),

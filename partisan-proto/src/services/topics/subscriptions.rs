@@ -213,12 +213,14 @@ impl Subscriptions {
             self.end(cx, audiences, name, &TopicReply::Done);
             return self.release(cx, name, serial);
         }
+
         if let Some(policy) = policy {
             topic.set_policy(cx, &mut self.interests, audiences, name, policy);
         }
         if topic.given.remove(&serial) {
             cx.send(&topic.forwarder.into(), ForwarderMessage::Remove(serial).write());
         }
+
         let callers = topic.take_requests(serial);
         self.waiting -= topic.answer(cx, callers, &TopicReply::Done);
         self.release(cx, name, serial);

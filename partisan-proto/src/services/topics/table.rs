@@ -65,9 +65,12 @@ mod tests {
         *table.get_or_default(a.clone()) = 1;
         *table.get_or_default(b.clone()) = 2;
         assert_eq!((table.find(&a, &mut index), index), (Some(&mut 1), 0));
+
+        // `c` takes over index 0, which is still cached for `a`.
         table.remove(&a);
         *table.get_or_default(c) = 3;
         assert_eq!(table.find(&a, &mut index), None);
+
         *table.get_or_default(a.clone()) = 4;
         assert_eq!((table.find(&a, &mut index), index), (Some(&mut 4), 2));
         assert_eq!((table.get(&b), table.len()), (Some(&2), 3));

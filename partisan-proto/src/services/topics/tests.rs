@@ -101,11 +101,13 @@ fn a_slow_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
     (0..3).for_each(|number| delivery.publish(1, number));
     assert!(!delivery.forwarder.is_full());
     assert_eq!(delivery.events(8), [0, 1, 2].map(Message));
+
     delivery.bench.full.clear();
     delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!(delivery.events(7), [Missed(3)], "it needs no later publication");
     let lost = ServerMessage::Lost { topic: topic("t"), missed: 3, gaps: 0 };
     assert_eq!(delivery.sent().last(), Some(&lost.write()));
+
     delivery.publish(1, 3);
     assert_eq!(delivery.events(7), [Message(3)]);
 }
@@ -114,11 +116,14 @@ fn a_slow_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
 fn a_subscriber_can_opt_into_backpressure_on_its_forwarder() {
     let mut delivery = Delivery::new(&[WhenFull::Wait]);
     delivery.publish(1, 0);
+
+    // Publication 1 is lost, and 2 arrives while the mailbox is full.
     delivery.bench.full.insert(Serial(7));
     delivery.publish(1, 2);
     delivery.bench.fire(&mut delivery.forwarder);
     delivery.bench.fire(&mut delivery.forwarder);
     assert!(delivery.forwarder.is_full());
+
     delivery.bench.full.clear();
     delivery.bench.fire(&mut delivery.forwarder);
     assert!(!delivery.forwarder.is_full());
@@ -130,15 +135,18 @@ fn a_forwarder_resumes_in_the_middle_of_a_run_of_publications() {
     let mut delivery = Delivery::new(&[WhenFull::Wait, WhenFull::Miss]);
     let run = [0, 1, 3].map(|number| publication(stamp(1, number), &number)).concat();
     assert_eq!(delivery.forwarder.describe().meanings(Payload::Message(&run)).len(), 3);
+
     delivery.bench.full.insert(Serial(7));
     delivery.put(2, run.into());
     delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!((delivery.events(7), delivery.events(8)), (vec![], vec![Message(0)]));
+
     delivery.bench.full.clear();
     delivery.bench.fire(&mut delivery.forwarder);
     delivery.bench.fire(&mut delivery.forwarder);
     assert_eq!(delivery.events(7), [Message(0), Message(1), Missed(1), Message(3)]);
     assert_eq!(delivery.events(8), [Message(1), Missed(1), Message(3)]);
+
     // A truncated publication is dropped.
     let whole = publication(stamp(1, 4), &4_u64);
     (0..whole.len()).for_each(|cut| delivery.put(2, whole.slice(..cut)));
@@ -148,12 +156,16 @@ fn a_forwarder_resumes_in_the_middle_of_a_run_of_publications() {
 #[test]
 fn a_lagging_subscriber_gets_copies_that_do_not_pin_the_whole_message() {
     let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
+    // Subscriber 7 misses a publication, and so lags. Subscriber 8 keeps up.
     delivery.bench.full.insert(Serial(7));
     delivery.publish(1, 0);
     delivery.bench.full.clear();
+
     let run: Vec<_> = (1..100).map(|number| publication(stamp(1, number), &number)).collect();
     let message = Bytes::from(run.concat());
     delivery.put(2, message.clone());
+
+    // Counts the events that point into the memory of the message.
     let is_slice = |offer: &&_| {
         let crate::processes::Offer { payload, .. } = offer;
         message.as_ptr_range().contains(&payload.as_ptr())
@@ -177,6 +189,7 @@ fn a_node_is_skipped_after_seven_polls_without_progress() {
         )
     };
     let miss = Some(WhenFull::Miss);
+
     // Times are in milliseconds, and the poll interval is 100 ms.
     assert_eq!((0..800).find(|now| poll(*now, 0, miss)), Some(700));
     assert!(!poll(800, 0, Some(WhenFull::Wait)) && !poll(800, 0, None));
@@ -187,6 +200,8 @@ fn a_node_is_skipped_after_seven_polls_without_progress() {
 #[test]
 fn sequence_numbers_reveal_losses_and_late_publications_are_dropped() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
+
+    // Each pair is a feed and a sequence number. Feed 2 replaces feed 1.
     for publications in [&[(1, 0), (1, 3)][..], &[(1, 2), (1, 3), (2, 1)]] {
         publications.iter().for_each(|(feed, number)| delivery.publish(*feed, *number));
         // The wait for the missing ones times out.
@@ -194,6 +209,8 @@ fn sequence_numbers_reveal_losses_and_late_publications_are_dropped() {
     }
     delivery.publish(1, 4);
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
+
+    // The watermark reveals the loss of 2 to 5. Its duplicate adds nothing.
     for _ in 0..2 {
         delivery.send(2, &ForwarderMessage::Watermark(stamp(2, 6)));
     }
@@ -207,6 +224,7 @@ fn out_of_order_publications_are_reordered_in_a_bounded_buffer() {
     delivery.send(2, &ForwarderMessage::Watermark(stamp(1, 3)));
     [3, 1, 3, 0, 2].into_iter().for_each(|number| delivery.publish(1, number));
     assert_eq!(delivery.events(7), [0, 1, 2, 3].map(Message));
+
     // Number 4 is missing. The third large publication overflows the buffer, which ends the wait.
     let long = vec![0_u8; MAX_REORDER_BYTES / 3];
     for (number, delivered) in [(5, 0), (6, 0), (7, 4)] {
@@ -222,9 +240,11 @@ fn only_a_publication_that_precedes_a_subscription_of_its_topic_may_be_missed() 
     for name in ["known", "unknown"] {
         audiences.begin(&topic(name), CHANNEL, &mut Draft::default());
     }
+
     for (node, name) in [(3, "other"), (4, "known"), (5, "unknown")] {
         audiences.set(process(node, 1), topic(name), Some(Serial(9)));
     }
+
     let missed = [2, 3, 4, 5].map(|node| audiences.may_have_missed(process(node, 1)));
     assert_eq!(missed, [false, false, true, true]);
 }
@@ -236,6 +256,8 @@ fn late_publications_of_an_exited_server_are_dropped_until_its_tombstone_is_evic
     delivery.bench.fire(&mut delivery.forwarder);
     delivery.send(1, &ForwarderMessage::Gone(Run::default()));
     assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
+
+    // `MAX_GONE` more servers with a feed exit, and the last one evicts the tombstone.
     for run in (1..=MAX_GONE as u64).map(Run) {
         delivery.send(1, &ForwarderMessage::Gone(Run(!run.0)));
         delivery.publish(1, 2);
@@ -243,6 +265,7 @@ fn late_publications_of_an_exited_server_are_dropped_until_its_tombstone_is_evic
         delivery.send(2, &ForwarderMessage::Watermark(Stamp { run, ..stamp(1, 0) }));
         delivery.send(1, &ForwarderMessage::Gone(run));
     }
+
     delivery.publish(1, 5);
     assert_eq!(delivery.events(7), [Gap, Message(5)]);
 }
@@ -250,6 +273,8 @@ fn late_publications_of_an_exited_server_are_dropped_until_its_tombstone_is_evic
 #[test]
 fn a_forwarder_accepts_commands_only_from_its_own_node() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
+
+    // The forwarder is on node 1, so the subscriber stays until the second `Remove`.
     delivery.send(2, &ForwarderMessage::Remove(Serial(7)));
     delivery.send(1, &ForwarderMessage::Gap);
     delivery.send(1, &ForwarderMessage::Remove(Serial(7)));
@@ -286,6 +311,7 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
     let mut draft = Draft::default();
     let stamps = [stamp(1, 0), longest, stamp(1, 300)];
     let description = Delivery::new(&[]).forwarder.describe();
+
     for text in ["a long one", "", &"x".repeat(5_000), "short"] {
         draft.write(&topic("t"), text).unwrap();
         draft.copies.extend(stamps.map(|stamp| (process(2, 9), stamp)));
@@ -295,6 +321,7 @@ fn each_copy_of_a_draft_has_its_own_stamp_and_reports_show_the_message() {
         let meaning = description.meanings(Payload::Message(&copies[0].1))[0];
         assert_eq!((meaning.subject, read_whole(meaning.value)), (Some("t"), Ok(text)));
     }
+
     let watermark = ForwarderMessage::Watermark(longest).write();
     assert!(description.meanings(Payload::Message(&watermark))[0].is_library);
 }
@@ -319,20 +346,25 @@ fn a_publication_has_one_copy_for_each_forwarder_and_a_watermark_follows_a_pause
     for (node, name) in [(2, "t"), (3, "t"), (4, "t"), (5, "other")] {
         audiences.set(process(node, 1), topic(name), Some(Serial(9)));
     }
+    // Node 2 remains as the only subscriber of "t".
     audiences.set(process(3, 1), topic("t"), None);
     audiences.forget(process(4, 1));
+
     audiences.begin(&topic("t"), CHANNEL, &mut draft);
     let [(forwarder, first)] = draft.copies[..] else { panic!("{draft:?}") };
     assert_eq!((forwarder, first.number), (process(2, 9), 0));
+
     let mut tick = |audiences: &mut Audiences| {
         audiences.begin_sweep();
         bench.step(|cx| audiences.sweep(cx, |_| true));
         watermarks(&mut bench)
     };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[]; 2], "the driver still sends");
+
     audiences.end(&topic("t"));
     let watermark = Stamp { number: 1, ..first };
     assert_eq!([(); 2].map(|()| tick(&mut audiences)), [[watermark]; 2]);
+
     Bench::new().step(|cx| audiences.on_confirmed(cx, forwarder.node, &topic("t"), watermark));
     assert_eq!(tick(&mut audiences), []);
 }
@@ -346,6 +378,7 @@ fn the_watermarks_of_many_topics_are_sent_in_steps() {
         audiences.begin(&name, CHANNEL, &mut Draft::default());
         audiences.end(&name);
     }
+
     // The first sweep only notices that the topics are active. The second sends their watermarks.
     for expected in [[0, 0], [SWEEP_STEP, 5]] {
         audiences.begin_sweep();
@@ -376,6 +409,8 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
         }
         (sent, watermarks(&mut bench))
     };
+
+    // Eight publications fill two windows of 1 MiB.
     let (sent, asked) = fill(&mut audiences);
     assert_eq!((sent, asked.len()), (8, 1));
     Bench::new().step(|cx| audiences.on_confirmed(cx, process(2, 1).node, &t, asked[0]));
@@ -392,8 +427,11 @@ fn interests_are_batched_in_order_and_a_tombstone_is_kept_until_it_is_confirmed(
     let again = (topic("t"), Some(Serial(6)));
     assert_eq!(batch(&interests, first).changes, [(topic("t"), None), again.clone()]);
     assert_eq!((interests.excess_tombstone(0), interests.excess_tombstone(1)), (Some(2), None));
+
     interests.prune_tombstones(2);
     assert_eq!(batch(&interests, 0).changes, [again]);
+
+    // These need two batches. The three changes above are skipped.
     (0..3_000).for_each(|number| _ = interests.add(topic(number), Serial(7)));
     let one = batch(&interests, 3);
     let two = batch(&interests, one.last);
@@ -408,15 +446,19 @@ fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
     let link =
         |epoch, peer_epoch, known| Link { from, epoch, peer_epoch, known, has_published: false };
     let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
+
     // The peer has a stale epoch of this side (3 instead of 4), so its batch is ignored.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 3, Some(1)), batch(0, 5), 9);
     assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
+
     // With the right epoch, the batch is accepted.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(2)), batch(0, 5), 9);
     assert_eq!((synced.batch, synced.learned), (batch(0, 5), Some((0, 2))));
+
     // A batch after a gap is ignored.
     let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(1)), batch(6, 8), 9);
     assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
+
     // A confirmation beyond the local version (9) is clamped.
     assert_eq!(
         peer.on_sync(Instant::ZERO, &link(7, 4, Some(u64::MAX)), None, 9).learned,
@@ -426,6 +468,7 @@ fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
         !peer.on_sync(Instant::ZERO, &link(6, 4, None), batch(5, 6), 9).needs_answer,
         "an older link"
     );
+
     // A greater epoch resets the link.
     let synced = peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9);
     assert!(synced.is_reset && synced.needs_answer, "the answer exposes a corrupt epoch");
@@ -438,6 +481,7 @@ fn an_absent_node_causes_a_gap_unless_its_incarnation_rules_out_a_loss() {
     let node = NodeId::from_u64;
     let run = Incarnation;
     let members = |nodes: &[u64]| nodes.iter().map(|it| (node(*it), run(1))).collect();
+
     // The nodes 1 to 3 are in contact, and 4 to 6 are absent from the start.
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5, 6]), |it| it <= node(3)));
     let on_return =
@@ -445,11 +489,15 @@ fn an_absent_node_causes_a_gap_unless_its_incarnation_rules_out_a_loss() {
     assert_eq!(on_return(&mut absent, 1, 2), Loss::None, "it was in touch");
     assert_eq!(on_return(&mut absent, 4, 1), Loss::None, "the same run");
     assert_eq!(on_return(&mut absent, 5, 2), Loss::Gap);
+
     assert!(!absent.on_members(&members(&[1, 2, 3, 4, 5]), |_| false), "it was never in touch");
     assert_eq!(on_return(&mut absent, 5, 3), Loss::None, "a member is absent only from its start");
+
     assert_eq!([2, 3].map(|it| absent.add(node(it), Absence::Lost)), [false; 2]);
     assert_eq!([(); 2].map(|()| on_return(&mut absent, 2, 1)), [Loss::Gap, Loss::None]);
     assert!(absent.on_members(&members(&[1, 2]), |_| true), "a lost node has left");
+
+    // One node more than the limit causes one gap.
     let gaps = (0..=MAX_ABSENT as u64).filter(|it| absent.add(node(*it), Absence::Lost));
     assert_eq!(gaps.count(), 1);
     assert_eq!(
@@ -470,6 +518,7 @@ fn a_node_that_sent_a_goodbye_stays_absent_while_it_is_not_a_member() {
     absent.add(node, Absence::WithoutTopics(run(1)));
     assert!(!absent.on_members(&OrderedMap::new(), |_| true) && absent.has_stopped(server));
     assert_eq!(absent.on_returned(node, run(2), None), Loss::UnlessItFollows(server, run(1)));
+
     absent.add(node, Absence::Stopped(server, run(1)));
     assert_eq!(absent.on_returned(node, run(1), Some(process(2, 5))), Loss::Gap);
 }
@@ -536,8 +585,10 @@ fn a_subscription_waits_until_each_peer_confirms_has_no_topics_disconnects_or_ti
             server.signal(Signal::Answer { number, result });
             receive(&mut server, from.node, &ServerMessage::Sync(link(Some(0)), None));
         }
+
         server.advance(NODE_PATIENCE - Duration::from_millis(50));
         assert_eq!(local_commands(&mut server), [] as [Bytes; 0], "{case}");
+
         match case {
             "confirms" => {
                 receive(&mut server, from.node, &ServerMessage::Sync(link(Some(1)), None))
@@ -550,12 +601,14 @@ fn a_subscription_waits_until_each_peer_confirms_has_no_topics_disconnects_or_ti
             _ => server.signal(Signal::NodeDown { instance, reason: crate::CloseReason::Broken }),
         }
         server.run();
+
         let add = ForwarderMessage::Add(subscriber.serial, WhenFull::Miss).write();
         assert_eq!(
             (local_commands(&mut server), reply(&mut server, request)),
             (vec![add], None),
             "{case}"
         );
+
         // The caller gets its reply only when the forwarder has added the subscriber.
         receive(&mut server, subscriber.node, &ServerMessage::Added(topic("t"), Serial(2)));
         assert_eq!(reply(&mut server, request), Some(TopicReply::Done), "{case}");
@@ -568,10 +621,12 @@ fn publications_wait_for_a_silent_node_within_bounds() {
     let (mut server, ..) = connected();
     let publish = TopicCall::publish(&topic("t"), CHANNEL, &()).unwrap();
     let waiting: Vec<_> = (0..MAX_WAITING).map(|_| call(&mut server, &publish)).collect();
+
     let further = call(&mut server, &publish);
     assert_eq!(reply(&mut server, further), Some(TopicReply::Refused(TopicRefusal::Busy)));
     let other = call(&mut server, &TopicCall::publish(&topic("other"), CHANNEL, &()).unwrap());
     assert_eq!([waiting[0], other].map(|it| reply(&mut server, it)), [None, None]);
+
     server.advance(Duration::from_secs(4));
     assert!(waiting.into_iter().all(|it| reply(&mut server, it) == Some(TopicReply::Done)));
 }
@@ -586,6 +641,8 @@ fn the_bytes_of_waiting_publications_are_bounded() {
             Publication { topic: topic("t"), channel: CHANNEL, event: vec![0; bytes] };
         bench.step(|cx| server.serve(cx, TopicCall::Publish(publication), caller))
     };
+
+    // This leaves capacity for exactly one more of the largest publications.
     (1..MAX_WAITING_BYTES / MAX_PUBLICATION)
         .for_each(|_| assert_eq!(publish(MAX_PUBLICATION), Ok(None)));
     assert_eq!(publish(MAX_PUBLICATION + 1), Err(TopicRefusal::Busy));
@@ -601,10 +658,12 @@ fn names_and_messages_are_bounded() {
         TopicName::new(&(longest + "x")),
         Err(TopicRefusal::NameTooLong(MAX_TOPIC_NAME + 1))
     );
+
     let write = |bytes| topic("t").append(Vec::new(), &"x".repeat(bytes)).map(drop);
     // The encoding adds a length prefix of three bytes.
     assert_eq!(write(MAX_PUBLICATION - 3), Ok(()));
     assert_eq!(write(MAX_PUBLICATION - 2), Err(TopicRefusal::MessageTooLong(MAX_PUBLICATION + 1)));
+
     let event = topic("t").append(Vec::new(), "text").unwrap();
     assert_eq!(TopicEvent::<bool>::read(&event), Some(("t", TopicEvent::Unreadable)));
     assert_eq!(TopicEvent::read_unnamed(&event), Some(Message("text".to_string())));
@@ -621,12 +680,14 @@ fn topics_and_subscriptions_are_bounded() {
         audiences.set(process(2, 1), topic(number), Some(Serial(9)));
     }
     assert_eq!(audiences.len(), MAX_TOPICS, "a peer cannot name more");
+
     let mut subscribe = |subscriptions: &mut Subscriptions, name, serial| {
         let request = (topic(name), process(1, serial), WhenFull::Miss);
         bench.step(|cx| subscriptions.subscribe(cx, &mut audiences, request, caller))
     };
     assert_eq!(subscribe(&mut subscriptions, "new", 7), Err(TopicRefusal::TooManyTopics));
     assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "the cluster has it");
+
     subscriptions.count = MAX_SUBSCRIPTIONS;
     assert_eq!(subscribe(&mut subscriptions, "0", 8), Err(TopicRefusal::TooManySubscriptions));
     assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "it needs no new one");
@@ -637,6 +698,7 @@ fn a_message_is_retransmitted_and_two_without_a_reply_mark_a_server_as_silent() 
     let mut peer = Peer::new(1);
     let interests = Interests::default();
     let mut sent = Vec::new();
+
     for millis in (0..1_000).step_by(50) {
         let now = Instant::ZERO + Duration::from_millis(millis);
         if peer.is_due(now, &interests) {
@@ -648,6 +710,7 @@ fn a_message_is_retransmitted_and_two_without_a_reply_mark_a_server_as_silent() 
             sent.push((millis, peer.is_silent));
         }
     }
+
     // The retransmission timeout doubles from 100 ms.
     assert_eq!(sent, [(0, false), (100, false), (300, true), (700, true)]);
 }

@@ -72,6 +72,7 @@ fn a_joining_non_neighbor_gets_a_short_offer_and_then_full_comparisons() {
     let offer =
         GroupNews::Compare { from, known: vec![own_state(&server, 1)], all: false, mutual: true };
     assert_eq!(sent(&mut server, SECOND), (vec![offer.write()], vec![]));
+
     let mut known = vec![own_state(&server, 2), old.state(OLD).unwrap()];
     known.sort_unstable();
     let comparison = GroupNews::Compare { from, known, all: true, mutual: true };
@@ -84,6 +85,7 @@ fn the_owner_is_asked_for_its_values_at_once_and_again() {
     let asked = ValuesRequest { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
     let request = MemberMessage::AskValues(asked).write();
     assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&request));
+
     let later = sent(&mut server, 4 * SECOND).0;
     assert_eq!(later.iter().filter(|it| **it == request).count(), 2);
 }
@@ -93,9 +95,11 @@ fn a_request_for_values_gets_a_reply_in_the_released_format() {
     let (mut server, _) = greeted(9, false);
     let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
     server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
+
     let asked = ValuesRequest { server: own_state(&server, 0).server, known: 4, after: 0 };
     server.message(MemberMessage::AskValues(asked).write());
     server.run();
+
     let answer = server.take_effects().into_iter().find_map(|effect| match effect {
         Effect::Send(send) => MemberMessage::read(&send.payload),
         _ => None,
@@ -110,9 +114,12 @@ fn a_former_peer_gets_a_heartbeat_even_after_a_graceful_disconnect() {
     let (mut server, mut old) = greeted(5, false);
     connect(&mut server, 9);
     sent(&mut server, SECOND);
+
+    // The old node disconnects, and then proves that it is alive. Node 9 remains a neighbor.
     server.signal(Signal::NodeDown { instance: instance(5), reason: CloseReason::NotWanted });
     server.advance(SECOND / 4);
     greet(&mut server, &mut old);
+
     let heartbeat = GroupNews::Record(RecordPart::empty(own_state(&server, 2))).write();
     assert_eq!(sent(&mut server, SECOND / 10).1, [heartbeat]);
     assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not declared dead");
@@ -132,6 +139,7 @@ fn a_hub_compares_with_an_old_server_in_every_round() {
         server.message(GroupNews::Record(record).write());
     }
     sent(&mut server, 10 * SECOND);
+
     for _ in 0..3 {
         assert_eq!(sent(&mut server, 10 * SECOND).0.len(), 1);
     }

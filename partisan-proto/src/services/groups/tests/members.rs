@@ -127,6 +127,7 @@ fn application_names_do_not_collide_with_library_names() {
         GroupReply::Processes(vec![])
     );
     server.take_effects();
+
     assert_eq!(
         request(&mut server, MemberRequest::Join(topics.clone(), user, value("ann"))),
         MemberReply::Done
@@ -139,12 +140,14 @@ fn application_names_do_not_collide_with_library_names() {
             .iter()
             .any(|it| matches!(it, Effect::Send(send) if send.payload == joined))
     );
+
     assert_eq!(
         ask(&mut server, &GroupCall::Processes(topics.clone())),
         GroupReply::Processes(vec![user])
     );
     assert_eq!(request(&mut server, MemberRequest::Count(topics.clone())), MemberReply::Count(1));
     assert_eq!(ask(&mut server, &GroupCall::Groups), GroupReply::Groups(vec![topics.clone()]));
+
     for name in own {
         assert_eq!(ask(&mut server, &GroupCall::Whereis(name.clone())), GroupReply::Free);
         assert_eq!(ask(&mut server, &GroupCall::Register(name.clone(), user)), GroupReply::Done);
@@ -163,12 +166,16 @@ fn a_value_is_fetched_once_and_only_for_a_known_member() {
     let mut other = Replica::new(2);
     owner.set(7, "old");
     other.learn_members(&owner);
+
+    // `other` has not learned of member 8 when it fetches the values.
     owner.set(7, "new");
     owner.set(8, "later");
+
     let answer = other.ask(&owner);
     other.apply(answer);
     assert_eq!(other.values(), [(7, "new".into())]);
     assert_eq!(other.ask(&owner), None, "its record shows nothing newer");
+
     other.learn_members(&owner);
     let answer = other.ask(&owner);
     other.apply(answer);
@@ -182,10 +189,12 @@ fn a_late_reply_does_not_restore_a_removed_value() {
     owner.set(7, "gone");
     other.learn_members(&owner);
     let late = other.ask(&owner);
+
     // The member leaves and rejoins without a value, while the reply is in flight.
     owner.leave(7);
     owner.records.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
+
     other.apply(late);
     assert_eq!(other.values(), []);
 }
@@ -197,6 +206,7 @@ fn the_values_of_a_lost_node_are_refetched_in_several_replies() {
     let me = NodeId::from_u64(1);
     // 20 values of 4,000 bytes need three replies.
     (10..30).for_each(|serial| owner.set(serial, &"x".repeat(4_000)));
+
     for _ in 0..2 {
         catch_up(at(0), &owner.records, &mut other.records);
         let mut answers = 0;
@@ -205,6 +215,7 @@ fn the_values_of_a_lost_node_are_refetched_in_several_replies() {
             answers += 1;
         }
         assert_eq!((answers, other.values()), (3, owner.values()));
+
         let lost = other.records.state(me).unwrap();
         other
             .records
@@ -223,6 +234,7 @@ fn a_node_that_announces_no_values_is_not_queried() {
     owner.records.change(at(0), &change("a", process(1, 7), true));
     other.learn_members(&owner);
     assert_eq!(other.ask(&owner), None);
+
     owner.set(7, "now");
     other.learn_members(&owner);
     assert!(other.ask(&owner).is_some());
@@ -235,12 +247,16 @@ fn a_neighbor_forwards_values_but_never_a_stale_one() {
     owner.set(8, "stays");
     behind.learn_members(&owner);
     behind.apply(behind.ask_neighbor(&owner));
+
+    // `behind` misses this change, so its reply is stale.
     owner.set(7, "new");
     other.learn_members(&owner);
     let old = other.ask_neighbor(&behind);
     let new = other.ask_neighbor(&owner);
     other.apply(old.clone());
     assert_eq!(other.values(), behind.values());
+
+    // The stale reply arrives once more, after the fresh one.
     other.apply(new);
     other.apply(old);
     assert_eq!((other.values(), other.ask_neighbor(&owner)), (owner.values(), None));
@@ -256,11 +272,13 @@ fn broadcast_values_apply_only_after_their_members_and_all_earlier_values() {
     owner.set(8, "second");
     let second = owner.values.since(&owner.records, me, first.as_ref().unwrap().last);
     assert_eq!(owner.values.since(&owner.records, me, second.as_ref().unwrap().last), None);
+
     // The first broadcast arrives before its member is known, so the second one follows a gap.
     other.apply(first.clone());
     other.learn_members(&owner);
     other.apply(second.clone());
     assert_eq!(other.values(), []);
+
     [first, second].into_iter().for_each(|news| other.apply(news));
     assert_eq!((other.values(), other.ask(&owner)), (owner.values(), None));
 }
@@ -273,10 +291,12 @@ fn values_are_bounded_individually_and_in_total() {
     let long = value(&"x".repeat(MAX_VALUE - 2));
     let member = |serial: usize| (name("a"), process(1, serial as u64));
     let count = MAX_VALUE_BYTES / MAX_VALUE;
+
     for serial in 0..count {
         assert!(owner.values.has_room(&member(serial), &long));
         owner.values.set(&mut owner.records, at(0), process(1, 1), member(serial), long.clone());
     }
+
     assert!(!owner.values.has_room(&member(count), &value("")));
     assert!(owner.values.has_room(&member(0), &long), "it replaces one");
     owner.leave(0);
@@ -290,6 +310,7 @@ fn a_follower_gets_the_members_and_then_each_difference() {
     let follower = server.other();
     let one = process(1, 7);
     let join = |text| MemberRequest::Join(name("a"), one, value(text));
+
     request(&mut server, join("first"));
     request(&mut server, MemberRequest::Follow(a.clone(), follower));
     request(&mut server, join("second"));
@@ -297,6 +318,7 @@ fn a_follower_gets_the_members_and_then_each_difference() {
     ask(&mut server, &GroupCall::Leave(a.clone(), one));
     request(&mut server, MemberRequest::Unfollow(a.clone(), follower));
     request(&mut server, join("unseen"));
+
     let changes = server.take_effects().into_iter().filter_map(|effect| match effect {
         Effect::Send(send) => Some(MemberChange::read(&send.payload)?.1),
         _ => None,
@@ -307,6 +329,7 @@ fn a_follower_gets_the_members_and_then_each_difference() {
         MemberChange::Left(one),
     ];
     assert_eq!(changes.collect::<Vec<_>>(), expected);
+
     let remote = MemberRequest::Join(a, process(9, 1), value(""));
     assert_eq!(request(&mut server, remote), MemberReply::NotHere);
 }
@@ -322,6 +345,7 @@ fn a_follower_with_a_full_mailbox_later_gets_only_the_net_changes() {
     followers.add(&replica.records, (name("a"), Serial(5)));
     bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
     bench.take(5);
+
     // While the follower's mailbox is full, 7 changes twice, 9 comes and goes, and 8 rejoins.
     bench.full.insert(Serial(5));
     for round in ["one", "two"] {
@@ -337,9 +361,11 @@ fn a_follower_with_a_full_mailbox_later_gets_only_the_net_changes() {
     followers.on_membership(&member(8), false);
     replica.records.change(at(0), &change("a", process(1, 8), true));
     followers.on_membership(&member(8), true);
+
     bench.full.clear();
     followers.on_timer(bench.timers()[0]);
     bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
+
     let changes = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
     let expected = [
         MemberChange::Changed(process(1, 7), value("two")),
@@ -363,14 +389,17 @@ fn members_are_picked_round_robin_and_local_ones_first() {
         })
     };
     assert_eq!(turns(&mut server), [None; 3]);
+
     let [below, above, one, two] = [process(0, 5), process(2, 5), process(1, 7), process(1, 8)];
     deliver_record(&mut server, 0, &[change("a", below, true)]);
     deliver_record(&mut server, 2, &[change("a", above, true), change("b", above, true)]);
     assert_eq!(turns(&mut server), [below, above, below].map(Some));
+
     for process in [one, two] {
         ask(&mut server, &GroupCall::Join(a.clone(), process));
     }
     assert_eq!(turns(&mut server), [one, two, one].map(Some));
+
     assert_eq!(request(&mut server, MemberRequest::Count(a)), MemberReply::Count(4));
     let counts = GroupCounts { groups: 2, members: 5, local_members: 2, followers: 0 };
     assert_eq!(request(&mut server, MemberRequest::Counts), MemberReply::Counts(counts));
@@ -385,10 +414,12 @@ fn a_node_with_a_forwarder_gets_one_copy_and_any_other_one_for_each_member() {
     let announced = Change { place, process: process(3, 9), joined: true };
     deliver_record(&mut server, 2, &members(2));
     deliver_record(&mut server, 3, &[members(3), vec![announced.clone()]].concat());
+
     let member = |serial| Recipient { process: process(2, serial), members: 1, is_member: true };
     let forwarder = Recipient { process: process(3, 9), members: 2, is_member: false };
     let expected = MemberReply::Recipients(vec![member(7), member(8), forwarder]);
     assert_eq!(request(&mut server, MemberRequest::Recipients(a.clone())), expected);
+
     // Once its forwarder has exited, node 3 gets one copy per member too.
     let ended = Change { joined: false, ..announced.clone() };
     deliver_record(&mut server, 3, &[members(3), vec![announced, ended]].concat());
@@ -410,9 +441,13 @@ fn a_forwarder_runs_from_the_second_member_to_the_last_within_a_bound() {
         let effects = core::mem::take(&mut bench.effects);
         (effects.iter().any(|effect| matches!(effect, Effect::Spawn { .. })), ended.is_some())
     };
+
+    // One member needs no forwarder, and a group beyond the bound gets none.
     assert_eq!(change(0, 1), (false, false));
     assert!((0..MAX_COURIERS).all(|group| change(group, 2).0));
     assert_eq!(change(MAX_COURIERS, 2), (false, false));
+
+    // Group 0 keeps its forwarder until it is empty. Then the group beyond the bound gets one.
     assert_eq!((change(0, 1), change(0, 0)), ((false, false), (false, true)));
     assert_eq!(change(MAX_COURIERS, 2), (true, false));
 }
@@ -428,9 +463,11 @@ fn a_forwarder_waits_for_a_full_member_and_keeps_the_sender() {
     let payload = Bytes::from("hello");
     let wake = Some(Bench::ME.serial);
     let copy = |to| vec![Offer { wake, ..Offer::new(Serial(to), from, channel, payload.clone()) }];
+
     bench.handle(&mut forwarder, Input::Message { from, channel, payload: payload.clone() });
     bench.fire(&mut forwarder);
     assert_eq!((forwarder.is_full(), bench.take(7), bench.take(8)), (true, vec![], copy(8)));
+
     bench.full.clear();
     bench.fire(&mut forwarder);
     assert_eq!((forwarder.is_full(), bench.take(7), bench.take(8)), (false, copy(7), vec![]));
@@ -452,6 +489,7 @@ fn followers_are_bounded() {
     server.followers = Followers::idle(&name("a"), MAX_JOINED - 1);
     let mut serve = |request| bench.step(|cx| server.serve_members(cx, request));
     let follow = |serial| MemberRequest::Follow(name("b"), process(1, serial));
+
     assert_eq!(serve(follow(7)), MemberReply::Done);
     assert_eq!(serve(follow(8)), MemberReply::Full);
     assert_eq!(serve(follow(7)), MemberReply::Done, "it follows already");
@@ -466,6 +504,7 @@ fn an_offer_skips_a_full_member_and_the_receipt_names_it() {
     bench.full.insert(Serial(8));
     let message = Offer::new(Serial(0), NodeId::from_u64(2), ChannelId::DEFAULT, "hi".into());
     let receipt = bench.step(|cx| offer_to_all(cx, members.into_iter(), &message));
+
     let mut outcome = SendOutcome::default();
     outcome.on_sent(&Recipient { process: process(1, 1), members: 3, is_member: false }, false);
     assert!(!outcome.on_message(members[0].node, b"other"));
@@ -494,6 +533,7 @@ fn the_messages_between_servers_never_change() {
     let [ask, values, offer] = news.map(|news| news.write());
     let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
     assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
+
     let numbered = NodeValues { node, asked, last: 7, values: vec![(9, member)] };
     let state = RecordState { node, server, beat: 10, version: 11 };
     let beats = MemberMessage::Heartbeats {
@@ -501,6 +541,7 @@ fn the_messages_between_servers_never_change() {
         numbers: vec![(2, 3)],
         is_answer: true,
     };
+
     let mut bench = Bench::new();
     bench.full.insert(Serial(8));
     let members = [7, 8, 9].map(|it| process(1, it));
@@ -510,6 +551,7 @@ fn the_messages_between_servers_never_change() {
         Place::Name(name) => Bytes::copy_from_slice(name.as_str().as_bytes()),
         Place::Group(_) => Bytes::new(),
     };
+
     let payloads = [
         ("ask values", ask),
         ("values", values),

@@ -62,6 +62,7 @@ fn changes_are_applied_in_order_and_a_gap_is_detected() {
     let first = one.since(me, 0).unwrap();
     one.change(at(0), &change("a", process(1, 7), false));
     let second = one.since(me, 1).unwrap();
+
     let early = other.apply(at(0), second.clone());
     assert_eq!(early, Outcome { changes: vec![], is_behind: true });
     assert_eq!(other.apply(at(0), first.clone()).changes, [change("a", process(1, 7), true)]);
@@ -75,6 +76,7 @@ fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_t
     let mut other = records(2);
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
+
     // The node starts again, and its clock has gone back.
     let mut restarted = Records::default();
     let server = ServerRun { term: 0, birth: Incarnation(0), serial: Serial(1) };
@@ -82,6 +84,7 @@ fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_t
     restarted.begin(at(1), own);
     catch_up(at(1), &restarted, &mut other);
     assert_eq!(other.processes(own.node, name("a")), [process(1, 7)], "the old record is greater");
+
     assert!(restarted.supersede(&other.state(own.node).unwrap()));
     catch_up(at(1), &restarted, &mut other);
     assert_eq!(other.processes(own.node, name("a")), []);
@@ -96,11 +99,13 @@ fn a_lost_node_returns_only_with_a_newer_heartbeat() {
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
     catch_up(at(0), &one, &mut third);
+
     let lost = other.state(me).unwrap();
     assert_eq!(other.mark_dead(at(1), &lost), [change("a", process(1, 7), false)]);
     catch_up(at(1), &third, &mut other);
     assert_eq!(other.processes(me, name("a")), [], "the third node knows no more");
     assert_eq!(other.dead_among(&known(&third)), [RecordState { version: 0, ..lost }]);
+
     one.raise_heartbeat(at(2), me);
     catch_up(at(2), &one, &mut other);
     assert_eq!(other.processes(me, name("a")), [process(1, 7)]);
@@ -112,6 +117,7 @@ fn a_silent_node_is_lost_after_three_minutes() {
     let mut other = records(2);
     one.change(at(0), &change("a", process(1, 7), true));
     catch_up(at(0), &one, &mut other);
+
     let me = NodeId::from_u64(2);
     assert_eq!(other.expire(at(180), me), []);
     assert_eq!(other.expire(at(181), me), [change("a", process(1, 7), false)]);
@@ -125,10 +131,12 @@ fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     one.change(at(0), &change("a", process(1, 7), true));
     one.change(at(0), &change("a", process(1, 8), true));
     catch_up(at(0), &one, &mut other);
+
     one.change(at(1), &change("a", process(1, 7), false));
     one.change(at(1), &change("b", process(1, 9), true));
     // By now, the owner has pruned the tombstone of the leave.
     one.expire(at(700), me);
+
     let part = &one.newer(&known(&other), true).0[0];
     assert!(part.anew);
     catch_up(at(700), &one, &mut other);
@@ -144,6 +152,7 @@ fn many_changes_are_split_over_several_replies() {
     for serial in 0..count {
         one.change(at(0), &change(&format!("g{}", serial % 3), process(1, serial), true));
     }
+
     assert_eq!(catch_up(at(0), &one, &mut other), 3);
     let all = ["g0", "g1", "g2"].map(name);
     let joined = all.into_iter().map(|group| other.processes(NodeId::from_u64(2), group).len());
@@ -155,6 +164,7 @@ fn maximum_counters_from_a_faulty_peer_do_no_harm() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
     ask(&mut server, &GroupCall::Join(name("a"), other));
+
     let max = ServerRun { term: u64::MAX, birth: Incarnation::MAX, serial: Serial(u64::MAX) };
     for node in [server.me().node, NodeId::from_u64(9)] {
         let state = RecordState { node, server: max, beat: u64::MAX, version: u64::MAX };
@@ -177,6 +187,7 @@ fn maximum_counters_from_a_faulty_peer_do_no_harm() {
             server.run();
         }
     }
+
     server.advance(Duration::from_secs(60));
     assert_eq!(server.ended(), None);
     let processes = ask(&mut server, &GroupCall::Processes(name("a")));
@@ -222,13 +233,16 @@ fn a_server_notifies_its_watchers_of_additions_and_removals() {
     let joins = |process| GroupCall::Join(name("a"), process);
     let nobody = ask(&mut server, &GroupCall::Watch(a.clone(), other));
     assert_eq!(nobody, GroupReply::Processes(vec![]));
+
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(process(9, 1))), GroupReply::NotHere);
     assert_eq!(notifications(&mut server), [change("a", other, true)]);
     assert_eq!(ask(&mut server, &GroupCall::Groups), GroupReply::Groups(vec![a.clone()]));
+
     assert_eq!(ask(&mut server, &GroupCall::Leave(a.clone(), other)), GroupReply::Done);
     assert_eq!(notifications(&mut server), [change("a", other, false)]);
+
     assert_eq!(ask(&mut server, &GroupCall::Unwatch(a.clone(), other)), GroupReply::Done);
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);
     assert_eq!(notifications(&mut server), []);
@@ -242,11 +256,14 @@ fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
     let mut remote = records(5);
     remote.change(at(0), &change("a", process(5, 1), true));
     let part = remote.since(NodeId::from_u64(5), 0).unwrap();
+
+    // The server learns that node 5 is lost. Node 9 then sends its record, and has more to send.
     let lost = GroupNews::Lost(part.state);
     for news in [lost, GroupNews::Answer { from, parts: vec![part], more: true }] {
         server.message(ServerRef::<GroupServer>::write_cast(&news).unwrap());
         server.run();
     }
+
     let sends = server.take_effects().into_iter().filter_map(|effect| match effect {
         Effect::Send(send) => Some((send.to, send.payload)),
         _ => None,
@@ -254,6 +271,7 @@ fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
     let sends: Vec<_> = sends.collect();
     let dead = RecordState { version: 0, ..remote.state(NodeId::from_u64(5)).unwrap() };
     let correction = ServerRef::<GroupServer>::write_cast(&GroupNews::Lost(dead)).unwrap();
+    // The second message is the next request.
     assert_eq!((sends.len(), &sends[0]), (2, &(from, correction)));
 }
 
@@ -263,10 +281,12 @@ fn changes_at_the_same_time_are_broadcast_together() {
     let other = server.other();
     connect(&mut server, 9);
     server.advance(Duration::from_secs(1));
+
     for group in ["a", "b", "c"] {
         ask(&mut server, &GroupCall::Join(name(group), other));
     }
     server.take_effects();
+
     server.advance(Duration::from_millis(10));
     let effects = server.take_effects();
     let broadcasts = effects.iter().filter(|effect| matches!(effect, Effect::Broadcast(_)));
@@ -281,6 +301,7 @@ fn servers_begin_their_comparisons_at_different_nodes_and_leave_none_out() {
     // No node is the first choice of more than 6 of the 100 servers.
     let max = nodes().map(|node| firsts.iter().filter(|it| **it == Some(node)).count()).max();
     assert!(max <= Some(6), "{max:?}");
+
     let next = |last: &NodeId| exchange::next_in_turn(NodeId::from_u64(7), Some(*last), nodes());
     let round: BTreeSet<_> = core::iter::successors(firsts[0], next).take(100).collect();
     assert_eq!(round.len(), 100);
@@ -344,6 +365,7 @@ fn nightly_places_and_watches_are_limited_as_documented() {
             let process = ProcessId { serial: Serial(10_000 + number as u64 / 1024), ..me };
             call(groups[number % 1024].clone(), process)
         };
+
         for number in 0..MAX_JOINED {
             assert_ne!(ask(&mut server, &nth(number)), GroupReply::Full);
         }
@@ -358,8 +380,10 @@ fn requests_about_names_wait_for_a_silent_cluster_within_bounds() {
     connect(&mut server, 9);
     let whereis = GroupCall::Whereis(name("leader"));
     let payload = ServerRef::<GroupServer>::write_call(&whereis).unwrap();
+
     let waiting: Vec<_> = (0..MAX_WAITING).map(|_| server.request(payload.clone())).collect();
     assert_eq!(ask(&mut server, &whereis), GroupReply::Full);
+
     server.advance(NAME_PATIENCE / 2);
     assert_eq!(server.take_reply(waiting[0]), None);
     server.advance(NAME_PATIENCE);

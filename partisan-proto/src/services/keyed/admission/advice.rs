@@ -66,6 +66,7 @@ mod tests {
 
     #[test]
     fn only_timeouts_that_keep_occurring_lead_to_advice_once_a_minute() {
+        // A single burst, timeouts that are `MAX_PAUSE` apart, and one in each of 100 seconds.
         assert_eq!(count_advice([7; 100]), 0);
         assert_eq!(count_advice((0..1_000).step_by(5)), 0);
         assert_eq!(count_advice(0..100), 2);

@@ -184,6 +184,7 @@ impl AutomaticLimit {
         if max_age > limit.timeout {
             limit.needed_at = now;
         }
+
         let has_outage_ended = limit.hanging.is_some_and(|(_, until)| until <= now);
         if has_outage_ended || now.since(limit.needed_at) > limit.timeout.saturating_mul(2) {
             // A service that has only become slower must not get the same limit again and again.
@@ -282,6 +283,7 @@ impl AutomaticLimit {
         }
     }
 
+    /// Counts a miss that the wait for its key may have caused. Sets the limit if those go on.
     fn on_miss_at_busy_key(&mut self, now: Instant, job: &Job, declared: Duration) {
         let latency = now.since(job.began);
         let timeout = self.busy_keys.map_or(declared, |busy| busy.timeout.min(declared));
@@ -290,6 +292,7 @@ impl AutomaticLimit {
         let busy = self.busy_keys.get_or_insert(new);
         busy.timeout = timeout;
         busy.late += usize::from(latency < timeout);
+
         let has_lasted = now.since(busy.since) >= timeout.max(MIN_OUTAGE);
         // Only a success checks that latency has risen.
         if busy.late >= MIN_MISSES && busy.in_time > 0 && has_lasted && self.limit.is_none() {
@@ -297,6 +300,8 @@ impl AutomaticLimit {
         }
     }
 
+    /// Sets an unconfirmed limit at the concurrency of `job`. An existing limit keeps its size, and
+    /// the shorter of the two timeouts.
     fn set_limit(&mut self, now: Instant, job: &Job, timeout: Duration) {
         self.limit = Some(Limit {
             jobs: self.limit.map_or(job.concurrency, |limit| limit.jobs),

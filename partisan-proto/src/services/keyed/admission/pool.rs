@@ -175,6 +175,8 @@ impl Pool {
         let job =
             Job { began: now, waited: now.since(place.since), was_queued, concurrency, is_extra };
         method.jobs.insert(place.id, job);
+
+        // Nested jobs are counted apart, and take no capacity from the others.
         if !id.stage.is_nested() {
             self.changed_at = if is_extra { self.changed_at } else { now };
             self.in_flight += 1;

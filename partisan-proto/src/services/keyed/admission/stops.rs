@@ -225,11 +225,13 @@ impl Stops {
             let is_slow_itself = oldest.has_min_window || age > 2 * self.estimate.target();
             is_slow_itself && age > self.grace / WRITES_PER_GRACE && self.is_behind(now)
         });
+
         let time_left = (shutdown.began + self.grace).since(now);
         let is_last_chance = time_left < shutdown.max_latency * 5 / 4 + 2 * POLL_INTERVAL;
         // A grace period that follows the manual's estimate has room for all writes in its second half,
         // whatever the window did. The default may be far too short, and pacing then saves more.
         let is_overdue = self.grace > STOP_TIMEOUT && time_left < self.grace / 2;
+
         if is_too_slow || is_last_chance || is_overdue {
             self.estimate.window = usize::MAX;
         }
@@ -246,6 +248,8 @@ impl Stops {
         self.in_flight.keys().next().map_or(0, |oldest| (self.next_number - oldest) as usize)
     }
 
+    /// Whether a stop of this priority may begin. It must fit into the window, and unless stops are
+    /// urgent, into the spare capacity of a stated limit.
     fn has_room(&self, now: Instant, priority: Priority) -> bool {
         let is_behind = self.is_behind(now);
         let reserved = || self.reservations.values().sum::<usize>();
@@ -256,6 +260,7 @@ impl Stops {
             _ if is_behind => self.in_flight.len() + reserved(),
             _ => self.span() + reserved(),
         };
+
         // Handlers under a stated limit could not keep up with a queue of stops in their database.
         let spare = self.stated.map_or(usize::MAX, |limit| match priority {
             Priority::High => limit.max,
@@ -265,21 +270,25 @@ impl Stops {
                 limit.max.saturating_sub(limit.jobs).max(1).saturating_sub(limit.stops_of_others)
             }
         });
+
         let is_blocked = self.estimate.are_writes_hung && priority != Priority::Low;
         let is_urgent = is_behind || is_blocked || self.estimate.window == usize::MAX;
         used < self.estimate.window && (used < spare || is_urgent)
     }
 
+    /// Records an admitted reservation, or an admitted stop with its final write.
     fn begin(&mut self, now: Instant, place: Place, waiter: Waiter) {
         if let Some(stops) = waiter.reservation {
             self.reservations.insert(place.id, stops);
             return;
         }
+
         let has_min_window = self.estimate.window == MIN_WINDOW;
         let mut writes = self.writes.lock();
         let write = writes.count;
         writes.count += 1;
         writes.advanced_at.insert(write, now);
+
         let stop = Stop { began: now, write, span: self.span() + 1, has_min_window };
         self.in_flight.insert(self.next_number, stop);
         self.numbers.insert(place.id, self.next_number);
@@ -302,6 +311,7 @@ impl Estimate {
         let max_growth = if is_behind { 1.25 } else { 2.0 };
         let fitting =
             (stop.span as f64 * target.div_duration_f64(latency).min(max_growth)) as usize;
+
         if latency <= target {
             let needed =
                 ((MAX_RATE * latency.as_secs_f64()) as usize).clamp(MAX_WINDOW / 8, MAX_WINDOW);

@@ -174,6 +174,7 @@ fn hung_stops_are_killed_and_block_no_drain() {
         assert_eq!(run.killed, (0..2_000).filter(|id| is_hung(*id)).count() as u64);
         assert!(run.elapsed < 25 * GRACE, "{percent} %: {run:?}");
     }
+
     // A single hung stop gets exactly one grace period.
     let single = simulate_stops(paced(), 1, 1, |_| hung);
     assert_eq!(single.elapsed, GRACE + TICK);
@@ -250,6 +251,7 @@ fn the_grace_period_restarts_when_an_earlier_slow_stop_of_another_kind_completes
     let limits = SharedLimits::default();
     let mut kinds = [(); 2].map(|()| Stops::new(GRACE, Arc::clone(&limits.writes)));
     let places = [0, 1].map(|id| place(Priority::Low, id));
+
     // The stop of kind 1 is admitted between two stops of kind 0.
     kinds[0].request(at(0), places[0], WAITER);
     kinds[1].request(at(0), places[0], WAITER);
@@ -257,6 +259,7 @@ fn the_grace_period_restarts_when_an_earlier_slow_stop_of_another_kind_completes
     kinds[0].end(places[0], Some((at(2), Outcome::InTime)));
     // This stop was admitted after that of kind 1, so its completion extends nothing.
     kinds[0].end(places[1], Some((at(3), Outcome::InTime)));
+
     assert_eq!(kinds[1].grace_end(places[0]), Some(at(2) + GRACE));
 }
 
@@ -275,6 +278,7 @@ fn the_stops_of_other_kinds_delay_idle_servers_but_not_rebalancing() {
 fn a_reservation_blocks_all_stops_but_those_of_high_priority() {
     let now = Instant::ZERO;
     let mut stops = paced();
+
     // The first reservation exceeds the window, so the second one and the stop are queued.
     let reservation = Waiter { reservation: Some(40), ..WAITER };
     stops.request(now, place(Priority::Normal, 1), reservation);
@@ -283,6 +287,7 @@ fn a_reservation_blocks_all_stops_but_those_of_high_priority() {
     let mut admitted = Vec::new();
     stops.admit(now, &mut admitted);
     assert_eq!(admitted.len(), 1);
+
     // Canceling the first reservation admits the second.
     stops.end(place(Priority::Normal, 1), None);
     stops.admit(now, &mut admitted);
@@ -551,15 +556,18 @@ fn a_stated_limit_is_shared_fairly_and_lets_a_starved_method_end_a_stall() {
         pool.admit(Instant::ZERO + ms(millis), &mut admitted);
         admitted.iter().map(|(place, _)| place.id).collect::<Vec<_>>()
     };
+
     // Starts 0 and 1 fill the limit. Start 2 and the timer handlers 3, 4 and 5 are queued.
     for id in 0..6 {
         let method = if id < 3 { STARTS } else { TIMERS };
         pool.request(Instant::ZERO, method, place(Priority::Normal, id), WAITER);
     }
+
     // After 500 ms without progress, a method with no job in flight gets one beyond the limit.
     assert_eq!(admit(&mut pool, 499), []);
     assert_eq!(admit(&mut pool, 500), [3]);
     assert_eq!(admit(&mut pool, 60_000), []);
+
     let finished = Some((Instant::ZERO + ms(60_000), Outcome::InTime));
     pool.end(TIMERS, place(Priority::Normal, 3), finished);
     assert_eq!(admit(&mut pool, 60_000), [4], "the stall goes on");
@@ -578,6 +586,7 @@ fn no_method_starves_under_a_stated_limit() {
         Place { priority, since: Instant::ZERO + ms(id as u64), id: id as u64 }
     };
     (0..5).for_each(|id| pool.request(Instant::ZERO, methods[id], place(id), WAITER));
+
     // Job 4 goes first because of its priority. After that, the two methods take turns.
     for [ended, next] in [[0, 4], [4, 1], [1, 2], [2, 3]] {
         let mut admitted = Vec::new();
@@ -612,6 +621,8 @@ fn a_queue_is_lifo_from_an_expiry_until_it_is_empty() {
     let mut queue = Queue::default();
     (1..4).for_each(|id| queue.push(place(Priority::Normal, id), WAITER));
     assert_eq!(queue.pop().unwrap().0.id, 1);
+
+    // High priority still goes first, and then the newest job.
     queue.on_expired(GRACE);
     assert!(queue.is_hopeless(GRACE) && !queue.is_hopeless(3 * GRACE));
     queue.push(place(Priority::High, 0), WAITER);
@@ -628,6 +639,8 @@ fn misses_prove_an_overload_only_if_they_outnumber_the_successes() {
         queue.on_success(10);
     }
     assert!(!queue.is_hopeless(TIMEOUT));
+
+    // Successes offset at most 10 misses, and it takes 4 more to prove an overload.
     (0..100).for_each(|_| queue.on_success(10));
     (0..13).for_each(|_| queue.on_miss(TIMEOUT));
     assert!(!queue.is_hopeless(TIMEOUT), "the callers of all running jobs may hang up at once");
@@ -647,6 +660,7 @@ fn an_exhausted_time_slice_pauses_all_servers_until_it_is_renewed() {
         }
         can_run
     };
+
     // Each server runs for 5 ms, so six of them exhaust the slice of 30 ms.
     assert_eq!((0..99).filter(|id| run(&mut slice, *id)).count(), 6);
     for expected in [[6, 7, 8, 9, 10, 11], [12, 13, 14, 15, 16, 17]] {

@@ -69,6 +69,7 @@ impl TimeSlice {
             self.runs = self.runs.saturating_add(1);
             return true;
         }
+
         let queued = Place { priority: fresh.priority, ..earlier.unwrap_or(fresh) };
         self.queue.push(*place.insert(queued), Waiter { process: server, reservation: None });
         false
@@ -80,6 +81,7 @@ impl TimeSlice {
     pub(super) fn poll(&mut self, now: Instant, due: Instant, woken: &mut Vec<(Place, Waiter)>) {
         let is_punctual = now.since(due) <= MAX_TIMER_DELAY;
         let is_mostly_idle = self.used < now.since(self.renewed_at) / 2;
+
         if self.used >= SLICE {
             let gap = now.since(*self.gap_since.get_or_insert(now));
             // The gap is bounded, because timers may be coarse, or other tasks keep the runtime busy.
@@ -94,6 +96,7 @@ impl TimeSlice {
             self.used = Duration::ZERO;
             self.renewed_at = now;
         }
+
         // Waking far more servers than can run would itself flood the runtime.
         let batch = mem::take(&mut self.runs).saturating_mul(2).max(MIN_BATCH);
         woken.extend(iter::from_fn(|| self.queue.pop()).take(batch));

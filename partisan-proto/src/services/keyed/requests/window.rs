@@ -57,12 +57,14 @@ mod tests {
 
     #[test]
     fn large_requests_and_large_replies_both_fill_the_window() {
+        // The bytes of a request and of a reply, and how many such calls fill the 32 KiB.
         for (request, reply, calls) in
             [(16, 16, 1_024), (12_000, 16, 3), (16, 12_000, 3), (1 << 20, 16, 1)]
         {
             let mut window = Window::new();
             (0..100).for_each(|_| window.on_reply(reply));
             assert_eq!((0..2_000).find(|id| !window.admit(*id, request)), Some(calls));
+
             window.release(0);
             assert!(window.admit(calls, request));
         }

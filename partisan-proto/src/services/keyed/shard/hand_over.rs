@@ -69,12 +69,14 @@ impl Shard {
         if self.shutdown_deadline.is_some() {
             return;
         }
+
         let options = &self.kind.options;
         self.shutdown_deadline = Some(cx.now() + options.grace);
         let serving_time = options.serving_time();
         if self.phase != Phase::Serving || serving_time.is_zero() {
             return self.drain(cx);
         }
+
         self.agenda.add(cx.now() + serving_time, Task::Drain);
         self.moving = None;
         self.continue_hand_over(cx);
@@ -146,6 +148,7 @@ impl Shard {
         self.waiters.answer(cx, &refusal);
         self.servers.values_mut().for_each(|slot| slot.waiters.answer(cx, &refusal));
         self.refuse_pending(cx);
+
         // Busy servers bypass admission control, which would mistake their handlers' time for database latency.
         // Their final writes are spread out anyway, because their handlers end at different times.
         let busy = self.servers_where(|slot| {
@@ -154,6 +157,7 @@ impl Shard {
         for serial in busy {
             self.stop_now(cx, serial, self.cause_of_drain());
         }
+
         self.set_gates(cx, Gate::Nested, None);
         for serial in self.servers_where(|slot| slot.state == State::Running) {
             self.request_stop(cx, serial, Purpose::Drain);

@@ -143,6 +143,7 @@ impl Shard {
         else {
             return;
         };
+
         let has_call = answer.is_some_and(|answer| read_whole(&answer).unwrap_or(false));
         slot.located_by.take_if(|_| !has_call);
         let delay =
@@ -163,6 +164,7 @@ impl Shard {
             Purpose::Evict => Priority::Normal,
             Purpose::Idle => Priority::Low,
         };
+
         self.queued.cancel(&mut slot.ticket);
         let ticket = self.kind.admission.request(cx, Stage::Stop, priority, cx.now());
         if self.queued.admit_or_queue(slot.ticket.insert(ticket), || Queued::Stop(serial, purpose))

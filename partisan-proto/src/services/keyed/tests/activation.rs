@@ -83,6 +83,7 @@ fn an_exiting_server_distinguishes_started_requests_from_the_others() {
         let (mut solo, activity) = start_of(kind(options()), "a");
         let answered = call(&mut solo, 5);
         let begun = call(&mut solo, NO_REPLY);
+
         if is_aborted {
             stop(&activity);
             activity.abort();
@@ -91,6 +92,7 @@ fn an_exiting_server_distinguishes_started_requests_from_the_others() {
             call(&mut solo, REPLY_AND_STOP);
         }
         solo.run();
+
         assert_eq!(reply(&mut solo, answered), Some(5_u8));
         assert_eq!(solo.take_reply(begun), Some(Err(Failure::Exited(reason))));
         assert_eq!(solo.ended(), Some(&unserved(solo.me())));
@@ -101,6 +103,7 @@ fn an_exiting_server_distinguishes_started_requests_from_the_others() {
 fn started_requests_keep_a_server_alive_until_its_node_reports_them_complete() {
     let (mut solo, activity) = start_of(kind(options()), "a");
     let begun: Vec<_> = (0..3_000).map(|_| call(&mut solo, NO_REPLY)).collect();
+
     stop(&activity);
     solo.message(STOP.write(&()));
     // The node reports all requests but the first as complete, and later that one too.
@@ -119,6 +122,7 @@ fn a_handler_whose_caller_is_gone_is_reported_once_and_aborted_only_at_the_hang_
             start_slow(limit.map_or_else(options, |it| options().hang_limit(it)));
         activity.tenure.extend(Instant::from_secs(100));
         solo.advance(SECOND);
+
         let hanging = call(&mut solo, NO_REPLY);
         let queued = call(&mut solo, 5);
         solo.advance(20 * SECOND);
@@ -127,6 +131,7 @@ fn a_handler_whose_caller_is_gone_is_reported_once_and_aborted_only_at_the_hang_
         solo.advance(7 * SECOND);
         let report = Report::KeyHangs { kind: "echo".into(), key: "a".into(), waited: 5 * SECOND };
         assert_eq!((reports(&mut solo), solo.ended()), (vec![report], None));
+
         solo.advance(SECOND);
         assert_eq!(solo.ended(), limit.map(|_| unserved(solo.me())).as_ref());
         assert_eq!(solo.take_reply(queued), limit.map(|_| Err(Failure::NoProcess)));
@@ -138,6 +143,7 @@ fn a_crash_keeps_its_reason_and_fails_only_started_requests() {
     let mut solo = start("a");
     let begun = call(&mut solo, NO_REPLY);
     let in_mailbox = solo.request(ServerRef::<Echo>::write_call(&5).unwrap());
+
     solo.panicked("oh");
     solo.run();
     assert_eq!(solo.ended(), Some(&ExitReason::panicked("oh")));
@@ -153,10 +159,12 @@ fn after_a_suspend_a_server_takes_no_step_until_its_lease_is_renewed() {
     let (mut solo, activity) = start_slow(options);
     solo.advance(SECOND);
     let begun = call(&mut solo, 5);
+
     suspend();
     let later = call(&mut solo, 6);
     solo.advance(3 * SECOND);
     assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
+
     // The shard renews the lease after the suspend.
     activity.tenure.trust(Some(Offset(1_000)));
     solo.advance(SECOND + SHORT_CHECK_INTERVAL);
@@ -179,6 +187,7 @@ fn a_server_waits_for_a_renewal_that_its_shard_sees_late() {
     let later = call(&mut solo, 6);
     solo.advance(3 * SECOND);
     assert_eq!([begun, later].map(|it| solo.take_reply(it)), [None, None]);
+
     activity.tenure.extend(Instant::from_secs(20));
     solo.advance(SECOND + SHORT_CHECK_INTERVAL);
     assert_eq!([begun, later].map(|it| reply(&mut solo, it)), [Some(5_u8), Some(6)]);
@@ -187,11 +196,15 @@ fn a_server_waits_for_a_renewal_that_its_shard_sees_late() {
 #[test]
 fn a_server_takes_no_step_after_its_lease_expires_and_exits_with_its_shard() {
     let (mut solo, activity) = start_of(kind(options()), "a");
+
+    // The lease expires at second 10.
     solo.advance(10 * SECOND);
     let late = call(&mut solo, 5);
     activity.tenure.end();
     solo.advance(SHORT_CHECK_INTERVAL);
     assert_eq!((solo.take_reply(late), solo.ended()), (None, Some(&unserved(process(1, 1)))));
+
+    // The shard exits, while the lease is valid or after its expiry has paused the server.
     for is_paused in [false, true] {
         let mut solo = start("a");
         solo.advance(if is_paused { 10 * SECOND } else { SECOND });
@@ -223,6 +236,7 @@ fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
         (time, time)
     }));
     let (mut solo, _) = start_of(Arc::clone(&kind), "a");
+
     let try_queue_call = |_| {
         let request = call(&mut solo, 5);
         reply::<_, u8>(&mut solo, request).is_none().then_some(request)
@@ -244,6 +258,7 @@ fn a_server_that_blocks_its_thread_waits_for_the_next_time_slice() {
             &mut effects,
         ));
     }
+
     let [Effect::Send(wake)] = &effects[..] else { panic!("{effects:?}") };
     solo.message(wake.payload.clone());
     solo.advance(SHORT_CHECK_INTERVAL);
@@ -260,9 +275,11 @@ fn a_server_that_does_not_start_keeps_its_reason() {
 fn a_server_is_in_use_until_its_start_or_its_last_handler_has_returned() {
     let (mut solo, activity) = start_slow(options());
     assert_eq!((has_started(&mut solo), idle_since(&activity)), (false, None));
+
     solo.advance(2 * SECOND);
     assert!(has_started(&mut solo));
     assert_eq!(idle_since(&activity), Some(Instant::from_secs(1)));
+
     call(&mut solo, 5);
     assert_eq!(idle_since(&activity), None);
     solo.advance(2 * SECOND);
@@ -275,10 +292,12 @@ fn a_stopping_server_finishes_its_current_request_and_refuses_the_queued_ones() 
     solo.advance(SECOND);
     let begun = call(&mut solo, 5);
     let queued = call(&mut solo, 6);
+
     stop(&activity);
     let late = call(&mut solo, 7);
     let refused = Some(Err(Failure::NoProcess));
     assert_eq!([queued, late].map(|it| solo.take_reply(it)), [refused.clone(), refused]);
+
     solo.message(STOP.write(&()));
     solo.advance(SECOND);
     assert_eq!(reply(&mut solo, begun), Some(5_u8));

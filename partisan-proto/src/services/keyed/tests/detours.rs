@@ -19,6 +19,7 @@ fn connect(solo: &mut Solo<KeyRouter>, presence: Presence) {
     let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
     let instance = instance(presence.router.node.as_u64());
     solo.signal(Signal::NodeUp { instance, spec: spec.unwrap().into() });
+    // The router first probes its new peer, and then tells it its own presence.
     answer_call(solo, Ok(presence));
     answer_call(solo, Ok(presence));
 }
@@ -52,6 +53,7 @@ fn a_call_takes_the_detour_with_a_mark_and_an_earlier_deadline() {
     assert_eq!(to, host(RELAYS[0]).router.into());
     // The tag, the key, 0 s and 980,000,000 ns, and the call.
     assert_eq!(payload[..], *b"\x07\x01a\x00\x80\xBA\xA6\xD3\x03\x09");
+
     solo.signal(Signal::Answer { number, result: Ok(write_outcome(Ok(vec![7].into()))) });
     assert_eq!(reply(&mut solo, request), Some(Outcome::Ok(7)));
     assert_eq!(write_probe_of(NodeId::from_u64(HOST))[..], [6, 2]);
@@ -63,9 +65,11 @@ fn a_relayed_call_takes_no_second_detour_and_is_not_counted() {
     let relayed = KeyedCall { key: "a".into(), timeout: SECOND / 2, call: vec![0, 9].into() };
     let request = solo.request(relayed.write_relayed());
     solo.advance(SECOND / 2);
+
     let unreachable = KeyedError::Unreachable(NodeId::from_u64(HOST));
     assert_eq!(reply(&mut solo, request), Some(Outcome::Err(unreachable)));
     assert_eq!(calls(&mut solo), []);
+
     let mut overview = Overview::default();
     solo.actor().inspect(solo.now(), &mut overview);
     assert_eq!((overview.keyed[0].failed, overview.keyed[0].detours.len()), (0, 1));
@@ -73,6 +77,7 @@ fn a_relayed_call_takes_no_second_detour_and_is_not_counted() {
 
 #[test]
 fn a_call_is_repeated_only_if_the_relay_has_not_taken_it() {
+    // Each row has the failure of the call to the relay, and the caller's error. `None` is a retry.
     for (error, expected) in [
         (CallError::Failed(Failure::NoProcess), None),
         (CallError::NotSent(CommandError::Disconnected(NodeId::from_u64(RELAYS[0]))), None),
@@ -93,6 +98,7 @@ fn another_relay_replaces_one_that_is_lost_and_a_direct_link_replaces_both() {
     let mut solo = with_detour();
     disconnect(&mut solo, RELAYS[0]);
     assert_eq!(answer_call(&mut solo, Ok(Some(host(HOST)))), host(RELAYS[1]).router.into());
+
     connect(&mut solo, host(HOST));
     solo.advance(10 * SECOND);
     call(&mut solo, "a");
@@ -107,6 +113,7 @@ fn a_dead_host_costs_three_probes_unless_requests_need_it() {
         assert_eq!(answer_call(&mut solo, Ok(None::<Presence>)), host(relay).router.into());
         solo.advance(SECOND);
     }
+
     solo.advance(10 * SECOND);
     assert_eq!(calls(&mut solo), []);
 }
@@ -119,6 +126,7 @@ fn a_relay_vouches_only_for_a_host_that_has_just_answered() {
         answer_call(&mut solo, answer.clone());
         assert_eq!(reply(&mut solo, request), Some(answer.ok()));
     }
+
     let request = solo.request(write_probe_of(NodeId::from_u64(9)));
     assert_eq!(reply(&mut solo, request), Some(None::<Presence>));
 }
@@ -144,6 +152,7 @@ fn exchange(
 fn a_restart_takes_the_detour_until_a_relay_has_located_its_key() {
     let mut solo = with_detour();
     solo.request(write_restart(&["a".into()]));
+
     let unreachable = KeyedError::Unreachable(NodeId::from_u64(HOST));
     for result in [Err(CallError::NoConnection), Ok(Err(unreachable)), Ok(Ok(process(HOST, 7)))] {
         exchange(&mut solo, RELAYS[0], LOCATE, result);
@@ -157,6 +166,8 @@ fn a_relay_of_0_1_6_takes_the_restart_over() {
     let mut solo = with_detour();
     solo.request(write_restart(&["a".into()]));
     exchange(&mut solo, RELAYS[0], LOCATE, Err::<(), _>(CallError::Failed(Failure::NotUnderstood)));
+
+    // The relay does not know the question, so it gets a `Request::Restart` for the key instead.
     exchange(&mut solo, RELAYS[0], b"\x04\x01\x01a", Ok(true));
     solo.advance(10 * SECOND);
     assert!(calls(&mut solo).iter().all(|(.., payload)| payload != LOCATE));
@@ -189,11 +200,13 @@ fn a_relayed_restart_takes_no_second_detour() {
 
 #[test]
 fn a_drained_host_is_probed_again_but_a_node_that_only_calls_is_not() {
+    // Both have the role `Client`, but the version of a drained host shows that it has changed.
     for (changes, probes) in [(2, 1), (0, 0)] {
         let mut solo = connected();
         disconnect(&mut solo, HOST);
         let version = Presence::FIRST_VERSION + changes;
         answer_call(&mut solo, Ok(Some(Presence { role: Role::Client, version, ..host(HOST) })));
+
         solo.advance(60 * SECOND);
         assert_eq!(calls(&mut solo).len(), probes);
     }
@@ -251,6 +264,7 @@ fn only_the_detour_to_a_connected_host_sheds_calls_beyond_its_window() {
 
     let shed = Outcome::Err(KeyedError::Unreachable(NodeId::from_u64(HOST)));
     for (mut solo, expected) in [(stalled, Some(shed)), (with_detour(), None)] {
+        // The large call fills the window alone.
         let large = KeyedCall { key: "a".into(), timeout: SECOND, call: vec![0; 32 << 10].into() };
         solo.request(large.write());
         let request = call(&mut solo, "a");
@@ -268,6 +282,8 @@ fn a_call_with_a_long_timeout_waits_for_the_window() {
     let (mut solo, _) = with_silent_host();
     solo.advance(QUESTION_TIMEOUT);
     answer_call(&mut solo, Ok(Some(host(HOST))));
+
+    // One such call fills the window, so the second is sent only when the first has failed.
     let large = KeyedCall { key: "a".into(), timeout: 60 * SECOND, call: vec![0; 32 << 10].into() };
     solo.request(large.write());
     let second = solo.request(large.write());
@@ -286,6 +302,7 @@ fn a_former_client_is_probed_at_once_when_it_turns_out_to_host() {
     let client = Presence { role: Role::Client, version: Presence::FIRST_VERSION, ..host(HOST) };
     answer_call(&mut solo, Ok(Some(client)));
 
+    // Host 9 answers that the shard is on the supposed client, which is not connected.
     call(&mut solo, "a");
     answer_call(&mut solo, Ok(Found::Ok(process(HOST, 5))));
     answer_call(&mut solo, Err::<(), _>(CallError::NoConnection));

@@ -171,6 +171,7 @@ fn only_a_request_that_no_server_has_started_is_retried() {
         let mut locations = Locations::default();
         cache(&mut locations, "a", server);
         let verdict = locations.on_failure("a", server, error);
+
         assert_eq!(verdict.is_ok(), is_repeated);
         assert!(verdict.err().is_none_or(|error| error.may_have_run()));
         assert_eq!(locations.get("a").is_none(), is_repeated);
@@ -213,6 +214,7 @@ fn a_handle_is_made_once_for_each_location() {
         cache(&mut locations, "a", server);
         let expected = Some((server, Arc::new(server.serial.0)));
         assert_eq!(locations.handle("a", |server| server.serial.0), expected);
+        // The cached handle is returned, not the 0 of this closure.
         assert_eq!(locations.handle("a", |_| 0_u64), expected);
     }
 }
@@ -225,6 +227,7 @@ fn a_router_forwards_the_call_that_a_server_expects() {
     let call = ServerRef::<Echo>::write_call(&9).unwrap();
     let expected = Request::Call(KeyedCall { key: "a".into(), timeout: SECOND, call });
     assert_eq!(Request::read(&written), Some(expected));
+
     // Malformed requests are rejected.
     assert_eq!([&[0, 5, b'a'][..], &[2, 9], &[3]].map(Request::read), [None, None, None]);
 }
@@ -258,6 +261,7 @@ fn a_direct_call_that_has_not_run_falls_back_to_the_router_with_its_remaining_ti
         locations.insert("a", process(2, 7), takes_nested);
         let (call, _) = locations.begin_call(at(1), "a", timeout, is_in_server, drop).unwrap();
         assert_eq!((call.server, call.is_nested), (process(2, 7), takes_nested && is_in_server));
+
         // The call began at second 1 with a timeout of 5 s, so 3 s remain at second 3.
         let missed = CallError::Failed(Failure::NoProcess);
         assert_eq!(locations.on_call_failed(at(3), "a", call, missed), Ok(Duration::from_secs(3)));

@@ -11,6 +11,7 @@ fn an_unsuccessful_pause_admits_nested_requests_and_then_all() {
     let gates = [0, 1, 2, 3]
         .map(|halves| pending_move.poll(Instant::ZERO + MIN_PAUSE / 2 * halves, busy_since));
     assert_eq!(gates, [Gate::Closed, Gate::Nested, Gate::Open, Gate::Open].map(Some));
+
     // Once no request is running, the shard closes its gate, and can then move.
     let later = Instant::from_secs(1);
     assert_eq!([(); 2].map(|()| pending_move.poll(later, None)), [Some(Gate::Closed), None]);

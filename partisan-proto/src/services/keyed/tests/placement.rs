@@ -58,6 +58,7 @@ fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
         ratios += (moved * hosts) as f64 / SHARDS as f64;
         before = after;
     }
+
     // The mean over the 97 joins of the shards moved, relative to the new host's fair share.
     assert!(ratios / 97.0 < 2.0, "{}", ratios / 97.0);
 }
@@ -71,6 +72,8 @@ fn the_owners_follow_from_the_hosts_alone() {
         found.iter().fold(0, |sum, owner| mix(sum ^ owner.node.as_u64())),
         14_937_519_790_334_850_984
     );
+
+    // Routers in other roles own no shard.
     let others =
         [Role::CutOff, Role::Client, Role::Leaving].map(|role| Presence { role, ..host(31) });
     assert_eq!(owners((1..=30).map(current_host).chain(others)), found);
@@ -115,6 +118,8 @@ fn a_lookup_is_forwarded_only_to_a_lower_score_and_a_persistent_one_gets_the_sha
 #[test]
 fn a_host_whose_lease_server_begins_to_refuse_stops_within_a_second_and_says_why() {
     let voter = NodeId::from_u64(9);
+
+    // The last column is how many checks must fail. They come after 800 ms and 200 ms more.
     for (refusal, cause, checks) in [
         (LeaseReply::OtherOptions(voter), KeyedError::OtherOptions(voter), 1),
         (LeaseReply::Unavailable, KeyedError::NoMajority, 2),
@@ -126,6 +131,7 @@ fn a_host_whose_lease_server_begins_to_refuse_stops_within_a_second_and_says_why
             solo.advance(delay);
             answer_check(&mut solo, &refusal);
         }
+
         assert_eq!(find(&mut solo, 0), Err(cause.clone()));
         let request = solo.request(KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap());
         solo.advance(SECOND);
@@ -139,6 +145,7 @@ fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
         [HostRequest::Drain, HostRequest::Undrain].map(HostRequest::write),
         [&[3, 0][..], &[3, 1]]
     );
+
     let mut solo = hosting([]);
     let shard = find(&mut solo, 0).unwrap();
     // One drain more than the limit evicts the oldest.
@@ -147,8 +154,10 @@ fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
     assert_eq!(reply::<_, bool>(&mut solo, drains[1]), None);
     assert_eq!(solo.take_reply(drains[0]), Some(Err(Failure::Overloaded)));
     assert_eq!(find(&mut solo, 1), Err(KeyedError::NotRunning));
+
     solo.request(HostRequest::Undrain.write());
     assert_eq!(reply(&mut solo, drains[1]), Some(false));
+
     // A drain succeeds when the last shard exits.
     let drain = solo.request(HostRequest::Drain.write());
     down(&mut solo, u64::MAX, shard, ExitReason::Normal);

@@ -51,10 +51,12 @@ fn a_router_shows_its_failed_calls_and_its_peers() {
     let call = KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap();
     let request = solo.request(call.clone());
     solo.advance(SECOND);
+
     let reply = solo.take_reply(request).unwrap().unwrap();
     let shown = solo.actor().describe().meanings(Payload::Reply { request: &call, reply: &reply });
     let error = shown[0].decoder.and_then(|decoder| decoder.decode(shown[0].value));
     assert_eq!((shown[0].subject, error.as_deref()), (Some("a"), Some("Err(NotRunning)")));
+
     let mut overview = Overview::default();
     solo.actor().inspect(solo.now(), &mut overview);
     let [keyed] = &overview.keyed[..] else { panic!("{overview:?}") };
@@ -68,6 +70,7 @@ fn without_a_host_a_caller_learns_the_cause_from_a_node_that_is_cut_off() {
     let cause = KeyedError::OtherOptions(NodeId::from_u64(9));
     let mut solo = probed(Ok(presence));
     answer_call(&mut solo, Ok(presence));
+
     let request = call(&mut solo, "a");
     answer_call(&mut solo, Ok(Found::Err(cause.clone())));
     solo.advance(SECOND);
@@ -85,10 +88,14 @@ fn concurrent_requests_share_a_lookup_and_later_ones_need_none() {
 #[test]
 fn a_request_follows_its_server_only_if_it_has_not_run() {
     let (mut solo, [request]) = located();
+
+    // Server 7 is gone, so the call has not run. The shard names its successor, 8.
     answer_call(&mut solo, Err::<(), _>(CallError::Failed(Failure::NoProcess)));
     answer_call(&mut solo, Ok(Found::Ok(process(2, 8))));
     assert_eq!(answer_call(&mut solo, Ok(9_u8)), process(2, 8).into());
     assert_eq!(reply(&mut solo, request), Some(Outcome::Ok(9)));
+
+    // After a lost connection, the call may have run.
     let request = call(&mut solo, "a");
     answer_call(&mut solo, Err::<(), _>(CallError::NoConnection));
     assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoConnection)));
@@ -101,10 +108,13 @@ fn a_router_tells_whether_its_call_to_a_server_is_open() {
         let request = solo.request(write_has_call(process(2, serial)));
         reply::<_, bool>(solo, request).unwrap()
     };
+
     let (mut solo, _) = located::<1>();
     assert_eq!([7, 8].map(|serial| has_call(&mut solo, serial)), [true, false]);
+
     answer_call(&mut solo, Ok(9_u8));
     assert!(!has_call(&mut solo, 7));
+
     // The tag, and the server's node, incarnation and serial.
     assert_eq!(write_has_call(process(2, 7))[..], [8, 2, 1, 7]);
 }
@@ -113,6 +123,8 @@ fn a_router_tells_whether_its_call_to_a_server_is_open() {
 fn no_request_goes_to_a_node_that_leaves() {
     let (mut solo, _) = located::<1>();
     answer_call(&mut solo, Ok(9_u8));
+
+    // The router asks the shard (5) again, but does not call the server (7) that it names.
     solo.request(Question::Tell(Presence { version: 2, role: Role::Leaving, ..host(2) }).write());
     call(&mut solo, "a");
     assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, 7)))), process(2, 5).into());
@@ -123,6 +135,8 @@ fn no_request_goes_to_a_node_that_leaves() {
 fn a_router_exits_only_when_its_peers_know_that_it_leaves() {
     let (mut solo, _) = located::<1>();
     answer_call(&mut solo, Ok(9_u8));
+
+    // The peer confirms after half a second, and the router then lingers for 100 ms.
     solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
     solo.advance(SECOND / 2);
     answer_call(&mut solo, Ok(host(2)));
@@ -136,12 +150,14 @@ fn requests_beyond_a_limit_fail_at_once_and_the_others_wait() {
     let mut solo = Solo::start(KeyRouter::client(options()));
     let long = call(&mut solo, &"k".repeat(MAX_KEY + 1));
     assert_eq!(reply(&mut solo, long), Some(Outcome::Err(KeyedError::KeyTooLong)));
+
     let mut large = KeyedProtocol::<Echo>::write_call("a", SECOND, &9).unwrap().to_vec();
     large.resize(MAX_WAITING_BYTES + 8, 0);
     // This request alone exhausts the limit on bytes. The second half tests the limit on the count.
     solo.request(large);
     let behind = call(&mut solo, "a");
     assert_eq!(reply(&mut solo, behind), Some(Outcome::Err(KeyedError::TooManyWaiting)));
+
     solo.advance(SECOND);
     let requests: Vec<_> = (0..=MAX_WAITING).map(|_| call(&mut solo, "a")).collect();
     let outcomes = [1, 0].map(|back| reply(&mut solo, requests[MAX_WAITING - back]));

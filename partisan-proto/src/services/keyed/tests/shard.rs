@@ -77,10 +77,13 @@ fn a_shard_serves_only_with_its_lease_and_a_fencing_token() {
         let find = solo.request(Question::Find(0).write());
         let early = locate(&mut solo, "a");
         assert_eq!(reply(&mut solo, early), Some(Found::Err(KeyedError::NotRunning)));
+
         give_lease(&mut solo, fence);
         assert_eq!(reply(&mut solo, find), Some(expected));
         assert_eq!(solo.ended().is_some(), fence.is_none());
     }
+
+    // If another process holds the lease, the lookup is sent there.
     let mut solo = acquiring(options());
     let find = solo.request(Question::Find(0).write());
     answer_call(&mut solo, Ok(LeaseReply::Taken(process(2, 7))));
@@ -97,12 +100,15 @@ fn the_next_server_of_a_key_starts_after_the_last_has_exited_and_has_a_greater_t
         [0, 1].map(|_| Some(Found::Ok(process(1, 2))))
     );
     start(&mut *spawned(&mut solo).remove(0), solo.now());
+
     // The server becomes idle and is told to stop, but has not exited yet.
     solo.advance(QUESTION_TIMEOUT);
     let meanwhile = locate(&mut solo, "a");
     assert_eq!((spawned(&mut solo).len(), solo.take_reply(meanwhile)), (0, None));
+
     down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
     assert_eq!(reply(&mut solo, meanwhile), Some(Found::Err(KeyedError::NotRunning)));
+
     locate(&mut solo, "a");
     solo.run();
     // The high bits of a server's token are the shard's token, and the low bits count activations.
@@ -117,10 +123,12 @@ fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
         let mut server = spawned(&mut solo).remove(0);
         on_started(&mut solo, 2);
         solo.advance(QUESTION_TIMEOUT);
+
         let is_stopped_within = |solo: &mut Solo<_>, span| {
             solo.advance(span);
             solo.take_effects().iter().any(|effect| matches!(effect, Effect::Send(_)))
         };
+
         assert!(!is_stopped_within(&mut solo, 3 * SECOND), "it counts as busy so far");
         start(&mut *server, solo.now());
         assert!(!is_stopped_within(&mut solo, SECOND * 3 / 2));
@@ -138,6 +146,8 @@ fn an_idle_server_waits_while_the_call_that_started_it_is_on_its_way() {
         solo.put(Input::Request { reply_to, payload: Question::Locate("a".into()).write() });
         start(&mut *spawned(&mut solo).remove(0), solo.now());
         on_started(&mut solo, 2);
+
+        // The shard asks the router whether its call is still open. Only `true` keeps the server.
         for (answer, should_stop) in [(Ok(true), false), (Ok(true), false), (last_answer, true)] {
             solo.advance(2 * QUESTION_TIMEOUT);
             assert_eq!(answer_call(&mut solo, answer), remote.into());
@@ -154,10 +164,12 @@ fn a_shard_exits_when_its_fencing_tokens_are_exhausted() {
     // Only one token is left, so "a" starts and "b" does not.
     let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
     give_lease(&mut solo, Some(3));
+
     locate(&mut solo, "a");
     let beyond = locate(&mut solo, "b");
     assert!(format!("{:?}", spawned(&mut solo)).contains(&format!("fence: {}", (4 << 20) - 1)));
     assert_eq!(reply(&mut solo, beyond), Some(Found::Err(KeyedError::NotRunning)));
+
     down(&mut solo, 0, process(1, 2), ExitReason::Shutdown);
     assert_eq!(solo.ended(), Some(&ExitReason::Normal));
 }
@@ -166,15 +178,20 @@ fn a_shard_exits_when_its_fencing_tokens_are_exhausted() {
 fn a_start_that_fails_is_not_tried_again_at_once() {
     let mut solo = serving(options());
     let error = Found::Err(KeyedError::Start(ExitReason::Killed));
+
+    // The server never reports its start, so it is killed.
     let first = locate(&mut solo, "a");
     solo.advance(EXPLAIN_AFTER);
     assert_eq!(reply(&mut solo, first), Some(Found::Err(KeyedError::Starting)));
     assert!(is_killed_within(&mut solo, START_TIMEOUT - EXPLAIN_AFTER));
+
+    // One lookup arrives before its exit, and one after.
     let first = locate(&mut solo, "a");
     down(&mut solo, 0, process(1, 2), ExitReason::Killed);
     let second = locate(&mut solo, "a");
     assert_eq!([first, second].map(|it| reply(&mut solo, it)), [Some(error.clone()), Some(error)]);
     assert!(spawned(&mut solo).is_empty());
+
     solo.advance(START_PAUSE);
     locate(&mut solo, "a");
     assert_eq!(spawned(&mut solo).len(), 1);
@@ -194,6 +211,7 @@ fn a_shard_stores_a_bounded_number_of_lookups_and_failures() {
     let lookups: Vec<_> = (0..=MAX_WAITERS).map(|_| locate(&mut solo, "a")).collect();
     let answers = [1, 0].map(|back| reply(&mut solo, lookups[MAX_WAITERS - back]));
     assert_eq!(answers, [None, Some(Found::Err(KeyedError::NotRunning))]);
+
     // One start more than the limit fails. That failure is not stored, so only its key starts
     // again.
     for number in 0..=MAX_FAILURES {
@@ -201,6 +219,7 @@ fn a_shard_stores_a_bounded_number_of_lookups_and_failures() {
         down(&mut solo, 0, process(1, 3 + number as u64), ExitReason::Killed);
     }
     spawned(&mut solo);
+
     for (number, starts) in [(MAX_FAILURES - 1, 0), (MAX_FAILURES, 1)] {
         locate(&mut solo, &format!("{number}"));
         assert_eq!(spawned(&mut solo).len(), starts);
@@ -212,10 +231,12 @@ fn a_shard_keeps_its_lease_until_its_servers_have_exited() {
     let mut solo = serving(options());
     locate(&mut solo, "a");
     on_started(&mut solo, 2);
+
     solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });
     let late = locate(&mut solo, "a");
     assert_eq!(reply(&mut solo, late), Some(Found::Err(KeyedError::NotRunning)));
     assert!(is_killed_within(&mut solo, STOP_TIMEOUT + ABORT_TIMEOUT) && solo.ended().is_none());
+
     down(&mut solo, 0, process(1, 2), ExitReason::Killed);
     assert_eq!(solo.ended(), Some(&ExitReason::Shutdown));
 }
@@ -236,6 +257,7 @@ fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
         let lease = options().lease_name(7).unwrap();
         Solo::start(Shard::new(Instant::ZERO, Arc::clone(&kind), lease, router()))
     };
+
     let mut solo = start();
     give_lease(&mut solo, Some(3));
     locate(&mut solo, "a");
@@ -243,6 +265,7 @@ fn crashes_moves_and_waits_for_votes_are_reported_and_counted() {
     down(&mut solo, 0, process(1, 2), ExitReason::panicked("oh"));
     solo.message(MOVE.write(&true));
     solo.advance(SECOND);
+
     let texts: Vec<_> = reports(&mut solo).iter().map(|report| format!("{report}")).collect();
     let crash = "the server of \"a\" in `echo` ended: panicked: oh";
     assert_eq!(texts, [crash, "shard 7 of `echo` was handed over after 10.0ms"]);
@@ -281,6 +304,7 @@ fn a_shard_whose_move_is_canceled_serves_again() {
     solo.message(MOVE.write(&true));
     let paused = locate(&mut solo, "b");
     assert_eq!(reply(&mut solo, paused), Some(Found::Err(KeyedError::NotRunning)));
+
     solo.message(MOVE.write(&false));
     locate(&mut solo, "b");
     solo.advance(SECOND);
@@ -297,11 +321,13 @@ fn after_a_suspend_servers_start_only_with_votes_from_after_it() {
         start(&mut *server, solo.now());
         !server.is_full()
     };
+
     assert!(starts(&mut solo, "a"));
     solo.advance(10 * SECOND);
     suspend();
     assert!(!starts(&mut solo, "b"));
     solo.message(RENEW.write(&()));
+
     // A renewal lasts for 200 s, and the shard notices the suspend after 11 s.
     for (until, key, is_trusted) in [(200, "c", false), (209, "d", false), (212, "e", true)] {
         solo.advance(SECOND);
@@ -356,6 +382,7 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
         let channel = ChannelId::DEFAULT;
         server.handle(&mut cx, Input::Message { from, channel, payload });
         assert!(matches!(effects.last(), Some(Effect::End(_))));
+
         down(&mut solo, 0, process(1, 2), unserved(process(1, 2)));
         assert_eq!(spawned(&mut solo).len(), starts);
     }
@@ -363,6 +390,7 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
 
 #[test]
 fn a_server_that_waits_for_a_renewal_gets_a_new_grace_period() {
+    // The lease lasts until second 2, and its renewal arrives only after the start timeout.
     let mut solo = acquiring(options().grace(4 * SECOND));
     answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(2))));
     solo.message(write_behind(b"\xFFfence", &Some(3_u64)).unwrap());
@@ -370,6 +398,8 @@ fn a_server_that_waits_for_a_renewal_gets_a_new_grace_period() {
     solo.advance(SECOND);
     let [(number, ..)] = calls(&mut solo)[..] else { panic!("the shard refreshes its lease") };
     assert!(!is_killed_within(&mut solo, START_TIMEOUT));
+
+    // The server now has the 4 s of its grace period.
     let renewal = write_whole(&LeaseReply::Held(Instant::from_secs(200))).unwrap();
     solo.signal(Signal::Answer { number, result: Ok(renewal) });
     assert!(!is_killed_within(&mut solo, 3 * SECOND));

@@ -170,6 +170,7 @@ impl LeaseServer {
         if *tries > 2 && now.since(*since) >= SPLIT_VOTE_TIMEOUT.min(length / 2) {
             return false;
         }
+
         let delay = round_trip.max(MIN_BACKOFF * *tries).min(length / 32);
         claim.due = now + delay * if yields { 4 } else { 1 };
         claim.stale_round = self.rounds.last();

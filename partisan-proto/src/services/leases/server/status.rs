@@ -19,10 +19,12 @@ impl LeaseServer {
         if mem::take(&mut rounds.peers.needs_token_sync) && rounds.options().previous.is_some() {
             self.fences.sync(cx.now(), cx.now());
         }
+
         let is_newly_contradicted = rounds.conflicts.update(cx.now(), &mut rounds.peers);
         if !is_newly_contradicted {
             return;
         }
+
         for (name, claim) in self.claims.iter_mut() {
             if let State::Holder { renewed } = claim.state {
                 self.by_wall_time.remove(&(renewed.wall, name.clone()));
@@ -45,6 +47,7 @@ impl LeaseServer {
         let voting_starts = self.rounds.votes.starts_at();
         self.has_met_voters =
             self.has_met_voters || (peers.name.is_some() && missing_voters(peers).is_none());
+
         // A reconfiguration that this node does not know of may have made it a voter. Assume so during the
         // startup wait, unless a voter has said otherwise.
         let may_be_voter = now < voting_starts && peers.is_counted != Some(false);
@@ -52,10 +55,12 @@ impl LeaseServer {
             (peers.options.is_voter(peers.me) || may_be_voter).then_some(voting_starts);
         let voters = peers.quorum.nodes().to_vec();
         let condition = Condition { votes_from, status: self.status(now), voters };
+
         if self.reported.as_ref() != Some(&condition) {
             Order::Condition(condition.clone()).give(cx);
             self.reported = Some(condition);
         }
+
         let overdue = self.fences.overdue_at(&peers.options);
         let times = [Some(voting_starts), self.rounds.conflicts.ends_at, peers.compare.at, overdue];
         times.into_iter().flatten().filter(|at| *at > now).min()

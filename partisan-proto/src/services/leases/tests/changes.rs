@@ -47,6 +47,7 @@ fn options_keep_their_encoding_and_lose_nothing() {
         let written = write_whole(&options).unwrap();
         assert_eq!((hex(&written).as_str(), read_whole(&written)), (bytes, Ok(options)));
     }
+
     let name = NodeName::new("a@h").unwrap();
     let introduction = Introduction {
         options: options(&[2]),
@@ -73,12 +74,16 @@ fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them()
     let new = options(&[4, 5, 6]);
     let both = new.clone().previous(old.clone());
     for own in [&both, &new] {
+        // Of the new voters, only 6 has dropped the previous ones.
         let early = peers(7, own, &[(&[4, 5], Some(&both)), (&[6], Some(&new))]);
         assert!(!is_quorum(&early, &[1, 4, 5, 6]) && !is_quorum(&early, &[1, 2, 3, 6]));
         assert!(is_quorum(&early, &[1, 2, 4, 6]));
+
+        // Now 5 has dropped them too.
         let late = peers(7, own, &[(&[4], Some(&both)), (&[5, 6], Some(&new))]);
         assert!(is_quorum(&late, &[5, 6]) && !is_quorum(&late, &[4, 5]));
     }
+
     assert!(is_quorum(&peers(7, &old, &[(&[1, 2, 3], Some(&both))]), &[1, 2]));
 }
 
@@ -92,6 +97,7 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
         false => options(&[current]).previous(options(&[previous])),
     };
     let all: Vec<_> = (0..9).map(|it| of((1 + it / 3, 1 + it % 3))).collect();
+
     // `mix` has one base-9 digit per node. By symmetry, node 5 needs only the first two options.
     for mix in 0..2 * 9_usize.pow(4) {
         let nodes = [0, 1, 2, 3, 4].map(|place| &all[mix / 9_usize.pow(place) % 9]);
@@ -105,12 +111,14 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
             }
             view
         };
+
         let votes_for = |voter: u64, candidate| {
             let mut view = view(voter);
             let mut conflicts = Conflicts::default();
             !conflicts.update(at(0), &mut view) && conflicts.allows(&view, own(candidate))
         };
         let candidates = [4, 5].map(|node| (node, view(node)));
+
         // Bit n of `split` says for which candidate voter n + 1 votes. Each gets at least one vote.
         for split in 1..7 {
             let voters_of =
@@ -138,6 +146,8 @@ fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
     let taken = Verdict::Taken(candidate(9, 1));
     let has_won = Outcome::Taken(process(9));
     let is_split = Outcome::Split(rival);
+
+    // The previous voters 1 and 2 vote for node 9, whose options vary. Voter 3 votes for node 7.
     for (theirs, expected) in [(&old, has_won), (&both, is_split), (&new, is_split)] {
         let mut tally = Tally::default();
         let verdicts = (1..).map(NodeId::from_u64).zip([taken, taken, Verdict::Yes]);
@@ -152,6 +162,7 @@ fn only_a_cluster_with_a_majority_of_its_own_voters_contradicts() {
     let theirs = options(&[4, 5, 6]);
     let lone = options(&[4]);
     let both = theirs.clone().previous(ours.clone());
+
     // Each row has some peers, their options, and whether they contradict this node.
     let cases: [(&[u64], _, _); 7] = [
         (&[4, 5], Some(&theirs), true),
@@ -183,6 +194,7 @@ fn a_contradiction_outlasts_its_nodes_by_a_lease() {
     let mut peers = peers(1, &ours, &[(&[4, 5], Some(&theirs))]);
     let mut conflicts = Conflicts::default();
     assert!(conflicts.update(at(0), &mut peers));
+
     peers.set(NodeId::from_u64(4), None);
     // The contradiction ends at second 1, and blocks votes for one more lease of 8 s.
     let allows =
@@ -195,6 +207,8 @@ fn a_voter_with_both_options_refuses_a_node_that_the_new_voters_contradict() {
     let old = options(&[1]);
     let new = options(&[4, 5]);
     let both = new.clone().previous(old.clone());
+
+    // One of the two new voters is not a majority of them, but both are.
     let allows =
         |voters| Conflicts::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);
     assert_eq!([allows(&[4]), allows(&[4, 5])], [true, false]);

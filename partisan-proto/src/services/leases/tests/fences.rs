@@ -47,6 +47,8 @@ fn recovered_token(voters: u64, reports: &[TokenReport]) -> Option<u64> {
 fn a_voter_needs_enough_others_to_intersect_every_majority() {
     let kept = TokenReport::Kept;
     let lost = |number| TokenReport::Lost(server(number));
+
+    // It needs the tokens of two others among three voters, and of three among five.
     assert_eq!(recovered_token(3, &[kept(700)]), None);
     assert_eq!(recovered_token(3, &[kept(700), kept(900)]), Some(900));
     assert_eq!(recovered_token(5, &[kept(700), kept(900), lost(4)]), None);
@@ -60,6 +62,8 @@ fn a_majority_without_tokens_starts_above_its_incarnations() {
         recovered_token(3, &[TokenReport::Lost(server(2)), TokenReport::Kept(900)]),
         Some(900)
     );
+
+    // Server 1 has started anew together with server 2, so its report suffices only for that one.
     let first = recover(three_voters(), &[TokenReport::Lost(server(2))]);
     assert_eq!(
         recovered_token(3, &[first.report(server(1), server(2))]),
@@ -74,13 +78,17 @@ fn new_voters_start_above_the_token_of_the_previous_ones() {
     let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
     let kept = TokenReport::Kept;
     let lost = TokenReport::Lost(server(2));
+
+    // The reports come from the new voter 2, and from the previous voters 3 and 4.
     assert_eq!(recover(both(), &[lost, kept(700)]).get(), None);
     assert_eq!(recover(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
 }
 
 #[test]
 fn a_token_that_is_older_than_the_wall_clock_is_not_used() {
+    // The wall clock is the incarnation of server 1, which is 100.
     assert_eq!(recovered_token(3, &[TokenReport::Kept(7), TokenReport::Kept(9)]), Some(100));
+
     for (stored, expected) in [(7, 100), (700, 700)] {
         let store = Server::Function(NodeId::from_u64(1), name());
         let mut highest = HighestToken::with_store(store, Some(stored));
@@ -161,12 +169,16 @@ impl Voter {
 #[test]
 fn a_token_is_issued_only_to_the_holder_and_only_once_it_is_persisted() {
     let mut voter = Voter::start(Some(500));
+
+    // The first request names a process without the lease, and is refused. The second waits.
     voter.ask(server(9));
     voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH / 4), [None]);
+
     // The voter reserves a block of 256 tokens above the stored one.
     assert_eq!(voter.store(Ok(())), 756);
     let [Some(first @ 501..756)] = voter.replies(LENGTH / 8)[..] else { panic!() };
+
     voter.ask(voter.solo.other());
     assert_eq!(voter.replies(Duration::ZERO), [Some(first + 1)]);
 }
@@ -175,6 +187,7 @@ fn a_token_is_issued_only_to_the_holder_and_only_once_it_is_persisted() {
 fn a_voter_confirms_a_token_only_for_the_process_that_has_its_vote() {
     let mut voter = Voter::start(Some(500));
     voter.replies(Duration::ZERO);
+
     let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.solo.other())]);
     let content = Bounded::from_first(write_question(&question));
     assert!(read_whole::<rounds::Question>(&content).is_err(), "no question about votes");
@@ -189,6 +202,7 @@ fn a_voter_confirms_a_token_only_for_the_process_that_has_its_vote() {
 fn a_failed_write_issues_no_token_and_is_retried() {
     let mut voter = Voter::start(None);
     voter.replies(Duration::ZERO);
+
     voter.store(Err(CallError::Timeout));
     voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
@@ -200,6 +214,7 @@ fn the_maximum_token_is_never_exceeded() {
     let mut voter = Voter::start(Some(MAX_FENCE));
     voter.replies(Duration::ZERO);
     voter.store(Ok(()));
+
     voter.ask(voter.solo.other());
     assert_eq!(voter.replies(LENGTH * 5 / 8), [None]);
 }
@@ -216,6 +231,7 @@ fn a_voter_without_its_token_votes_but_confirms_no_token() {
     let vote = solo.request(ServerRef::<LeaseServer>::write_call(&call).unwrap());
     solo.run();
     assert_eq!(read_whole(&solo.take_reply(vote).unwrap().unwrap()), Ok(LeaseReply::Done));
+
     let content = write_question(&Question::Raise(0, vec![(name(), server(2))]));
     let message =
         LeaseMessage { round: u64::MAX, is_answer: false, content: Bounded::from_first(content) };
@@ -232,6 +248,7 @@ fn a_holder_whose_token_is_not_confirmed_requests_votes_immediately() {
     solo.request(
         ServerRef::<LeaseServer>::write_call(&LeaseCall::Acquire(name.clone(), holder)).unwrap(),
     );
+
     let calls = |solo: &mut Solo<_>| {
         solo.advance(Duration::from_millis(1));
         let numbers = solo.take_effects().into_iter().filter_map(|effect| match effect {
@@ -240,9 +257,12 @@ fn a_holder_whose_token_is_not_confirmed_requests_votes_immediately() {
         });
         numbers.collect::<Vec<_>>()
     };
+
+    // With its own vote, one more wins the lease.
     let number = calls(&mut solo)[0];
     solo.signal(Signal::Answer { number, result: Ok(write_whole(&LeaseReply::Done).unwrap()) });
     assert_eq!(calls(&mut solo), []);
+
     solo.message(FenceRequest { name, holder, reply_to: holder }.write());
     // The request for a token causes a call to each of the two other voters.
     assert_eq!(calls(&mut solo).len(), 2);

@@ -59,10 +59,12 @@ fn a_vote_belongs_to_one_process_until_it_expires() {
     assert_eq!(votes.ask(at(15), &name, holder(1, 2)), Verdict::Yes);
     assert_eq!(votes.ask(at(22), &name, candidate(2, 1)), Verdict::Taken(holder(1, 2)));
     assert_eq!(votes.ask(at(23), &name, candidate(2, 1)), Verdict::Yes);
+
     // A release of an earlier attempt, or by another process, has no effect.
     votes.release(&name, process(2), 0);
     votes.release(&name, process(1), 9);
     assert_eq!(votes.owner(at(24), &name), Some(candidate(2, 1)), "this was for others");
+
     let other = ProcessName::new("other").unwrap();
     assert_eq!(votes.ask(at(24), &other, candidate(1, 3)), Verdict::Unavailable, "the limit");
     votes.release(&name, process(2), 1);
@@ -73,6 +75,8 @@ fn a_vote_belongs_to_one_process_until_it_expires() {
 fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
     let mut votes = Votes::new(at(8), LENGTH, 1);
     let name = name();
+
+    // Attempt 1 of the same process, and its release, arrive after attempt 2.
     votes.ask(at(9), &name, candidate(1, 2));
     votes.ask(at(9), &name, candidate(1, 1));
     votes.release(&name, process(1), 1);
@@ -102,6 +106,8 @@ fn only_an_elected_process_is_named() {
     let taken = Verdict::Taken;
     let first = taken(candidate(1, 1));
     let again = taken(candidate(1, 2));
+
+    // Two votes elect a process only if they are for the same attempt, or it is a holder.
     assert_eq!(outcome([yes, first, first]), Outcome::Taken(process(1)));
     assert_eq!(outcome([yes, first, taken(holder(1, 2))]), Outcome::Taken(process(1)));
     assert_eq!(outcome([yes, first, again]), Outcome::Split(candidate(1, 1)));
@@ -197,6 +203,7 @@ fn two_of_three_votes_are_enough_and_one_is_not() {
         server.answer(calls, replies);
         assert_eq!(server.reply(request), Some(expected));
     }
+
     let request = server.ask(&LeaseCall::Holder(name()));
     assert_eq!(server.reply(request), Some(LeaseReply::Taken(server.solo.other())));
 }
@@ -207,6 +214,7 @@ fn a_second_request_shares_the_votes_of_the_first() {
     let requests = [server.acquire(), server.acquire()];
     let (calls, ..) = server.effects();
     server.answer(calls, [YES, YES, None]);
+
     for request in requests {
         assert!(matches!(server.reply(request), Some(LeaseReply::Held(_))));
     }
@@ -218,8 +226,11 @@ fn released_votes_do_not_count_for_the_next_request() {
     let mut server = Server::start(&[2, 3, 4]);
     let first = server.acquire();
     let (calls, ..) = server.effects();
+
     server.ask(&LeaseCall::Release(name(), server.solo.other()));
     assert_eq!(server.reply(first), Some(LeaseReply::Unavailable));
+
+    // The votes for the first request arrive only after the second has begun.
     let second = server.acquire();
     server.answer(calls, [YES, YES, YES]);
     assert_eq!(server.reply(second), None);
@@ -234,11 +245,13 @@ fn the_votes_of_a_killed_holder_are_released_when_its_time_expires() {
         server.acquire();
         let (calls, monitors, _) = server.effects();
         server.answer(calls, [YES, YES, YES]);
+
         server.solo.advance(Duration::from_secs(killed_at));
         let target = server.solo.other().into();
         let reason = ExitReason::Killed;
         server.solo.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
         server.solo.run();
+
         // A release is one cast to each of the three voters.
         while server.effects().2 != 3 {
             assert!(server.solo.now() < at(released_at));
@@ -257,6 +270,7 @@ fn the_leases_of_a_node_are_limited_as_documented() {
         let name = ProcessName::new(&format!("{number:05}")).unwrap();
         let request = server.ask(&LeaseCall::Acquire(name, server.solo.other()));
         let reply = server.reply(request).unwrap();
+        // Acquired at second 8, a lease is usable for 7/8 of its length.
         let held = LeaseReply::Held(at(15));
         assert_eq!(reply, if number < MAX_LEASES { held } else { LeaseReply::Full });
         server.solo.take_effects();

@@ -56,6 +56,7 @@ impl DirectDelivery for State {
         if is_waiting || forwarder.subscribers.len() > MAX_DIRECT_SUBSCRIBERS {
             return false;
         }
+
         let bytes = message.len();
         forwarder.deliver_run(mailboxes, from, message, |it| !it.must_confirm(now, bytes)).is_some()
     }
@@ -178,9 +179,11 @@ mod tests {
         let mut topic = Topic::new(2, WhenFull::Miss);
         // The fast path takes only the next publication, and makes one copy per subscriber.
         assert_eq!([2, 1, 1, 2].map(|number| topic.deliver(number, 1)), [0, 2, 0, 2]);
+
         topic.put(publication(3, 1));
         assert_eq!(topic.bench.take(7).len(), 2, "publications 0 and 3, and no notice of a loss");
         assert_eq!(topic.deliver(4, 1), 2);
+
         topic.put(publication(6, 1));
         assert_eq!(topic.deliver(5, 1), 0, "only the process can release publication 6");
     }
@@ -193,6 +196,7 @@ mod tests {
             assert_eq!(topic.deliver(1, 1), 0);
             topic.put(publication(1, 1));
             assert_eq!(topic.forwarder.is_full(), when_full == WhenFull::Wait);
+
             topic.bench.full.clear();
             assert_eq!(topic.deliver(2, 1), 0);
         }
@@ -201,8 +205,11 @@ mod tests {
     #[test]
     fn a_publication_that_needs_a_confirmation_is_left_to_the_process() {
         let mut topic = Topic::new(1, WhenFull::Miss);
+
+        // The second publication brings the bytes up to `PROGRESS_BYTES`.
         assert_eq!([1, 2].map(|number| topic.deliver(number, PROGRESS_BYTES / 2)), [1, 0]);
         topic.put(publication(2, PROGRESS_BYTES / 2));
+        // The one effect is the confirmation.
         assert_eq!(topic.bench.effects.len(), 1);
         assert_eq!(topic.deliver(3, PROGRESS_BYTES), 1, "the next one is not due yet");
     }
@@ -237,6 +244,7 @@ mod tests {
         check(|| {
             let Topic { forwarder, .. } = Topic::new(1, WhenFull::Miss);
             let mailbox = Arc::new(Mailbox::default());
+
             // Each thread tries a connection's fast path, and falls back to the process.
             let threads = [1, 2, 2].map(|number: usize| {
                 let mut forwarder =
@@ -265,10 +273,12 @@ mod tests {
                     forwarder.handle(&mut cx.offering(&mut offer), input);
                 }
             });
+
             let [first, second, mut duplicate] = threads;
             let threads = [spawn(first), spawn(second)];
             duplicate();
             threads.into_iter().for_each(|thread| thread.join().unwrap());
+            // The length of each publication is its number.
             assert_eq!(*mailbox.0.lock(), [1, 2]);
         });
     }

@@ -123,11 +123,13 @@ impl TopicServer {
         if !self.search.is_due() || self.discovery.is_alone() || is_opening() {
             return;
         }
+
         for (server, peer) in &mut self.peers {
             if peer.can_use_round() && !self.discovery.is_direct(server.node) {
                 peer.round_state.on_asked(cx.now(), cx.rtt());
             }
         }
+
         self.search = Search::Sent { round: self.rounds.last + 1, at: cx.now() };
         self.send_round(cx, Some(self.subscriptions.interests.changes(0)), Vec::new());
         self.rounds.last_for_all = self.rounds.last;
@@ -317,6 +319,7 @@ impl TopicServer {
         if self.discovery.is_connected(from) {
             self.aggregation.add_child(from);
         }
+
         let heard = self.peers.get(&report.to).map(|peer| peer.round_state.heard);
         // A child's answer may arrive before the round itself reaches this server.
         let may_begin = heard.is_some_and(|(round, _)| round < report.round);

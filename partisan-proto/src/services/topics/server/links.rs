@@ -92,6 +92,7 @@ impl TopicServer {
             if self.departed.len() >= MAX_SERVERS {
                 self.report_departed(cx, Instant::FAR_FUTURE);
             }
+
             let mut peer = Peer::new(self.epochs.current());
             peer.is_stranger =
                 !self.rounds.is_declared_dead(server) && !self.absent.contains(server.node);
@@ -99,12 +100,14 @@ impl TopicServer {
                 peer.round_state.held_until =
                     Some(self.rounds.on_peer_added(cx.now(), cx.rtt(), server));
             }
+
             if !self.absent.take_returned(server)
                 && peer.is_stranger
                 && self.may_have_unknown_predecessor(cx, server)
             {
                 self.restarts.check_stranger(cx.now(), server.node);
             }
+
             self.peers.insert(server, peer);
             self.on_returned(cx, server.node, Some(server));
         }
@@ -159,6 +162,7 @@ impl TopicServer {
             self.discovery.remove_provisional(*server);
             // The node may already run a new server.
             self.discovery.start_check(now, Self::on(server.node));
+
             let departed = Departed {
                 peer_epoch: peer.peer_epoch,
                 due: now + self.rtt.dial(TICK),
@@ -200,12 +204,14 @@ impl TopicServer {
             if watermarks.is_none() && peer_on(&self.peers, server.node).is_none() {
                 self.subscriptions.report_gap_if(cx, self.absent.add(server.node, Absence::Lost));
             }
+
             let forwarders = self.subscriptions.forwarders();
             let watermarks = watermarks.iter().flatten();
             for (serial, stamp) in watermarks.filter(|(serial, _)| forwarders.contains(serial)) {
                 let forwarder = ProcessId { serial: *serial, ..cx.me() };
                 cx.send(&forwarder.into(), ForwarderMessage::Watermark(*stamp).write());
             }
+
             self.subscriptions.notify(cx, (*gaps_after, *gaps_up_to), &ForwarderMessage::Gap);
             self.subscriptions.notify_all(cx, &ForwarderMessage::Gone(Run::of(*server)));
             false
@@ -253,6 +259,7 @@ impl TopicServer {
         let is_due = peer.is_due(cx.now(), interests);
         let (batch, policies) =
             is_due.then(|| peer.next_batch(cx.now(), cx.rtt(), interests)).flatten().unzip();
+
         let link = peer.link(cx.me(), self.audiences.may_have_missed(server));
         let message = if peer.has_details() {
             let policies = policies.unwrap_or_default();
@@ -361,6 +368,7 @@ impl TopicServer {
         if peer_on(&self.peers, node).is_some() || self.absent.has_stopped(server) {
             self.discovery.identify(cx, node);
         }
+
         if self.discovery.is_connected(node) || self.discovery.is_listed(server) {
             self.add_peer(cx, server);
         } else if !self.rounds.is_declared_dead(server) && peer_on(&self.peers, node).is_none() {

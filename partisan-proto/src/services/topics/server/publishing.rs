@@ -270,10 +270,12 @@ fn way_to(
     let Some(peer) = peers.get_mut(&receiver.server) else {
         return window.map_or(CopyWay::Direct, |_| CopyWay::Later);
     };
+
     let when_full = policy(receiver, peer);
     if !peer.progress.can_dial() && !discovery.is_connected(receiver.server.node) {
         return peer.progress.relay(now, rtt, when_full);
     }
+
     let Some(unseen_bytes) = window else { return CopyWay::Direct };
     let obstacle = Obstacle { lane: None, unseen_bytes, has_waited: true };
     match peer.progress.poll_stall(now, rtt, when_full, obstacle) {

@@ -43,6 +43,7 @@ fn the_messages_between_nodes_never_change() {
             .iter()
             .all(|message| ServerMessage::read(&message.write()).as_ref() == Some(message))
     );
+
     let payloads = [
         ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
         ("server", Caller::write(&TopicReply::Server(from)).unwrap()),

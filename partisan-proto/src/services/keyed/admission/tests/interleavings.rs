@@ -40,6 +40,7 @@ fn a_job_that_arrives_while_another_completes_is_admitted_or_woken() {
     check(|| {
         let [one, other] = kinds();
         let running = request(&mut Bench::new(), &one, Stage::Start);
+
         let ending = spawn(move || {
             let mut bench = Bench::new();
             bench.step(|cx| running.finish(cx, Outcome::InTime));
@@ -47,6 +48,7 @@ fn a_job_that_arrives_while_another_completes_is_admitted_or_woken() {
         });
         let ticket = request(&mut Bench::new(), &other, Stage::Start);
         let was_admitted = ticket.is_admitted();
+
         let mut bench = ending.join().unwrap();
         assert!(ticket.is_admitted());
         assert!(was_admitted || has_woken(&mut bench, &ticket));
@@ -58,10 +60,12 @@ fn the_router_reassigns_the_permit_of_a_killed_job() {
     check(|| {
         let [one, other] = kinds();
         let running = request(&mut Bench::new(), &one, Stage::Start);
+
         let killed = spawn(move || drop(running));
         let mut bench = Bench::new();
         let ticket = request(&mut bench, &other, Stage::Start);
         killed.join().unwrap();
+
         if !ticket.is_admitted() {
             assert!(
                 bench.effects.iter().any(|it| matches!(it, Effect::Send(_))),
@@ -79,6 +83,7 @@ fn stops_of_two_kinds_do_not_deadlock() {
     check(|| {
         let [one, other] = kinds();
         let stops = [&one, &other].map(|kind| request(&mut Bench::new(), kind, Stage::Stop));
+
         let [killed, finished] = stops;
         let killed = spawn(move || {
             killed.grace_end();
@@ -86,6 +91,7 @@ fn stops_of_two_kinds_do_not_deadlock() {
         });
         Bench::new().step(|cx| finished.finish(cx, Outcome::InTime));
         killed.join().unwrap();
+
         assert!(
             request(&mut Bench::new(), &one, Stage::Start).is_admitted(),
             "a permit has leaked"
