@@ -95,6 +95,7 @@ impl Endpoint {
         }
     }
 
+    /// Passes the collected broadcasts of a connection to the node, and empties the list.
     fn receive_broadcasts(
         &mut self,
         id: ConnectionId,

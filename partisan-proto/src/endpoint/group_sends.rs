@@ -185,11 +185,13 @@ impl Endpoint {
         // Start a round only after the last one completes. Arm the timer only while copies wait.
         let is_due = recheck_at.take_if(|at| *at <= self.now).is_some() && rechecks.is_empty();
         *recheck_at = recheck_at.or(Some(self.now + RECHECK)).filter(|_| !waiting.is_empty());
+
         let oldest_copies = waiting.values().take_while(|_| is_due).filter_map(|copies| {
             let (ticket, recipient) = copies.front()?;
             let GroupSend { fanout, group, .. } = all.get(ticket)?;
             Some((fanout.recheck(recipient)?, (group.clone(), recipient.process)))
         });
+
         for (request, member) in oldest_copies.collect::<Vec<_>>() {
             let ticket = self.ticket();
             self.group_sends.rechecks.insert(ticket, member);
@@ -210,6 +212,7 @@ impl Endpoint {
         }
     }
 
+    /// Begins a send or an offer to a group. An early error becomes the outcome of the handle.
     fn send_fanout(
         &mut self,
         now: Instant,
@@ -320,6 +323,7 @@ impl Endpoint {
                 !copies.is_empty()
             });
         }
+
         // `unsent` is `None` if the recipient lookup has not returned, so the send has timed out.
         let outcome = unsent.map(|_| Box::new(fanout.into_outcome()) as _);
         if outcome.is_none() {
@@ -330,9 +334,12 @@ impl Endpoint {
 
     fn remove_send(&mut self, ticket: Ticket) -> Option<GroupSend> {
         let send = self.group_sends.all.remove(&ticket)?;
+
+        // A group's last send removes its entry in `loads`.
         let (count, load) = self.group_sends.loads.remove(&send.group)?;
         let rest = (count > 1).then(|| (send.group.clone(), (count - 1, load - send.bytes)));
         self.group_sends.loads.extend(rest);
+
         if let Some(receipts) = send.receipts {
             self.end(self.now, receipts, ExitReason::Normal);
             self.group_sends.offers.remove(&receipts.serial);

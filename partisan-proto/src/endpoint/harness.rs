@@ -213,23 +213,27 @@ impl Harness {
             network.start(|options| self.configure(node, options))?;
             clients.push(self.spawn_all(&mut network, node)?);
         }
+
         let now = network.now();
         network[1].join(now, Contact::at(Network::address(0)))?;
         network.run_at_most(SETTLE_TIME, MAX_TURNS);
         if network[0].node().routes().peer(network[1].id()).is_none() {
             return Err(HarnessError::NotConnected);
         }
+
         let mut run = Run { harness: self, network, clients, data: Unstructured::new(input) };
         for _ in 0..MAX_STEPS {
             let step = (!run.data.is_empty()).then(|| run.data.arbitrary());
             let Some(Ok(step)) = step else { break };
             run.step(step)?;
         }
+
         run.network.resume_all();
         run.network.run_at_most(SETTLE_TIME, MAX_TURNS);
         Ok(run.network)
     }
 
+    /// Adds an actor to test, with the generators of its messages and calls.
     fn program<A: Actor + 'static>(
         mut self,
         name: ProcessName,
@@ -332,16 +336,20 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Sends a generated message, call or exit signal from a client to one of the programs.
     fn request(&mut self, request: ClientAction, operation: Operation) {
         let programs = &self.harness.programs;
         let Some(place) = usize::from(request.program).checked_rem(programs.len()) else { return };
         let Program { name, message, call, .. } = &programs[place];
+
         let generate = match operation {
+            // One payload in four is arbitrary bytes instead of a typed value.
             _ if request.typed % 4 == 3 => generate_bytes,
             Operation::Call(_) => *call,
             Operation::Send | Operation::Exit(_) => *message,
         };
         let Some(payload) = generate(&mut self.data) else { return };
+
         let target = Target::Name(self.network[request.to.into()].id(), name.clone());
         let from = usize::from(request.from);
         let now = self.network.now();

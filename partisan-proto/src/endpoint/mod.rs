@@ -350,6 +350,7 @@ impl Endpoint {
         if !is_idle || has_activity || self.has_freed_capacity || !self.next_reads.is_empty() {
             return Some(self.now);
         }
+
         let timers = [
             self.out.wake_at.map(|(at, _)| at),
             self.host.wake_at(),
@@ -360,6 +361,7 @@ impl Endpoint {
             self.group_sends.wake_at(),
             self.requests.wake_at(),
         ];
+
         let admission_deadlines =
             self.blocked.iter().map(|id| self.connections.get(id)?.admission_deadline);
         timers.into_iter().chain(admission_deadlines).flatten().min()
@@ -470,6 +472,8 @@ impl Endpoint {
         self.node.is_stopping() && self.connections.is_empty() && self.io.is_empty()
     }
 
+    /// Derives the node's encryption keys from its current and previous secret. Warns with
+    /// `NotEncrypting` if the node has a secret but does not encrypt.
     fn use_secrets(&mut self) {
         match &self.encryptor {
             Some(encryptor) => {

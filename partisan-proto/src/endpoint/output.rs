@@ -160,10 +160,12 @@ mod tests {
 
     #[test]
     fn overflow_is_reported_as_missed_in_order_and_mandatory_events_are_kept() {
+        // There is capacity for one event. Only `push` may exceed it.
         let mut events = Events::new(1);
         (0..3).for_each(|_| events.offer(NotEncrypting));
         events.push(Writable);
         events.offer(NotEncrypting);
+
         let all: alloc::vec::Vec<_> = core::iter::from_fn(|| events.pop()).collect();
         assert_eq!(all, [NotEncrypting, Missed(2), Writable, Missed(1)]);
         assert!(events.is_empty());

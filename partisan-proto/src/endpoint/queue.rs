@@ -53,6 +53,7 @@ impl SendQueue {
                 self.control.len() - before
             });
         }
+
         let start = self.payloads.len();
         wire::encode(frame, &mut self.payloads);
         let mut compressed = Vec::new();
@@ -60,6 +61,7 @@ impl SendQueue {
             self.payloads.truncate(start);
             self.payloads.extend_from_slice(&compressed);
         }
+
         self.shares.on_queued(Share::of(frame), self.payloads.len() - start);
         true
     }
@@ -115,15 +117,19 @@ mod tests {
         };
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         let mut queue = SendQueue::new(QueueLimits::default());
+
+        // The socket takes three bytes of the first message before the other frames are queued.
         queue.enqueue(&message("begun"), false);
         let mut wire = BytesMut::from(&queue.front()[..3]);
         queue.consume(3);
         queue.enqueue(&message("waits"), false);
         queue.enqueue(&ping, false);
+
         while let Some(&byte) = queue.front().first() {
             wire.extend_from_slice(&[byte]);
             queue.consume(1);
         }
+
         for frame in [message("begun"), ping, message("waits")] {
             assert_eq!(wire::decode(&mut wire, 1 << 10), Ok(Decoded::Frame(frame)));
         }

@@ -224,6 +224,7 @@ impl Endpoint {
                 result = self.start_service(self.now, service.clone()).map(drop);
             }
         }
+
         match result {
             Ok(()) => self.call(ticket, Box::new(request)),
             Err(error) => self.on_outcome(ticket, Err(error.into())),
@@ -240,6 +241,7 @@ impl Endpoint {
                     self.on_answer(number, result);
                 }
             }
+
             // A completed call may unblock the keyed calls that were paused behind it.
             self.resume_paused_calls();
             if self.is_down(caller) {
@@ -252,6 +254,7 @@ impl Endpoint {
                 self.requests.caller = None;
             }
         }
+
         self.poll_group_sends();
     }
 
@@ -269,11 +272,13 @@ impl Endpoint {
         }
     }
 
+    /// Makes the next call of a request. One for a keyed server may bypass its router.
     fn call(&mut self, ticket: Ticket, request: Box<dyn AnyRequest>) {
         let (server, payload, timeout) = match request.write(self.id()) {
             Ok(call) => call,
             Err(error) => return self.on_outcome(ticket, Err(error)),
         };
+
         // Once a router has exited, its location cache is stale and must not be used.
         let keyed = match server {
             Target::Process(router) if !self.is_down(router) => {
@@ -282,6 +287,7 @@ impl Endpoint {
             }
             _ => None,
         };
+
         match keyed {
             Some((router, attempt)) => self.call_key(ticket, request, router, attempt),
             None => {
@@ -290,6 +296,7 @@ impl Endpoint {
         }
     }
 
+    /// Sends one attempt of a call to a keyed server, or pauses it.
     fn call_key(
         &mut self,
         ticket: Ticket,
@@ -330,6 +337,8 @@ impl Endpoint {
         }
     }
 
+    /// Makes one call for a request, and keeps the request open until the answer. If the call
+    /// cannot be made, the request fails.
     fn send_call(&mut self, open: OpenRequest, server: Target, payload: Bytes, timeout: Duration) {
         let number = self.act_as_caller(|cx| {
             cx.set_trace(open.request.trace());
@@ -350,6 +359,7 @@ impl Endpoint {
         else {
             return;
         };
+
         if let Some((router, attempt)) = keyed
             && let Some(calls) = self.requests.keyed.get_mut(&router)
         {
@@ -358,9 +368,11 @@ impl Endpoint {
                 Verdict::Retry(attempt) => return self.call_key(ticket, request, router, attempt),
             };
         }
+
         self.continue_request(ticket, request, answer);
     }
 
+    /// Passes an answer to its request, which either completes or makes another call.
     fn continue_request(
         &mut self,
         ticket: Ticket,
@@ -393,6 +405,7 @@ impl Endpoint {
         }
     }
 
+    /// Runs `code` as the process that makes the calls of requests. It is attached on first use.
     fn act_as_caller<R>(
         &mut self,
         code: impl FnOnce(&mut ActorContext<'_>) -> R,

@@ -139,6 +139,7 @@ impl Endpoint {
         if KeyRouter::needs_groups(self.node.config()) {
             self.start_service(now, Service::Groups)?;
         }
+
         let options = SpawnOptions { name: Some(name), trap_exit: true, ..SpawnOptions::default() };
         let calls = router.direct_calls();
         let router = self.spawn(now, router.sharing_limits(&self.keyed_limits), options)?;

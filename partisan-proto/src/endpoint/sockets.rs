@@ -149,9 +149,11 @@ impl Endpoint {
             Ok(Some(binding)) => self.handle(Event::Secured { connection: id, binding }),
             Err(error) => return self.fail(id, CloseReason::Tls(error)),
         }
+
         self.process_frames(id);
         // TLS may have produced output of its own, such as a handshake message.
         self.request_write(id);
+
         // Report progress within a large message, so that keep-alive does not suspect the peer.
         if let Some(connection) = self.connections.get_mut(&id)
             && connection.is_busy
@@ -229,6 +231,7 @@ impl Endpoint {
             Phase::Open | Phase::Dialing { .. } => return self.release(id),
             Phase::Flushing { .. } | Phase::Lingering => return,
         }
+
         self.set_deadline(id, Some(self.now + self.limits.flush_deadline));
         self.blocked.remove(&id);
         // Keep reading, to see when the peer closes its side.

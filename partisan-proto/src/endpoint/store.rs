@@ -86,6 +86,7 @@ impl Endpoint {
         self.store();
     }
 
+    /// Asks the driver to store the membership snapshot together with the fencing token.
     fn store(&mut self) {
         let name = self.node.spec().name();
         let incarnation = self.node.instance().incarnation;
@@ -95,6 +96,7 @@ impl Endpoint {
             joined: incarnation,
             entries: Vec::new(),
         };
+
         // Append the fencing token, if there is one, to the snapshot as a fake removed node.
         let with_fence = self.store.fence.and_then(|fence| {
             let membership = self.store.membership.as_deref();
@@ -104,6 +106,7 @@ impl Endpoint {
             snapshot.entries.push(Entry { node, removed, presence: None });
             Some(snapshot.encode())
         });
+
         // Only the newest state matters.
         self.io.retain(|io| !matches!(io, Io::Store(_)));
         self.io.extend(with_fence.or_else(|| self.store.membership.clone()).map(Io::Store));

@@ -114,6 +114,7 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
     let now = net.now();
     let to = net[1].id();
     net[0].spawn(now, Counting { to, next: 0, end: 60_000 }, SpawnOptions::default()).unwrap();
+
     let mut next = 0_u32;
     while next < 60_000 {
         let before = next;
@@ -122,6 +123,7 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
         // bytes.
         let waiting = net[1].host().waiting(INBOX).unwrap().messages;
         assert!(waiting <= 100 + (16 + 64 + 64) * 1024 / 106, "{waiting}");
+
         for payload in inbox(&mut net, 1) {
             assert_eq!(payload[..4], next.to_le_bytes());
             next += 1;
@@ -134,9 +136,12 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
 #[test]
 fn a_blocked_sender_gets_writable_as_soon_as_the_queue_drains() {
     let mut net = small_pair();
+
+    // With its header, each frame has 1 KiB, so 16 of them fill the send queue.
     let sent = (0..).take_while(|_| send(&mut net, vec![0; 1018]).is_ok()).count();
     assert_eq!((sent, send(&mut net, "")), (16, Err(CommandError::QueueFull(net[1].id()))));
     assert!(!net.events(0).contains(&EndpointEvent::Writable));
+
     net.run_for(Duration::ZERO);
     assert_eq!(net.events(0), [EndpointEvent::Writable]);
     assert_eq!(inbox(&mut net, 1).len(), sent);
@@ -147,10 +152,14 @@ fn a_full_mailbox_pauses_only_its_own_senders() {
     let mut net = small_pair();
     let other = Destination::name("other").unwrap();
     net[1].open_mailbox(&other, Load::MAILBOX).unwrap();
+
+    // The inbox has capacity for only 100 of these.
     (0..150).for_each(|_| _ = send(&mut net, "x").unwrap());
     net.run_for(Duration::ZERO);
     assert_eq!(net[1].blocked.len(), 1, "the socket is not read at first");
     net.run_for(SECOND);
+
+    // Sends to the inbox are now refused, but those to the other mailbox arrive.
     let now = net.now();
     let to = net[1].id();
     assert_eq!(send(&mut net, "held"), Err(CommandError::QueueFull(to)));
@@ -158,6 +167,8 @@ fn a_full_mailbox_pauses_only_its_own_senders() {
     net.run_for(Duration::ZERO);
     assert_eq!(net[1].recv(&other).unwrap().payload, "passes");
     assert!(!net.events(0).contains(&EndpointEvent::Writable));
+
+    // Emptying the inbox resumes its sender.
     assert_eq!(inbox(&mut net, 1).len(), 150);
     net.run_for(Duration::ZERO);
     assert_eq!(net.events(0), [EndpointEvent::Writable]);
@@ -173,6 +184,7 @@ fn a_socket_is_not_read_while_the_mailbox_overflow_is_exhausted() {
     net.run_for(SECOND);
     let lane = *net[1].blocked.first().unwrap();
     assert!(net[1].read_buffer(lane).is_none());
+
     for _ in 0..10 {
         assert_eq!(inbox(&mut net, 1).len(), 10);
         net.run_for(Duration::ZERO);
@@ -185,9 +197,12 @@ fn a_full_local_mailbox_applies_backpressure() {
     let mut net = small_pair();
     let now = net.now();
     let me = net[0].id();
+
+    // The inbox has capacity for 100 messages.
     let sent = (0..).take_while(|_| net[0].send(now, message(me, "x")).is_ok()).count();
     let reliable = net[0].send_reliable(now, SendReliable::new(me, "x"));
     assert_eq!((sent, reliable), (100, Err(CommandError::QueueFull(me))));
+
     net[0].recv(INBOX).unwrap();
     net.run_for(Duration::ZERO);
     assert!(net.events(0).contains(&EndpointEvent::Writable));
@@ -202,6 +217,8 @@ fn a_message_for_a_process_of_an_earlier_incarnation_does_not_reach_the_new_one(
     assert!(old.serial == new.serial && old != new);
     net.run_for(10 * SECOND);
     net.events(0);
+
+    // Both kinds of message address the old process, whose serial the new one has reused.
     let now = net.now();
     let destination = Destination::of(&old.into());
     let plain = Send { destination: destination.clone(), ..message(old.node, "old") };
@@ -209,6 +226,7 @@ fn a_message_for_a_process_of_an_earlier_incarnation_does_not_reach_the_new_one(
     let reliable = SendReliable { destination, ..SendReliable::new(old.node, "old") };
     let ticket = net[0].send_reliable(now, reliable).unwrap();
     net.run_for(SECOND);
+
     assert_eq!((net[1].receive(new), net[1].host().counters().undeliverable), (None, 1));
     let result = Err(CommandError::NoReceiver(old.node));
     assert_eq!(net.events(0), [EndpointEvent::Reply { ticket, result }]);
@@ -226,10 +244,12 @@ fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
     assert_eq!(net[2].subscribe(unknown, queue()), Err(CommandError::UnknownHandler(unknown)));
     net[2].subscribe(handler, queue()).unwrap();
     (0..3).for_each(|index| _ = net.events(index));
+
     let ticket = net[1].send_reliable(now, SendReliable::new(to, "one")).unwrap();
     let broadcast = Broadcast { handler, key: Bytes::new(), payload: "all".into() };
     let id = net[1].broadcast(now, broadcast).unwrap();
     net.run_for(SECOND);
+
     let acknowledged = EndpointEvent::Reply { ticket, result: Ok(Answer::Acknowledged) };
     assert!(net.events(1).contains(&acknowledged));
     let events = net.events(2);
@@ -248,9 +268,11 @@ fn a_plain_loop_of_broadcasts_is_paced_by_a_slow_subscriber_and_loses_nothing() 
         options.config.broadcast.cache.messages = CACHED;
     });
     let handler = HandlerId::of(&"default".parse().unwrap());
+    // Endpoint 0 broadcasts, and endpoint 2 takes one message every 100 ms.
     net[2]
         .subscribe(handler, Subscription::lossless(Load { messages: 2, bytes: PAYLOAD }))
         .unwrap();
+
     let mut ids = Vec::new();
     let mut arrived = Vec::new();
     let mut can_send = true;
@@ -264,6 +286,7 @@ fn a_plain_loop_of_broadcasts_is_paced_by_a_slow_subscriber_and_loses_nothing() 
                 Err(error) => panic!("{error} after {}", ids.len()),
             }
         }
+
         net.run_for(SECOND / 10);
         can_send |= net.events(0).contains(&EndpointEvent::Writable);
         match net[2].recv_broadcast(handler) {
@@ -272,6 +295,7 @@ fn a_plain_loop_of_broadcasts_is_paced_by_a_slow_subscriber_and_loses_nothing() 
         }
         assert!(ids.len() - arrived.len() < 64, "the sender is paced");
     }
+
     assert_eq!(arrived, ids);
 }
 
@@ -282,6 +306,7 @@ fn registered_and_built_in_functions_reply() {
     let there = net[1].id();
     let me = attach(&mut net, 0);
     net[1].register_function(name("twice"), |text| Ok(text.repeat(2).into())).unwrap();
+
     for (function, argument, answer) in [("twice", "ab", "abab"), (built_in::TAGS, "", "\0")] {
         let server = Server::Function(there, name(function));
         let number = net[0].act(now, me, |cx| cx.call(server, argument.into(), None)).unwrap();
@@ -315,6 +340,7 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
         panic!("no opening")
     };
     let mut incoming = net[1].act(now, reader, |cx| IncomingStream::accept(cx, reply_to)).unwrap();
+
     let mut pieces = 0;
     let mut received = 0;
     let mut progress = None;
@@ -325,6 +351,7 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
             progress = net[0].act(now, writer, |cx| outgoing.handle(cx, &signal)).unwrap();
         }
         while outgoing.room() > 0 {
+            // After 40 full pieces, an empty one ends the stream.
             let mut piece = Piece::default();
             pieces += usize::from(pieces < 40 && piece.add(&[7; MAX_PIECE]) > 0);
             net[0].act(now, writer, |cx| outgoing.send(cx, piece)).unwrap().unwrap();
@@ -341,6 +368,7 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
             net[1].act(now, reader, take).unwrap();
         }
     }
+
     assert_eq!((received, progress), (40 * MAX_PIECE, Some(Progress::Confirmed)));
 }
 
@@ -350,10 +378,13 @@ fn signals_are_paused_only_while_their_own_queue_share_is_full() {
     let now = net.now();
     let watcher = attach(&mut net, 0);
     let watched = attach(&mut net, 1);
+
+    // Messages fill their share of the queue. Some monitors still pass, until theirs is full too.
     while send(&mut net, vec![0; 1018]).is_ok() {}
     net[0].act(now, watcher, |cx| (0..1000).for_each(|_| _ = cx.monitor(watched))).unwrap();
     let set = net[0].node().process(watcher.serial).unwrap().monitors.len();
     assert!((100..1000).contains(&set), "{set}");
+
     net.run_for(Duration::ZERO);
     assert_eq!(net[1].node().process(watched.serial).unwrap().watched_by, 1000);
 }
@@ -365,6 +396,7 @@ fn a_channel_with_compression_writes_less() {
         let channels = Channels::new([("default".parse().unwrap(), lz4)]).unwrap();
         options.config = Config { channels, ..Config::default() };
     });
+
     let before = net.written;
     send(&mut net, vec![7; 100_000]).unwrap();
     net.run_for(Duration::ZERO);
@@ -373,6 +405,7 @@ fn a_channel_with_compression_writes_less() {
 
 #[test]
 fn interposers_drop_delay_repeat_and_rewrite_on_both_sides() {
+    // Side 0 is the sender, and side 1 the receiver.
     for side in 0..2 {
         let mut net = cluster(2, |_, options| options.limits.delayed_messages = 1);
         net[side].interposers().add("all", |passing: &Passing<'_>| match passing.payload {
@@ -382,11 +415,15 @@ fn interposers_drop_delay_repeat_and_rewrite_on_both_sides() {
             b"old" => Verdict::Rewrite("new".into()),
             _ => std::panic::resume_unwind(Box::new("a bug")),
         });
+
         for text in ["drop", "late", "too many", "twice", "old", "panics"] {
             send(&mut net, text).unwrap();
         }
+
         net.run_for(SECOND / 2);
         assert_eq!(inbox(&mut net, 1), ["too many", "twice", "twice", "new", "panics"]);
+
+        // The two refused verdicts are the second delay, which exceeds the limit, and the panic.
         net.run_for(SECOND / 2);
         assert_eq!((inbox(&mut net, 1), net[side].refused_verdicts()), (vec!["late".into()], 2));
     }
@@ -411,9 +448,11 @@ fn graceful_shutdown_stops_processes_and_flushes_queues_before_closing_sockets()
     let traps = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
     net[0].spawn(now, SendsOnExit(listener.into()), traps).unwrap();
     send(&mut net, vec![0; 500_000]).unwrap();
+
     net[0].stop(now);
     assert!(!net[0].is_stopped());
     net.run_for(Duration::ZERO);
+
     assert!(net[0].is_stopped());
     assert_eq!(inbox(&mut net, 1).len(), 1);
     assert!(matches!(net[1].receive(listener), Some(Input::Message { .. })));
@@ -428,6 +467,8 @@ fn graceful_shutdown_stops_processes_and_flushes_queues_before_closing_sockets()
 fn shutdown_completes_at_the_flush_deadline_if_the_peer_does_not_read() {
     let mut net = small_pair();
     let now = net.now();
+
+    // The I/O tasks are discarded, so nothing reaches the peer.
     net[0].stop(now);
     while net[0].poll_io(now).is_some() {}
     assert!(!net[0].is_stopped());
@@ -441,13 +482,16 @@ fn a_dial_timeout_moves_on_to_the_next_address() {
     let now = net.now();
     let addresses = vec![Network::address(7), Network::address(8)];
     net[0].join(now, Contact { name: None, addresses: addresses.clone() }).unwrap();
+
     let mut tasks = |now| -> Vec<Io> {
         from_fn(|| net[0].poll_io(now)).filter(|io| !matches!(io, Io::Store(_))).collect()
     };
     let [Io::Connect(id, ref first)] = tasks(now)[..] else { panic!("no dial") };
     assert_eq!(*first, addresses[0]);
+
     let late = now + Config::default().connections.dial_timeout;
     assert_eq!(tasks(late), [Io::Close(id), Io::Connect(id, addresses[1].clone())]);
+
     net[0].on_connect_failed(late, id, OpenError::Unreachable);
     assert!(net[0].connections.is_empty() && net[0].deadlines.is_empty());
     assert!(net.events(0).iter().any(|event| matches!(
@@ -463,6 +507,8 @@ fn an_oversized_frame_before_the_handshake_closes_the_connection() {
     let endpoint = &mut net[0];
     let id = endpoint.accept(now, None);
     assert!(from_fn(|| endpoint.poll_io(now)).eq([Io::Read(id)]));
+
+    // The header of a frame of 2,048 bytes.
     endpoint.read_buffer(id).unwrap()[..5].copy_from_slice(&[0, 0, 8, 0, 1]);
     endpoint.on_read(now, id, 5);
     assert_eq!(
@@ -487,6 +533,7 @@ fn a_busy_actor_does_not_starve_the_sockets() {
     net[0]
         .send(now, Send { destination: Destination::of(&busy.into()), ..message(me, "") })
         .unwrap();
+
     send(&mut net, "passes").unwrap();
     assert!(net.step() && net.step());
     assert_eq!((inbox(&mut net, 1), net[0].wake_at()), (vec!["passes".into()], Some(now)));
@@ -499,9 +546,11 @@ fn discovery_joins_what_a_lookup_finds_and_makes_the_node_ready() {
     let discovery = net[0].discover();
     net.run_for(SECOND);
     assert!(matches!(net.events(0)[..], [EndpointEvent::LookUp { .. }]));
+
     let now = net.now();
     let found = [0, 1].map(|index| Contact::at(Network::address(index)));
     assert_eq!(net[0].check_ready(now), Err(NotReady::Alone));
+
     net[0].on_lookup(now, discovery, Ok((found.into(), 60 * SECOND)));
     net.run_for(SECOND);
     assert_eq!((net[0].check_ready(now), net[0].node().members().len()), (Ok(()), 2));
@@ -513,6 +562,7 @@ fn a_drained_subscription_is_notified_of_the_next_broadcast() {
     let mut net = cluster(2, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());
     net[1].subscribe(handler, Subscription::lossy(Load::MAILBOX)).unwrap();
+
     for _ in 0..2 {
         let now = net.now();
         let key = Bytes::new();
@@ -530,10 +580,12 @@ fn the_events_of_an_application_that_only_receives_stay_bounded() {
     net.events(0);
     let now = net.now();
     let endpoint = &mut net[0];
+
     for _ in 0..100 {
         endpoint.send(now, message(endpoint.id(), "x")).unwrap();
         assert!(endpoint.recv(INBOX).is_some());
     }
+
     assert_eq!(net.events(0), vec![EndpointEvent::Messages(Destination::Inbox); 4]);
 }
 
@@ -544,6 +596,7 @@ fn a_process_cannot_register_the_name_of_a_mailbox() {
     let now = net.now();
     let process = attach(&mut net, 0).serial;
     net.events(0);
+
     let ticket = net[0].command(now, Command::Register { name: name("mail"), process });
     let result = Err(CommandError::NameTaken { name: name("mail"), holder: Serial::NODE });
     assert_eq!(net.events(0), [EndpointEvent::Reply { ticket, result }]);
@@ -595,6 +648,7 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
     let server = AsyncServerProcess::of_async(Waits(Arc::clone(&waker_slot)));
     let options = SpawnOptions { name: Some(name("waits")), ..SpawnOptions::default() };
     net[0].spawn(now, server, options).unwrap();
+
     let server = ServerRef::<Waits>::named(me.node, name("waits"));
     net[0].act(now, me, |cx| _ = server.call(cx, &(), None).unwrap()).unwrap();
     net.run_for(SECOND);

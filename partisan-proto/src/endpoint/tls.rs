@@ -95,6 +95,7 @@ impl Session {
         if self.state != State::Handshaking || self.tls.is_handshaking() {
             return Ok(None);
         }
+
         self.state = State::Secured;
         let binding = match &self.tls {
             Connection::Client(client) => tls::binding(client),

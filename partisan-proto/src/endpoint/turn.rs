@@ -100,6 +100,7 @@ impl Endpoint {
             }
             Some(_) => {}
         }
+
         let io = self.io.pop_front();
         match io {
             Some(Io::Store(_)) => self.store.on_taken(),

@@ -182,6 +182,8 @@ impl Network {
         }
     }
 
+    /// The default options of an endpoint that starts now. Its entropy is deterministic, and
+    /// depends on its index and its start time.
     fn options(&self, index: usize) -> EndpointOptions {
         let name = NodeName::new(&format!("node{index}@memory")).expect("the name is valid");
         let started = self.now.as_nanos();
@@ -231,6 +233,7 @@ impl Network {
         let Some(listener) = (0..self.machines.len()).find(listens) else {
             return self[machine].on_connect_failed(now, connection, OpenError::Refused);
         };
+
         let acceptor = (listener, self[listener].accept(now, None));
         for (local, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
             self.sockets.insert(local, Socket { peer, ..Socket::default() });
@@ -253,6 +256,7 @@ impl Network {
         if !is_readable || !core::mem::take(&mut socket.wants_read) {
             return false;
         }
+
         let endpoint = &mut self.machines[index].endpoint;
         let Some(buffer) = endpoint.read_buffer(id) else { return false };
         let count = buffer.len().min(socket.unread.len());

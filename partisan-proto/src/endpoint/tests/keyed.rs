@@ -54,8 +54,12 @@ fn call_thrice(net: &mut Network, counters: Keyed<Counter>) -> ([u32; 3], u64) {
 #[test]
 fn calls_to_a_cached_server_bypass_the_router_and_stay_in_order() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
+
+    // Once the server is cached, three requests take only three calls.
     assert_eq!(call_thrice(&mut net, counters).0, [1, 2, 3]);
     assert_eq!(call_thrice(&mut net, counters), ([4, 5, 6], 3));
+
+    // The idle server stops, and its successor counts from 1 again.
     net.run_for(2 * IDLE);
     assert_eq!(call_thrice(&mut net, counters).0, [1, 2, 3], "they follow the server's successor");
     assert_eq!(call_thrice(&mut net, counters), ([4, 5, 6], 3));
@@ -67,8 +71,10 @@ fn kinds_in_one_pool_share_its_concurrency_limit() {
     let kind = |name| KeyedOptions::new(name).unwrap().shared_concurrency("pool", 1);
     let (mut net, kinds) = pair([kind("a"), kind("b")]);
     kinds.into_iter().for_each(|kind| _ = call_thrice(&mut net, kind));
+
     let now = net.now();
     let requests = kinds.map(|kind| net[0].request(now, kind.call("a", &200)));
+    // Each call takes 200 ms. One after the other, they end after 200 and 400 ms.
     let answered = [300, 200].map(|millis| {
         net.run_for(Duration::from_millis(millis));
         requests.iter().filter_map(|request| net[0].take_outcome(request)).count()
@@ -81,12 +87,15 @@ fn no_call_overtakes_calls_that_are_retried_after_their_server_stopped() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
     call_thrice(&mut net, counters);
     net.run_for(2 * IDLE);
+
+    // The cached server has stopped as idle. The network takes one step after each new call.
     let now = net.now();
     let requests = [(); 8].map(|()| {
         let request = net[0].request(now, counters.call("a", &0));
         net.step();
         request
     });
+
     net.run_for(SECOND);
     let replies = requests.map(|request| net[0].take_outcome(&request).unwrap().unwrap());
     assert_eq!(replies, [1, 2, 3, 4, 5, 6, 7, 8]);
@@ -96,10 +105,13 @@ fn no_call_overtakes_calls_that_are_retried_after_their_server_stopped() {
 fn a_direct_call_fails_like_a_routed_one_when_its_endpoint_stops() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap()]);
     call_thrice(&mut net, counters);
+
+    // Only the server of "a" is cached, so the call to "b" goes through the router.
     let now = net.now();
     let requests = ["a", "b"].map(|key| net[0].request(now, counters.call(key, &60_000)));
     net[0].stop(now);
     net.run_for(4 * SECOND);
+
     let [direct, routed] = requests.map(|request| net[0].take_outcome(&request).unwrap());
     assert!(direct.is_err() && direct == routed, "{direct:?} {routed:?}");
 }

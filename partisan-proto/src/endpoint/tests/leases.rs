@@ -153,10 +153,13 @@ fn a_holder_starts_no_step_after_its_lease_expires_even_in_a_long_turn() {
         let holder =
             net[1].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
         let lease = hold(&mut net, &machine, &leases, holder);
+
+        // The holder gets 10 s of work, and its endpoint cannot reach the voter to renew the lease.
         let me = attach(&mut net, 1);
         let now = net.now();
         let work = |cx: &mut ActorContext<'_>| cx.send(&holder.into(), Bytes::new());
         (0..500).for_each(|_| net[1].act(now, me, work).unwrap());
+
         machine.run_alone(&mut net[1], reuses_time);
         assert_steps_end_in_time(&machine, now);
         assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Ended(holder)));
@@ -177,9 +180,12 @@ fn a_keyed_server_runs_no_handler_after_its_lease_expires_even_in_a_long_turn() 
         }
         machine.run(&mut net, SECOND / 20);
         assert!(machine.steps.lock().unwrap().is_empty() && net[1].wake_at() > Some(net.now()));
+
+        // All waiting handlers become ready at once, and the voter is out of reach from now on.
         machine.set(from);
         mem::take(&mut *machine.waiting.lock().unwrap()).into_iter().for_each(Waker::wake);
         while net[1].poll_io(from).is_some() {}
+
         machine.run_alone(&mut net[1], reuses_time);
         assert_steps_end_in_time(&machine, now);
     }
@@ -200,8 +206,10 @@ fn after_a_short_suspend_a_lease_is_valid_only_when_it_was_renewed() {
     let (mut net, machine, leases, _) = pair(true);
     let me = attach(&mut net, 1);
     let lease = hold(&mut net, &machine, &leases, me);
+
     machine.suspended_millis.store(100, Relaxed);
     assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Suspended));
+
     machine.run(&mut net, LENGTH);
     assert!(net[1].check_lease(machine.now(), &lease).is_ok());
 }
@@ -211,6 +219,7 @@ fn a_lease_that_has_expired_during_a_suspend_is_never_valid_again() {
     let (mut net, machine, leases, _) = pair(true);
     let me = attach(&mut net, 1);
     let lease = hold(&mut net, &machine, &leases, me);
+
     machine.suspended_millis.store(60_000, Relaxed);
     for _ in 0..10 {
         assert!(net[1].check_lease(machine.now(), &lease).is_err());
@@ -229,6 +238,7 @@ fn the_lease_of_a_single_node_is_valid_right_after_any_jump_of_its_clocks() {
     let options = LeaseOptions::single_node(net[0].node().spec().name()).length(LENGTH);
     let leases = net[0].leases(now, options.clone()).unwrap();
     let lease = run_request(&mut net, 0, leases.hold("writer", me)).unwrap();
+
     // The wall clock jumps forward, then backward, and then both clocks jump forward.
     for (ahead_millis, pause) in [(60_000, Duration::ZERO), (0, Duration::ZERO), (0, 30 * LENGTH)] {
         machine.suspended_millis.store(ahead_millis, Relaxed);
@@ -243,6 +253,7 @@ fn the_lease_of_a_single_node_is_valid_right_after_any_jump_of_its_clocks() {
 
 #[test]
 fn a_turn_ends_at_its_step_limit_or_time_budget() {
+    // The step limit ends the first turn, and the time the others. A turn has at least one step.
     for (turn_steps, turn_time, expected) in
         [(3, SECOND, 3), (100, 5 * STEP, 5), (9, Duration::ZERO, 1)]
     {
@@ -255,9 +266,11 @@ fn a_turn_ends_at_its_step_limit_or_time_budget() {
         let me = attach(&mut net, 0);
         let slow = net[0].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
         machine.run(&mut net, SECOND);
+
         let work = |cx: &mut ActorContext<'_>| cx.send(&slow.into(), Bytes::new());
         (0..50).for_each(|_| net[0].act(now, me, work).unwrap());
         while net[0].poll_io(machine.now()).is_some() {}
+
         assert_eq!(machine.steps.lock().unwrap().len(), expected);
         assert!(net[0].wake_at().is_some_and(|at| at <= machine.now()));
     }
@@ -279,6 +292,7 @@ fn fencing_tokens_increase_across_restarts_without_a_wall_clock() {
             assert!(fence > last, "{fence} after {last}");
             last = fence;
         }
+
         net.restart(0, without_time).unwrap();
         assert_eq!(net[0].node().members().len(), 1);
     }
@@ -297,7 +311,9 @@ fn a_voter_issues_a_fencing_token_only_in_the_turn_after_it_is_stored() {
     let mut lease = None;
     let mut fence = None;
     let mut numbers = 0;
+
     for now in (0..2_000).map(|millis| now + Duration::from_millis(millis)) {
+        // The stores of a turn count only after the check of that turn's token.
         let tasks: Vec<Io> = from_fn(|| endpoint.poll_io(now)).collect();
         lease = lease.or_else(|| endpoint.take_outcome(&lease_request)?.ok());
         if let Some(number) = fence.as_ref().and_then(|it| endpoint.take_outcome(it)) {
@@ -305,6 +321,7 @@ fn a_voter_issues_a_fencing_token_only_in_the_turn_after_it_is_stored() {
             (fence, numbers) = (None, numbers + 1);
         }
         fence = fence.or_else(|| Some(endpoint.request(now, lease.as_ref()?.fence())));
+
         for task in tasks {
             let Io::Store(bytes) = task else { continue };
             let mut snapshot = Snapshot::decode(&bytes).ok();
@@ -312,6 +329,7 @@ fn a_voter_issues_a_fencing_token_only_in_the_turn_after_it_is_stored() {
             assert!(snapshot.unwrap().entries.iter().all(|entry| entry.node == name.id()));
         }
     }
+
     assert!(numbers > 1_000, "{numbers}");
 }
 
@@ -329,6 +347,8 @@ fn dropping_the_handle_of_a_lease_request_releases_the_lease() {
         net.run_for(SECOND);
         assert_eq!(run_request(&mut net, 1, leases.holder("writer")), Ok(None));
     }
+
+    // Dropping other requests, before or after the grant, does not release the lease of `kept`.
     let now = net.now();
     let [kept, dropped] = [(); 2].map(|()| net[1].request(now, leases.hold("writer", me)));
     drop(dropped);
@@ -336,6 +356,7 @@ fn dropping_the_handle_of_a_lease_request_releases_the_lease() {
     net[1].request(now, leases.hold("writer", me));
     net.run_for(2 * LENGTH);
     assert!(net[1].check_lease(now, &lease).is_ok(), "another request has got it");
+
     assert_eq!(run_request(&mut net, 1, lease.release()), Ok(()));
     assert_eq!(run_request(&mut net, 1, leases.holder("writer")), Ok(None));
     assert_eq!(net[1].requests.handles.len(), 0);
@@ -369,6 +390,7 @@ impl AsyncServer for Watch {
 
 #[test]
 fn the_wall_clock_is_the_drivers_or_is_extrapolated_from_the_start() {
+    // At time zero, the wall clock shows 1,000 s by `since_1970`, and 77 s by the driver.
     for (has_clocks, offset) in [(false, 1_000), (true, 77)] {
         let machine = Arc::new(Machine { suspended_millis: 77_000.into(), ..Machine::default() });
         let mut net = cluster(1, |_, options| {
@@ -383,6 +405,7 @@ fn the_wall_clock_is_the_drivers_or_is_extrapolated_from_the_start() {
         let watches =
             net[0].start_keyed(now, KeyedOptions::new("watches").unwrap(), |_| Watch).unwrap();
         machine.run(&mut net, 2 * LENGTH);
+
         let now = net.now();
         let call = net[0].request(now, watches.by_messages().call("a", &()));
         machine.run(&mut net, SECOND);

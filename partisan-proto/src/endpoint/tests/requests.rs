@@ -75,6 +75,7 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
 
 #[test]
 fn a_group_message_opens_a_session_on_demand_instead_of_being_relayed() {
+    // Endpoint 1 sends to a member on endpoint 2. Both have joined only endpoint 0.
     let mut net = cluster(3, |_, options| {
         options.config.manager = ManagerConfig::Static(StaticConfig::default());
         options.config.on_demand = OnDemandConfig::enabled();
@@ -104,6 +105,7 @@ fn members_their_values_and_their_messages_are_typed() {
     assert_eq!(run_request(&mut net, 1, group.join_with(ada, "ada")), Ok(()));
     assert_eq!(run_request(&mut net, 0, group.join(ada)), Err(ServiceError::NotHere(ada)));
     net.run_for(SECOND);
+
     assert_eq!(run_request(&mut net, 0, group.count()), Ok(2));
     assert_eq!(run_request(&mut net, 0, group.values()), Ok(vec![(ada, String::from("ada"))]));
     assert!(matches!(
@@ -112,6 +114,7 @@ fn members_their_values_and_their_messages_are_typed() {
     ));
     assert!(matches!(events(&mut net[0], &mut changes)[0], Ok(MemberChange::Joined(..))));
 
+    // The first message does not decode as a `String`.
     net[0].send_to_group(now, &group, &u64::MAX);
     let sent = net[0].send_to_group(now, &group, "hello");
     assert_eq!(outcome(&mut net, 0, &sent).unwrap().sent, 2);
@@ -120,6 +123,7 @@ fn members_their_values_and_their_messages_are_typed() {
         let events = events(&mut net[1], member);
         assert!(matches!(&events[..], [Err(ServiceError::Decode(_)), Ok(it)] if it == "hello"));
     }
+
     net[1].end(now, ada, ExitReason::Killed);
     assert_eq!(events(&mut net[1], &mut members[0]), [Err(ServiceError::Ended(ada))]);
     net.run_for(SECOND);
@@ -158,10 +162,13 @@ fn sends_to_a_full_member_queue_in_order_up_to_a_limit_and_an_offer_skips_it() {
     let now = net.now();
     let offer = net[0].offer_to_group(now, &group, &0_usize);
     assert_eq!(outcome(&mut net, 0, &offer).unwrap().passed_over, [member.id()]);
+
     let sends: Vec<_> = (0..=MAX_SENDS).map(|it| net[0].send_to_group(now, &group, &it)).collect();
     assert_eq!(net[0].take_outcome(&sends[MAX_SENDS]), Some(Err(ServiceError::Full)));
     net.run_for(SECOND);
     assert_eq!(net[0].take_outcome(&sends[0]), None);
+
+    // Emptying the mailbox lets the queued sends through.
     events(&mut net[0], &mut member);
     assert_eq!(outcome(&mut net, 0, &sends[MAX_SENDS - 1]).unwrap().sent, 1);
     assert!(events(&mut net[0], &mut member).into_iter().eq((0..MAX_SENDS).map(Ok)));
@@ -172,8 +179,11 @@ fn a_message_waits_for_a_full_member_until_its_deadline_or_until_the_member_leav
     let (mut net, group, member) = full_member();
     let now = net.now();
     let me = net[0].id();
+
     let sent = net[0].send_to_group(now, &group, &0);
     assert_eq!(outcome(&mut net, 0, &sent).unwrap().unconfirmed, [me].into());
+
+    // This time the member leaves after a second, which ends the wait.
     let now = net.now();
     let sent = net[0].send_to_group(now, &group, &0);
     net.run_for(SECOND);
@@ -192,10 +202,13 @@ fn pick_skips_a_process_that_a_monitor_reported_down() {
     let now = net.now();
     net[0].act(now, me, |cx| cx.monitor(first)).unwrap();
     net.run_for(SECOND);
+
+    // The network runs only until the monitor fires.
     net[1].end(now, first, ExitReason::Killed);
     while net[0].receive(me).is_none() {
         net.step();
     }
+
     let count = net[0].request(now, group.count());
     let pick = net[0].request(now, group.pick(None));
     assert_eq!(outcome(&mut net, 0, &count), Ok(2), "the group has not learned of the end");
@@ -211,9 +224,11 @@ fn each_request_has_an_outcome_when_the_node_stops() {
     let call = net[0].request(now, keyed.call_with("key", &GroupCall::Groups, 60 * SECOND));
     let sent = net[0].send_to_group(now, &group, &0);
     net.run_for(SECOND);
+
     net[0].stop(now);
     assert!(matches!(outcome(&mut net, 0, &call), Err(ServiceError::Keyed(_))));
     assert!(outcome(&mut net, 0, &sent).is_ok());
+
     net.run_for(10 * SECOND);
     assert_eq!(run_request(&mut net, 0, group.count()), Err(CommandError::Stopping.into()));
 }
@@ -224,9 +239,11 @@ fn later_requests_do_not_overtake_a_registration() {
     let name = GlobalName::new("boss").unwrap();
     let now = net.now();
     let process = net[0].attach(now, Default::default()).unwrap();
+
     net[0].request(now, name.register(process));
     let holder = net[0].request(now, name.whereis());
     net[0].request(now, name.unregister(process));
+
     assert_eq!(outcome(&mut net, 0, &holder), Ok(Some(process)));
     assert_eq!(run_request(&mut net, 0, name.whereis()), Ok(None));
 }
@@ -247,6 +264,7 @@ fn a_dropped_lease_request_does_not_block_the_next_one() {
     let now = net.now();
     let won = net[0].request(now, leases.hold("boss", first));
     net.run_for(SECOND);
+
     drop(won);
     assert_eq!(
         run_request(&mut net, 0, leases.hold("boss", second)).map(|it| it.holder()),
@@ -266,6 +284,7 @@ fn dropped_lease_requests_are_all_withdrawn_despite_backpressure() {
     }
     net.run_for(SECOND);
     assert!(net[0].node().is_holder(process.serial));
+
     drop(bids);
     net.run_for(2 * SECOND);
     assert!(!net[0].node().is_holder(process.serial));

@@ -84,6 +84,8 @@ fn the_trace_context_is_omitted_with_a_large_payload_or_a_long_timeout() {
     let [here, there] = [0, 1].map(|index| attach(&mut net, index));
     let short = Bytes::from_static(b"ask");
     let long = Bytes::from(vec![1; LIMIT - 48]);
+
+    // The caller is on endpoint 0, so the first call is local and needs no frame.
     for (index, to, payload, timeout, arrives) in [
         (0, here, &long, None, trace(1)),
         (1, there, &short, Some(9 * SECOND), trace(1)),
@@ -108,6 +110,7 @@ fn a_call_that_waits_for_its_session_keeps_its_context_if_that_fits() {
             net[0].node().routes().peers().all(|it| it.instance.node != net[*index].id())
         };
         let unconnected = (1..14).find(is_unconnected).unwrap();
+
         let server = attach(&mut net, unconnected);
         let payload = Bytes::from(vec![1; length]);
         call(&mut net, server, payload.clone(), Some(9 * SECOND));
@@ -121,6 +124,7 @@ fn an_interposer_sees_no_context_and_cannot_lose_it() {
     let double = |passing: &Passing<'_>| Verdict::Rewrite(passing.payload.repeat(2).into());
     net[0].interposers().add("double", double);
     let server = attach(&mut net, 1);
+
     call(&mut net, server, Bytes::from_static(b"ask"), None);
     assert_eq!(requests(&mut net, 1, server), [(Bytes::from_static(b"askask"), trace(1))]);
 }
