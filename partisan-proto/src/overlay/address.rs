@@ -24,6 +24,7 @@ pub(crate) fn address_of(name: &NodeName) -> Result<Address, ConfigError> {
             _ = write!(host, "_{byte:02x}");
         }
     }
+
     let length = host.len() - 1;
     if length > MAX_LENGTH {
         let key = "the length of a name, with 3 for each byte but a letter, a digit, `-` or `.`,";
@@ -63,6 +64,8 @@ mod tests {
             assert!(address.is_dialable(), "{address}");
             assert_eq!(name_of(&address), Some(name));
         }
+
+        // Each `@` is escaped as three bytes, and 255 exceed the limit.
         assert!(address_of(&NodeName::new(&"@".repeat(85)).unwrap()).is_err());
         for other in ["127.0.0.1:1", "host:1", "n:1", "n_4:1", "n_zz:1", "n_ff:1"] {
             assert_eq!(name_of(&other.parse().unwrap()), None, "{other}");

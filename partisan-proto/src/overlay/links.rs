@@ -86,6 +86,7 @@ impl Message {
         if role > 1 {
             return Err(DecodeError::NotPartisan);
         }
+
         let frame = (!frame.is_empty()).then(|| decode_whole(frame, max_frame)).transpose()?;
         let number = u32::from_be_bytes([a, b, c, d]);
         let sequence = u32::from_be_bytes(sequence);
@@ -182,6 +183,8 @@ impl Links {
         (link.is_up, connections)
     }
 
+    /// Sends a frame, or with `None` the message that closes the connection. Does nothing unless
+    /// the link is up.
     pub(super) fn send(
         &mut self,
         connection: ConnectionId,

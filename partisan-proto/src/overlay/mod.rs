@@ -154,6 +154,7 @@ impl OverlayOptions {
                 peer.addresses = vec![address_of(&peer.name)?];
             }
         }
+
         let spec = NodeSpec::with_one_lane(name.clone(), address_of(&name)?, tags)
             .map_err(|error| ConfigError::BadPeer { name, error })?;
         let options = NodeOptions { spec, incarnation, seed, snapshot, manager: None };

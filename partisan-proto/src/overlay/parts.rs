@@ -46,6 +46,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         }
     }
 
+    /// Passes on changes and performs actions, until they cause no further ones.
     fn run_until_idle(&mut self) {
         while !(self.environment.changes.is_empty() && self.environment.actions.is_empty()) {
             let cx = &mut self.environment.context();

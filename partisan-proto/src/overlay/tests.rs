@@ -198,10 +198,12 @@ fn every_manager_delivers_each_broadcast_once_despite_crashes_and_restarts() {
     for (seed, (count, configure)) in (0..8).zip(managers.into_iter().cycle()) {
         let mut net = Net::joined(seed, count, configure);
         assert_eq!(net.broadcast_receivers(1), net.live(), "seed {seed}");
+
         let crashed = [0, count / 2, count - 1];
         crashed.into_iter().for_each(|node| net.crash(node));
         net.run_for(20 * SECOND);
         assert_eq!(net.broadcast_receivers(4), net.live(), "seed {seed}");
+
         crashed.into_iter().for_each(|node| net.start(node));
         net.run_for(40 * SECOND);
         assert_eq!(net.broadcast_receivers(0), net.live(), "seed {seed}");
@@ -223,6 +225,7 @@ fn plumtree_sends_nothing_without_broadcasts() {
         options.config.connections.keep_alive.enabled = false;
     });
     net.run_for(5 * SECOND);
+
     let sent = net.sent;
     net.run_for(600 * SECOND);
     assert_eq!(net.sent, sent, "the static manager sends nothing");
@@ -240,6 +243,7 @@ fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
             net.run_for(5 * SECOND);
         }
         assert!(net.seen.iter().any(|(_, it)| format!("{it:?}").contains("Broken")));
+
         net.fault_probability = 0.0;
         net.run_for(90 * SECOND);
         assert_eq!(net.broadcast_receivers(5), net.live(), "seed {seed}");
@@ -250,8 +254,10 @@ fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
 fn a_transport_may_keep_a_link_after_a_disconnect() {
     let mut net = Net::joined(0, 2, full_mesh);
     net.keeps_links = true;
+
     net.call(0, |it, now| it.command(now, Command::Disconnect(name(1).id())));
     net.run_for(10 * SECOND);
+
     assert!(net.seen.contains(&(0, Output::Disconnect(name(1)))));
     assert_eq!(net.broadcast_receivers(0), [0, 1]);
 }
@@ -259,9 +265,13 @@ fn a_transport_may_keep_a_link_after_a_disconnect() {
 #[test]
 fn a_silent_link_is_detected_by_default_and_its_peer_keeps_its_name() {
     let mut net = Net::joined(0, 6, hyparview);
+
+    // Unlike `crash`, this reports no link as down.
     net.nodes[1] = None;
     net.run_for(12 * SECOND);
     assert!(net.has_seen(0, "PingTimeout"));
+
+    // Node 9 has never existed.
     let names = [0, 1, 2, 9].map(|node| net.node(0).name_of(name(node).id()));
     assert_eq!(names, [Some(name(0)), Some(name(1)), Some(name(2)), None]);
 }
@@ -271,6 +281,7 @@ fn two_nodes_that_join_each_other_at_once_get_one_session_and_keep_their_link() 
     let mut net = Net::new(0, 2, full_mesh);
     (0..2).for_each(|node| net.call(node, |it, now| it.join(now, name(1 - node))).unwrap());
     net.run_for(10 * SECOND);
+
     let sessions = net.seen.iter().filter(|(_, it)| format!("{it:?}").contains("NodeUp"));
     assert_eq!(sessions.count(), 2, "one at each node");
     assert!(!net.has_seen(0, "Disconnect(") && !net.has_seen(1, "Disconnect("));
@@ -282,11 +293,13 @@ fn a_node_that_leaves_closes_its_links_and_other_commands_are_refused() {
     let ticket = net.call(2, |it, now| it.command(now, Command::Leave));
     net.call(1, |it, now| it.command(now, Command::HandOver));
     net.run_for(SECOND);
+
     assert!(net.seen.contains(&(2, Output::Reply(ticket, Ok(Answer::Done)))));
     assert!(net.seen.contains(&(2, Output::Disconnect(name(0)))));
     assert!(net.seen.contains(&(0, Output::Disconnect(name(2)))));
     assert!(net.has_seen(1, "NotSupported"));
     assert_eq!(net.node(0).manager().members().len(), 2);
+
     net.call(0, |it, now| it.command(now, Command::Stop));
     assert_eq!(net.node(0).wake_at(), None);
     assert_eq!(net.call(0, |it, now| it.broadcast(now, "")), Err(CommandError::Stopping));
@@ -305,11 +318,14 @@ fn a_peer_needs_the_secret() {
 fn a_cache_of_broadcasts_waits_for_a_congested_neighbor_and_further_ones_are_refused() {
     let mut net = Net::joined(0, 2, full_mesh);
     assert_eq!(net.broadcast_receivers(0), [0, 1]);
+
     net.call(0, |it, _| it.set_congested(&name(1), true));
     let payload = Bytes::from(alloc::vec![7; 1 << 20]);
     let mut send = || net.call(0, |it, now| it.broadcast(now, payload.clone()));
     assert_eq!(core::iter::from_fn(|| send().ok()).count(), 19);
     assert_eq!(send(), Err(CommandError::QueueFull(name(1).id())));
+
+    // Once the congestion ends, the 19 accepted broadcasts follow the first one.
     net.call(0, |it, _| it.set_congested(&name(1), false));
     let sent = |net: &mut Net| net.node(0).broadcast.counters().payloads;
     assert!(sent(&mut net) > 1);
@@ -343,6 +359,8 @@ fn a_hello_whose_name_does_not_match_the_link_is_reset() {
     let hello = hello();
     let mut overlay = alone(1);
     overlay.on_message(Instant::ZERO, &name(2), &hello).unwrap();
+
+    // The acceptor's role, the hello's connection number, sequence number 0, and no frame.
     let reset = [&[1], &hello[1..5], &[0; 4]].concat();
     assert_eq!(outputs(&mut overlay), [Output::Send(name(2), reset)]);
 }
@@ -351,7 +369,9 @@ fn a_hello_whose_name_does_not_match_the_link_is_reset() {
 fn the_message_format_is_stable_and_corrupt_messages_are_errors() {
     let hello = hello();
     assert_eq!(hex(&hello[..22]), "003c0a0569000000000000006900504152544953414e");
+
     let mut overlay = alone(1);
+    // A truncated header, a truncated frame, a trailing byte, and another protocol.
     let damaged = [&hello[..5], &hello[..20], &[&hello[..], &[0]].concat(), b"GET / HTTP/1.1"];
     for message in damaged {
         assert!(overlay.on_message(Instant::ZERO, &name(0), message).is_err());
@@ -364,6 +384,7 @@ fn a_link_that_never_comes_up_times_out_and_is_retried() {
     let mut overlay = alone(0);
     overlay.join(Instant::ZERO, name(1)).unwrap();
     [5, 7].into_iter().for_each(|second| overlay.on_wake(Instant::from_secs(second)));
+
     let [connect, disconnect] = [Output::Connect, Output::Disconnect].map(|output| output(name(1)));
     let mut outputs = outputs(&mut overlay);
     assert!(matches!(outputs.remove(1), Output::Send(..)), "the transport may have kept the link");
