@@ -119,6 +119,8 @@ impl FromStr for Channel {
                 _ => channel.parallelism = part.parse().map_err(wrong)?,
             }
         }
+
+        // Encoding checks the name and the ranges of the options.
         channel.to_entry().map(|_| channel)
     }
 }
@@ -154,6 +156,7 @@ mod tests {
             let (name, options) = channel.to_entry().unwrap();
             assert_eq!(Channel::from_entry(&name, &options), Some(channel));
         }
+
         for text in ["", ":2", "a:0", "a:1025", "a:fast", "a:compressed=10", &"a".repeat(256)] {
             assert_eq!(text.parse::<Channel>(), Err(SpecError::Channel), "{text}");
         }

@@ -76,11 +76,16 @@ impl Config {
             let Some((first, others)) = pattern.split_once('*') else {
                 return name == pattern;
             };
+
+            // The name must have the pattern's prefix and suffix, and the other parts in order
+            // between them.
             let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
             let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
             let after = |rest, part| str::split_once(rest, part).map(|(_, rest)| rest);
             rest.and_then(|rest| middle.split('*').try_fold(rest, after)).is_some()
         };
+
+        // A name that is too long for an atom matches no pattern.
         name.chars().nth(MAX_ATOM).is_none() && self.declined.iter().any(is_match)
     }
 }
@@ -118,9 +123,11 @@ mod tests {
         let is_match = |pattern: &str, name| {
             Config { declined: alloc::vec![pattern.into()], ..Config::default() }.is_declined(name)
         };
+
         for (pattern, name) in [("a", "a"), ("*", "a"), ("a*", "a"), ("a*b*c", "aXbbYc")] {
             assert!(is_match(pattern, name), "{pattern} {name}");
         }
+
         for (pattern, name) in [("a", "ab"), ("a*a", "a"), ("*a", "ab"), ("a*b*c*d", "acbd")] {
             assert!(!is_match(pattern, name), "{pattern} {name}");
         }

@@ -30,10 +30,13 @@ impl FrameReader {
         let skipped = self.skipping.min(received.len());
         received.advance(skipped);
         self.skipping -= skipped;
+
         let connection = self.connection;
         if let Ok(frame) = take_frame(received, limit) {
             return frame.map(|frame| Event::Received { connection, frame });
         }
+
+        // The frame exceeds the limit.
         let (length, body) = received.split_first_chunk()?;
         let length = u32::from_be_bytes(*length);
         let wanted = MAX_PREFIX.min(length as usize);
@@ -42,6 +45,7 @@ impl FrameReader {
         if *body.first()? == FORMAT && body.len() < wanted {
             return None;
         }
+
         let front = Bytes::copy_from_slice(&body[..wanted.min(body.len())]);
         received.advance(4);
         self.skipping = length as usize;
@@ -57,11 +61,13 @@ mod tests {
 
     #[test]
     fn frames_after_an_oversized_frame_are_read_at_any_chunk_size() {
+        // The reader's limit is 100 bytes. Of a longer frame, it reports only the front.
         let lengths = [100, 101, 1, 3 * MAX_PREFIX, MAX_PREFIX, 0, 7];
         let frame = |length: usize| {
             [&(length as u32).to_be_bytes(), &*alloc::vec![FORMAT; length]].concat()
         };
         let bytes = lengths.map(frame).concat();
+
         for chunk in [1, 3, 104, 5000, bytes.len()] {
             let mut reader = FrameReader::new(ConnectionId::accepted(1));
             let mut received = BytesMut::new();
@@ -79,6 +85,7 @@ mod tests {
                 }
                 assert!(received.len() < 4 + MAX_PREFIX);
             }
+
             let expected =
                 lengths.map(|length| (length, (length > 100).then(|| length.min(MAX_PREFIX))));
             assert_eq!(seen, expected, "in chunks of {chunk}");

@@ -188,6 +188,7 @@ impl MemberSet {
     }
 }
 
+/// Decodes `{Token, IsActive}`.
 fn token(term: &Term) -> Option<(Token, bool)> {
     let [Term::Binary(token), active] = term.as_tuple()? else {
         return None;
@@ -228,15 +229,19 @@ mod tests {
     fn merge_is_a_union_in_which_removals_win() {
         let (one, _) = recorded_set("state_one");
         let (two, _) = recorded_set("gossip_two");
+
         let mut merged = one.clone();
         assert_eq!(merged.merge(&two), Ok(true));
         assert_eq!(merged, two);
         assert_eq!(merged.merge(&one), Ok(false));
+
+        // The only member of `one` leaves.
         let mut left = one.clone();
         assert!(left.remove(|_| true));
         assert_eq!(merged.merge(&left), Ok(true));
         assert_eq!(merged.merge(&two), Ok(false), "a removal holds");
         assert_eq!(merged.members().count(), 1);
+
         // The node comes back with a new token.
         let spec = one.members().next().unwrap();
         assert_eq!(merged.merge(&MemberSet::singleton(Arc::clone(spec), Vec::new())), Ok(true));
@@ -249,6 +254,7 @@ mod tests {
         let spec = Arc::clone(set.members().next().unwrap());
         let tokens = (0..MAX_TOKENS as u32).map(|number| (number.to_be_bytes().to_vec(), true));
         let many = MemberSet(OrderedMap::from_iter([(spec, tokens.collect())]));
+
         assert_eq!(set.merge(&many), Err(MembershipError::TooMany));
         assert_eq!(set.tokens(), 1);
     }

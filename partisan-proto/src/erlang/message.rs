@@ -235,6 +235,7 @@ pub(super) enum GenMessage {
 }
 
 impl GenMessage {
+    /// Recognizes a call or a cast. A caller's plain pid can be read only if `sender` is known.
     pub(super) fn from_term(message: Term, sender: Option<&NodeName>) -> Self {
         let read = |caller| match sender {
             Some(sender) => RemoteRef::from_term_of(caller, sender),

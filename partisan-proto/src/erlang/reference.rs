@@ -166,6 +166,7 @@ mod tests {
             let target = Term::tuple([Term::atom(kind), Term::charlist(text)]);
             Term::tuple([Term::atom("partisan_remote_ref"), node(), target])
         };
+
         let groups = [
             [
                 Term::improper([node()], Term::text("#Pid<0.1.0>")),
@@ -183,6 +184,7 @@ mod tests {
                 tuple("encoded_name", "calc"),
             ],
         ];
+
         for forms in groups {
             let first = RemoteRef::from_term(&forms[0]).unwrap();
             assert_eq!(first.to_term(), forms[0]);
@@ -190,6 +192,7 @@ mod tests {
                 assert_eq!(RemoteRef::from_term(form).as_ref(), Some(&first), "{form}");
             }
         }
+
         for name in ["a", "a@", "@h", "a@b@c", "a b@c"] {
             assert_eq!(parse_node_name(name), None, "{name}");
         }

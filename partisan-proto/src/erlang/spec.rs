@@ -81,6 +81,8 @@ impl NodeSpec {
         let count = channels.len() + usize::from(!has_default);
         let entries = channels.iter().chain(&default).map(Channel::to_entry);
         let entries = entries.collect::<Result<Map, _>>()?;
+
+        // The map has fewer entries if two channels share a name.
         if entries.len() != count || count > MAX_CHANNELS {
             return Err(SpecError::Channel);
         }
@@ -167,6 +169,7 @@ fn address_term(address: &SocketAddr) -> Term {
     Term::Map(entries.into_iter().collect())
 }
 
+/// Decodes `#{ip => Tuple, port => Port}`. The tuple has 4 elements for IPv4, and 8 for IPv6.
 fn address(term: &Term) -> Option<SocketAddr> {
     let Term::Map(map) = term else {
         return None;
@@ -224,6 +227,7 @@ mod tests {
             map.insert(Term::atom(key), value);
             NodeSpec::from_term(Term::Map(map)).err()
         };
+
         assert_eq!(with("tag", Term::Integer(1)), None, "more keys are allowed");
         assert_eq!(with("name", Term::atom("a")), Some(SpecError::Field("name")));
         assert_eq!(with("listen_addrs", Term::list([])), Some(SpecError::Field("listen_addrs")));

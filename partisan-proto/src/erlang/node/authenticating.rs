@@ -125,6 +125,7 @@ impl Node {
         Ok(())
     }
 
+    /// Verifies the connector's response to this node's challenge, and sends this node's own proof.
     fn on_response(
         &mut self,
         connection: ConnectionId,
@@ -136,6 +137,7 @@ impl Node {
         if !challenge.methods.iter().any(|offered| offered == method) {
             return Err(AuthenticationError::Missing);
         }
+
         let [theirs, ours] = self.transcripts(connection, challenge, method, &connector);
         self.verify_proof(theirs.as_deref(), proof)?;
         self.send_step(connection, &Step::Accepted { proof: self.prove(ours.as_deref()) });
@@ -161,6 +163,7 @@ impl Node {
         keys.map(|(keys, transcript)| keys.prove(transcript)).unwrap_or_default()
     }
 
+    /// Checks a peer's proof. The anonymous method has no transcript, and its proof must be empty.
     fn verify_proof(
         &self,
         transcript: Option<&[u8]>,

@@ -85,6 +85,8 @@ impl Node {
         }
     }
 
+    /// Handles a pushed broadcast: prunes it if it is unwanted or a duplicate. Otherwise forwards
+    /// it in a partial view, and delivers it to the subscriber, if any.
     fn on_broadcast(&mut self, from: Option<NodeName>, group: &str, pushed: [Term; 7]) {
         let [_, id, _, handler, _, root, sender] = &pushed;
         let is_forwarder = self.membership.is_partial();
@@ -98,9 +100,11 @@ impl Node {
             let peer = from.or_else(|| node_name(sender)).filter(|peer| !self.is_rust_peer(peer));
             return self.send_plumtree(peer, group, prune);
         }
+
         if is_forwarder {
             self.forward_broadcast(from.as_ref(), &pushed);
         }
+
         let Some(handler) = self.subscribed(handler) else {
             return;
         };
@@ -134,6 +138,7 @@ impl Node {
         let Ok(frame) = self.push(Term::tuple(parts)) else {
             return;
         };
+
         let sender = node_name(sender);
         let others = self.connected().filter(|name| Some(*name) != from.or(sender.as_ref()));
         let others: Vec<NodeName> = others.cloned().collect();
@@ -157,8 +162,11 @@ impl Node {
         if !peer.as_ref().and_then(|it| self.peers.get(it)).is_some_and(|it| it.can_send()) {
             return;
         }
+
         let is_wanted = self.membership.is_partial() || self.subscribed(&handler).is_some();
         let name = handler.as_atom().unwrap_or_default();
+
+        // Each graft records one of `MAX_GRAFTS` keys for this broadcast and sender.
         let should_graft = is_wanted
             && !self.broadcasts.contains(name, &id)
             && (0..MAX_GRAFTS).any(|n| self.grafts.insert(&format!("{n} {sender} {name}"), &id));

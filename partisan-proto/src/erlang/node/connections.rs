@@ -58,10 +58,12 @@ pub(super) struct Connection {
 }
 
 impl Node {
+    /// Registers a connection and sets its handshake deadline. Only a dialed one has a `target`.
     pub(super) fn add_connection(&mut self, connection: ConnectionId, target: Option<Target>) {
         let opening = if target.is_some() { self.config.dial_timeout } else { Default::default() };
         let timer_at = self.now + opening + self.config.handshake_timeout;
         self.timers.set(timer_at, Timer::Connection(connection));
+
         let stage = if target.is_some() { Stage::Opening } else { Stage::AwaitingHello };
         let last_received_at = self.now;
         let phase = AuthPhase::Start;
@@ -81,6 +83,7 @@ impl Node {
             self.actions.push(Action::Close { connection, reason, flush: false });
             return;
         }
+
         self.add_connection(connection, None);
         if !self.challenge(connection) {
             let greeting = Term::tuple([Term::atom("hello"), name_term(self.spec.name())]);
@@ -193,12 +196,15 @@ impl Node {
         }
     }
 
+    /// Handles an oversized frame, of which only `front` was kept. The connection is closed unless
+    /// authentication is complete and the frame begins like a term.
     pub(super) fn on_skipped(&mut self, connection: ConnectionId, length: u32, front: &[u8]) {
         let limit = self.max_frame(connection);
         let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
         conn.last_received_at = self.now;
+
         let reason = DecodeError::Oversize { length, limit: limit.try_into().unwrap_or(u32::MAX) };
         if conn.phase == AuthPhase::Done && front.first() == Some(&FORMAT) {
             self.on_unreadable(connection, front, TermError::TooLong { limit }, reason.into());
@@ -246,6 +252,7 @@ impl Node {
         if name == *self.spec.name() {
             return self.close(connection, Refusal::SelfConnection.into(), Flush::No);
         }
+
         conn.stage = Stage::Ready;
         conn.peer = Some(name.clone());
         let (state, should_close) =
@@ -267,6 +274,7 @@ impl Node {
             self.counters.ignored += 1;
             return;
         };
+
         let is_contact = conn.target.as_ref().is_some_and(|target| target.join.is_some());
         let (result, changes) = self
             .query_membership(|membership, cx| membership.on_state(cx, &name, state, is_contact));
@@ -298,6 +306,7 @@ impl Node {
             Some(time) => Term::tuple([pong, name_term(self.spec.name()), id, time]),
             None => Term::tuple([pong, sender.clone(), id]),
         };
+
         let peer = node_name(&sender).and_then(|name| self.peers.get_mut(&name));
         if let Some(peer) = peer {
             peer.pings = Some(form);

@@ -122,6 +122,8 @@ impl Node {
         self.remove_peer_if_unused(&name);
     }
 
+    /// Starts to join a contact. `waiting` is the ticket and timeout of a caller that awaits the
+    /// result.
     pub(super) fn join(
         &mut self,
         address: SocketAddr,
@@ -130,6 +132,7 @@ impl Node {
         if self.joins.len() >= MAX_JOINS {
             return Err(CommandError::TooMany);
         }
+
         self.membership.on_join_command();
         let number = self.next_id();
         let waiting = waiting.map(|(ticket, deadline)| (ticket, self.now + deadline));
@@ -164,6 +167,8 @@ impl Node {
         let Some(number) = target.and_then(|target| target.join) else {
             return;
         };
+
+        // This join is kept only if a caller awaits its result.
         self.joins.retain_mut(|join| {
             if join.number == number {
                 join.contact = Some(name.clone());

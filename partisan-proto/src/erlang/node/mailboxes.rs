@@ -74,6 +74,8 @@ impl Node {
     pub fn set_mailbox_load(&mut self, name: &str, load: MailboxLoad) {
         if load == MailboxLoad::Low {
             let dropped = self.backlogs.remove(name).map_or(0, |backlog| backlog.dropped);
+
+            // Report the final count, unless `deliver` has: it reports each power of two.
             if dropped > 0 && !dropped.is_power_of_two() {
                 self.notify(Notification::MailboxOverflow { to: name.into(), dropped });
             }
@@ -127,12 +129,14 @@ impl Node {
                 return self.actions.push(Action::Deliver(delivery));
             }
         };
+
         backlog.dropped += 1;
         let dropped = backlog.dropped;
         self.counters.overflowed += 1;
         if dropped.is_power_of_two() {
             self.notify(Notification::MailboxOverflow { to: delivery.to, dropped });
         }
+
         if let Message::Call { reply_to, .. } | Message::Rpc { reply_to, .. } = delivery.message {
             let _ = self.reject(
                 reply_to,

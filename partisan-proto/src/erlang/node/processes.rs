@@ -177,12 +177,15 @@ impl Node {
         }
     }
 
+    /// Handles an RPC. The node answers `partisan:is_process_alive` itself. Other functions go to
+    /// the application if it has registered `RPC_NAME`.
     fn on_function_call(&mut self, from: Option<NodeName>, message: Term) {
         let sender = from.as_ref().unwrap_or_else(|| self.spec.name());
         let (call, reply_to) = match FunctionCall::from_term(message, sender) {
             Ok(request) => request,
             Err(message) => return self.on_unknown(from, RPC_NAME, &message),
         };
+
         let target = call.arguments.first().and_then(RemoteRef::from_term);
         match (call.module.as_str(), call.function.as_str(), target) {
             ("partisan", "is_process_alive", Some(target)) => {
@@ -257,6 +260,8 @@ impl Node {
         if RESERVED.contains(&name.as_str()) {
             return Err(CommandError::ReservedName(name));
         }
+
+        // The name must be a valid atom.
         crate::erlang::term::Atom::new(&name)?;
         if !self.names.insert(name.clone()) {
             return Err(CommandError::NameTaken(name));

@@ -51,6 +51,7 @@ impl Node {
         if matches!(to.kind, RefKind::Reference(_)) {
             return Err(CommandError::NoProcess(to.clone()));
         }
+
         let is_relayed = self.membership.is_partial()
             && to.node != *self.spec.name()
             && self.peers.get(&to.node).is_none_or(|peer| !peer.can_send());
@@ -257,6 +258,7 @@ impl Node {
         }
     }
 
+    /// Completes the acknowledged message that was sent with this clock, if it is still pending.
     pub(super) fn on_acknowledged(&mut self, clock: &Term) {
         let number = match clock.as_tuple() {
             Some([_, Term::Integer(number)]) => u64::try_from(*number).unwrap_or_default(),
@@ -379,7 +381,10 @@ impl Node {
         if monitor.is_none() && !is_unknown {
             return self.finish(number, Err(CommandError::Refused(response)));
         }
+
         self.finish(number, Ok(Answer::Monitoring(MonitorId(number))));
+
+        // The `DOWN` may have overtaken this reply.
         match monitor.map(|monitor| (self.take_early_down(&monitor), monitor)) {
             Some((None, monitor)) => self.add_monitor(monitor, owner, node.clone()),
             Some((Some(reason), _)) => self.on_monitor_down(owner, reason),

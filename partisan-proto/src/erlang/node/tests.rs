@@ -158,6 +158,7 @@ fn pong_uses_the_format_of_the_ping() {
 fn recorded_messages_are_delivered() {
     let mut bob = Bob::connected();
     assert!(notified(&bob.receive(FROM_ALICE, "to_name"))[0].contains("nothing is registered"));
+
     bob.command(Command::Register("sink".into()));
     for (name, expected) in
         [("to_name", "{hello_from,alice,42}"), ("causal", "{c,2}"), ("padded", "{p,1}")]
@@ -170,6 +171,8 @@ fn recorded_messages_are_delivered() {
             other => panic!("{other:?}"),
         }
     }
+
+    // A message that asks for an acknowledgment causes two actions: that, and the delivery.
     let first = bob.receive(FROM_ALICE, "acked");
     assert_eq!(sent(&first), [frame("ack").text]);
     assert_eq!(first.len(), 2);
@@ -182,6 +185,7 @@ fn recorded_messages_are_delivered() {
 fn a_recorded_call_is_served() {
     let mut bob = Bob::connected();
     bob.command(Command::Register("calc".into()));
+
     for name in ["gen_call", "call_uri"] {
         let Message::Call { request, reply_to } = delivered(&bob.receive(FROM_ALICE, name)).message
         else {
@@ -193,8 +197,10 @@ fn a_recorded_call_is_served() {
             assert_eq!(sent(&answer), [frame("gen_reply").text]);
         }
     }
+
     let cast = delivered(&bob.receive(FROM_ALICE, "gen_cast")).message;
     assert_eq!(cast, Message::Cast(Term::atom("note")));
+
     let answer = sent(&bob.receive(FROM_ALICE, "rpc_call"));
     assert_eq!(answer, [frame("rpc_error").text.replace("badarg", "undef")]);
 }
@@ -208,9 +214,13 @@ fn recorded_monitor_receives_down() {
     let monitor = &text[text.find("{ok,").unwrap() + 4..text.len() - 3];
     let recorded = frame("monitor_ok").text;
     assert!(text.starts_with(&recorded[..recorded.find("{ok,").unwrap()]), "{text}");
+
     let down = bob.command(Command::Unregister { name: "sink".into(), reason: Term::atom("boom") });
+
+    // The recorded `DOWN` has the reference of the recorded run.
     let old = "['bob@127.0.0.1'|<<\"#Ref<0.2171967245.3180593153.89008>\">>]";
     assert_eq!(sent(&down), [frame("down").text.replace(old, monitor)]);
+
     let unknown = sent(&bob.receive(FROM_ALICE, "monitor"));
     assert!(unknown[1].contains("noproc"), "{unknown:?}");
     assert_eq!(sent(&bob.receive(FROM_ALICE, "demonitor")), [frame("demonitor_ok").text]);
@@ -253,11 +263,14 @@ fn call_accepts_only_the_reply_with_its_tag() {
     let request = Term::atom("get");
     let command = Command::Call { to: alice("calc"), request, timeout };
     let (pid, tag) = call(&mut bob, command.clone());
+
     let answer = |tag: Term| message::forward(&pid, Term::tuple([tag, Term::Integer(7)])).unwrap();
     assert!(bob.receive_term(FROM_ALICE, &answer(Term::atom("other"))).is_empty());
     let answered = bob.receive_term(FROM_ALICE, &answer(tag.clone()));
     assert_eq!(result(&answered), &Ok(Answer::Value(Term::Integer(7))));
     assert!(bob.receive_term(FROM_ALICE, &answer(tag)).is_empty(), "late answers are dropped");
+
+    // A call without a reply ends at its timeout, or when the connection closes.
     call(&mut bob, command.clone());
     assert_eq!(result(&bob.advance(timeout)), &Err(CommandError::Timeout));
     call(&mut bob, command);
@@ -282,11 +295,14 @@ fn down_that_overtakes_the_monitor_reply_is_delivered() {
     ];
     let down = message::forward(&message::name("partisan_monitor"), gen_cast(Term::tuple(down)));
     let down = down.unwrap();
+
     assert!(bob.receive_term(FROM_ALICE, &down).is_empty());
+
     let answer = Term::tuple([tag, Term::tuple([Term::atom("ok"), monitor])]);
     let actions = bob.receive_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
     assert!(matches!(result(&actions), Ok(Answer::Monitoring(_))));
     assert!(matches!(&actions[1], Action::Down { reason, .. } if *reason == Term::atom("boom")));
+
     assert!(bob.receive_term(FROM_ALICE, &down).is_empty());
 }
 
@@ -295,6 +311,7 @@ fn monitor_on_an_unknown_name_fires_immediately() {
     let mut bob = Bob::connected();
     let timeout = Duration::from_secs(5);
     let (pid, tag) = call(&mut bob, Command::Monitor { target: alice("nobody"), timeout });
+
     let refusal = Term::tuple([Term::atom("error"), Term::atom("badarg")]);
     let answer = message::forward(&pid, Term::tuple([tag, refusal])).unwrap();
     let actions = bob.receive_term(FROM_ALICE, &answer);
@@ -306,13 +323,17 @@ fn monitor_on_an_unknown_name_fires_immediately() {
 fn leave_is_gossiped_and_closes_every_connection() {
     let mut bob = Bob::connected();
     let left = bob.command(Command::Leave);
+
+    // In the gossiped member set, `false` marks bob's token as removed.
     let farewell = &sent(&left)[0];
     let own = farewell.rsplit("bob@127.0.0.1'},").next().unwrap();
     let token = &own[..own.find(']').unwrap()];
     assert!(token.ends_with("false}"), "{farewell}");
+
     let closed = left.iter().filter(|action| matches!(action, Action::Close { .. })).count();
     assert_eq!(closed, 2);
     assert_eq!(bob.node.members().count(), 1);
+
     // Alice has missed the leave and dials again.
     bob.handle(Event::Accepted { connection: FROM_ALICE });
     let state = sent(&bob.receive(FROM_ALICE, "hello_bulk"));
@@ -323,9 +344,11 @@ fn leave_is_gossiped_and_closes_every_connection() {
 
 #[test]
 fn a_peer_whose_join_was_lost_can_try_again() {
+    // Alice completes the handshake, but her gossip never arrives.
     let mut bob = Bob::start();
     bob.handle(Event::Accepted { connection: FROM_ALICE });
     bob.receive(FROM_ALICE, "hello_bulk");
+
     let is_closed = |action: &Action| matches!(action, Action::Close { .. });
     assert!(!bob.advance(Duration::from_secs(9)).iter().any(is_closed));
     assert!(bob.advance(Duration::from_secs(11)).iter().any(is_closed));
@@ -338,6 +361,8 @@ fn peer_that_never_converges_causes_no_gossip_storm() {
     let content = [Term::atom("alice"), state.as_tuple().unwrap()[2].clone()];
     let gossip = [Term::atom("membership_strategy"), Term::tuple(content)];
     let gossip = message::forward(&message::name(message::MANAGER), Term::tuple(gossip)).unwrap();
+
+    // Alice keeps gossiping a state without bob, who answers only three times per interval.
     for _ in 0..2 {
         let answers = (0..100).flat_map(|_| bob.receive_term(FROM_ALICE, &gossip));
         let answers = Vec::from_iter(answers);
@@ -353,6 +378,7 @@ fn peer_that_never_converges_causes_no_gossip_storm() {
 fn unexpected_and_truncated_frames_cause_no_panic() {
     let frames = testing::frames();
     let mut bob = Bob::connected();
+
     for frame in &frames {
         for connection in [FROM_ALICE, TO_ALICE] {
             bob.receive_bytes(connection, &frame.bytes);
@@ -360,6 +386,8 @@ fn unexpected_and_truncated_frames_cause_no_panic() {
             bob.receive_bytes(connection, &frame.bytes[..half.max(4)]);
         }
     }
+
+    // The same frames, on connections without a handshake.
     let mut stranger = Bob::start();
     for (number, frame) in frames.iter().enumerate() {
         let connection = ConnectionId::accepted(number as u64);

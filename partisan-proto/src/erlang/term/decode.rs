@@ -155,6 +155,8 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Reads as much of a term as possible, entering at most `depth` levels of small tuples.
+    /// `UNREAD` replaces the first element that fails to decode and all later ones.
     fn prefix(&mut self, depth: usize) -> Term {
         if let ([tags::SMALL_TUPLE_EXT, count, rest @ ..], Some(depth)) =
             (self.rest, depth.checked_sub(1))
@@ -221,6 +223,7 @@ impl<'a> Reader<'a> {
         Ok(terms.into())
     }
 
+    /// Reads `count` terms into `to`.
     fn append(&mut self, to: &mut Vec<Term>, count: usize, depth: usize) -> Result<(), TermError> {
         let depth = depth.checked_sub(1).ok_or(TermError::TooDeep)?;
         // Each term has at least one byte.
@@ -267,6 +270,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads a bit string, and clears the unused bits of its last byte. Whole bytes give a binary.
     fn bit_string(&mut self) -> Result<Term, TermError> {
         let length = self.u32()?;
         let [used] = self.array()?;
@@ -309,6 +313,8 @@ impl<'a> Reader<'a> {
             RECORD => return self.record(depth),
             _ => return Err(TermError::UnknownTag(tag)),
         };
+
+        // A reference, port or pid continues with its node's name, and then `length` bytes.
         self.tagged_atom()?;
         self.take(length)?;
         Ok(kind)
@@ -327,6 +333,7 @@ impl<'a> Reader<'a> {
         Ok(OpaqueKind::Function)
     }
 
+    /// Skips over an external or a local function.
     fn function(&mut self, tag: u8, depth: usize) -> Result<OpaqueKind, TermError> {
         let depth = depth.checked_sub(1).ok_or(TermError::TooDeep)?;
         if tag == tags::EXPORT_EXT {
@@ -335,6 +342,7 @@ impl<'a> Reader<'a> {
             self.term(depth)?;
             return Ok(OpaqueKind::Function);
         }
+
         let start = self.rest.len();
         let size = self.u32()?;
         // The arity, the checksum of the module and the number of the function.

@@ -121,6 +121,7 @@ fn quoted(f: &mut Formatter<'_>, quote: char, text: impl Iterator<Item = char>) 
     f.write_char(quote)
 }
 
+/// Writes a binary as quoted text if it is printable, and otherwise as its byte values.
 fn binary(f: &mut Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     f.write_str("<<")?;
     let ascii = |byte: &u8| byte.is_ascii() && printable_byte(*byte).is_some();

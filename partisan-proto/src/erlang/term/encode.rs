@@ -151,6 +151,7 @@ impl Writer<'_> {
             self.bytes.push(tags::NIL_EXT);
             return Ok(());
         }
+
         let length = u16::try_from(elements.len());
         if let Ok(length) = length
             && elements.iter().all(|element| byte(element).is_some())
@@ -160,12 +161,14 @@ impl Writer<'_> {
             self.bytes.extend(elements.iter().filter_map(byte));
             return Ok(());
         }
+
         self.header(tags::LIST_EXT, elements.len())?;
         self.terms(elements, depth)?;
         self.bytes.push(tags::NIL_EXT);
         Ok(())
     }
 
+    /// Writes an improper list, whose tail is the last of `elements`.
     fn improper_list(&mut self, elements: &[Term], depth: usize) -> Result<(), TermError> {
         let depth = depth.checked_sub(1).ok_or(TermError::TooDeep)?;
         let (tail, elements) = elements.split_last().ok_or(TermError::BadValue)?;

@@ -57,6 +57,8 @@ impl BigInteger {
     /// Compares with a finite float, exactly.
     pub(super) fn cmp_float(&self, float: f64) -> Ordering {
         let sign = if self.negative { Ordering::Less } else { Ordering::Greater };
+
+        // The sign decides if the signs differ, or if the float's magnitude is below 2^63.
         if float.is_sign_negative() != self.negative || float.abs() < 9_223_372_036_854_775_808.0 {
             return sign;
         }

@@ -131,10 +131,12 @@ fn bits(term: &Term) -> Option<(&[u8], u8)> {
     }
 }
 
+/// Compares bit by bit, then by length. Each side is its bytes and the bits used in the last one.
 fn bit_strings((a, used_a): (&[u8], u8), (b, used_b): (&[u8], u8)) -> Ordering {
     let length = |bytes: &[u8], used: u8| (bytes.len() * 8 + usize::from(used)).saturating_sub(8);
     let bits_a = length(a, used_a);
     let bits_b = length(b, used_b);
+
     let common = bits_a.min(bits_b);
     let whole = common / 8;
     let mask = !(0xff_u8 >> (common % 8));

@@ -32,11 +32,13 @@ fn recorded_frames_decode_to_their_terms_and_encode_to_their_bytes() {
             body.len(),
             "{name}"
         );
+
         let term = decode(body).unwrap();
         if name != "raw_pid" {
             // `raw_pid` is exempt, because its recorded text gives two opaque terms as raw bytes.
             assert_eq!(term.to_string(), text, "{name}");
         }
+
         // OTP 26 and later encode atoms as `SMALL_ATOM_UTF8_EXT` (119).
         let form = if body[3] == 119 { Form::Short } else { Form::Partisan };
         let mut encoded = Vec::new();
@@ -62,16 +64,21 @@ fn truncated_frame_is_an_error() {
 
 #[test]
 fn length_fields_are_not_trusted() {
+    // Tags of terms with a length field, which here claims more than the input has.
     for tag in [105, 107, 108, 109, 111, 116, 77, 112] {
         let claim = [131, tag, 255, 255, 255, 255, 0, 0];
         assert!(decode(&claim).is_err(), "{tag}");
     }
+
+    // A compressed term (80) and a binary (109) over the size limit.
     assert_eq!(decode(&[131, 80, 255, 0, 0, 0, 1]), Err(TermError::TooLong { limit: 1 << 20 }));
     let zeros = vec![0; 2 << 20];
     let mut long = vec![131, 109];
     long.extend_from_slice(&(zeros.len() as u32).to_be_bytes());
     long.extend_from_slice(&zeros);
     assert_eq!(decode(&long), Err(TermError::TooLong { limit: 1 << 20 }));
+
+    // A list (108) of too many empty lists (106).
     let mut many = vec![131, 108];
     many.extend_from_slice(&(MAX_TERMS as u32 + 1).to_be_bytes());
     many.resize(MAX_TERMS + 10, 106);
@@ -80,19 +87,25 @@ fn length_fields_are_not_trusted() {
 
 #[test]
 fn deep_terms_are_refused_and_dropped_without_much_stack() {
+    // One-element tuples (104) around an empty list (106).
     let nested = |levels: usize| {
         let mut bytes = vec![131];
         bytes.extend([104, 1].repeat(levels));
         bytes.push(106);
         bytes
     };
+
     assert!(decode(&nested(MAX_DEPTH)).is_ok());
     assert_eq!(decode(&nested(MAX_DEPTH + 1)), Err(TermError::TooDeep));
     assert_eq!(decode(&nested(100_000)), Err(TermError::TooDeep));
+
+    // A list (108) in the tail of a list adds no depth.
     let mut tail = vec![131];
     tail.extend([108, 0, 0, 0, 1, 106].repeat(100_000));
     tail.push(106);
     assert_eq!(decode(&tail).unwrap().as_list().map(<[Term]>::len), Some(100_000));
+
+    // A term that the program builds can be deeper than any decoded one.
     let mut term = Term::list([]);
     for level in 0..1_000_000 {
         term = match level % 3 {
@@ -156,11 +169,14 @@ fn terms_have_the_order_of_erlang() {
         Term::text("ab"),
         Term::text("b"),
     ];
+
     for (a, left) in sorted.iter().enumerate() {
         for (b, right) in sorted.iter().enumerate() {
             assert_eq!(left.cmp(right), a.cmp(&b), "{left} and {right}");
         }
     }
+
+    // The integer is -(2^63 + 1), and the float -2^63.
     let negative =
         [big(true, &[1, 0, 0, 0, 0, 0, 0, 0x80]), Term::Float(-9_223_372_036_854_775_808.0)];
     assert_eq!(negative[0].cmp(&negative[1]), Ordering::Less);
@@ -195,6 +211,7 @@ fn terms_are_shown_as_by_the_shell() {
         (Term::from(i128::MIN), "-170141183460469231731687303715884105728"),
         (Term::from(10_u128.pow(30)), "1000000000000000000000000000000"),
     ];
+
     for (term, text) in shown {
         assert_eq!(term.to_string(), text);
         let mut bytes = Vec::new();
@@ -231,16 +248,19 @@ fn types_convert_to_terms_and_back() {
         (Request::Add(2, -3), "{add,2,-3}"),
         (put, &text),
     ];
+
     for (request, text) in converted {
         let term = to_term(&request).unwrap();
         assert_eq!(term.to_string(), text);
         assert_eq!(from_term(term), Ok(request));
     }
+
     let get = Term::tuple([atom("get"), Term::charlist("text")]);
     assert_eq!(from_term(get), Ok(Request::Get("text".into())));
     assert_eq!(from_term(atom("undefined")), Ok(None::<u8>));
     assert_eq!(from_term(atom("ok")), Ok(()));
     assert_eq!(from_term(Term::tuple([atom("a"), Term::Float(0.5)])), Ok(("a".to_string(), 0.5)));
+
     let error = from_term::<Request>(Term::tuple([atom("add"), Term::Integer(1)])).unwrap_err();
     assert!(error.to_string().contains("length"), "{error}");
     let error = from_term::<Vec<u8>>(atom("x")).unwrap_err();
@@ -253,11 +273,15 @@ fn otp_29_native_record_round_trips() {
     let record = Term::decode(&bytes, 100).unwrap();
     assert_eq!(record.to_string(), "#t_rec:point{...}");
     assert!(matches!(&record, Term::Opaque(opaque) if opaque.is_record()));
+
     let mut again = Vec::new();
     from_term::<Term>(to_term(&record).unwrap()).unwrap().encode(&mut again).unwrap();
     assert_eq!(again, bytes);
+
     assert!(Term::tuple([Term::Integer(1)]) < record && record < Term::Map(Map::new()));
     assert!((0..bytes.len()).all(|length| Term::decode(&bytes[..length], 100).is_err()));
+
+    // Records (67) with one field, each inside the previous one.
     let nested = [&[131][..], &[67, 0, 0, 0, 1, 0, 119, 0, 119, 0, 119, 0].repeat(MAX_DEPTH + 1)];
     assert_eq!(Term::decode(&nested.concat(), 1 << 20), Err(TermError::TooDeep));
 }

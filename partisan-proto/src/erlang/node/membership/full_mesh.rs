@@ -171,12 +171,14 @@ impl FullMesh {
         for spec in self.members.members().filter(|spec| spec.name() != self.me.name()) {
             present.entry(spec.name().clone()).or_default().push(Arc::clone(spec));
         }
+
         let is_gone = |name: &&NodeName| cx.is_wanted_peer(name) && !present.contains_key(*name);
         let gone: Vec<NodeName> = cx.peers.keys().filter(is_gone).cloned().collect();
         for name in gone {
             cx.notify(Notification::MemberLeft(name.clone()));
             cx.change(Change::Disconnect(name, CloseReason::Left));
         }
+
         for (name, specs) in present {
             if let Some(spec) = specs.first().filter(|_| !cx.is_wanted_peer(&name)) {
                 cx.notify(Notification::MemberJoined(Arc::clone(spec)));

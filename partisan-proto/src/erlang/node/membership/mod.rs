@@ -194,6 +194,7 @@ impl Node {
         names.iter().for_each(|name| self.send_membership_frame(name, frame.clone()));
     }
 
+    /// Stops dialing a peer, and closes only the outbound connection, after its queued frames.
     fn release(&mut self, name: &NodeName) {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
@@ -209,6 +210,7 @@ impl Node {
         }
     }
 
+    /// Stops dialing a peer, and closes the connections in both directions.
     fn disconnect(&mut self, name: &NodeName, reason: CloseReason) {
         if let Some(peer) = self.peers.get_mut(name) {
             peer.addresses.clear();

@@ -79,6 +79,7 @@ fn frames_and_proofs_match_erlang_partisan() {
         assert_eq!(step.encode()[4..], bytes);
         step
     });
+
     let [
         Step::Challenge(mut challenge),
         Step::Response { method, mut connector, proof: client },
@@ -87,12 +88,15 @@ fn frames_and_proofs_match_erlang_partisan() {
     else {
         panic!("{steps:?}");
     };
+
     for (role, proof) in [("client", client), ("server", server)] {
         assert_eq!(
             key().prove(&challenge.transcript(role, &method, &connector, Some(&[3; 32]))),
             proof
         );
     }
+
+    // The same handshake without TLS.
     (challenge.acceptor.requires_binding, connector.requires_binding) = (false, false);
     let plain = challenge.transcript("client", &method, &connector, None);
     assert_eq!(key().prove(&plain), from_hex(PLAIN_PROOF));
@@ -116,6 +120,7 @@ fn acceptor_must_also_authenticate() {
         let Some(Step::Challenge(challenge)) = Step::decode(&from_hex(CHALLENGE)) else {
             panic!("no challenge");
         };
+
         let right = key().prove(&challenge.transcript("server", &method, &connector, None));
         // A dishonest acceptor reflects the connector's own proof.
         let accepted = Step::Accepted { proof: if is_honest { right } else { proof } };
@@ -125,6 +130,8 @@ fn acceptor_must_also_authenticate() {
             false => assert_eq!(failure(&actions), AuthenticationError::Key),
         }
     }
+
+    // This acceptor sends its hello without any challenge.
     let greeted = Bob::dialing(Some(key())).receive(TO_ALICE, "hello_acceptor");
     assert_eq!(failure(&greeted), AuthenticationError::Missing);
 }
@@ -134,6 +141,7 @@ fn no_proof_is_sent_to_an_acceptor_with_an_unexpected_name() {
     let mut bob = Bob::dialing(Some(key()));
     let target = bob.node.connections.get_mut(&TO_ALICE).and_then(|known| known.target.as_mut());
     target.unwrap().name = NodeName::new("carol@127.0.0.1").ok();
+
     let actions = bob.receive_hex(CHALLENGE);
     assert!(matches!(actions[..], [Action::Close { .. }, Action::Notify(_)]), "{actions:?}");
 }
@@ -142,6 +150,7 @@ fn no_proof_is_sent_to_an_acceptor_with_an_unexpected_name() {
 fn anonymous_needs_no_key_where_it_is_allowed() {
     let greeted = Bob::dialing(Some(key().or_anonymous())).receive(TO_ALICE, "hello_acceptor");
     assert_eq!(sent(&greeted), [frame("hello_default").text]);
+
     let mut bob = Bob::dialing(None);
     let acceptor = Party { name: alice("").node, nonce: [1; 32], requires_binding: false };
     let methods = vec!["hmac_secret".into(), "anonymous".into()];
@@ -150,17 +159,23 @@ fn anonymous_needs_no_key_where_it_is_allowed() {
     assert!(matches!(step(&response), Step::Response { method, .. } if method == "anonymous"));
     let accepted = bob.receive_bytes(TO_ALICE, &Step::Accepted { proof: Vec::new() }.encode());
     assert_eq!(sent(&accepted), [frame("hello_default").text]);
+
+    // An acceptor that has only a key refuses the anonymous method.
     assert_eq!(failure(&Bob::dialed(None, "anonymous").1), AuthenticationError::Missing);
 }
 
 #[test]
 fn connector_must_bind_the_tls_session_and_keep_its_name() {
+    // The session's real binding is `[3; 32]`.
     for binding in [None, Some(&[4; 32])] {
         let (_, actions) = Bob::dialed(binding, "hmac_secret");
         assert_eq!((step(&actions), failure(&actions)), (Step::Rejected, AuthenticationError::Key));
     }
+
     let dialed = || Bob::dialed(Some(&[3; 32]), "hmac_secret").0;
     assert!(sent(&dialed().receive(FROM_ALICE, "hello_bulk"))[0].starts_with("{state,"));
+
+    // After a valid proof, a hello with another name is refused, and so is a plain message.
     for wrong in ["foreign_hello", "to_name"] {
         assert_eq!(failure(&dialed().receive(FROM_ALICE, wrong)), AuthenticationError::Malformed);
     }
@@ -170,12 +185,15 @@ fn connector_must_bind_the_tls_session_and_keep_its_name() {
 fn terms_are_rejected_before_authentication() {
     let mut bob = Bob::with(Config { authentication: Some(key()), ..Config::default() });
     let frames = testing::frames();
+
     for frame in &frames {
         bob.handle(Event::Accepted { connection: FROM_ALICE });
         assert_eq!(step(&bob.receive_bytes(FROM_ALICE, &frame.bytes)), Step::Rejected);
     }
+
     assert_eq!(bob.node.counters().unauthenticated, frames.len() as u64);
     assert!(bob.node.connections.is_empty() && bob.node.peers.is_empty());
+
     assert_eq!(Authentication::secret("short"), Err(AuthenticationError::ShortKey));
     assert_eq!(alloc::format!("{:?}", key()), "Authentication([\"hmac_secret\"])");
 }

@@ -31,14 +31,17 @@ fn announcement(id: i64) -> Term {
 fn a_broadcast_is_delivered_once() {
     let mut bob = Bob::connected();
     assert!(is_prune(&bob.receive_term(FROM_ALICE, &push(1))), "nothing is registered");
+
     bob.command(Command::Register(BROADCAST_NAME.into()));
     let delivery = delivered(&bob.receive_term(FROM_ALICE, &push(1)));
     assert_eq!(delivery.to, BROADCAST_NAME);
     let id = Term::Integer(1);
     let payload = Term::atom("hello");
     assert_eq!(delivery.message, Message::Broadcast { handler: "h".into(), id, payload });
+
     assert_eq!(sent(&bob.receive_term(FROM_ALICE, &push(1))), [frame("pt_prune").text]);
     assert_eq!(bob.node.counters().duplicates, 1);
+
     // Plumtree heartbeats are not delivered to the application.
     assert!(bob.receive(FROM_ALICE, "pt_broadcast").is_empty());
 }
@@ -48,16 +51,21 @@ fn every_announcement_is_answered() {
     let mut bob = Bob::connected();
     let ignored = [frame("pt_ignored").text];
     assert_eq!(sent(&bob.receive(FROM_ALICE, "pt_i_have")), ignored);
+
     let answer =
         |bob: &mut Bob, id| sent(&bob.receive_term(FROM_ALICE, &announcement(id))).concat();
     assert!(answer(&mut bob, 1).contains("{ignored_i_have,1,h,1,"), "nothing is registered");
+
     bob.command(Command::Register(BROADCAST_NAME.into()));
     assert_eq!(sent(&bob.receive(FROM_ALICE, "pt_i_have")), ignored);
     assert!(answer(&mut bob, 1).contains("{graft,1,h,1,"));
+
     bob.receive_term(FROM_ALICE, &push(1));
     assert!(answer(&mut bob, 1).contains("{ignored_i_have,1,h,1,"));
+
     let grafts = (0..9).filter(|_| answer(&mut bob, 2).contains("{graft,2,"));
     assert_eq!(grafts.count(), 3, "grafts per broadcast are limited");
+
     for name in ["pt_prune", "pt_ignored"] {
         assert!(bob.receive(FROM_ALICE, name).is_empty(), "{name}");
     }
@@ -70,12 +78,15 @@ fn a_broadcast_goes_to_all_members_or_fails() {
     let id = Term::Integer(1);
     let payload = Term::atom("hello");
     let command = Command::Broadcast { handler: "h".into(), id, payload };
+
     bob.handle(Event::Congested { connection: TO_ALICE });
     let busy = CommandError::Busy(alice("").node);
     assert_eq!(result(&bob.command(command.clone())), &Err(busy));
+
     bob.handle(Event::Drained { connection: TO_ALICE });
     let pushed = bob.command(command);
     let expected = "{broadcast,1,hello,h,0,'bob@127.0.0.1','bob@127.0.0.1'}";
     assert!(sent(&pushed).concat().contains(expected), "{pushed:?}");
+
     assert!(is_prune(&bob.receive_term(FROM_ALICE, &push(1))), "it comes back and is dropped");
 }

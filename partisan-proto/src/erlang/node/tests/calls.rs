@@ -56,10 +56,12 @@ fn a_call_to_a_missing_server_fails_at_once() {
     let mut pending = PendingCall::start();
     assert!(pending.monitored().is_empty());
     assert_eq!(result(&pending.ends("noproc")), &ended("noproc"));
+
     // The `DOWN` may overtake the reply to the monitor request.
     let mut pending = PendingCall::start();
     assert!(pending.ends("noproc").is_empty());
     assert_eq!(result(&pending.monitored()), &ended("noproc"));
+
     // No process on alice has ever had the name.
     let mut pending = PendingCall::start();
     let refused = Term::tuple([Term::atom("error"), Term::atom("badarg")]);
@@ -72,6 +74,7 @@ fn completed_call_removes_its_monitor() {
         let sent = sent(actions);
         sent.len() == 1 && sent[0].contains("{demonitor,['alice@127.0.0.1'|<<\"#Ref<0.1.2.3>\">>]")
     };
+
     let mut pending = PendingCall::start();
     pending.monitored();
     let answered = pending.answer(1, Term::Integer(7));
@@ -79,6 +82,7 @@ fn completed_call_removes_its_monitor() {
     assert!(is_demonitor(&answered), "{answered:?}");
     assert!(pending.ends("normal").is_empty());
 
+    // The call times out before alice confirms the monitor.
     let mut pending = PendingCall::start();
     let late = pending.bob.advance(TIMEOUT);
     assert_eq!(result(&late), &Err(CommandError::Timeout));
@@ -100,15 +104,19 @@ fn a_refused_caller_learns_the_reason_from_its_monitor() {
     for name in ["sink", "calc"] {
         bob.command(Command::Register(name.into()));
     }
+
+    // Alice monitors `sink`, then calls `calc`. Bob's reply contains the monitor's reference.
     let answer = &sent(&bob.receive(FROM_ALICE, "monitor"))[0];
     let monitor = &answer[answer.find("{ok,").unwrap() + 4..answer.len() - 3];
     let Message::Call { reply_to, .. } = delivered(&bob.receive(FROM_ALICE, "gen_call")).message
     else {
         panic!("no call");
     };
+
     let command = Command::Reject { to: reply_to, reason: Term::atom("boom") };
     let down = sent(&bob.command(command.clone()));
     let old = "['bob@127.0.0.1'|<<\"#Ref<0.2171967245.3180593153.89008>\">>]";
     assert_eq!(down, [frame("down").text.replace(old, monitor)]);
+
     assert!(sent(&bob.command(command)).is_empty(), "the monitor has already fired");
 }

@@ -313,11 +313,13 @@ fn membership_converges_after_connection_losses_and_gossip_settles() {
         let mut world = World::start(rust, erlang);
         let count = rust + erlang;
         world.join_all();
+
         for _ in 0..40 {
             world.run(random.up_to(Duration::from_secs(2)));
             world.break_link(random);
         }
         world.run(Duration::from_secs(60));
+
         world.assert_members(&Vec::from_iter(0..count));
         let gossip = world.gossip_per_interval();
         assert_eq!(gossip, count * (count - 1), "the same rate as in an Erlang-only cluster");
@@ -330,18 +332,23 @@ fn erlang_only_cluster_has_the_same_gossip_rate() {
     world.join_all();
     world.run(Duration::from_secs(30));
     world.assert_members(&[0, 1, 2, 3]);
+
+    // Each of the 4 nodes gossips to the 3 others.
     assert_eq!(world.gossip_per_interval(), 4 * 3);
 }
 
 #[test]
 fn a_node_that_left_stays_away_and_can_join_again() {
+    // Nodes 0 to 2 are Rust nodes, and 3 and 4 Erlang nodes. Node `n` has the port 7000 + `n`.
     let mut world = World::start(3, 2);
     world.join_all();
     world.run(Duration::from_secs(30));
+
     world.command(1, Command::Leave);
     world.run(Duration::from_secs(60));
     world.assert_members(&[0, 2, 3, 4]);
     assert_eq!(world.members(1), ["7001"]);
+
     world.command(1, Command::Join(address(7003)));
     world.run(Duration::from_secs(20));
     world.assert_members(&[0, 1, 2, 3, 4]);
@@ -349,13 +356,16 @@ fn a_node_that_left_stays_away_and_can_join_again() {
 
 #[test]
 fn an_erlang_node_joins_one_that_has_just_left() {
+    // Node 0, at port 7000, is the only Rust node.
     let mut world = World::start(1, 3);
     world.join_all();
     world.run(Duration::from_secs(30));
+
     world.command(0, Command::Leave);
     world.run(Duration::from_secs(5));
     world.assert_members(&[1, 2, 3]);
     assert_eq!(world.members(0), ["7000"]);
+
     world.command(2, Command::Join(address(7000)));
     world.run(Duration::from_secs(5));
     world.assert_members(&[0, 1, 2, 3]);
@@ -363,9 +373,11 @@ fn an_erlang_node_joins_one_that_has_just_left() {
 
 #[test]
 fn a_removed_node_learns_of_it() {
+    // Nodes 0 to 2 are Rust nodes. Members are listed by port, and node 1 has 7001.
     let mut world = World::start(3, 1);
     world.join_all();
     world.run(Duration::from_secs(30));
+
     world.command(0, Command::Remove(crate::types::NodeName::new("n1@127.0.0.1").unwrap()));
     world.run(Duration::from_secs(60));
     world.assert_members(&[0, 2, 3]);
@@ -377,6 +389,8 @@ fn restarted_node_rejoins_even_at_a_new_address() {
     let mut world = World::start(2, 2);
     world.join_all();
     world.run(Duration::from_secs(30));
+
+    // Node 1 restarts at its old port, where the others redial it, and then at a new one.
     for port in [7001, 7009] {
         let node = rust_node(world.now, "n1@127.0.0.1", port, Manager::Pluggable);
         world.restart(1, Machine::Rust(node.into()), port);
@@ -384,6 +398,7 @@ fn restarted_node_rejoins_even_at_a_new_address() {
             world.command(1, Command::Join(address(7000)));
         }
         world.run(Duration::from_secs(60));
+
         for node in 0..4 {
             let mut expected = vec!["7000", "7002", "7003"];
             expected.push(if port == 7001 { "7001" } else { "7009" });

@@ -41,12 +41,14 @@ fn undecodable_message_is_reported_and_acknowledged_only_to_erlang_nodes() {
     let sink = message::name("sink");
     let acknowledged =
         |last| message::forward_acknowledged(&sender, Term::Integer(7), &sink, last).unwrap();
+
     for body in unreadable(acknowledged) {
         let mut bob = Bob::small();
         let actions = bob.read(FROM_ALICE, &body);
         assert!(notified(&actions)[0].starts_with("a message of alice@127.0.0.1 is ignored"));
         assert!(sent(&actions)[0].ends_with("{ack,7}}"), "{actions:?}");
         assert_eq!((actions.len(), bob.node.counters().refused), (2, 1));
+
         bob.node.peers.get_mut(&sender).unwrap().is_rust_peer = true;
         assert!(
             sent(&bob.read(FROM_ALICE, &body)).is_empty(),
@@ -62,11 +64,14 @@ fn undecodable_reply_fails_its_call() {
         let request = Term::atom("get");
         let timeout = Duration::from_secs(5);
         let (pid, tag) = call(&mut bob, Command::Call { to: alice("calc"), request, timeout });
+
         let answer = |last| message::forward(&pid, Term::tuple([tag.clone(), last])).unwrap();
         let actions = bob.read(FROM_ALICE, &unreadable(answer)[kind]);
         let Err(CommandError::Unreadable(error)) = result(&actions[1..]) else {
             panic!("{actions:?}");
         };
+
+        // Only the first two kinds, the long frame and its compressed form, exceed the limit.
         assert_eq!(*error == TermError::TooLong { limit: LIMIT }, kind < 2);
     }
 }
@@ -80,6 +85,7 @@ fn down_with_an_undecodable_reason_fires_the_monitor_in_both_versions() {
         let monitor = Term::improper([Term::atom("alice@127.0.0.1")], Term::text("#Ref<0.1.2.3>"));
         let answer = Term::tuple([tag, Term::tuple([Term::atom("ok"), monitor.clone()])]);
         bob.receive_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
+
         let [long, ..] = unreadable(|reason| {
             let [kind, process, target] = ["DOWN", "process", "calc"].map(Term::atom);
             let down = Term::tuple([kind, monitor.clone(), process, target, reason]);
@@ -90,6 +96,7 @@ fn down_with_an_undecodable_reason_fires_the_monitor_in_both_versions() {
                 }
             }
         });
+
         let actions = bob.read(FROM_ALICE, &long);
         assert!(
             matches!(&actions[1], Action::Down { reason, .. } if *reason == Term::atom("$unread"))
@@ -112,6 +119,7 @@ fn unknown_messages_are_counted_and_reported_once() {
     let mut bob = Bob::connected();
     let new = |number: i64| Term::tuple([Term::atom("new"), number.into()]);
     let names = ["partisan_monitor", message::MANAGER, "partisan_rpc_backend", "partisan_bcast_h"];
+
     for number in 0..3 {
         let to = names.map(message::name).into_iter().chain([bob.node.pid(1).kind]);
         let inner = Term::tuple([Term::atom("new"), number.into(), number.into()]);
@@ -125,6 +133,8 @@ fn unknown_messages_are_counted_and_reported_once() {
             );
         }
     }
+
+    // Three rounds of six frames: one for each name, one for the pid, and one without a receiver.
     assert_eq!(bob.node.counters().ignored, 3 * 6);
 }
 
@@ -135,7 +145,10 @@ fn undeliverable_notifications_are_capped_per_interval() {
         let frame = message::forward(&RefKind::Name(number.to_string()), Term::Integer(1)).unwrap();
         notified(&bob.receive_term(FROM_ALICE, &frame)).len()
     };
+
+    // Each message is for another unregistered name, and 256 is the cap.
     assert_eq!((0..1000).map(|number| send(&mut bob, number)).sum::<usize>(), 256);
+
     bob.advance(Duration::from_secs(10));
     assert_eq!([send(&mut bob, 999), send(&mut bob, 999)], [1, 0]);
     assert_eq!(bob.node.counters().undeliverable, 1002);

@@ -137,6 +137,7 @@ fn plum_db_exchange_never_gets_noproc() {
             assert!(!erlang.results.values().any(|result| result.contains("noproc")));
             erlang.spawn(lock.clone(), rust(server), OTHER);
         });
+
         run.assert_results(&lock, server, "{error,declined}");
         run.assert_results(&lock, "another", "{'DOWN',noproc}");
     }
@@ -152,12 +153,15 @@ fn only_monitors_of_exited_watchers_are_removed() {
             }
         });
         assert_eq!((run.node().watchers.len(), run.node().monitors.len()), (0, 0));
+
+        // One process on each Erlang node monitors `calc`. Then the one on node 1 exits.
         let pids = ERLANG.map(|node| run.erlang(node).spawn(Task::Watch, rust("calc"), OTHER));
         run.world.run(SECOND * 60);
         assert_eq!(run.node().watchers.len(), 3);
         run.erlang(1).end(&pids[0].kind, String::new());
         run.world.run(SECOND);
         assert_eq!(run.node().watchers.len(), 2);
+
         let reason = Term::atom("boom");
         run.world.command(0, Command::Unregister { name: "calc".into(), reason });
         run.world.run(SECOND);
@@ -174,11 +178,14 @@ fn only_monitors_of_exited_watchers_are_removed() {
 fn a_node_that_fills_the_table_of_monitors_loses_only_its_own() {
     for mut run in Run::all(&Config { max_monitors: 20, ..Config::default() }, &["calc"]) {
         run.run_with_faults(|erlang, _| drop(erlang.spawn(Task::End, rust("calc"), OTHER)));
+
+        // Node 2 asks for one monitor, and node 1 for five times the limit.
         let modest = run.erlang(2).spawn(Task::Watch, rust("calc"), OTHER);
         for _ in 0..100 {
             run.erlang(1).spawn(Task::Watch, rust("calc"), OTHER);
         }
         run.world.run(SECOND * 20);
+
         assert_eq!(run.node().watchers.len(), 20);
         run.assert_results(&Task::Call(Term::atom("hi")), "calc", "hi");
         assert_eq!(run.erlang(2).results.get(&modest.kind), None);
@@ -193,13 +200,17 @@ fn oversized_messages_stop_being_retransmitted_and_close_no_connection() {
     let long = Term::Binary(vec![0; 30_000]);
     for mut run in Run::all(&Config { max_frame: 20_000, ..Config::default() }, &["calc"]) {
         run.run_with_faults(|erlang, _| erlang.send_acknowledged(&rust("calc"), long.clone()));
+
         run.world.outputs.clear();
         run.erlang(1).send_acknowledged(&rust("calc"), long.clone());
         run.assert_results(&Task::Call(long.clone()), "calc", "{'DOWN',{badarg,");
         run.assert_results(&Task::Call(Term::atom("hi")), "calc", "hi");
+
         assert!(ERLANG.iter().all(|node| run.erlang(*node).unacknowledged.is_empty()));
         let is_refusal = |it: &Notification| matches!(it, Notification::FrameRefused { .. });
         assert!(run.notifications().all(is_refusal), "no connection was lost");
+
+        // The acknowledged message, and the long call of each of the three Erlang nodes.
         assert_eq!(run.notifications().count(), 4);
     }
 }
@@ -209,6 +220,8 @@ fn oversized_messages_stop_being_retransmitted_and_close_no_connection() {
 fn each_broadcast_is_pushed_about_once_and_delivered_once() {
     for mut run in Run::all(&Config::default(), &[BROADCAST_NAME]) {
         run.run_with_faults(|erlang, step| erlang.broadcast(&step.into()));
+
+        // Of 90 broadcasts, the first 30 let the trees settle, so their duplicates do not count.
         let mut copies = 0;
         for id in 100..190_i64 {
             if id == 130 {
@@ -218,8 +231,10 @@ fn each_broadcast_is_pushed_about_once_and_delivered_once() {
             run.world.run(SECOND / 2);
         }
         run.world.run(SECOND * 5);
+
         let copies = run.node().counters().duplicates - copies;
         assert!(copies < 15, "{copies} needless copies of 60 broadcasts");
+
         let mut ids = BTreeSet::new();
         for action in &run.world.outputs {
             if let Action::Deliver(Delivery { message: Message::Broadcast { id, .. }, .. }) = action
@@ -228,6 +243,7 @@ fn each_broadcast_is_pushed_about_once_and_delivered_once() {
             }
         }
         assert_eq!(ids.range(Term::Integer(100)..).count(), 90);
+
         for node in ERLANG {
             assert!(run.erlang(node).announced.iter().all(|(peer, ..)| *peer != rust("").node));
         }
@@ -245,6 +261,7 @@ fn rpcs_are_served_to_both_versions() {
             assert!(erlang.results.values().all(|it| is_right(it) || it.contains("undef")));
             erlang.spawn(task.clone(), rust(RPC_NAME), OTHER);
         });
+
         run.assert_results(&task, RPC_NAME, "[x]");
     }
 }
@@ -254,6 +271,7 @@ fn rpcs_are_served_to_both_versions() {
 fn every_monitor_fires_exactly_once() {
     for mut run in Run::all(&Config::default(), &["calc"]) {
         run.run_with_faults(|_, _| {});
+
         let mut targets = Vec::new();
         for step in 0..30 {
             let node = ERLANG[step % ERLANG.len()];
@@ -266,10 +284,12 @@ fn every_monitor_fires_exactly_once() {
                 run.world.break_link(&mut run.random);
             }
         }
+
         for (node, pid) in targets {
             run.erlang(node).end(&pid, String::new());
         }
         run.world.run(SECOND * 10);
+
         let mut open = BTreeSet::new();
         let mut ended = 0;
         for action in &run.world.outputs {
@@ -296,16 +316,20 @@ fn suggested_channels_prevent_removal_by_peer_discovery() {
             }
             run.world.run(SECOND * 40);
         };
+
+        // Peer discovery on node 1 removes the Rust node, whose channels differ.
         discover(&mut run);
         let advice = run.notifications().find_map(|notification| match notification {
             Notification::OtherChannels { channels, .. } => Some(channels.clone()),
             _ => None,
         });
+
         run.channels = advice.expect("advice");
         run.restart(0);
         run.world.command(0, Command::Join(address(7002)));
         run.run_with_faults(|_, _| {});
         discover(&mut run);
+
         run.world.assert_members(&[0, 1, 2, 3]);
         assert!(!run.notifications().any(|it| *it == Notification::Removed));
     }
@@ -318,12 +342,15 @@ fn only_nodes_with_a_key_of_the_cluster_become_members() {
         let random = &mut Random::fork(&[seed; 32], "faults");
         let mut world = World::with(Manager::Pluggable, 5, 0);
         world.delays = Some(Random::fork(&[seed; 32], "delays"));
+
+        // Nodes 0 to 2 share both keys. Node 3 has a foreign first key, and node 4 has none.
         let keys = [keyring(&[1, 2]), keyring(&[2, 1]), keyring(&[1, 2]), keyring(&[3, 1]), None];
         for (host, authentication) in world.hosts.iter_mut().zip(keys) {
             if let Machine::Rust(node) = &mut host.machine {
                 node.config.authentication = authentication;
             }
         }
+
         world.join_all();
         world.command(1, Command::Join(address(7003)));
         world.command(2, Command::Join(address(7004)));
@@ -332,6 +359,7 @@ fn only_nodes_with_a_key_of_the_cluster_become_members() {
             world.break_link(random);
         }
         world.run(SECOND * 60);
+
         for cluster in [&[0, 1, 2][..], &[3], &[4]] {
             world.assert_members(cluster);
         }

@@ -62,12 +62,14 @@ fn the_overlay_stays_connected_after_losses_and_without_a_storm() {
         let mut world = start(rust, erlang);
         let count = rust + erlang;
         world.join_all();
+
         for _ in 0..40 {
             world.run(random.up_to(SECOND * 2));
             world.break_link(random);
         }
         world.run(SECOND * 60);
         assert_overlay(&world, &Vec::from_iter(0..count));
+
         world.frames = 0;
         world.run(SECOND * 100);
         assert!(world.frames < count * 200, "{count} nodes sent {} frames", world.frames);
@@ -76,14 +78,17 @@ fn the_overlay_stays_connected_after_losses_and_without_a_storm() {
 
 #[test]
 fn a_node_that_left_stays_away_until_it_joins() {
+    // Nodes 0 to 3 are Rust nodes, and 4 to 7 Erlang nodes. Node `n` has the port 7000 + `n`.
     let mut world = start(4, 4);
     world.join_all();
     world.run(SECOND * 30);
     assert_overlay(&world, &Vec::from_iter(0..8));
+
     world.command(1, Command::Leave);
     world.run(SECOND * 60);
     assert_overlay(&world, &[0, 2, 3, 4, 5, 6, 7]);
     assert!(neighbors(&world)[1].is_empty());
+
     for contact in [2, 6] {
         world.command(1, Command::Join(address(world.hosts[contact].port)));
         world.run(SECOND * 10);
@@ -91,6 +96,7 @@ fn a_node_that_left_stays_away_until_it_joins() {
         world.command(1, Command::Leave);
         world.run(SECOND * 30);
     }
+
     // Others can join through a node that left.
     world.command(6, Command::Join(address(7001)));
     world.run(SECOND * 10);
@@ -102,6 +108,8 @@ fn restarted_node_rejoins_even_at_a_new_address() {
     let mut world = start(4, 4);
     world.join_all();
     world.run(SECOND * 30);
+
+    // Node 1, a Rust node, restarts at its old port and at a new one. Node 5 is an Erlang node.
     for (node, port) in [(1, 7001), (1, 7009), (5, 7005)] {
         let name = format!("n{node}@127.0.0.1");
         let machine = match node {
@@ -121,6 +129,7 @@ fn two_nodes_find_each_other_again() {
         let mut world = start(2 - erlang, erlang);
         world.join_all();
         world.run(SECOND * 5);
+
         for _ in 0..5 {
             world.break_link(&mut Random::fork(&[1; 32], "break"));
             world.run(SECOND * 15);

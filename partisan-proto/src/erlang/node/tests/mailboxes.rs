@@ -33,6 +33,7 @@ fn only_the_clock_of_a_rust_sender_identifies_a_duplicate_on_another_connection(
         let mut bob = with_sink();
         assert_eq!(receive(&mut bob, FROM_ALICE, clock.clone()), (true, true));
         assert_eq!(receive(&mut bob, FROM_ALICE, clock.clone()), (false, true));
+
         // The message may even precede the hello of the restarted sender.
         let connection = ConnectionId::accepted(2);
         bob.handle(Event::Accepted { connection });
@@ -43,6 +44,9 @@ fn only_the_clock_of_a_rust_sender_identifies_a_duplicate_on_another_connection(
 #[test]
 fn a_full_mailbox_pauses_once_and_what_it_drops_is_not_acknowledged() {
     let mut bob = with_sink();
+
+    // After `delay`, offers the message numbered `count`. Returns whether it was delivered and
+    // acknowledged, and the length of the pause that it caused.
     let mut offer = |load, delay, count| {
         bob.advance(delay);
         bob.node.set_mailbox_load("sink", load);
@@ -52,13 +56,17 @@ fn a_full_mailbox_pauses_once_and_what_it_drops_is_not_acknowledged() {
     let accepted = ((true, true), None);
     let paused = |span| ((false, false), Some(span));
     let dropped = ((false, false), None);
+
     assert_eq!(offer(FULL, TIMEOUT, 10), paused(TIMEOUT));
+
     // A whole batch renews the timeout, but a part of it does not.
     assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 10), accepted);
     assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 11), accepted);
     assert_eq!(offer(FULL, TIMEOUT, 1), paused(TIMEOUT));
     assert_eq!(offer(MailboxLoad::High, TIMEOUT / 4, 1), accepted);
     assert_eq!(offer(FULL, TIMEOUT / 4, 2), paused(TIMEOUT / 2));
+
+    // The timeout expires. The mailbox causes no further pause until its load has been low.
     assert_eq!(offer(FULL, TIMEOUT / 2, 2), dropped);
     assert_eq!(
         offer(MailboxLoad::High, TIMEOUT, 2),
@@ -76,6 +84,8 @@ fn a_full_mailbox_pauses_once_and_what_it_drops_is_not_acknowledged() {
 fn sixteen_mebibytes_renew_the_timeout_of_a_full_mailbox() {
     let full = MailboxLoad::Full { len: 256, timeout: TIMEOUT };
     let frame = forward(&message::name("sink"), Term::Binary(vec![0; 512 << 10])).unwrap();
+
+    // 32 messages of 512 KiB make 16 MiB.
     for (taken, is_renewed) in [(31, false), (32, true)] {
         let mut bob = with_sink();
         let mut is_paused = |load, delay| {
@@ -84,6 +94,7 @@ fn sixteen_mebibytes_renew_the_timeout_of_a_full_mailbox() {
             bob.receive_term(FROM_ALICE, &frame);
             bob.node.take_pause().is_some()
         };
+
         assert!(is_paused(full, Duration::ZERO));
         for _ in 0..taken {
             assert!(!is_paused(MailboxLoad::High, Duration::ZERO));
@@ -102,6 +113,7 @@ fn a_reply_to_a_caller_that_has_gone_is_no_error() {
     else {
         panic!("{actions:?}");
     };
+
     bob.handle(Event::Closed { connection: TO_ALICE, reason: CloseReason::Broken });
     let actions = bob.command(Command::Respond { to: reply_to.clone(), reply: Term::atom("ok") });
     assert_eq!(result(&actions), &Ok(Answer::Done));

@@ -12,6 +12,8 @@ fn plum_db_lock_request_is_declined() {
     let answer = sent(&bob.receive(FROM_ALICE, "plum_db_lock")).concat();
     assert!(answer.ends_with(",{error,declined}}}"), "{answer}");
     assert_eq!(bob.node.counters().declined, 1);
+
+    // A registered name is no longer declined.
     bob.command(Command::Register("plum_db_partition_0_hashtree".into()));
     assert!(matches!(
         delivered(&bob.receive(FROM_ALICE, "plum_db_lock")).message,
@@ -24,12 +26,14 @@ fn plum_db_lock_request_is_declined() {
 
 #[test]
 fn a_node_that_is_removed_names_the_channels_that_it_lacks() {
+    // Starts bob with these channels, and returns his notifications when alice removes him.
     let removal = |channels: &[&str]| {
         let channels: Vec<_> = channels.iter().map(|text| text.parse().unwrap()).collect();
         let mut bob = Bob::start();
         let spec = NodeSpec::clone(bob.node.spec()).with_channels(&channels).unwrap();
         bob.node = Node::start(bob.now, spec, &[7; 32], Config::default(), &mut bob.outbox);
         bob.connect();
+
         let gossip = bob.node.with_membership(|it, cx| it.state_for(cx, &alice("").node)).0;
         let (mut members, _) = MemberSet::from_term(&gossip).unwrap();
         members.remove(|spec| spec == &**bob.node.spec());
@@ -38,12 +42,14 @@ fn a_node_that_is_removed_names_the_channels_that_it_lacks() {
         let gossip = message::forward(&message::name(message::MANAGER), gossip).unwrap();
         notified(&bob.receive_term(FROM_ALICE, &gossip))
     };
+
     let notifications = removal(&[]);
     assert!(
         notifications[0].contains("`--channels partisan_membership:compressed,undefined`"),
         "{notifications:?}"
     );
     assert!(notifications[1].starts_with("another node removed"), "{notifications:?}");
+
     let notifications = removal(&["partisan_membership:compressed"]);
     assert!(
         notifications[0].starts_with("another node removed"),
@@ -56,6 +62,7 @@ fn partisan_6_rpcs_get_replies_in_their_own_format() {
     let mut bob = Bob::connected();
     assert_eq!(sent(&bob.receive(FROM_ALICE, "erpc_call")), [frame("erpc_error").text]);
     assert!(notified(&bob.receive(FROM_ALICE, "erpc_cast"))[0].contains("nothing is registered"));
+
     bob.command(Command::Register(RPC_NAME.into()));
     let calls = [
         ("erpc_call", Some("erpc_result")),
@@ -74,6 +81,7 @@ fn partisan_6_rpcs_get_replies_in_their_own_format() {
         let answered = bob.command(Command::Respond { to: reply_to, reply: Term::Integer(7) });
         assert_eq!(sent(&answered), Vec::from_iter(answer.map(|name| frame(name).text)));
     }
+
     assert!(bob.receive(FROM_ALICE, "down_cleanup").is_empty());
     assert_eq!(bob.node.counters().ignored, 0);
 }
@@ -85,7 +93,9 @@ fn a_group_of_partisan_6_is_answered_under_its_name() {
     let message = delivered(&bob.receive(FROM_ALICE, "group_broadcast")).message;
     let [id, payload] = ["id1", "payload"].map(Term::atom);
     assert_eq!(message, Message::Broadcast { handler: "hb".into(), id, payload });
+
     assert_eq!(sent(&bob.receive(FROM_ALICE, "group_broadcast")), [frame("group_prune").text]);
+
     // The settings may give a group any name.
     let pushed = Term::decode(&frame("group_broadcast").bytes[4..], 1 << 20).unwrap();
     let named = message::forward(&message::name("gossip"), pushed.as_tuple().unwrap()[2].clone());
@@ -105,6 +115,7 @@ fn a_plain_pid_can_be_answered() {
     let [_, pid, reference] = message.as_tuple().unwrap() else {
         panic!("{message}");
     };
+
     assert_eq!(RemoteRef::from_term_of(reference, &from), None);
     let to = RemoteRef::from_term_of(pid, &from).unwrap();
     let expected = ["{forward_message,{encoded_pid,\"<0.159.0>\"},{tag,1}}"];

@@ -115,6 +115,7 @@ impl HyParView {
         if self.views.active.len() >= MAX_ACTIVE {
             self.evict_random_neighbor(cx);
         }
+
         self.disconnected.remove(name);
         self.search_at = 0;
         self.searches = 0;
@@ -166,6 +167,7 @@ impl HyParView {
         if self.has_left || self.views.active.len() + self.pending_requests.len() >= MIN_ACTIVE {
             return;
         }
+
         let is_new = |name: &NodeName| {
             !self.tried.contains(name) && !self.pending_requests.contains_key(name)
         };
@@ -216,6 +218,7 @@ impl HyParView {
         }
     }
 
+    /// Continues the random walk of a join. Where the walk ends, the joiner becomes a neighbor.
     fn on_forward_join(
         &mut self,
         cx: &mut Context<'_>,
@@ -249,6 +252,7 @@ impl HyParView {
         }
     }
 
+    /// Answers a neighbor request. A full active view admits a new neighbor only at high priority.
     fn on_request(
         &mut self,
         cx: &mut Context<'_>,
@@ -439,12 +443,14 @@ impl Membership for HyParView {
         self.stale_peers.clear();
         self.intervals += 1;
         self.expire_unresponsive(cx);
+
         if self.views.active.is_empty() || self.search_at <= self.intervals {
             // Back off, because all other nodes may already have full active views.
             self.search_at = self.intervals + (1 << self.searches.min(MAX_BACKOFF_DOUBLINGS));
             self.searches += 1;
             self.repair(cx);
         }
+
         if self.intervals.is_multiple_of(2)
             && let Some(neighbor) = pick(&self.views.active, cx.random, |_| true)
         {
