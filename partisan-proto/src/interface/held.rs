@@ -131,6 +131,7 @@ impl<W: Default> HeldSenders<W> {
         if self.waiting.is_empty() || core::ptr::eq(before, current) {
             return;
         }
+
         // Both lists are sorted. Resume the receivers that were paused before and no longer are.
         for receiver in before {
             while current.first().is_some_and(|first| first < receiver) {
@@ -154,10 +155,13 @@ mod tests {
         let b = NodeId::from_u64(2);
         let (x, y) = (ReceiverId(7), ReceiverId(8));
         let mut held = HeldReceivers::default();
+
         assert!(held.hold(a, x) && held.hold(a, y) && held.hold(b, x));
         assert!(!held.hold(a, x), "a second request changes nothing");
+
         assert!(held.resume(a, x) && !held.resume(a, x));
         assert!(!held.contains(a, x) && held.contains(a, y) && held.contains(b, x));
+
         held.forget(a);
         assert!(!held.contains(a, y) && held.contains(b, x));
         held.forget(b);

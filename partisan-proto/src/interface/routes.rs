@@ -265,6 +265,8 @@ impl Routes {
         if let (Some(gates), Some(before)) = (&self.gates, &before.gates) {
             nodes.extend(gates.nodes.changed_keys(&before.nodes));
         }
+
+        // A partitioned node always counts as changed.
         nodes.extend(self.partitioned.iter().chain(&before.partitioned));
         nodes.sort_unstable();
         nodes.dedup();
@@ -634,13 +636,16 @@ mod tests {
     fn lanes_behave_like_a_list_of_lists() {
         let mut lanes = Lanes::none_open([1, 0, 2]);
         *lanes.lane_mut(ChannelId(2), 1).unwrap() = Some(connection(7));
+
         let lists: Vec<_> = lanes.iter().map(<[_]>::to_vec).collect();
         assert_eq!(lists, [vec![None], vec![], vec![None, Some(connection(7))]]);
         assert_eq!(Lanes::from(lists.clone()), lanes);
         assert_eq!(lanes.get(3), None);
+
         for (channel, lane) in [(0, 1), (1, 0), (2, 2), (3, 0)] {
             assert_eq!(lanes.lane_mut(ChannelId(channel), lane), None);
         }
+
         let hash = |of: &dyn Fn(&mut crate::wire::StableHasher)| {
             let mut hasher = crate::wire::StableHasher::default();
             of(&mut hasher);
@@ -670,8 +675,10 @@ mod tests {
 
     #[test]
     fn a_closed_lane_stops_only_its_own_keys() {
+        // Lanes 0 to 3 are the connections 2 to 5.
         let mut four = routes((2..6).map(|n| Some(connection(n))).collect());
         let before: Vec<_> = (0..100).map(|key| lane(&four, key).unwrap()).collect();
+
         four.set_lane(node(1), ChannelId(2), 0, None);
         for (key, before) in before.into_iter().enumerate() {
             let now = lane(&four, key as u64);
@@ -684,9 +691,11 @@ mod tests {
 
     #[test]
     fn a_message_without_a_key_takes_the_least_loaded_open_lane() {
+        // Three lanes, of which the second is closed.
         let three = routes(vec![Some(connection(2)), None, Some(connection(4))]);
         let load = |c: ConnectionId| if c == connection(2) { 10 } else { 5 };
         assert_eq!(three.lane(node(1), ChannelId(2), None, 64, load), Ok(connection(4)));
+
         let none = routes(vec![None]);
         let error = none.lane(node(1), ChannelId(2), None, 64, |_| 0);
         assert_eq!(error, Err(CommandError::LaneDown(node(1))));
@@ -694,9 +703,12 @@ mod tests {
 
     #[test]
     fn a_channel_that_the_peer_lacks_falls_back_only_if_allowed() {
+        // The peer lacks channel 3, and this node has no channel 4. Connection 1 is the lane of the
+        // default channel.
         let mut routes = routes(vec![None]);
         let send = |routes: &Routes| routes.lane(node(1), ChannelId(3), None, 64, |_| 0);
         assert_eq!(send(&routes), Ok(connection(1)));
+
         routes.fallback = None;
         assert_eq!(send(&routes), Err(CommandError::NoSuchChannel(node(1))));
         let unknown = routes.lane(node(1), ChannelId(4), None, 64, |_| 0);
@@ -716,6 +728,7 @@ mod tests {
             PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
             FEATURE_FLOW,
         );
+
         for channel in [ChannelId::DEFAULT, ChannelId(2)] {
             for key in [None, Some(7)] {
                 let error = routes.lane(node(1), channel, key, 64, |_| 0);
@@ -729,10 +742,12 @@ mod tests {
         let mut routes = routes(vec![None]);
         let inbox = Destination::Inbox;
         let named = Destination::name("n").unwrap();
+
         routes.hold(node(1), ReceiverId::of(&named));
         assert!(routes.is_held(node(1), &named) && !routes.is_held(node(1), &inbox));
         assert!(routes.resume(node(1), ReceiverId::of(&named)));
         assert!(!routes.is_held(node(1), &named));
+
         routes.hold(node(1), ReceiverId::of(&inbox));
         routes.hold(node(2), ReceiverId::of(&inbox));
         assert!(!routes.is_held(node(2), &inbox), "a node without a session cannot hold");
@@ -742,6 +757,7 @@ mod tests {
 
     #[test]
     fn each_reason_for_not_being_connected_has_its_own_error() {
+        // Only node 1 has a session.
         let mut routes = routes(vec![None]);
         let send = |routes: &Routes, to| routes.lane(node(to), ChannelId(1), None, 64, |_| 0);
         assert_eq!(send(&routes, 2), Err(CommandError::UnknownNode(node(2))));

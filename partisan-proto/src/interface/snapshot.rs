@@ -138,6 +138,8 @@ mod tests {
                 let mut bytes = good.to_vec();
                 bytes[index] ^= flip;
                 let error = Snapshot::decode(&bytes).unwrap_err();
+
+                // The header is the magic (8 bytes), the version (2 bytes) and the checksum.
                 let expected = match index {
                     0..8 => matches!(error, SnapshotError::NotASnapshot),
                     8..10 => matches!(error, SnapshotError::Version { known: VERSION, .. }),
@@ -168,6 +170,7 @@ mod tests {
 
     #[test]
     fn a_join_in_incarnation_zero_or_after_the_current_one_is_refused() {
+        // The sample's current incarnation is 5.
         for joined in [0, 6] {
             let joined = Incarnation(joined);
             let bytes = Snapshot { joined, ..sample() }.encode();

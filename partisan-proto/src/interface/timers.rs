@@ -346,6 +346,7 @@ mod tests {
         timers.set(Timer::News, at);
         timers.set(Timer::Gossip, at);
         timers.set(Timer::News, at);
+
         assert_eq!(timers.pop_due(Instant::ZERO), None);
         assert_eq!(timers.pop_due(at), Some(Timer::Gossip));
         assert_eq!(timers.pop_due(at), Some(Timer::News));
@@ -391,6 +392,7 @@ mod tests {
         ];
         let all = single.into_iter().chain(BroadcastTimer::ALL.map(Timer::Broadcast));
         let bits: Vec<u32> = all.filter_map(Timer::bit).collect();
+
         assert_eq!(bits.len(), single.len() + BroadcastTimer::ALL.len());
         assert_eq!(bits.iter().fold(0, |all, bit| all | bit).count_ones() as usize, bits.len());
     }
@@ -418,6 +420,8 @@ mod tests {
         #[test]
         fn behaves_like_a_naive_list(steps in proptest::collection::vec(step(), 0..400)) {
             let mut timers = Timers::default();
+
+            // The deadline, the order of setting, and the number of each timer.
             let mut naive: Vec<(u64, usize, u64)> = Vec::new();
             for (order, step) in steps.into_iter().enumerate() {
                 match step {
@@ -446,6 +450,7 @@ mod tests {
                         }
                     }
                 }
+
                 for timer in 0..KEYS {
                     let due = naive.iter().find(|(_, _, other)| *other == timer);
                     let due = due.map(|(at, _, _)| Instant::from_nanos(*at));
@@ -455,6 +460,7 @@ mod tests {
                 let next = next.map(|(at, _, timer)| (Instant::from_nanos(*at), key(*timer)));
                 prop_assert_eq!(timers.next(), next);
                 prop_assert_eq!(timers.len(), naive.len());
+
                 let indexed = timers.many.as_ref().map(|many| many.ranks.len());
                 prop_assert!(indexed.is_none_or(|indexed| indexed == timers.len()));
                 prop_assert!(timers.len() <= MAX_FEW || indexed.is_some());
