@@ -193,6 +193,7 @@ impl Parts<'_> {
         let Departure { commands, .. } =
             mem::replace(&mut parts.departure, Departure { is_final, ..Departure::default() });
         cx.timers.cancel(Timer::HandOver);
+
         let has_left = !commands.is_empty();
         for (ticket, command) in commands {
             self.run_closing_command(cx, ticket, command);
@@ -217,6 +218,7 @@ impl Parts<'_> {
         let node = cx.me.instance.node;
         let birth = self.optional.birth();
         let with_leases = notice != Notice::HandOver;
+
         for process in self.servers(with_leases) {
             // Before a handover, report the open sessions on demand to the server.
             if notice == Notice::HandOver {
@@ -226,6 +228,7 @@ impl Parts<'_> {
             }
             cx.act(Action::Deliver(notice.to(ProcessId { node, birth, serial: process })));
         }
+
         // The routers must confirm every notice except the last one.
         if notice != Notice::Left {
             let with_leases = false;

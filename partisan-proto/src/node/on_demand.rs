@@ -153,6 +153,7 @@ impl Optional {
 }
 
 impl Users for Optional {
+    /// Whether a component needs the session with this node.
     fn need(&self, node: NodeId) -> bool {
         self.get().is_some_and(
             |OptionalComponents { processes, calls, deliveries, waiting, .. }| {
@@ -431,6 +432,7 @@ impl Parts<'_> {
         self.release_causal(cx);
     }
 
+    /// Sends the queued causal messages in order, as far as their sessions allow.
     fn release_causal(&mut self, cx: &mut Context<'_>) {
         let parts = self.optional.get_or_create(cx);
         while let Some((since, ticket, mut send)) = parts.waiting.causal.pop_front() {

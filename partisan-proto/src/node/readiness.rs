@@ -73,6 +73,8 @@ impl Readiness {
     #[must_use]
     pub fn new(options: &NodeOptions) -> Self {
         let me = options.me().instance;
+
+        // A node whose snapshot lists another member starts as one that has lost a peer.
         let mut entries = options.snapshot.iter().flat_map(|snapshot| &snapshot.entries);
         let remembers = entries.any(|entry| entry.node != me.node && entry.presence.is_some());
         Self {
@@ -293,12 +295,14 @@ mod tests {
         let discovery = readiness.begin_discovery();
         readiness.on_finding(discovery, failed());
         assert!(readiness.is_seeking(&node));
+
         let instance = node.instance();
         let spec = Arc::clone(node.spec());
         readiness.on_notification(&node, &Notification::NodeUp { instance, spec, epoch: Epoch(1) });
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
         assert!(!readiness.is_seeking(&node));
         assert!(readiness.check_company(&node).is_err(), "it has no session at present");
+
         readiness.end_discovery(discovery);
         assert_eq!(readiness.check_company(&node), Ok(()));
     }
@@ -315,6 +319,7 @@ mod tests {
     fn a_node_whose_join_fails_is_not_ready_and_names_the_contact() {
         let (mut node, readiness) = start();
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
+
         let command = Command::Join(Contact::at(address(1)));
         let mut out = Outbox::default();
         node.handle(Instant::ZERO, Event::Command { ticket: Ticket(1), command }, &mut out);
@@ -324,6 +329,7 @@ mod tests {
         });
         let failure = Event::OpenFailed { connection: opened.unwrap(), error: OpenError::System };
         node.handle(Instant::ZERO, failure, &mut out);
+
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Err(NotReady::Alone));
         let expected = alloc::format!("the contact at {} cannot be reached", address(1));
         let names_it = |action: &Action| match action {

@@ -215,6 +215,7 @@ impl fmt::Debug for Functions {
     }
 }
 
+/// Registers a function or a spawnable under a name that is neither reserved nor taken.
 fn offer<T>(
     offers: &mut OrderedMap<ProcessName, T>,
     name: ProcessName,

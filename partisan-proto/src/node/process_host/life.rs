@@ -170,6 +170,7 @@ impl ProcessHost {
         self.set_state(process, state);
     }
 
+    /// Tells the spawner that its process was not spawned.
     fn refuse(&mut self, process: Serial, spawner: Spawner, error: CommandError) {
         let process = self.id(process);
         match spawner {
@@ -212,6 +213,7 @@ impl ProcessHost {
         self.events.push_back(HostEvent::Ended { process: self.id(process), reason });
     }
 
+    /// Removes a process with its mailbox and its deadline, and drops its actor.
     fn forget(&mut self, process: Serial) -> Option<Process> {
         let mut entry = self.processes.remove(&process)?;
         // Ignore a panic in the actor's destructor, because the exit reason is already decided.

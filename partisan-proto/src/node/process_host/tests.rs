@@ -151,11 +151,15 @@ impl Actor for ExitsOnMessage {
 fn a_message_for_an_earlier_incarnation_reaches_no_process_and_is_not_acknowledged() {
     let mut harness = Harness::new();
     let process = harness.attach(plain());
+
+    // The node is in its second incarnation.
     let earlier = Target::from(ProcessId { birth: Incarnation(1), ..process });
+
     harness.act(process, |cx| cx.send(&earlier, "old".into()));
     let refused = Err(CommandError::NoReceiver(process.node));
     assert_eq!(harness.send_reliable(Destination::of(&earlier)), refused);
     assert_eq!(harness.send_reliable(Destination::of(&process.into())), Ok(Answer::Acknowledged));
+
     assert_eq!(harness.messages(process), ["x"]);
     assert_eq!(harness.host.counters().undeliverable, 1);
 }
@@ -164,12 +168,14 @@ fn a_message_for_an_earlier_incarnation_reaches_no_process_and_is_not_acknowledg
 fn blocked_senders_resume_round_robin_and_exit_after_flushing_their_output() {
     let mut harness = Harness::new();
     let [receiver, a, b] = [(); 3].map(|()| harness.attach(plain()));
+
     for (sender, texts) in [(a, ["a1", "a2", "a3", "a4"]), (b, ["b1", "b2", "b3", "b4"])] {
         harness.act(sender, |cx| {
             texts.into_iter().for_each(|text| cx.send(&receiver.into(), text.into()));
             cx.end(ExitReason::Normal);
         });
     }
+
     assert_eq!(harness.host.waiting(&Destination::of(&receiver.into())).unwrap().messages, LIMIT);
     assert_eq!(harness.ended, []);
     assert_eq!(harness.messages(receiver), ["a1", "a2", "a3", "b1", "a4", "b2", "b3", "b4"]);
@@ -180,8 +186,10 @@ fn blocked_senders_resume_round_robin_and_exit_after_flushing_their_output() {
 fn a_sender_that_has_exited_does_not_block_other_senders() {
     let mut harness = Harness::new();
     let [receiver, a, b] = [(); 3].map(|()| harness.attach(plain()));
+
     harness.act(a, |cx| (0..=LIMIT).for_each(|_| cx.send(&receiver.into(), "a".into())));
     harness.act(b, |cx| cx.send(&receiver.into(), "b".into()));
+
     harness.host.end(a.serial, ExitReason::Killed);
     assert_eq!(harness.messages(receiver), ["a", "a", "b"]);
     assert_eq!(
@@ -195,9 +203,12 @@ fn a_sender_that_has_exited_does_not_block_other_senders() {
 fn a_full_mailbox_refuses_calls_and_a_call_behind_a_message_times_out() {
     let mut harness = Harness::new();
     let [server, a, b] = [(); 3].map(|()| harness.attach(plain()));
+
+    // `a` fills the mailbox, and its own output up to one effect before it is paused.
     harness.act(a, |cx| {
         (0..LIMIT + OUTPUT_PAUSE - 1).for_each(|_| cx.send(&server.into(), "".into()))
     });
+
     let call = |cx: &mut ActorContext<'_>| cx.call(server.into(), Bytes::new(), Some(SECOND));
     let answer = |number, error| Some(Input::Signal(Signal::Answer { number, result: Err(error) }));
     let number = harness.act(b, call);
@@ -218,8 +229,10 @@ fn senders_wait_for_an_unopened_inbox_only_during_its_grace_period() {
     let channel = ChannelId::DEFAULT;
     let destination = Destination::Inbox;
     let send = Send { to, channel, key: None, destination, relay: false, payload: "x".into() };
+
     harness.act(sender, |cx| (0..=LIMIT).for_each(|_| cx.send_with(send.clone())));
     assert!(!harness.host.has_room(&harness.node, &send));
+
     harness.wake();
     assert_eq!((harness.now, harness.host.counters().unopened), (Instant::ZERO + INBOX_GRACE, 1));
     assert_eq!(harness.send_reliable(Destination::Inbox), Err(CommandError::NoReceiver(to)));
@@ -236,6 +249,7 @@ fn a_name_has_one_owner_and_a_failed_registration_terminates_the_process() {
     let server = Destination::name("server").unwrap();
     harness.host.open(&mail, Load::MAILBOX).unwrap();
     let holder = harness.attach(named("server"));
+
     assert_eq!(
         harness.host.open(&server, Load::MAILBOX),
         Err(NameRefused::OfProcess(holder.serial))
@@ -250,6 +264,7 @@ fn a_name_has_one_owner_and_a_failed_registration_terminates_the_process() {
     });
     assert!(matches!(harness.ended[..], [(process, ExitReason::Other(_))] if process == second));
     assert_eq!(harness.receive(holder), None);
+
     harness.command(Command::Unregister(name("server"))).unwrap();
     harness.host.open(&server, Load::MAILBOX).unwrap();
 }
@@ -262,8 +277,10 @@ fn an_alias_reaches_its_process_until_its_monitor_fires() {
     let watched = harness.host.spawn(Box::new(ExitsOnMessage), plain());
     let options = MonitorOptions { alias: Some(AliasUntil::MonitorEnds), ..Default::default() };
     let alias = Target::from(harness.act(owner, |cx| cx.monitor_with(watched, options)));
+
     harness.act(owner, |cx| cx.send(&alias, "in time".into()));
     assert_eq!(harness.messages(owner), ["in time"]);
+
     harness.act(owner, |cx| cx.send(&watched.into(), "quit".into()));
     assert!(matches!(harness.receive(owner), Some(Input::Signal(Signal::Down { .. }))));
     harness.act(owner, |cx| cx.send(&alias, "too late".into()));
@@ -277,6 +294,7 @@ fn functions_reply_and_their_panics_reach_only_the_caller() {
     let echo = |payload: Bytes| if payload[0] == 0 { panic!("zero") } else { Ok(payload) };
     harness.host.register_function(name("echo"), Box::new(echo)).unwrap();
     assert_eq!(harness.host.register_function(name("echo"), Box::new(Ok)), Err(NameRefused::InUse));
+
     let failed = |failure| Err::<u8, _>(CallError::Failed(failure));
     assert_eq!(
         harness.call(me, "echo", &0_u8),
@@ -294,6 +312,7 @@ fn functions_reply_and_their_panics_reach_only_the_caller() {
         [me, earlier].map(|it| harness.call(me, built_in::IS_ALIVE, &it)),
         [Ok(true), Ok(false)]
     );
+
     let other = harness.attach(named("other"));
     harness.act(me, |cx| cx.send(&other.into(), "x".into()));
     let info: Option<Description> = harness.call(me, built_in::PROCESS_INFO, &other).unwrap();
@@ -309,10 +328,14 @@ fn a_suspended_process_starts_when_released_and_exits_if_its_spawner_exits_first
     let request = SpawnRequest { held: true, ..SpawnRequest::new(name("quits"), vec![]) };
     let [released, orphan]: [ProcessId; 2] =
         [(); 2].map(|()| harness.call(spawner, built_in::SPAWN, &request).unwrap());
+
     harness.act(spawner, |cx| cx.send(&released.into(), "quit".into()));
     assert_eq!(harness.ended, []);
+
+    // An exit signal with the reason `Normal` from the spawner releases the process.
     harness.act(spawner, |cx| cx.exit(released, ExitReason::Normal));
     assert_eq!(harness.ended.pop(), Some((released, ExitReason::Normal)));
+
     harness.act(spawner, |cx| cx.end(ExitReason::Shutdown));
     assert_eq!(harness.ended, [(spawner, ExitReason::Shutdown), (orphan, ExitReason::Shutdown)]);
 }
@@ -326,11 +349,13 @@ fn graceful_shutdown_signals_processes_kills_late_ones_and_stops_services_last()
         harness.host.spawn(Box::new(ExitsOnMessage), SpawnOptions { trap_exit: true, ..plain() });
     let non_trapping = harness.host.spawn(Box::new(ExitsOnMessage), plain());
     harness.settle();
+
     harness.host.stop(harness.now, SECOND);
     harness.attach(plain());
     assert_eq!(harness.refused, [CommandError::Stopping]);
     assert_eq!(harness.ended, [(non_trapping, ExitReason::Shutdown)]);
     assert!(!harness.is_stopped);
+
     harness.wake();
     assert_eq!(
         harness.ended[1..],
@@ -344,6 +369,7 @@ fn an_overview_lists_the_fullest_mailboxes_and_the_running_services() {
     let mut harness = Harness::new();
     let [reader, sender] = [named("reader"), plain()].map(|options| harness.attach(options));
     harness.act(sender, |cx| (0..LIMIT).for_each(|_| cx.send(&reader.into(), "x".into())));
+
     let overview = harness.host.overview(harness.now);
     let [row] = &overview.mailboxes.fullest[..] else { panic!("{overview:?}") };
     assert_eq!((row.process, row.title(), row.messages), (Some(reader), "reader", LIMIT));
@@ -364,8 +390,10 @@ fn a_message_that_can_never_be_sent_is_reported_and_one_for_an_absent_peer_is_no
     let channel = ChannelId::DEFAULT;
     let destination = Destination::Inbox;
     let send = Send { to, channel, key: None, destination, relay: false, payload: Bytes::new() };
+
     harness.act(sender, |cx| cx.send_with(send.clone()));
     assert_eq!(harness.host.counters().warnings, 0);
+
     harness
         .act(sender, |cx| cx.send_with(Send { to: sender.node, channel: ChannelId(99), ..send }));
     assert_eq!(harness.host.counters().warnings, 1);
@@ -403,11 +431,13 @@ fn a_message_for_a_full_actor_causes_no_scan_of_its_mailbox() {
     let [watched, sender] = [(); 2].map(|()| harness.attach(plain()));
     let full = harness.host.spawn(Box::new(Full(watched, Arc::clone(&searches))), plain());
     harness.settle();
+
     harness.act(watched, |cx| {
         cx.send(&full.into(), Bytes::new());
         cx.end(ExitReason::Normal);
     });
     assert!(searches.swap(0, Ordering::Relaxed) > 0);
+
     harness.act(sender, |cx| cx.send(&full.into(), Bytes::new()));
     assert_eq!(harness.host.waiting(&Destination::of(&full.into())).unwrap().messages, 2);
     assert_eq!(searches.load(Ordering::Relaxed), 0);
