@@ -264,6 +264,7 @@ mod tests {
         let cast = &ServerRef::<Counter>::write_cast(&'x').unwrap();
         let reply = Payload::Reply { request, reply: &[1] };
         let call = Payload::Request(request);
+
         assert_eq!(read(&server, call), (MessageKind::Call, false, "Some(7)".into()));
         assert_eq!(read(&server, reply), (MessageKind::Reply, false, "true".into()));
         assert_eq!(read(&server, Payload::Message(cast)), (MessageKind::Cast, false, "'x'".into()));
@@ -278,6 +279,7 @@ mod tests {
         let request = &SystemRequest::Suspend.write().unwrap();
         let call = Payload::Request(request);
         let reply = Payload::Reply { request, reply: &[1] };
+
         assert_eq!(read(&server, call), (MessageKind::Call, true, "Suspend".into()));
         assert_eq!(read(&server, reply), (MessageKind::Reply, true, "".into()));
         assert!(!read(&plain, call).1, "only behaviors take system requests");
@@ -286,6 +288,7 @@ mod tests {
 
     #[test]
     fn values_forwarded_by_a_library_process_belong_to_the_application() {
+        // A payload that begins with 0 carries one publication in each further byte.
         let forwarder = Description::library().unpacking(|payload| match payload {
             Payload::Message([0, values @ ..]) => values
                 .chunks(1)
@@ -293,10 +296,12 @@ mod tests {
                 .collect(),
             _ => Vec::new(),
         });
+
         let meanings = forwarder.meanings(Payload::Message(&[0, 5, 6]));
         assert!(
             meanings.iter().map(|it| (it.is_library, it.value[0])).eq([(false, 5), (false, 6)])
         );
+
         assert!(read(&forwarder, Payload::Message(&[1, 5])).1);
         let event = Mark::new(*b"te").write(&("news", topics::TopicEvent::Message(7_u8)));
         assert!(!read(&Description::library(), Payload::Message(&event)).1);

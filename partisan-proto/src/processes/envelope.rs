@@ -97,6 +97,7 @@ mod tests {
         assert_eq!(as_cast(b"gc"), None);
         assert_eq!(as_cast(&cast[..7]), None);
         assert_eq!(as_cast(b"\xFFgc\x01\x07"), None, "a part of the mark is not enough");
+
         assert_eq!(request_kind(&call(&7_u8).unwrap()), RequestKind::Call(&[7]));
         assert_eq!(request_kind(&system(&7_u8).unwrap()), RequestKind::System(&[7]));
         assert_eq!(request_kind(b""), RequestKind::Unknown);

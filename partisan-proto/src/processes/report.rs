@@ -532,6 +532,7 @@ mod tests {
             let process = ProcessId { node, birth, serial: Serial(1) };
             Report::ChildEnded { child: "a".into(), process, reason }.severity()
         };
+
         let with = ExitReason::shutdown_with(b"x").unwrap();
         for orderly in [ExitReason::Normal, ExitReason::Shutdown, with] {
             assert_eq!(ended(orderly), Severity::Warning);
@@ -548,6 +549,7 @@ mod tests {
             handling: Some("7".into()),
             state: "Count(3)".into(),
         };
+
         let text = "the event handler `count` `first` was removed: panicked: oh, while it handled 7; \
                     its state was Count(3)";
         assert_eq!(report.to_string(), text);

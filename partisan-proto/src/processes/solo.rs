@@ -201,6 +201,7 @@ impl<A: Actor> Solo<A> {
         core::mem::take(&mut self.effects)
     }
 
+    /// Fires the earliest timer. A message for another target is only recorded as an effect.
     fn fire(&mut self, due: Instant) {
         self.now = self.now.max(due);
         if let Some(((_, number), (target, payload))) = self.timers.pop_first() {

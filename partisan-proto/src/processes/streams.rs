@@ -648,6 +648,8 @@ mod tests {
         let mut sender = accepted(16);
         let full = Err(CallError::Failed(Failure::Overloaded));
         let mut sent = calls(&mut sender);
+
+        // Each round is refused: the backoff in milliseconds, and the pieces sent after it.
         for (backoff, pieces) in [(1, 8), (2, 4), (4, 2), (8, 1), (16, 1)] {
             answer(&mut sender, &sent, &full);
             sender.advance(Duration::from_millis(backoff - 1));
@@ -656,11 +658,15 @@ mod tests {
             sent = calls(&mut sender);
             assert_eq!(sent.len(), pieces);
         }
+
+        // Each accepted round doubles the pieces in flight, up to the window.
         for pieces in [2, 4, 8, 16, 16] {
             answer(&mut sender, &sent, &Ok(Bytes::new()));
             sent = calls(&mut sender);
             assert_eq!(sent.len(), pieces);
         }
+
+        // The backoff starts at 1 ms again.
         answer(&mut sender, &sent, &full);
         sender.advance(Duration::from_millis(1));
         assert_eq!(calls(&mut sender).len(), 8);
@@ -687,6 +693,7 @@ mod tests {
         let monitor = receiver.actor().stream.as_ref().unwrap().monitor;
         let target = receiver.me().into();
         let reason = ExitReason::Killed;
+
         receiver.signal(Signal::Down { number: monitor, target, reason, tag: 0 });
         receiver.run();
         assert_eq!(receiver.actor().end, Some(Arrival::Lost(ExitReason::Killed)));
@@ -710,6 +717,7 @@ mod tests {
         assert!(pool.take(&mut piece).is_empty());
         let mut sent = VecDeque::new();
         let mut places = Vec::new();
+
         for number in 0..20 {
             assert!(piece.is_empty());
             piece.add(&[number; 10]);
@@ -719,6 +727,8 @@ mod tests {
                 assert_eq!(sent.pop_front().unwrap()[OFFSET_LEN..], [number - 3; 10]);
             }
         }
+
+        // Five buffers take turns: four that the pool tracks, and the one being filled.
         assert_eq!((pool.handles.len(), &places[..15]), (4, &places[5..]));
     }
 
@@ -730,6 +740,7 @@ mod tests {
             piece.add(b"piece");
             pool.take(&mut piece)
         };
+
         let _kept = [send(), send()];
         (0..100).for_each(|_| drop(send()));
         assert!(pool.handles.len() <= pool.max_handles);

@@ -161,6 +161,8 @@ mod tests {
             while step_caught(&mut solo) {}
             core::mem::take(&mut *heard.lock().unwrap_or_else(|it| it.into_inner()))
         };
+
+        // Each entry is the handler, the version and the number of members.
         assert_eq!(tell(4, &["x"]), [('c', 4, 1), ('b', 4, 1), ('a', 4, 1)]);
         assert_eq!(tell(6, &["x", "y"]), [('c', 6, 2), ('b', 6, 2), ('a', 6, 2)]);
         assert_eq!(tell(7, &["x"]), [('c', 7, 1), ('a', 7, 1)]);

@@ -238,11 +238,13 @@ mod tests {
         let (mut solo, numbers) = asked(3);
         let gone = CallError::Failed(Failure::NoProcess);
         let results = [reply(7), Err(gone.clone()), reply(9)];
+
         for (number, result) in numbers.iter().zip(results).rev() {
             assert_eq!(solo.actor().answers, None);
             solo.signal(Signal::Answer { number: *number, result });
             solo.run();
         }
+
         let expected = Answers {
             replies: vec![(node(3), 9), (node(1), 7)],
             bad_nodes: vec![(node(2), AnswerError::Call(gone))],
@@ -261,6 +263,7 @@ mod tests {
         let (mut solo, numbers) = asked(1);
         let mut pending = PendingAll::<u64> { left: OrderedMap::new(), answers: None };
         assert!(!pending.take(&Signal::Answer { number: numbers[0], result: reply(1) }));
+
         solo.signal(Signal::Answer { number: numbers[0] + 1, result: reply(1) });
         solo.run();
         assert_eq!(solo.actor().answers, None);
@@ -272,6 +275,7 @@ mod tests {
         solo.signal(Signal::Answer { number: numbers[0], result: reply(1) });
         solo.message("stop");
         solo.run();
+
         let abandoned = solo.take_effects().into_iter().filter_map(|effect| match effect {
             Effect::Act(ProcessAct::Abandon { number }) => Some(number),
             _ => None,

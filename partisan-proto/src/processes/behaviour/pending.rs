@@ -153,9 +153,11 @@ mod tests {
         for (number, context) in [(3, "c"), (1, "a"), (2, "b")] {
             calls.push(Pending::<u64>::new(number), context);
         }
+
         assert_eq!(calls.take(&answer(2, 20)), Some(("b", Ok(20))));
         assert_eq!(calls.take(&answer(2, 20)), None);
         assert_eq!(calls.take(&answer(9, 90)), None);
+
         let timeout = Signal::Answer { number: 1, result: Err(CallError::Timeout) };
         assert_eq!(calls.take(&timeout), Some(("a", Err(CallError::Timeout.into()))));
         assert_eq!(calls.len(), 1);
@@ -170,7 +172,9 @@ mod tests {
         let mut serials = || Serial(9);
         let me = ProcessId { node: NodeId::from_u64(1), birth: Incarnation(1), serial: Serial(1) };
         let mut cx = ActorContext::new(Instant::ZERO, me, &mut numbers, &mut serials, &mut effects);
+
         calls.retain(&mut cx, |number| number % 2 == 0);
+
         let abandoned = effects.iter().map(|effect| match effect {
             Effect::Act(ProcessAct::Abandon { number }) => *number,
             other => panic!("{other:?}"),

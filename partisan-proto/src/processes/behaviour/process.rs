@@ -212,6 +212,7 @@ impl<E: Engine> Behaviour<E> {
                 return cx.end(reason);
             }
         };
+
         if let Some(starter) = self.starter.take() {
             send_reply(cx, *starter, &started);
         }
@@ -219,12 +220,14 @@ impl<E: Engine> Behaviour<E> {
             cx.end_handler();
             return cx.end(ExitReason::Normal);
         }
+
         self.phase = Phase::Running;
         let flow = self.engine.begin(cx);
         self.apply_flow(cx, flow);
         self.drain_held(cx);
     }
 
+    /// Acts on a handler's result: records its failure or completion, and exits on `Break`.
     fn apply_flow(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
         if let ControlFlow::Break(reason) = &flow
             && !reason.is_orderly()
@@ -351,6 +354,7 @@ impl<E: Engine> Behaviour<E> {
         let RequestKind::Call(call) = envelope::request_kind(payload) else {
             return self.refuse(cx, reply_to, None);
         };
+
         let is_call = true;
         self.trace_typed(cx, is_call, call);
         self.statistics.calls += 1;

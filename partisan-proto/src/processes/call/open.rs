@@ -203,6 +203,7 @@ impl<C> OpenCalls<C> {
         self.recent.clear();
     }
 
+    /// Moves the call in this slot, if any, to the ordered indexes.
     fn index_slot(&mut self, slot: usize) {
         let Some((address, call)) = self.recent[slot].take() else { return };
         if let Some(server) = call.server {

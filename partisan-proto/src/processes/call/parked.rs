@@ -108,6 +108,7 @@ impl<D: CallDriver> Calls<D> {
         self.0.awaits_session(peer) && !reply.wait.is_of_library && is_paused()
     }
 
+    /// Queues a message until the session with its peer opens.
     #[cold]
     pub(super) fn park(&mut self, peer: NodeId, path: Path, outgoing: Outgoing) {
         let address = outgoing.address;
@@ -116,6 +117,7 @@ impl<D: CallDriver> Calls<D> {
         if let Some(call) = table.open.get_mut(&address).filter(|_| is_request) {
             call.route = Some(CallRoute::parked(peer));
         }
+
         let max = table.limits.max_waiting_bytes;
         let (queue, bytes) = table.parked.entry(peer).or_default();
         if *bytes < max {
@@ -124,6 +126,7 @@ impl<D: CallDriver> Calls<D> {
             drop(table);
             return self.0.on_parked(peer);
         }
+
         // The peer's queue is at its limit: a request fails, and any other message is dropped.
         table.counters.overloaded += u64::from(is_request);
         table.counters.unsent += u64::from(!is_request);

@@ -271,6 +271,7 @@ impl Overload {
         self.extend_overload(now);
     }
 
+    /// Updates the service time when the server begins a request that was queued for `delay`.
     fn on_begin(&mut self, now: Instant, delay: Duration) {
         let Some(last) = self.last_start.replace(now) else { return };
         let interval = now.since(last);

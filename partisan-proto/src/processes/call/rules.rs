@@ -228,6 +228,7 @@ impl<D: CallDriver> Calls<D> {
         let made: Vec<RequestId> = made.map(|(address, _)| address.request).collect();
         let served = table.open.served_by(process);
         drop(table);
+
         made.into_iter().for_each(|request| self.abandon(request));
         for reply_to in served {
             self.reply(reply_to, Err(Failure::Exited(reason.clone())));
@@ -338,6 +339,7 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
+    /// Opens a call to a local server, and passes it the request unless the call is refused.
     #[inline]
     fn make_local(
         &mut self,
@@ -364,6 +366,7 @@ impl<D: CallDriver> Calls<D> {
         let header = RequestHeader { birth, request, to: PROBE_TARGET }.into();
         let sent = self.0.send(route, Frame::Request { header, payload: Bytes::new() });
         let must_wait = sent.is_err_and(|error| is_temporary(&error));
+
         let deadline = self.0.table().backlog.pacers.get_mut(&route).and_then(|pacer| {
             if must_wait {
                 pacer.on_probe_unsent();

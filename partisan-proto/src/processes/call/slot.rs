@@ -194,6 +194,7 @@ mod tests {
         let open = |request, deadline| {
             CallSlot::default().open(request, SERVER, b"", deadline, UNTRACED, CALLER)
         };
+
         assert_eq!(open(REQUEST, Some(Deadline::At(Instant::ZERO))), Err(CALLER));
         assert_eq!(open(REQUEST, Some(Deadline::After(Duration::ZERO))), Err(CALLER));
         assert_eq!(open(REQUEST, Some(Deadline::After(Duration::MAX))), Err(CALLER));
@@ -207,6 +208,7 @@ mod tests {
             Err(CALLER),
             "it is in use"
         );
+
         let trace = TraceParent::new([1; 16], [2; 8], 1);
         assert_eq!(
             CallSlot::default().open(REQUEST, SERVER, b"", None, trace, CALLER),
@@ -222,6 +224,8 @@ mod tests {
         assert_eq!(slot.on_reply(REQUEST, &Err(Failure::Overloaded)), None);
         assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), Some(CALLER));
         assert_eq!(slot.on_reply(REQUEST, &Ok(Bytes::new())), None);
+
+        // The second adoption must not count the call again.
         let mut table = CallTable::<u8>::with_expiry(CallConfig::default());
         (0..2).for_each(|_| table.adopt(ME, &mut slot));
         assert_eq!(
@@ -244,8 +248,10 @@ mod tests {
             let call = OpenCall { caller: Some(CALLER), route: None, server: Some(SERVER), deadline, wait };
             let is_for_library = false;
             direct.begin(ADDRESS, call, None, is_for_library).unwrap();
+
             let mut slot = slot(timeout);
             prop_assert_eq!(slot.time_left(REQUEST), Some(direct.time_left(&ADDRESS, Instant::ZERO)));
+
             for take in takes {
                 let serving = Serving { take, ..Serving::default() };
                 let in_table = |table: &mut CallTable<u8>| table.take_request(&ADDRESS, (SERVER, serving), || Instant::ZERO);
@@ -255,6 +261,7 @@ mod tests {
                 });
                 prop_assert_eq!(turn, in_table(&mut direct));
             }
+
             adopting.adopt(ME, &mut slot);
             let states = [direct, adopting].map(|mut table| {
                 let open = (table.next_deadline(Instant::ZERO), table.counts());

@@ -200,6 +200,8 @@ impl<C> CallTable<C> {
     /// out then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
+
+        // The deadline of a probe competes with those of the calls, under a placeholder address.
         let request = RequestId { owner: PROBE_OWNER, number: 0 };
         let probes = self.backlog.pacers.iter().filter_map(|(route, pacer)| {
             Some((

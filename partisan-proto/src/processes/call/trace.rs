@@ -134,10 +134,13 @@ impl Handlers {
     /// Stores the trace context for a call that the actor is making, until the driver sends it.
     #[inline]
     pub(crate) fn plan(&mut self, number: u64) {
+        // A context that was chosen explicitly comes first, then the observer's, then the inherited
+        // one.
         let (chosen, inherited) =
             self.traces.as_ref().map_or((None, None), |it| (it.chosen, it.inherited));
         let observed = || self.observer.as_ref().filter(|_| !self.is_of_library)?.trace();
         let Some(trace) = chosen.unwrap_or_else(|| observed().or(inherited)) else { return };
+
         let planned = &mut self.traces.get_or_insert_default().planned;
         if planned.len() == MAX_PENDING_TRACES {
             planned.pop_first();

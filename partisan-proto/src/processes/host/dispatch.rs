@@ -266,6 +266,7 @@ impl<D: EffectDriver> Dispatcher<D> {
         self.poll();
     }
 
+    /// Tries a new effect for the first time. Spawns, reports and exits are never blocked.
     #[inline]
     fn attempt(&mut self, effect: Effect) {
         let attempt = match effect {

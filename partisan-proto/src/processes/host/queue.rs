@@ -230,9 +230,11 @@ impl EffectQueues {
             self.deadlines.remove(&(deadline, number));
             *timeout = Some(deadline.since(now));
         }
+
         self.total.remove(bytes_of(&effect));
         let load = self.loads.entry(queue).or_default();
         load.remove(bytes_of(&effect));
+
         // Find the queue that may have a new head. An emptied queue may unblock the `All` queue.
         let next = match load.count {
             0 => self.loads.remove(&queue).map(|_| QueueId(queue.0, Receiver::All)),

@@ -49,6 +49,7 @@ mod tests {
         let mut flood = |now, report: &Report| (0..50).filter(|_| limit.admit(now, report)).count();
         let incompatible = Report::IncompatibleCall { server: "Room", reason: "".into() };
         let nested = Report::NestedCallTimedOut { caller: "a/1".into(), callee: "a/2".into() };
+
         assert_eq!(flood(Instant::ZERO, &incompatible), 10);
         assert_eq!(flood(Instant::ZERO, &nested), 10);
         assert_eq!(flood(Instant::ZERO, &Report::OutputLost { effects: 1 }), 50);

@@ -408,6 +408,8 @@ impl Runner {
     }
 }
 
+/// Calls `panicked`, and again for each panic of its own. After `MAX_PANICS` such calls, the actor
+/// exits.
 #[cold]
 fn notify_panic(
     cx: &mut ActorContext<'_>,

@@ -118,9 +118,11 @@ fn a_queued_call_times_out_or_is_sent_with_its_remaining_timeout() {
 fn an_actor_exits_after_its_output_has_drained() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
+
     assert!(!is_admitted(&mut output, Effect::End(ExitReason::Normal)));
     assert!(!is_admitted(&mut output, send(process(3, 7), "after the end")));
     assert_eq!(output.lost(), Some(Report::OutputLost { effects: 1 }));
+
     let (sent, rest) = drain(&mut output);
     assert_eq!(sent, ["a"]);
     assert!(matches!(rest[..], [Due::End(ExitReason::Normal)]));
@@ -132,6 +134,7 @@ fn the_output_of_a_crashed_actor_is_dropped_after_its_grace() {
     block(&mut output, send(process(2, 7), "a"));
     assert!(!is_admitted(&mut output, Effect::End(ExitReason::panicked("a bug"))));
     assert!(matches!((output.poll(NOW), output.poll(NOW)), (Some(Due::Head(_)), None)));
+
     let late = NOW + CRASH_GRACE;
     assert_eq!(output.wake_at(), Some(late));
     assert!(matches!(output.poll(late), Some(Due::Report(Report::OutputLost { effects: 1 }))));
@@ -159,6 +162,7 @@ fn a_step_runs_on_the_node_thread_only_if_atomicity_requires_it() {
         let payload = Bytes::new();
         Effect::Act(ProcessAct::SendAfter { number: 2, after, target, payload })
     };
+
     assert_eq!(Scope::of(&[call(), timer(SECOND), call()]), Scope::Acts);
     assert_eq!(Scope::of(&[timer(SECOND), message(), call()]), Scope::Messages);
     assert_eq!(Scope::of(&[message(), timer(Duration::ZERO)]), Scope::Messages);
@@ -170,6 +174,7 @@ fn a_step_runs_on_the_node_thread_only_if_atomicity_requires_it() {
 
 #[test]
 fn an_actor_is_paused_and_then_terminated_at_its_output_limits() {
+    // The target is a remote process, and then the actor itself, which causes no pause.
     for target in [Target::from(process(2, 7)), Target::from((NodeId::from_u64(1), name("me")))] {
         let mut output = output();
         let is_itself = target.node() == NodeId::from_u64(1);
@@ -179,6 +184,7 @@ fn an_actor_is_paused_and_then_terminated_at_its_output_limits() {
             assert_eq!(block(&mut output, send(target.clone(), "a")).is_some(), is_itself);
         }
         assert!(!output.is_ending());
+
         output.on_step(None);
         assert!(block(&mut output, send(target, "too much")).is_none());
         let rest = drain(&mut output).1;
@@ -198,9 +204,13 @@ fn a_library_server_drops_output_for_a_stalled_peer_and_keeps_running() {
         output.on_step(None);
         block(&mut output, Effect::Send(long.clone()));
     }
+
     assert!(!is_admitted(&mut output, call(1, process(2, 7), SECOND)));
     assert!(!output.is_congested() && is_admitted(&mut output, send(process(3, 7), "other peer")));
+
     let (sent, rest) = drain(&mut output);
+
+    // The queue for one destination takes 16 MiB.
     assert_eq!(sent.len(), 16);
     let is_reported = matches!(
         rest[..],
@@ -229,6 +239,9 @@ fn a_down_signal_overtakes_only_messages_from_other_nodes_unless_awaited() {
     let mailbox = |from| {
         [Queued::Work(NodeId::from_u64(from)), Queued::Signal(&down), Queued::Signal(&timer)]
     };
+
+    // The `Down` (position 1) is for a process of node 2, and has the number 1. It is behind a
+    // message from the given node, and before the timer (position 2).
     assert_eq!(urgent_signal(&Awaits(0), mailbox(3)), Some(1));
     assert_eq!(urgent_signal(&Awaits(0), mailbox(2)), Some(2));
     assert_eq!(urgent_signal(&Awaits(1), mailbox(2)), Some(1));
@@ -242,6 +255,7 @@ fn shutdown_stops_unsupervised_processes_then_orphans_then_services() {
     stop.add(supervisor, Role::Unsupervised);
     stop.add(child, Role::ChildOf(supervisor));
     stop.add(orphan, Role::ChildOf(supervisor));
+
     assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(supervisor)));
     stop.on_ended(child);
     assert_eq!(stop.poll(NOW, false), None);
@@ -265,6 +279,7 @@ fn a_hung_handler_neither_shortens_other_grace_periods_nor_extends_the_shutdown(
     stop.add(hung, Role::Unsupervised);
     stop.add(slow, Role::Unsupervised);
     stop.add(service, Role::Service);
+
     let mut now = NOW;
     let mut kills = Vec::new();
     loop {
@@ -279,6 +294,7 @@ fn a_hung_handler_neither_shortens_other_grace_periods_nor_extends_the_shutdown(
             Some(StopStep::Goodbye) => break,
         }
     }
+
     assert_eq!(kills, [(hung, 5_000), (slow, 7_500), (service, 10_000)]);
 }
 
@@ -321,10 +337,13 @@ fn an_actor_keeps_its_effects_across_panics_and_exits_after_too_many() {
             mailboxes: None,
             catch: &catch_panic,
         });
+
         let reason = match effects.pop_if(|effect| matches!(effect, Effect::End(_))) {
             Some(Effect::End(reason)) => Some(reason),
             _ => None,
         };
+
+        // One effect for each time that the actor was called.
         assert_eq!((effects.len(), reason), (MAX_PANICS + 1, end.map(ExitReason::panicked)));
     }
 }
@@ -354,6 +373,7 @@ fn a_batch_of_inputs_stops_at_an_effect_or_when_the_actor_is_full() {
     /// Has an effect for the message "act", and is full after "fill".
     #[derive(Debug)]
     struct Taker(bool);
+
     impl Actor for Taker {
         fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
             match input {
@@ -362,19 +382,24 @@ fn a_batch_of_inputs_stops_at_an_effect_or_when_the_actor_is_full() {
                 _ => {}
             }
         }
+
         fn takes_runs(&self) -> bool {
             true
         }
+
         fn is_full(&self) -> bool {
             self.0
         }
     }
+
     let mut runner = Runner::new(Box::new(Taker(false)), process(1, 1), None);
     let from = NodeId::from_u64(1);
     let channel = ChannelId::DEFAULT;
     let inputs = ["", "", "act", "", "fill", ""];
     let mut inputs =
         inputs.map(|it| Input::Message { from, channel, payload: it.into() }).into_iter();
+
+    // The first batch ends with "act", and the second with "fill".
     for left in [3, 1] {
         assert!(runner.takes_run());
         let serials = &mut || Serial(0);

@@ -168,6 +168,9 @@ impl Admission {
         if self.admits_local() {
             return true;
         }
+
+        // Only a peer with flow control can be paused. A plain message blocks its connection
+        // instead, until the mailbox is paused.
         let waits_for_receiver = matches!(arrival, Arrival::Plain(_)) && !self.is_paused;
         sender.session.is_some()
             && !waits_for_receiver

@@ -99,6 +99,8 @@ mod tests {
             let mut queue: VecDeque<Signal> = (0..200).map(timer).collect();
             let mut model = queue.clone();
             let mut revoked = Revoked::NONE;
+
+            // `Some` revokes the signal with this number, and `None` takes the next signal.
             for step in steps {
                 if let Some(number) = step {
                     revoked.revoke(number, &mut queue, |signal| Some(signal));

@@ -185,6 +185,7 @@ impl Subscription {
         if self.is_closed() || !batch.is_valid_batch() {
             return;
         }
+
         let mut batch_load = Load::default();
         batch
             .records(BatchCursor::default())
@@ -194,6 +195,7 @@ impl Subscription {
         {
             return batch.unbatch().for_each(|message| self.push(Arc::new(message), flow));
         }
+
         let Load { messages, bytes } = self.admission.load();
         self.admission.set_load(
             Load { messages: messages + batch_load.messages, bytes: bytes + batch_load.bytes },

@@ -41,10 +41,12 @@ fn requests(flow: &mut FlowControl) -> Vec<(u64, bool)> {
 fn a_mailbox_is_full_at_either_limit() {
     let flow = &mut FlowControl::default();
     assert_eq!(filled(Admission::new(TWO), flow).load(), Load { messages: 2, bytes: 2 });
+
     let mut mailbox = Admission::new(TWO);
     assert!(mailbox.admits_local() && mailbox.add(1500, flow));
     assert!(!mailbox.has_room() && !mailbox.admits_local());
     assert_eq!(flow.overflow(), 500);
+
     mailbox.remove(1500, flow);
     assert!(mailbox.admits_local() && flow.overflow() == 0);
 }
@@ -55,9 +57,11 @@ fn plain_messages_exceed_the_limit_only_while_the_receiver_is_paused() {
     let mut mailbox = filled(Admission::new(TWO), flow);
     assert!(!mailbox.admits(PLAIN, peer(1, 1), flow));
     assert_eq!(requests(flow), []);
+
     mailbox.pause();
     assert!(mailbox.admits(PLAIN, peer(1, 1), flow) && mailbox.add(1, flow));
     assert_eq!(requests(flow), [(1, HOLD)]);
+
     mailbox.remove(1, flow);
     assert_eq!(requests(flow), [], "still full");
     mailbox.remove(1, flow);
@@ -69,10 +73,13 @@ fn plain_messages_exceed_the_limit_only_while_the_receiver_is_paused() {
 fn each_peer_is_paused_once_per_session() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
+
+    // Node 1 sends twice in its first session, and once in its second.
     for sender in [peer(1, 1), peer(2, 1), peer(1, 1), peer(1, 2)] {
         assert!(mailbox.admits(INDIRECT, sender, flow));
     }
     assert_eq!(requests(flow), [(1, HOLD), (2, HOLD), (1, HOLD)]);
+
     mailbox.set_load(Load::default(), flow);
     assert_eq!(requests(flow), [(1, RESUME), (2, RESUME)]);
 }
@@ -92,11 +99,15 @@ fn all_mailboxes_share_one_budget_and_empty_messages_use_it_up() {
     let flow = &mut FlowControl::new(3 * ENTRY_BYTES);
     let mut one = filled(Admission::new(TWO), flow);
     let mut other = one.clone();
+
     while one.admits(INDIRECT, peer(1, 1), flow) {
         one.add(0, flow);
     }
+
+    // Two messages within the mailbox's limit, and three from the budget.
     assert_eq!(one.load().messages, 5);
     assert!(!other.admits(INDIRECT, peer(2, 1), flow));
+
     one.close(flow);
     assert!(other.admits(INDIRECT, peer(2, 1), flow));
     assert_eq!(requests(flow), [(1, HOLD), (2, HOLD), (1, RESUME)]);
@@ -123,6 +134,7 @@ fn a_connection_waits_out_the_stall_timeout_at_most_once_per_second() {
     let mut third = full;
     let mut patience = Patience::default();
     let at = Instant::from_millis;
+
     assert_eq!(patience.begin(at(0), &mut first), Some(at(100)));
     patience.expire(at(100), &mut first);
     assert!(first.admits(PLAIN, peer(1, 1), flow));
@@ -140,11 +152,13 @@ fn an_inbox_that_was_never_opened_drops_messages_after_the_grace() {
     let flow = &mut FlowControl::default();
     let mut inbox = filled(Admission::inbox(TWO), flow);
     assert!(!inbox.admits_local() && inbox.admits(INDIRECT, peer(1, 1), flow) && inbox.promise());
+
     inbox.abandon(flow);
     assert_eq!(requests(flow), [(1, HOLD), (1, RESUME)]);
     assert!(inbox.admits_local() && inbox.admits(PLAIN, peer(1, 1), flow));
     assert!(!inbox.add(1, flow) && !inbox.promise());
     assert_eq!((inbox.dropped(), inbox.load().messages), (1, 2));
+
     inbox.open();
     inbox.abandon(flow);
     assert!(!inbox.admits_local() && inbox.add(1, flow));
@@ -181,6 +195,7 @@ fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_notified() {
     (1..=5).for_each(|sequence| slow.push(broadcast(sequence), flow));
     assert!(slow.admits(HandlerId::from_u64(1), peer(1, 1), flow));
     assert_eq!(requests(flow), []);
+
     let received: Vec<_> = core::iter::from_fn(|| slow.pop(flow)).collect();
     assert_eq!(
         received,
@@ -203,11 +218,13 @@ fn a_batch_counts_as_its_messages_against_the_limit_of_a_subscriber() {
     let mut slow = Subscription::lossy(Load { messages: 5, bytes: 6 });
     slow.push(batch(1..=4), flow);
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
+
     // The second batch does not fit, and displaces a message from the middle of the first.
     slow.push(batch(5..=7), flow);
     assert_eq!(slow.pop_owned(flow), Some(Err(1)));
     let received = core::iter::from_fn(|| slow.pop_owned(flow)).map(|it| Arc::new(it.unwrap()));
     assert_eq!(Vec::from_iter(received), Vec::from_iter((3..=7).map(broadcast)));
+
     // The whole capacity is free again.
     (8..=12).for_each(|sequence| slow.push(broadcast(sequence), flow));
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(8))));
@@ -233,6 +250,7 @@ fn a_neighbor_resumes_when_all_subscribers_of_the_handler_have_capacity() {
         (1..=2).for_each(|sequence| subscriber.push(broadcast(sequence), flow));
         assert!(subscriber.admits(HandlerId::from_u64(1), peer(1, 1), flow));
     }
+
     both[0].pop(flow);
     assert_eq!(requests(flow), [(1, HOLD), (1, HOLD)]);
     both[1].pop(flow);

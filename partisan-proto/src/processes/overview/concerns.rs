@@ -77,6 +77,8 @@ fn failing<N>(keyed: &Keyed<N>) -> Option<String> {
     list(&format!("{}: keys with failed calls in the last minute", keyed.kind), keys)
 }
 
+/// Lists the keys whose queued messages would take `MAX_QUEUE_DELAY` or more, at the duration of
+/// the key's slowest handler.
 fn overloaded<N>(keyed: &Keyed<N>, mailboxes: &[Mailbox]) -> Option<String> {
     let keys = keyed.calls.as_ref()?.slowest.iter().filter_map(|row| {
         let label = format!("{}/{}", keyed.kind, row.key);

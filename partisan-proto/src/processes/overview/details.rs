@@ -82,12 +82,14 @@ impl Overview {
         if rest.is_empty() {
             return Ok(overview);
         }
+
         let ((problems, keyed), rest) = postcard::take_from_bytes::<Details>(rest)?;
         overview.problems = problems;
         overview.keyed.iter_mut().zip(keyed).for_each(|(it, details)| it.details = details);
         if rest.is_empty() {
             return Ok(overview);
         }
+
         let ((warnings, calls), rest) = postcard::take_from_bytes::<Extension>(rest)?;
         overview.warnings = warnings;
         overview.keyed.iter_mut().zip(calls).for_each(|(it, calls)| it.calls = calls);
@@ -102,10 +104,12 @@ impl Overview {
     }
 }
 
+/// Writes a field only in human-readable formats, so that the binary encoding does not contain it.
 pub(super) fn serialize<S: Serializer>(field: &impl Serialize, to: S) -> Result<S::Ok, S::Error> {
     if to.is_human_readable() { field.serialize(to) } else { to.serialize_unit() }
 }
 
+/// Reads a field from a human-readable format. In a binary format, it gets its default value.
 pub(super) fn deserialize<'a, T, D>(from: D) -> Result<T, D::Error>
 where
     T: Deserialize<'a> + Default,

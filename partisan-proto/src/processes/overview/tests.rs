@@ -76,6 +76,8 @@ fn unhealthy_overview() -> Overview {
 #[test]
 fn a_top_list_keeps_the_largest_rows_and_breaks_ties_by_arrival() {
     let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
+
+    // Four groups share each size from 0 to 249.
     let all = names.iter().zip(0..).map(|(name, number)| (name.as_str(), number % 250, 1));
     let largest = Groups::new(GroupCounts::default(), all).largest;
     let names: Vec<&str> = largest.iter().map(|group| group.name.as_str()).collect();
@@ -85,8 +87,11 @@ fn a_top_list_keeps_the_largest_rows_and_breaks_ties_by_arrival() {
 #[test]
 fn a_full_mailbox_comes_before_one_with_more_messages() {
     let mut all = Mailboxes::default();
+
+    // Process `n` has one message in its mailbox and 100 * `n` taken. Only process 51 is full.
     (1..=50).for_each(|serial| add(&mut all, serial, "", 1, 100 * serial as usize));
     add(&mut all, 51, &"é".repeat(1_000), 1_000, 0);
+
     let rows: Vec<_> = all.fullest.iter().map(|row| (row.title(), row.messages)).collect();
     assert_eq!((rows.len(), &rows[..2]), (MAX_ROWS, &[("p51", 1), ("p50", 5_001)][..]));
     assert_eq!(all.fullest[0].label.chars().count(), 300);
@@ -102,9 +107,11 @@ fn recent_losses_rank_first_and_totals_survive_eviction() {
     let names = |losses: &Losses, seconds| {
         topics(losses, seconds).losses.into_iter().map(|loss| loss.name).collect::<Vec<_>>()
     };
+
     assert_eq!(names(&losses, 59), ["old", "new"]);
     assert_eq!(names(&losses, 60), ["new", "old"]);
 
+    // With 255 more topics, `old` is evicted. The total is 1,000 + 4 + 255.
     (0..255).for_each(|topic| losses.note(Instant::ZERO + SECOND * 40, &topic.to_string(), 1, 0));
     let topics = topics(&losses, 41);
     assert_eq!((topics.missed, topics.gaps, topics.losses.len()), (1_259, 2, MAX_ROWS));
@@ -121,6 +128,7 @@ fn kinds_are_sorted_and_bounded() {
             overview.keyed.push(keyed(&format!("{:02}", self.0), Role::Host, Role::Host));
         }
     }
+
     let mut overview = Overview::default();
     (0..50).rev().for_each(|kind| overview.add_server(Instant::ZERO, &Kind(kind)));
     let kinds = overview.keyed.iter().map(|keyed| keyed.kind.parse::<usize>().unwrap());
@@ -134,9 +142,11 @@ fn probations_and_detours_are_concerns_that_only_the_full_overview_carries() {
     let rooms =
         Keyed { on_probation: vec![relay], detours, ..keyed("rooms", Role::Host, Role::Host) };
     let overview = Overview { keyed: vec![rooms], ..Overview::default() };
+
     let carried = |function| Overview::read(&overview.write(function).unwrap()).unwrap();
     assert_eq!(carried(FULL_OVERVIEW), overview);
     assert_eq!(carried(OVERVIEW).keyed[0].detours, []);
+
     let expected = [
         "rooms: on probation after repeated crashes or losses of the quorum: n3",
         "rooms: the link is down, so calls take a detour: to n2 through n3",
@@ -196,12 +206,16 @@ fn details_are_appended_only_to_the_full_overview() {
         crashes: 5,
         shed: None,
     });
+
     let short = new.write(OVERVIEW).unwrap();
     let full = new.write(FULL_OVERVIEW).unwrap();
     assert_eq!(short, write_whole(&old).unwrap());
+
+    // Each of these releases appends fields to the encoding of the one before.
     let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();
     let of_0_1_5 = [&of_0_1_3[..], &[0, 1, 0]].concat();
     assert_eq!(full, [&of_0_1_5[..], &[1, 0, 0]].concat());
+
     assert_eq!(Overview::read(&of_0_1_5), Ok(new.clone()));
     assert_eq!(Overview::read(&of_0_1_3), Ok(new.clone()));
     assert_eq!(Overview::read(&short), Ok(old));
@@ -220,12 +234,14 @@ fn details_are_appended_only_to_the_full_overview() {
 fn warnings_and_calls_keep_their_encoding() {
     let mut overview = unhealthy_overview();
     let mut stats = CallStats::default();
+
     stats.on_successes(7);
     stats.on_cancel();
     stats.on_failure(Instant::ZERO, "k", "e");
     stats.on_handled(Instant::ZERO, "s", SECOND * 2);
     stats.add_to(Instant::ZERO, &mut overview.keyed[0]);
     overview.warnings.push("w".into());
+
     let bytes = overview.write(FULL_OVERVIEW).unwrap();
     let calls = [1, 1, b'w', 1, 1, 7, 1, 1, 1, b'k', 1, 1, b'e', 1, 1, b's', 2, 0];
     assert!(bytes.ends_with(&[&calls[..], &[1, 0, 0]].concat()));
@@ -235,6 +251,8 @@ fn warnings_and_calls_keep_their_encoding() {
 #[test]
 fn a_hot_key_is_found_among_many_and_is_listed_for_a_minute() {
     let mut stats = CallStats::default();
+
+    // 1,000 keys fail twice each. In the second half, `hot` fails 100 times.
     for number in 0..2_000_u32 {
         let key = (number / 2).to_string();
         stats.on_failure(Instant::ZERO, &key, "timeout");
@@ -243,13 +261,17 @@ fn a_hot_key_is_found_among_many_and_is_listed_for_a_minute() {
             stats.on_failure(Instant::ZERO, "hot", "overloaded");
         }
     }
+
     assert!(format!("{stats:?}").len() < 10_000, "the tables are bounded");
     let after = |seconds: u32| {
         let mut keyed = keyed("rooms", Role::Host, Role::Host);
         stats.add_to(Instant::ZERO + SECOND * seconds, &mut keyed);
+
+        // The fixture `keyed` starts with 6 failures.
         assert_eq!(keyed.failed, 6 + 2_100);
         keyed.calls.unwrap()
     };
+
     let KeyedCalls { failing, slowest, .. } = after(59);
     assert_eq!(
         failing[0],

@@ -160,6 +160,7 @@ impl Leasing {
             self.by_time = leases.map(|(holder, name)| (cx.now, holder, name)).collect();
             self.set_timer(cx);
         }
+
         if self.deadlines.is_empty() {
             return;
         }
@@ -195,14 +196,17 @@ impl Leasing {
         }
     }
 
+    /// Records the status and the voters that the lease server reports.
     fn on_condition(&mut self, cx: &mut Context<'_>, owner: Serial, condition: Condition) {
         let Some(server) = self.server.as_mut().filter(|it| it.process == owner) else { return };
         if server.condition.status != condition.status {
             cx.notify(Notification::Leases { status: condition.status.clone() });
         }
+
         let has_others = condition.voters.iter().any(|voter| *voter != cx.me.instance.node);
         let has_changed = server.condition.voters != condition.voters;
         server.condition = condition;
+
         // The node needs sessions with remote voters. Open them on demand if that is enabled.
         // Otherwise warn if the topology may not provide them: now, or after a time to join.
         if has_changed && has_others {
@@ -223,6 +227,8 @@ impl Leasing {
         }
     }
 
+    /// Queues a peer's message for the lease server. If there is none or its queue is full, a
+    /// request gets an empty reply, and an answer is dropped.
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
         match self.server.as_mut().filter(|server| server.bytes < MAX_QUEUED_BYTES) {
             Some(server) => {
@@ -257,6 +263,7 @@ impl Server {
         if mail.messages.is_empty() && mail.routes.is_empty() && mail.name.is_none() {
             return;
         }
+
         self.receiving = None;
         self.bytes = 0;
         let payload = write_whole(&mail).unwrap_or_default();
@@ -342,6 +349,8 @@ impl Processes {
         }
     }
 
+    /// Records that the lease server waits for its next `Mail`, which arrives as this timer's
+    /// signal.
     fn receive_lease_mail(&mut self, cx: &mut Context<'_>, TimerId { owner, number }: TimerId) {
         // A process that declares `receives_votes` replaces any other lease server.
         if self.declarations(owner).any(|service| service.receives_votes) {

@@ -262,6 +262,8 @@ impl Processes {
         }
     }
 
+    /// Sets a process's timer, which sends a message at `at`. Kills the process if the node is at
+    /// `max_timers`. A lease order sets no such timer, and is handled at once.
     fn send_later(
         &mut self,
         cx: &mut Context<'_>,
@@ -271,10 +273,13 @@ impl Processes {
         delayed: DelayedMessage,
     ) {
         let timer = TimerId { owner, number };
+
         // The lease server sends its orders to the node as timers with a reserved target.
         if Order::is_target(&delayed.target, cx.me.instance.node) {
             return self.on_lease_order(cx, transport, timer, &delayed.payload);
         }
+
+        // The library's timers do not count toward the limit, even those in application processes.
         let is_exempt = self.is_of_library(owner) || is_internal_timer(&delayed.payload);
         let limit = (!is_exempt).then_some(cx.config.processes.max_timers);
         if !self.timers.set(cx, timer, at, delayed, limit) {
@@ -384,6 +389,7 @@ impl Processes {
         Some(reason)
     }
 
+    /// Delivers an exit signal to the local process `serial`, and handles its exit if that ends it.
     fn exit_signal(
         &mut self,
         cx: &mut Context<'_>,

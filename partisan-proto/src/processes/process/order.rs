@@ -107,6 +107,7 @@ impl SignalOrder {
         let number = self.next();
         let detour = self.detours.get(&node);
         let repeated = || detour.into_iter().flat_map(|detour| &detour.signals);
+
         // Tell the peer the oldest series that may still be retransmitted, so that it can drop the
         // state of older ones.
         let others = self.sent.iter().filter(|((other, _), _)| *other == node);
@@ -115,11 +116,13 @@ impl SignalOrder {
         let oldest = numbers.chain(repeated().map(|signal| signal.series)).min();
         let begin = ProcessMessage::Series { number, oldest: oldest.unwrap_or(number) };
         cx.send_on(lane, Frame::Signal(Box::new(begin)));
+
         for Detoured { series, place, message, .. } in repeated() {
             let repeat = ProcessMessage::Repeat { series: *series, place: *place };
             cx.send_on(lane, Frame::Signal(Box::new(repeat)));
             cx.send_on(lane, Frame::Signal(Box::new(message.clone())));
         }
+
         let series = Series { number, acked: 0, unacked: VecDeque::new() };
         self.sent.insert((node, lane), series);
     }
@@ -129,6 +132,7 @@ impl SignalOrder {
         let before = self.received.insert((node, connection), (number, 0));
         let known = self.oldest.entry(node).or_default();
         *known = oldest.max(*known);
+
         let Self { received, handled, .. } = self;
         // Keep a series while its connection is open, because that connection may still deliver
         // originals of signals that were retransmitted.

@@ -249,6 +249,7 @@ impl AsyncContext {
         self.change_timer(name, None);
     }
 
+    /// Sets the named timer, or cancels it if `due` is `None`.
     fn change_timer(&self, name: &str, due: Option<Due>) {
         let shared = Arc::downgrade(&self.shared);
         let name = String::from(name);

@@ -143,8 +143,10 @@ fn later_calls_queue_while_a_handler_awaits_a_reply() {
     assert_eq!((reply(&mut server, first), reply(&mut server, second)), (None, None));
     let (begun, _) = calls(&mut server);
     assert_eq!(begun.len(), 1);
+
     answer(&mut server, begun[0], 42);
     assert_eq!(reply(&mut server, first).unwrap(), "Ok(42)");
+
     server.advance(SECOND);
     assert_eq!(reply(&mut server, second).unwrap(), "1s after 2", "the server keeps its state");
 }
@@ -179,12 +181,16 @@ fn terminate_gets_the_exit_reason_and_can_await_a_call() {
         let mut server = Solo::start(AsyncServerProcess::of_async(Saver));
         server.request(request);
         server.run();
+
         let Some(Effect::Act(ProcessAct::Call { number, payload, .. })) =
             server.take_effects().pop()
         else {
             panic!("no last write");
         };
+
+        // `Saver` sends 1 for a normal exit, and the server runs until that call ends.
         assert_eq!((payload[1] == 1, server.ended()), (reason.is_normal(), None));
+
         server.signal(Signal::Answer { number, result: Err(CallError::Timeout) });
         server.run();
         assert_eq!(server.ended(), Some(&reason));
@@ -196,6 +202,7 @@ fn a_failed_call_returns_an_error_to_the_handler() {
     let mut server = start();
     let request = ask(&mut server, Task::Double(1));
     let (begun, _) = calls(&mut server);
+
     server.signal(Signal::Answer { number: begun[0], result: Err(CallError::NoConnection) });
     server.run();
     assert_eq!(reply(&mut server, request).unwrap(), "Err(Call(NoConnection))");
@@ -207,6 +214,7 @@ fn a_call_that_is_dropped_is_abandoned() {
     let request = ask(&mut server, Task::Hurry(1));
     let (begun, abandoned) = calls(&mut server);
     assert_eq!((begun.len(), abandoned.len()), (1, 0));
+
     server.advance(SECOND);
     assert_eq!(reply(&mut server, request).unwrap(), "too late");
     assert_eq!(calls(&mut server), (Vec::new(), begun));
@@ -216,6 +224,8 @@ fn a_call_that_is_dropped_is_abandoned() {
 fn a_call_that_is_dropped_before_it_begins_is_never_made() {
     let mut server = start();
     let request = ask(&mut server, Task::GiveUp(1));
+
+    // The reply says that the call was still pending when the handler dropped it.
     assert_eq!(reply(&mut server, request).unwrap(), "true");
     assert_eq!(calls(&mut server), (Vec::new(), Vec::new()));
 }
@@ -260,6 +270,7 @@ fn a_pending_handler_is_resumed_only_after_a_wake_that_is_forwarded_to_the_drive
     let driver = Arc::<context::WakeFlag>::default();
     let waker = Waker::from(Arc::clone(&driver));
     let mut task = Context::from_waker(&waker);
+
     for _ in 0..2 {
         server.take_effects();
         assert!(!server.actor().needs_resume(&task) && !driver.take());
@@ -273,11 +284,14 @@ fn a_pending_handler_is_resumed_only_after_a_wake_that_is_forwarded_to_the_drive
 #[test]
 fn a_resume_passes_when_it_was_held_together_with_its_suspend() {
     let mut server = start();
+
+    // The three requests that follow arrive while this handler sleeps.
     ask(&mut server, Task::Sleep);
     server.request(SystemRequest::Suspend.write().unwrap());
     let call = ask(&mut server, Task::GiveUp(1));
     server.request(SystemRequest::Resume.write().unwrap());
     server.run();
+
     server.advance(SECOND);
     assert!(matches!(server.take_reply(call), Some(Ok(_))));
 }

@@ -174,9 +174,11 @@ const DONE: Answer<String> = Answer::Done(Ok(()));
 fn the_newest_handler_receives_an_event_first() {
     let mut manager = TestManager::with(["a", "b"]);
     assert_eq!(manager.add("c", false), DONE);
+
     manager.notify("x");
     manager.solo.message("raw");
     manager.run();
+
     let expected = ["c: x", "b: x", "a: x", "c: info raw", "b: info raw", "a: info raw"];
     assert_eq!(manager.log(), expected);
     assert_eq!(manager.names(), ["c", "b", "a"]);
@@ -209,10 +211,12 @@ fn a_handler_that_panics_in_a_query_is_removed_and_the_caller_gets_the_error() {
     let mut manager = TestManager::with(["a", "b"]);
     let answered = manager.ask(Ask::Query(id("a"), "what?".into()));
     assert_eq!(answered, Answer::Answered(Ok("a was asked what?".into())));
+
     let crashed = HandlerError::Crashed(ExitReason::panicked("oh"));
     assert_eq!(manager.ask(Ask::Query(id("a"), "a panics".into())), Answer::Answered(Err(crashed)));
     let nobody = manager.ask(Ask::Query(id("a"), "what?".into()));
     assert_eq!(nobody, Answer::Answered(Err(HandlerError::NotFound)));
+
     manager.ask(Ask::Query(id("b"), "b goes".into()));
     assert_eq!(manager.names(), Vec::<String>::new());
 }
@@ -226,6 +230,7 @@ fn handlers_are_added_by_name_and_may_refuse() {
     assert_eq!(manager.ask(unknown), Answer::Done(Err(HandlerError::UnknownKind)));
     let crashed = HandlerError::Crashed(ExitReason::panicked("in init"));
     assert_eq!(manager.add("panic", false), Answer::Answered(Err(crashed)));
+
     manager.add("a", false);
     manager.add("a", false);
     assert_eq!(manager.names(), ["a", "a"], "adding a name twice adds two handlers");
@@ -236,8 +241,11 @@ fn deleting_a_handler_returns_the_result_of_its_terminate() {
     let mut manager = TestManager::with(["a", "b"]);
     let delete = |name: &str, args: &[u8]| Ask::Delete { handler: id(name), args: args.into() };
     assert_eq!(manager.ask(delete("a", b"x")), Answer::Deleted(Ok(b"left by a".to_vec())));
+
+    // 120 is the argument `x`.
     assert_eq!(manager.log(), ["a: Deleted([120])"]);
     assert_eq!(manager.ask(delete("a", b"x")), Answer::Deleted(Err(HandlerError::NotFound)));
+
     let crashed = HandlerError::Crashed(ExitReason::panicked("in terminate"));
     assert_eq!(manager.ask(delete("b", b"panic")), Answer::Answered(Err(crashed)));
     assert_eq!(manager.names(), Vec::<String>::new());
@@ -246,6 +254,8 @@ fn deleting_a_handler_returns_the_result_of_its_terminate() {
 #[test]
 fn a_replacement_receives_the_result_of_the_old_handler() {
     let mut manager = TestManager::with(["a", "b", "c"]);
+
+    // The old handler gets the bytes of "bye". The new one has the ID `b`, but logs as `hi`.
     manager.notify("b swaps");
     let log = manager.log();
     assert_eq!(log[2..4], ["b: Swapped([98, 121, 101])", "hi: after left by b"]);
@@ -254,6 +264,7 @@ fn a_replacement_receives_the_result_of_the_old_handler() {
         ["c", "b", "a"],
         "the new handler takes the position of the old one"
     );
+
     let swap = |handler: &str| Ask::Swap {
         handler: id(handler),
         args: vec![],
@@ -263,9 +274,11 @@ fn a_replacement_receives_the_result_of_the_old_handler() {
     };
     assert_eq!(manager.ask(swap("a")), DONE);
     assert_eq!(manager.log(), ["a: Swapped([])", "d: after left by a"]);
+
     assert_eq!(manager.ask(swap("nowhere")), DONE);
     assert_eq!(manager.log(), Vec::<String>::new(), "there was no handler to replace");
     assert_eq!(manager.names(), ["d", "d", "c", "b"]);
+
     manager.notify("c swaps badly");
     assert_eq!(manager.names(), ["d", "d", "b"]);
 }
@@ -277,9 +290,11 @@ fn an_owner_is_notified_when_its_handler_is_removed() {
         assert_eq!(manager.add(name, true), DONE);
     }
     manager.exits();
+
     manager.notify("a goes");
     manager.notify("b panics");
     manager.notify("c swaps badly");
+
     let why = [Leaving::Removed, Leaving::Crashed(ExitReason::panicked("oh")), Leaving::Removed];
     let told: Vec<_> = manager.exits().into_iter().map(|exit| exit.why).collect();
     assert_eq!(told, why);
@@ -293,9 +308,11 @@ fn a_handler_is_removed_when_its_owner_exits() {
     let [Effect::Act(ProcessAct::Monitor { number, target, .. })] = &effects[..] else {
         panic!("{effects:?}")
     };
+
     let reason = ExitReason::NoConnection;
     manager.solo.signal(Signal::Down { number: *number, target: target.clone(), reason, tag: 0 });
     manager.run();
+
     assert_eq!(manager.log(), ["b: OwnerEnded(no connection)"]);
     assert_eq!(manager.names(), ["a"]);
 }
@@ -319,6 +336,7 @@ fn a_manager_does_not_start_if_an_initial_handler_is_refused() {
 fn an_event_manager_answers_system_requests() {
     let mut manager = TestManager::with(["a"]);
     assert_eq!(ask_system::<Started>(&mut manager.solo, &SystemRequest::Start), Started::Running);
+
     let tracer = manager.solo.other();
     ask_system::<()>(&mut manager.solo, &SystemRequest::Trace(Some(tracer)));
     manager.notify("x");
@@ -329,6 +347,7 @@ fn an_event_manager_answers_system_requests() {
         }
         other => panic!("{other:?}"),
     }
+
     let bad = manager.solo.request(&b"\x00\xFF"[..]);
     manager.run();
     assert_eq!(manager.solo.take_reply(bad), Some(Err(Failure::NotUnderstood)));
@@ -339,6 +358,7 @@ fn the_panic_of_a_handler_is_reported_with_the_event() {
     let mut manager = TestManager::with(["a", "b"]);
     manager.notify("b panics");
     manager.ask(Ask::Query(id("a"), "a panics".into()));
+
     let reports = reports(&mut manager.solo);
     let [first, second] = &reports[..] else { panic!("{reports:?}") };
     let handling = |report: &Report| match report {

@@ -195,6 +195,7 @@ fn a_timeout_fires_once_and_any_input_cancels_it() {
     assert_eq!(log(&solo), ["cast a"]);
     solo.advance(ms(100));
     assert_eq!(log(&solo), ["cast a", "timeout"]);
+
     cast(&mut solo, "b", Do::Timeout(20));
     solo.advance(ms(10));
     solo.message("i");
@@ -210,6 +211,7 @@ fn a_timeout_of_zero_fires_only_if_the_mailbox_is_empty() {
     cast(&mut solo, "b", Do::Nothing);
     solo.run();
     assert_eq!(log(&solo), ["cast a", "cast b"]);
+
     cast(&mut solo, "c", Do::Timeout(0));
     solo.run();
     assert_eq!(log(&solo)[2..], ["cast c", "timeout"]);
@@ -231,6 +233,7 @@ fn a_server_can_reply_later() {
     let request = call(&mut solo, "a", Do::Owe);
     solo.run();
     assert_eq!(solo.take_reply(request), None);
+
     cast(&mut solo, "b", Do::Owed("late".into()));
     solo.run();
     assert_eq!(replied(&mut solo, request).as_deref(), Some("late"));
@@ -241,8 +244,10 @@ fn a_reply_with_stop_is_sent_after_terminate_even_if_that_panics() {
     for panics in [false, true] {
         let server = Script { panics_in_terminate: panics, ..Script::default() };
         let mut solo = Solo::start(ServerProcess::new(server));
+
         let request = call(&mut solo, "a", Do::ReplyAndStop("bye".into(), ExitReason::Shutdown));
         step_caught(&mut solo);
+
         assert_eq!(log(&solo), ["call a", "terminate shutdown"]);
         assert_eq!(replied(&mut solo, request).as_deref(), Some("bye"));
         let reason =
@@ -279,6 +284,7 @@ fn the_start_request_is_answered_with_the_result_of_init() {
     cast(&mut solo, "early", Do::Nothing);
     solo.run();
     assert_eq!(log(&solo), Vec::<&str>::new(), "the server has not started");
+
     assert_eq!(ask::<Started>(&mut solo, SystemRequest::Start), Started::Running);
     assert_eq!(log(&solo), ["continue", "cast early"]);
     assert_eq!(ask::<Status>(&mut solo, SystemRequest::Status).parent, Some(solo.other()));
@@ -290,9 +296,11 @@ fn init_can_ignore_the_start_fail_or_panic() {
         let server = Script { init: vec![what], ..Script::default() };
         Solo::start(ServerProcess::new(server).awaiting_start())
     };
+
     let mut solo = with(Do::Ignore);
     assert_eq!(ask::<Started>(&mut solo, SystemRequest::Start), Started::Ignored);
     assert_eq!(solo.ended(), Some(&ExitReason::Normal));
+
     for (what, reason) in
         [(Do::Stop(why("no")), why("no")), (Do::Panic, ExitReason::panicked("boom"))]
     {
@@ -320,13 +328,17 @@ fn enter_loop_does_not_call_init() {
 #[test]
 fn a_server_that_traps_exits_stops_only_when_its_parent_or_node_exits() {
     let exit = |from| Signal::Exit { from, reason: why("x") };
+
+    // `Serial(u64::MAX)` is `solo.other()`, which sends the start request and so is the parent.
     for above in [Serial(u64::MAX), Serial::NODE] {
         let mut solo = Solo::start(ServerProcess::new(Script::default()).awaiting_start());
         ask::<Started>(&mut solo, SystemRequest::Start);
+
         let stranger = ProcessId { serial: Serial(7), ..solo.me() };
         solo.signal(exit(stranger));
         solo.signal(exit(ProcessId { serial: above, ..solo.me() }));
         solo.run();
+
         assert!(log(&solo)[0].starts_with("info Exit"), "{:?}", log(&solo));
         assert_eq!(log(&solo)[1], "terminate x");
         assert_eq!(solo.ended(), Some(&why("x")));
@@ -347,12 +359,14 @@ fn a_stop_request_ends_the_server_with_its_reason() {
 fn a_suspended_server_handles_only_system_requests() {
     let mut solo = running();
     ask::<()>(&mut solo, SystemRequest::Suspend);
+
     cast(&mut solo, "a", Do::Nothing);
     let request = call(&mut solo, "b", Do::Reply("x".into()));
     solo.run();
     assert_eq!(log(&solo), Vec::<&str>::new());
     let status: Status = ask(&mut solo, SystemRequest::Status);
     assert!(status.suspended && status.statistics.held == 2, "{status:?}");
+
     ask::<()>(&mut solo, SystemRequest::Resume);
     assert_eq!(log(&solo), ["cast a", "call b"]);
     assert_eq!(replied(&mut solo, request).as_deref(), Some("x"));
@@ -364,6 +378,7 @@ fn a_suspended_server_handles_only_system_requests() {
 fn a_suspended_server_buffers_a_bounded_number_of_inputs() {
     let mut solo = running();
     ask::<()>(&mut solo, SystemRequest::Suspend);
+
     for _ in 0..=DEFAULT_HELD {
         cast(&mut solo, "a", Do::Nothing);
     }
@@ -373,9 +388,13 @@ fn a_suspended_server_buffers_a_bounded_number_of_inputs() {
         reason: why("x"),
     });
     solo.run();
+
     assert_eq!(solo.take_reply(request), Some(Err(Failure::Overloaded)));
     assert_eq!(ask::<Status>(&mut solo, SystemRequest::Status).statistics.dropped, 1);
+
     ask::<()>(&mut solo, SystemRequest::Resume);
+
+    // The buffered casts, and the signal, which is kept even beyond the limit.
     assert_eq!(log(&solo).len(), DEFAULT_HELD + 1);
     assert!(log(&solo)[DEFAULT_HELD].starts_with("info Exit"));
 }
@@ -385,12 +404,15 @@ fn a_system_request_restarts_the_timeout_and_suspension_stops_it() {
     let mut solo = running();
     cast(&mut solo, "a", Do::Timeout(20));
     solo.advance(ms(10));
+
     ask::<Status>(&mut solo, SystemRequest::Status);
     solo.advance(ms(15));
     assert_eq!(log(&solo), ["cast a"]);
+
     ask::<()>(&mut solo, SystemRequest::Suspend);
     solo.advance(ms(100));
     assert_eq!(log(&solo), ["cast a"]);
+
     ask::<()>(&mut solo, SystemRequest::Resume);
     solo.advance(ms(19));
     assert_eq!(log(&solo), ["cast a"]);
@@ -405,6 +427,7 @@ fn the_state_can_be_read_and_replaced() {
     assert!(ask::<bool>(&mut solo, SystemRequest::ReplaceState(state.clone().unwrap())));
     assert_eq!(log(&solo), ["other"]);
     assert_eq!(ask::<Option<StateBytes>>(&mut solo, SystemRequest::GetState), state);
+
     let bad = StateBytes::new(b"\xFF\xFF").unwrap();
     assert!(!ask::<bool>(&mut solo, SystemRequest::ReplaceState(bad)));
     assert_eq!(log(&solo), ["other"]);
@@ -415,11 +438,13 @@ fn a_tracer_receives_the_inputs() {
     let mut solo = running();
     let tracer = ProcessId { serial: Serial(9), ..solo.me() };
     ask::<()>(&mut solo, SystemRequest::Trace(Some(tracer)));
+
     cast(&mut solo, "a", Do::Nothing);
     solo.run();
     ask::<()>(&mut solo, SystemRequest::Trace(None));
     cast(&mut solo, "b", Do::Nothing);
     solo.run();
+
     match &solo.take_effects()[..] {
         [Effect::Send(send)] => {
             let event = TraceEvent::Cast("(\"a\", Nothing)".into());
@@ -432,6 +457,8 @@ fn a_tracer_receives_the_inputs() {
 #[test]
 fn an_undecodable_call_is_rejected_and_an_undecodable_cast_becomes_an_info() {
     let mut solo = running();
+
+    // An empty request, a call and a system request that do not decode, and an unknown kind.
     let refused = [
         solo.request(""),
         solo.request(&b"\x00\xFF"[..]),
@@ -440,6 +467,7 @@ fn an_undecodable_call_is_rejected_and_an_undecodable_cast_becomes_an_info() {
     ];
     solo.message(&b"\xFFgc\x01\xFF"[..]);
     solo.run();
+
     for request in refused {
         assert_eq!(solo.take_reply(request), Some(Err(Failure::NotUnderstood)));
     }
@@ -474,10 +502,12 @@ fn actors_call_and_cast_through_typed_references() {
     let me = running().me();
     let mut cx = ActorContext::new(Instant::ZERO, me, &mut numbers, &mut serials, &mut effects);
     let server = ServerRef::<Script>::new(me);
+
     let pending: Pending<String> =
         server.call(&mut cx, &("a".to_string(), Do::Nothing), Some(ms(5))).unwrap();
     server.cast(&mut cx, &("b".to_string(), Do::Nothing)).unwrap();
     assert!(matches!(&effects[..], [Effect::Act(ProcessAct::Call { .. }), Effect::Send(_)]));
+
     let answer = |number| Signal::Answer { number, result: Ok(envelope::write("x").unwrap()) };
     assert_eq!(pending.answer(&answer(pending.number())), Some(Ok("x".to_string())));
     assert_eq!(pending.answer(&answer(99)), None);
@@ -492,6 +522,7 @@ fn references_and_callers_can_be_serialized() {
         let bytes = postcard::to_allocvec(&server).unwrap();
         assert_eq!(postcard::from_bytes::<ServerRef<Script>>(&bytes), Ok(server));
     }
+
     let mut solo = solo;
     let caller = Caller::<String>::new(call(&mut solo, "a", Do::Nothing));
     let bytes = postcard::to_allocvec(&caller).unwrap();
@@ -509,6 +540,7 @@ fn demonitor_also_removes_a_down_signal_buffered_during_suspension() {
         solo.signal(Signal::Down { number, target: target.clone(), reason, tag: 0 });
     }
     solo.run();
+
     ask::<()>(&mut solo, SystemRequest::Resume);
     assert_eq!(log(&solo).len(), 2, "{:?}", log(&solo));
     assert!(log(&solo)[1].starts_with("info Down { number: 6"));
@@ -528,6 +560,7 @@ fn an_abnormal_exit_is_reported_with_the_input_being_handled() {
     let mut solo = running();
     call(&mut solo, "a", Do::Stop(why("x")));
     solo.run();
+
     let reports = reports(&mut solo);
     let [report @ Report::Terminating { behaviour, reason, handling, state }] = &reports[..] else {
         panic!("{reports:?}")
@@ -559,13 +592,16 @@ fn every_abnormal_exit_is_reported_once() {
         assert_eq!(reasons.last(), solo.ended());
         reasons.len()
     };
+
     let mut solo = running();
     cast(&mut solo, "a", Do::Panic);
     assert_eq!(reasons(solo), 1);
+
     let script = Script { panics_in_terminate: true, ..Script::default() };
     let mut solo = Solo::start(ServerProcess::new(script));
     cast(&mut solo, "a", Do::Stop(ExitReason::Normal));
     assert_eq!(reasons(solo), 1, "a panic in terminate");
+
     let script = Script { init: vec![Do::Stop(why("x"))], ..Script::default() };
     assert_eq!(reasons(Solo::start(ServerProcess::new(script))), 1, "a failed start");
 }
@@ -597,6 +633,7 @@ fn an_unhandled_message_is_reported_and_ignored() {
     let mut solo = Solo::start(ServerProcess::new(Plain));
     solo.message("hello");
     solo.run();
+
     let reports = reports(&mut solo);
     assert!(
         matches!(&reports[..], [Report::Unexpected { info }] if info.contains("hello")),
@@ -609,15 +646,18 @@ fn an_unhandled_message_is_reported_and_ignored() {
 fn max_held_limits_the_inputs_of_a_suspended_server() {
     let mut solo = Solo::start(ServerProcess::new(Script::default()).max_held(2));
     ask::<()>(&mut solo, SystemRequest::Suspend);
+
     for label in ["a", "b", "c"] {
         cast(&mut solo, label, Do::Nothing);
     }
     let request = call(&mut solo, "d", Do::Nothing);
     solo.run();
     assert_eq!(solo.take_reply(request), Some(Err(Failure::Overloaded)));
+
     cast(&mut solo, "e", Do::Nothing);
     solo.run();
     assert_eq!(reports(&mut solo), [Report::InputsDropped { held: 2 }]);
+
     ask::<()>(&mut solo, SystemRequest::Resume);
     assert_eq!(log(&solo), ["cast a", "cast b"]);
 }
@@ -632,6 +672,7 @@ fn the_exit_of_a_second_parent_ends_the_server() {
         solo.run();
         log(&solo).join(",")
     };
+
     assert_eq!(exit(SystemRequest::StartFor(owner)), "terminate shutdown");
     assert!(exit(SystemRequest::Start).starts_with("info Exit"));
 }

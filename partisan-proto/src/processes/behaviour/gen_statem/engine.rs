@@ -73,6 +73,7 @@ impl<M: GenStatem> StatemEngine<M> {
         self.drain(cx)
     }
 
+    /// Handles the queued events and the zero timeouts, until none is left or the machine stops.
     fn drain(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         loop {
             let event = match self.queue.pop_front() {
@@ -89,15 +90,18 @@ impl<M: GenStatem> StatemEngine<M> {
         }
     }
 
+    /// Passes one event to the machine, and performs the resulting transition.
     fn handle(&mut self, cx: &mut ActorContext<'_>, queued: Queued<M>) -> Flow {
         let Some(state) = &self.state else {
             return ControlFlow::Continue(());
         };
+
         // Any event cancels the event timeout.
         self.timeouts.cancel(cx, &Timeout::Event);
         let Transition { to, actions } = self.machine.handle_event(state, &queued.event, cx);
         let mut plan = Plan::new();
         plan.add(cx, actions);
+
         let (next, enter) = match to {
             To::Next(next) => {
                 let changed = next != *state;
@@ -107,6 +111,7 @@ impl<M: GenStatem> StatemEngine<M> {
             To::Repeat => (None, true),
             To::Stop(reason) => return ControlFlow::Break(reason),
         };
+
         // `To::Repeat` runs the enter callback again, but is not a state change.
         let changed = enter && next.is_some();
         self.transition_to(cx, next, enter, &mut plan)?;

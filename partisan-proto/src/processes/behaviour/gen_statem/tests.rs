@@ -116,6 +116,7 @@ fn a_postponed_call_is_answered_after_the_change_of_state() {
     let second = call(&mut solo, 8);
     solo.run();
     assert_eq!(take_reply(&mut solo, first), None);
+
     cast(&mut solo, &Tell::Open);
     assert_eq!((take_reply(&mut solo, first), take_reply(&mut solo, second)), (Some(7), Some(8)));
     assert_eq!(solo.actor().engine().machine().log, ["7", "8"]);
@@ -125,11 +126,14 @@ fn a_postponed_call_is_answered_after_the_change_of_state() {
 fn only_explicit_replies_are_sent_when_the_machine_stops() {
     let mut solo = closed();
     cast(&mut solo, &Tell::Open);
+
+    // The request 0 makes the shop reply and stop.
     let last = call(&mut solo, 0);
     let never = call(&mut solo, 1);
     solo.run();
     assert_eq!((take_reply(&mut solo, last), take_reply(&mut solo, never)), (Some(0), None));
     assert_eq!(solo.actor().engine().machine().log, ["0", "shutdown in Open"]);
+
     let mut solo = closed();
     let postponed = call(&mut solo, 7);
     cast(&mut solo, &Tell::Leave);
@@ -145,6 +149,7 @@ fn postponed_events_are_limited() {
     }
     solo.run();
     assert_eq!(solo.ended(), None);
+
     call(&mut solo, 7);
     solo.run();
     assert_eq!(solo.ended(), Some(&ExitReason::SystemLimit));
@@ -155,9 +160,11 @@ fn a_state_timeout_at_an_instant_fires_exactly_then() {
     let mut solo = closed();
     cast(&mut solo, &Tell::Open);
     assert_eq!(solo.next_timer(), None);
+
     let at = Instant::from_millis(50);
     cast(&mut solo, &Tell::CloseAt(at));
     assert_eq!(solo.next_timer(), Some(at));
+
     solo.advance(Duration::from_millis(50));
     assert_eq!(solo.actor().engine().current(), Some(&State::Closed));
     assert_eq!(solo.next_timer(), None);
@@ -168,13 +175,16 @@ fn the_status_shows_the_queue_and_the_state_can_be_replaced() {
     let mut solo = closed();
     call(&mut solo, 7);
     cast(&mut solo, &Tell::CloseAt(Instant::from_secs(9)));
+
     let status = ask_system::<Status>(&mut solo, &SystemRequest::Status).state;
     for part in ["state: Some(Closed)", "postponed: [Call(", "timeouts: {State: ()}"] {
         assert!(status.contains(part), "{status}");
     }
+
     let open = StateBytes::new(&postcard::to_allocvec(&State::Open).unwrap()).unwrap();
     assert!(ask_system::<bool>(&mut solo, &SystemRequest::ReplaceState(open.clone())));
     assert_eq!(ask_system::<Option<StateBytes>>(&mut solo, &SystemRequest::GetState), Some(open));
+
     let bad = StateBytes::new(&[9]).unwrap();
     assert!(!ask_system::<bool>(&mut solo, &SystemRequest::ReplaceState(bad)));
     assert_eq!(solo.actor().engine().current(), Some(&State::Open));
@@ -197,9 +207,11 @@ fn exceeding_max_postponed_ends_the_machine() {
     }
     solo.run();
     assert_eq!((reports(&mut solo), solo.ended()), (Vec::new(), None));
+
     call(&mut solo, 7);
     solo.run();
     assert_eq!(solo.ended(), Some(&ExitReason::SystemLimit));
+
     let reports = reports(&mut solo);
     let [Report::Terminating { behaviour, state, .. }] = &reports[..] else {
         panic!("{reports:?}")
@@ -274,10 +286,13 @@ impl GenStatem for Switching {
 #[test]
 fn a_machine_can_replace_itself_and_then_handles_postponed_events() {
     let mut solo = Solo::start(StatemProcess::new(Switching::Postponing(Vec::new())));
+
+    // Each 0 switches the variant. The first variant postpones the 7.
     for what in [7, 0, 8, 0] {
         solo.message(ServerRef::<Switching>::write_cast(&what).unwrap());
     }
     solo.run();
+
     match solo.actor().engine().machine() {
         Switching::Postponing(log) => assert_eq!(log[..], ["enters 1", "takes 7", "takes 8"]),
         logging @ Switching::Logging(..) => panic!("{logging:?}"),

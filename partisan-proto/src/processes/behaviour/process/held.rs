@@ -70,6 +70,7 @@ impl<E: Engine> Behaviour<E> {
         self.take_held(cx, 0);
     }
 
+    /// Removes the held input at this position, and dispatches it.
     fn take_held(&mut self, cx: &mut ActorContext<'_>, position: usize) {
         let Some(input) = self.held.remove(position) else { return };
         self.revoked.trim(&mut self.held, Input::as_signal);
@@ -123,6 +124,8 @@ impl<E: Engine> Behaviour<E> {
         })
     }
 
+    /// Buffers an input. At the limit, a request is refused and a message dropped, but a signal is
+    /// kept.
     pub(super) fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let is_full = self.is_buffer_full() && !self.can_hold_like_mailbox(cx);
         match &input {

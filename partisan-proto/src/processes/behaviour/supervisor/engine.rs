@@ -326,6 +326,8 @@ impl SupervisorEngine {
         }
     }
 
+    /// Reports a child's exit if it is unexpected: the reason is abnormal, or the child is
+    /// permanent.
     fn report_exit(
         &self,
         cx: &mut ActorContext<'_>,
@@ -557,6 +559,7 @@ impl SupervisorEngine {
         self.on_start_failed(cx, key, error);
     }
 
+    /// Queues the retry of a start, or kills a child whose shutdown timeout has expired.
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
         if let Some((key, counted)) = self.retries.remove(&number) {
             return self.waiting.push_back(Waiting::Retry { key, counted });
@@ -593,12 +596,14 @@ impl Engine for SupervisorEngine {
             let reason = ExitReason::other(truncate(&error.to_string()));
             return ControlFlow::Break(reason.unwrap_or(ExitReason::SystemLimit));
         }
+
         cx.trap_exit(true);
         if !self.is_simple() {
             for child in self.spec.children.clone() {
                 self.children.add(child, Vec::new(), None);
             }
         }
+
         let steps: Vec<Step> = self.children.from(0).map(|(key, _)| Step::Start(key)).collect();
         self.begin_change(Purpose::Beginning, steps);
         let flow = self.run_steps(cx);

@@ -28,6 +28,7 @@ fn arrivals(calls: &[(ProcessId, &[u8])]) -> Vec<u64> {
 
 #[test]
 fn an_opening_overtakes_chunks_but_no_earlier_call() {
+    // The indexes 0 to 2 are the chunks, 3 is the call, and 4 the opening.
     assert_eq!(arrivals(&[(pid(1, 1), b"ask"), (pid(1, 1), STREAM_OPENING)]), [3, 4, 0, 1, 2]);
 }
 
@@ -38,5 +39,6 @@ fn a_call_to_the_receiver_of_a_stream_follows_its_chunks() {
 
 #[test]
 fn chunks_keep_half_of_the_bandwidth() {
+    // Three calls (3 to 5) of the size of the chunks (0 to 2) alternate with them.
     assert_eq!(arrivals(&[(pid(1, 1), &[1; 64 << 10][..]); 3]), [3, 0, 4, 1, 5, 2]);
 }

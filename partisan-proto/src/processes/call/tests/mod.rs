@@ -78,16 +78,20 @@ fn a_call_takes_one_request_and_one_reply() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     let before = net.frames;
+
     call(&mut net, 0, 7, server);
     net.settle();
     let [request] = &served(&mut net, 1)[..] else { panic!() };
     assert_eq!((&request.servant, &request.payload), (&Servant::Process(Serial(2)), &bytes("ask")));
     assert_eq!(request.reply_to.caller(), pid(0, 1));
+
     reply(&mut net, 1, request.reply_to, "answer");
     net.settle();
     assert_eq!(answers(&mut net, 0), [(7, Ok(bytes("answer")))]);
     assert_eq!(net.frames - before, 2, "the request and its answer");
     assert_clean(&net);
+
+    // The timeout of the completed call does not fire.
     net.run_for(60 * SECOND);
     assert_eq!(answers(&mut net, 0), []);
 }
@@ -119,9 +123,11 @@ fn a_call_to_a_missing_process_or_node_fails() {
     let old = ProcessId { birth: Incarnation(9), ..pid(1, 2) };
     call(&mut net, 0, 3, process(old));
     net.settle();
+
     let nobody = failed(Failure::NoProcess);
     let expected = [(1, nobody.clone()), (2, nobody.clone()), (3, nobody)];
     assert_eq!(answers(&mut net, 0), expected);
+
     call(&mut net, 0, 4, process(pid(7, 1)));
     assert!(matches!(
         &answers(&mut net, 0)[..],
@@ -133,6 +139,8 @@ fn a_call_to_a_missing_process_or_node_fails() {
 #[test]
 fn a_server_exit_fails_its_calls_with_the_exit_reason() {
     let mut net = cluster(2);
+
+    // The server is on the caller's node, and then on another one.
     for index in [0, 1] {
         call(&mut net, 0, index as u64, process(pid(index, 2)));
         net.settle();
@@ -150,17 +158,23 @@ fn a_call_that_times_out_is_withdrawn() {
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
+
+    // The timeout is 5 s.
     net.run_for(Duration::from_millis(4_999));
     assert_eq!(answers(&mut net, 0), []);
     net.run_for(Duration::from_millis(1));
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::Timeout))]);
     assert_clean(&net);
+
     // The reply to the first call is late. It must not complete the second call.
     call(&mut net, 0, 2, process(pid(1, 2)));
     reply(&mut net, 1, request.reply_to, "late");
     net.settle();
     assert_eq!(answers(&mut net, 0), []);
+
+    // Node 1 dropped the reply, so node 0 never saw it.
     assert_eq!((net.node(0).counters().calls.late, net.node(1).counters().calls.unsent), (0, 1));
+
     let request = served(&mut net, 1).pop().unwrap();
     reply(&mut net, 1, request.reply_to, "in time");
     net.settle();
@@ -174,11 +188,13 @@ fn a_reply_that_arrives_before_the_timer_fires_completes_the_call() {
     let server = process(pid(1, 2));
     call_with(&mut net, 0, 1, server.clone(), Some(Duration::ZERO), Lane::default());
     net.settle();
+
     let request = served(&mut net, 1).pop().unwrap();
     reply(&mut net, 1, request.reply_to, "just so");
     net.settle();
     net.handle(0, Event::Wake);
     assert_eq!(answers(&mut net, 0), [(1, Ok(bytes("just so")))]);
+
     // Without a timeout the call never ends by itself.
     call_with(&mut net, 0, 2, server, None, Lane::default());
     net.run_for(3_600 * SECOND);
@@ -188,6 +204,8 @@ fn a_reply_that_arrives_before_the_timer_fires_completes_the_call() {
 #[test]
 fn a_canceled_call_has_no_outcome() {
     let mut net = cluster(2);
+
+    // The server is on the caller's node, and then on another one.
     for index in [0, 1] {
         call(&mut net, 0, 1, process(pid(index, 2)));
         act(&mut net, 0, 1, ProcessAct::Abandon { number: 1 });
@@ -198,6 +216,7 @@ fn a_canceled_call_has_no_outcome() {
         net.settle();
         assert_eq!(answers(&mut net, 0), []);
     }
+
     net.run_for(10 * SECOND);
     assert_clean(&net);
 }
@@ -224,6 +243,7 @@ fn a_call_fails_when_its_connection_is_lost() {
         call_with(&mut net, 0, 2, server, None, lane);
         net.settle();
         let requests = served(&mut net, 1);
+
         // The caller's end of the connection that carries call 1.
         let caller_end = (0, default_lane_connection(&net, 0, 1));
         net.lose(|a, b| !only_lane || a == caller_end || b == caller_end);
@@ -233,6 +253,7 @@ fn a_call_fails_when_its_connection_is_lost() {
             true => assert_eq!(answers(&mut net, 0), [lost(1)]),
             false => assert_eq!(answers(&mut net, 0), [lost(1), lost(2)]),
         }
+
         // Only the call whose lane is still open gets its reply.
         for request in requests {
             reply(&mut net, 1, request.reply_to, "x");
@@ -250,10 +271,13 @@ fn any_node_may_reply_and_the_first_reply_wins() {
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
+
+    // Node 0 has called node 1, but node 2 replies.
     reply(&mut net, 2, request.reply_to, "from the third");
     net.settle();
     assert_eq!(answers(&mut net, 0), [(1, Ok(bytes("from the third")))]);
     assert_clean(&net);
+
     reply(&mut net, 1, request.reply_to, "too late");
     reply(&mut net, 0, request.reply_to, "too late");
     net.settle();
@@ -287,6 +311,7 @@ fn a_function_returns_a_reply_or_any_failure() {
         Err(Failure::NoFunction),
         Err(Failure::Overloaded),
     ];
+
     for (number, outcome) in (1..).zip(outcomes) {
         let server = Server::Function(net.id(1), name("sum"));
         call(&mut net, 0, number, server);
@@ -309,11 +334,13 @@ fn an_oversized_request_or_reply_fails_the_call() {
     call(&mut net, 0, 1, server.clone());
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
+
     let max_frame = net.node(1).routes().peer(net.id(0)).unwrap().max_frame as usize;
     let result = Ok(vec![0; max_frame].into());
     act(&mut net, 1, 1, ProcessAct::Reply { reply_to: request.reply_to, result });
     net.settle();
     assert_eq!(answers(&mut net, 0), [(1, failed(Failure::AnswerTooLarge))]);
+
     let payload = vec![0; max_frame].into();
     let timeout = None;
     let lane = Lane::default();
@@ -331,7 +358,10 @@ fn calls_and_served_requests_are_limited() {
     (config.calls.max_asked, config.calls.max_served) = (2, 1);
     let mut net = cluster_with(2, &config);
     let server = process(pid(1, 2));
+
     (1..=3).for_each(|number| call(&mut net, 0, number, server.clone()));
+
+    // The caller's node refuses the third call, and the server's node the second.
     assert_eq!(answers(&mut net, 0), [(3, Err(CallError::TooManyCalls { limit: 2 }))]);
     net.settle();
     assert_eq!(answers(&mut net, 0), [(2, failed(Failure::Overloaded))]);
@@ -343,11 +373,15 @@ fn a_withdrawal_is_queued_while_its_lane_is_congested() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
+
     let connection = default_lane_connection(&net, 0, 1);
     net.handle(0, Event::Congested { connection });
     net.run_for(5 * SECOND);
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::Timeout))]);
+
+    // Node 1 has made no call, and still serves this one.
     assert_eq!(net.node(1).calls(), (0, 1));
+
     net.handle(0, Event::Drained { connection });
     net.settle();
     assert_clean(&net);
@@ -359,11 +393,13 @@ fn calls_are_queued_in_fifo_order_while_their_lane_is_congested() {
     let server = process(pid(1, 2));
     let connection = default_lane_connection(&net, 0, 1);
     net.handle(0, Event::Congested { connection });
+
     for number in [1, 2, 3] {
         call(&mut net, 0, number, server.clone());
     }
     let act = ProcessAct::Abandon { number: 2 }.into();
     net.handle(0, Event::Process { process: Serial(1), act });
+
     net.settle();
     assert_eq!((answers(&mut net, 0).len(), served(&mut net, 1).len()), (0, 0));
     assert!(net.node(0).lanes_with_waiting_calls().eq([connection]));
@@ -391,7 +427,9 @@ fn a_reply_is_queued_while_its_connection_is_congested() {
     for connection in congested.iter().copied() {
         net.handle(1, Event::Congested { connection });
     }
+
     reply(&mut net, 1, requests[0].reply_to, "answer");
+
     // `ReplyBack`, for a driver that served the request itself, is queued in the same way.
     let connection = default_lane_connection(&net, 1, 0);
     let reply_to = requests[1].reply_to;
@@ -403,6 +441,7 @@ fn a_reply_is_queued_while_its_connection_is_congested() {
     );
     net.settle();
     assert_eq!(answers(&mut net, 0), []);
+
     for connection in congested {
         net.handle(1, Event::Drained { connection });
     }

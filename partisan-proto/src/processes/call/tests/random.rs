@@ -50,6 +50,7 @@ proptest! {
         let mut open = BTreeSet::new();
         let mut requests = Vec::new();
         let mut next = 0;
+
         for step in steps {
             match step {
                 Step::Call { to, millis } => {
@@ -88,9 +89,11 @@ proptest! {
                 Step::Settle => net.settle(),
                 Step::Advance(millis) => net.run_for(Duration::from_millis(millis)),
             }
+
             requests.append(&mut net.served);
             check(&mut net, &mut open)?;
         }
+
         net.run_for(10 * SECOND);
         check(&mut net, &mut open)?;
         prop_assert!(open.is_empty(), "no outcome: {open:?}");

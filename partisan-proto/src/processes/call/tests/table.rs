@@ -142,10 +142,13 @@ fn route(peer: u64) -> CallRoute {
 fn a_request_is_withdrawn_if_its_call_is_canceled_during_the_send() {
     for has_waited in [false, true] {
         let mut driver = Recorder::new(CallConfig::default());
+
+        // With `has_waited`, the request is sent from the backlog.
         (driver.is_full, driver.racing) = (has_waited, Some(1));
         driver.call_peer(1);
         driver.is_full = false;
         Calls(&mut driver).flush();
+
         assert!(driver.sent.ends_with(&[("request", 1), ("abandon", 1)]), "{:?}", driver.sent);
         assert_eq!((driver.table.counts(), driver.table.blocked_routes().count()), ((0, 0), 0));
     }
@@ -156,13 +159,16 @@ fn no_frame_overtakes_the_backlog_after_congestion_ends() {
     let mut driver = Recorder::new(CallConfig::default());
     let reply_to = driver.receive(2, 7);
     driver.call_peer(1);
+
     driver.is_full = true;
     driver.call_peer(2);
+
     driver.is_full = false;
     Calls(&mut driver).reply(reply_to, Ok(Bytes::new()));
     Calls(&mut driver).abandon(id(1));
     driver.call_peer(3);
     assert_eq!(driver.sent, [("request", 1)]);
+
     Calls(&mut driver).flush();
     assert_eq!(driver.sent[1..], [("request", 2), ("reply", 7), ("abandon", 1), ("request", 3)]);
 }
@@ -170,9 +176,12 @@ fn no_frame_overtakes_the_backlog_after_congestion_ends() {
 #[test]
 fn max_served_applies_per_peer_and_ignores_duplicate_requests() {
     let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
+
+    // Peer 2 sends two requests twice each. Only its third request is refused.
     for (peer, number) in [(2, 1), (2, 1), (2, 2), (2, 2), (3, 1), (2, 3)] {
         driver.receive(peer, number);
     }
+
     assert_eq!(driver.sent, [("reply", 3)]);
     let counters = driver.table.counters();
     assert_eq!((driver.table.counts(), counters.served, counters.overloaded), ((0, 3), 3, 1));
@@ -186,6 +195,7 @@ fn queued_replies_are_limited_per_connection() {
         let reply_to = driver.receive(2, number);
         Calls(&mut driver).reply(reply_to, Ok(Bytes::new()));
     }
+
     driver.is_full = false;
     Calls(&mut driver).flush();
     assert_eq!(driver.sent, [("reply", 1), ("reply", 2)]);
@@ -197,8 +207,11 @@ fn a_relative_deadline_starts_once_at_the_next_timer() {
     let mut driver = Recorder::new(CallConfig::default());
     driver.call_local(1, Some(Deadline::After(5 * SECOND)));
     driver.call_local(2, Some(Deadline::At(Instant::from_secs(3))));
+
+    // The first timer fires at 1 s, so call 1 expires at 6 s.
     [1, 2, 5].into_iter().for_each(|seconds| driver.advance_to(seconds));
     assert_eq!(driver.outcomes, [(2, Err(CallError::Timeout))]);
+
     driver.advance_to(6);
     assert_eq!(driver.outcomes[1..], [(1, Err(CallError::Timeout))]);
     assert_eq!(driver.table.next_deadline(driver.now), None);
@@ -207,6 +220,8 @@ fn a_relative_deadline_starts_once_at_the_next_timer() {
 #[test]
 fn a_call_stays_open_if_its_caller_outlives_its_process() {
     let mut driver = Recorder::new(CallConfig::default());
+
+    // `Recorder` lets caller 1 outlive its process, but not caller 2.
     [1, 2].into_iter().for_each(|number| driver.call_peer(number));
     Calls(&mut driver).on_process_ended(CALLER, &ExitReason::Normal);
     assert_eq!((&driver.sent[2..], driver.table.counts()), (&[("abandon", 2)][..], (1, 0)));
@@ -227,9 +242,11 @@ fn open_calls_are_still_found_after_many_later_calls() {
                 Calls(&mut driver).reply(reply_to, Ok(bytes("done")));
             }
         }
+
         let open: Vec<u64> = (0..3_000).filter(|number| stays(*number)).collect();
         open.iter().for_each(|number| driver.call_local(*number, None));
         assert_eq!(driver.table.counts(), (open.len(), open.len()), "none was added twice");
+
         driver.outcomes = vec![];
         Calls(&mut driver).on_process_ended(SERVER, &ExitReason::Killed);
         assert!(driver.outcomes.iter().map(|(caller, _)| caller).eq(&open));
@@ -243,9 +260,11 @@ fn a_trace_context_is_stored_only_for_open_calls_with_a_local_server() {
     driver.call_peer(1);
     driver.call_local(2, None);
     assert_eq!(driver.sent, [("request", 1)]);
+
     let [remote, local] =
         [1, 2].map(|it| ReplyTo { node: ME, birth: INCARNATION, request: id(it) });
     assert_eq!([remote, local].map(|it| driver.table.trace_of(&it).is_some()), [false, true]);
+
     Calls(&mut driver).abandon(id(2));
     assert_eq!(driver.table.trace_of(&local), None);
 }

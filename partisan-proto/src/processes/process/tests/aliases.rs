@@ -26,16 +26,20 @@ fn an_alias_names_its_process_until_unalias() {
         assert_eq!(owner_of(&net, alias), Some(local));
     }
     assert_eq!(Target::from(first), Target::Name(local.node, first.name()));
+
     // An alias is not a registered name, and cannot be unregistered.
     assert_eq!(net.node(0).process(Serial(1)).unwrap().names, []);
     net.command(0, Command::Unregister(first.name()));
     assert_eq!(owner_of(&net, first), Some(local));
+
     // Another process cannot end the alias.
     act(&mut net, 0, 2, ProcessAct::Unalias { number: 1 });
     assert_eq!(owner_of(&net, first), Some(local));
+
     act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
     act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
     assert_eq!((owner_of(&net, first), owner_of(&net, second)), (None, Some(local)));
+
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_eq!(owner_of(&net, second), None);
     assert_eq!(net.node(0).process_counts().names, 0);
@@ -51,15 +55,19 @@ fn the_alias_of_a_monitor_ends_with_the_monitor_or_with_unalias() {
         let none = watch(&mut net, 3, None);
         net.settle();
         assert_eq!((owner_of(&net, received), owner_of(&net, none)), (local, None));
+
         act(&mut net, 0, 1, ProcessAct::Demonitor { number: 2 });
         assert_eq!(owner_of(&net, ended).is_none(), ends);
+
         end(&mut net, 1, 2, why("end"));
         net.settle();
         assert_eq!(downs(&mut net, 0), [(1, why("end")), (3, why("end"))]);
         assert_eq!(owner_of(&net, received).is_none(), ends);
+
         act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
         assert_eq!(owner_of(&net, received), None);
     }
+
     // The end of the session ends the monitor, and so the alias.
     let mut net = cluster(2);
     let alias = watch(&mut net, 1, Some(AliasUntil::MonitorEnds));
@@ -73,12 +81,16 @@ fn the_alias_of_a_monitor_ends_with_the_monitor_or_with_unalias() {
 #[test]
 fn a_down_signal_carries_the_tag_of_its_monitor() {
     let mut net = cluster(2);
+
+    // `watch` sets the tag 40 + `number`, and `monitor` the tag 0.
     watch(&mut net, 1, None);
     watch(&mut net, 2, None);
     monitor(&mut net, 0, 3, pid(1, 2));
     net.settle();
+
     end(&mut net, 1, 2, why("end"));
     net.settle();
+
     let tags = signals(&mut net, 0, 1).into_iter().map(|signal| match signal {
         Signal::Down { number, tag, .. } => (number, tag),
         other => panic!("{other:?}"),

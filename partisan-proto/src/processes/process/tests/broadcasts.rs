@@ -31,12 +31,15 @@ fn received(net: &mut Net, text: &'static str) -> Vec<u64> {
 fn broadcasts_reach_the_processes_that_subscribed_while_they_live() {
     let mut net = cluster(1);
     assert_eq!(received(&mut net, "early"), []);
+
     for process in [1, 2, 2] {
         act(&mut net, 0, process, ProcessAct::Subscribe(handler("default")));
     }
     assert_eq!(received(&mut net, "one"), [1, 2]);
+
     act(&mut net, 0, 1, ProcessAct::Unsubscribe(handler("default")));
     assert_eq!(received(&mut net, "two"), [2]);
+
     end(&mut net, 0, 2, ExitReason::Normal);
     assert_eq!(received(&mut net, "late"), []);
     assert_clean(&net);

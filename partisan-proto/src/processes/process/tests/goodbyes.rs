@@ -41,9 +41,11 @@ fn signals_and_messages_overtaken_by_a_goodbye_are_still_delivered() {
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
     let target = pid(1, 2);
     monitor(&mut net, 0, 1, target);
+
     act(&mut net, 0, 1, ProcessAct::Exit { target: target.into(), reason: why("over") });
     send(&mut net, 0, "last");
     stop_with_the_goodbye_first(&mut net, 0);
+
     assert!(matches!(signals(&mut net, 1, 2)[..], [Signal::Exit { .. }]));
     assert_closed_gracefully(&net, 1);
 }
@@ -54,6 +56,8 @@ fn a_goodbye_that_overtakes_the_opening_of_a_lane_loses_no_message() {
     let lane = |net: &Net, index: usize| -> Option<ConnectionId> {
         net.node(index).routes().keyed_lane(net.id(1 - index), ChannelId::DEFAULT, 0)
     };
+
+    // Cut the default lane, and let it reopen until only its acceptor sees it as open.
     let acceptor = usize::from(lane(&net, 0).unwrap().is_dialled());
     let old = (acceptor, lane(&net, acceptor).unwrap());
     net.cut(|a, b| a == old || b == old);
@@ -63,6 +67,7 @@ fn a_goodbye_that_overtakes_the_opening_of_a_lane_loses_no_message() {
         assert!(net.step(0));
     }
     assert_eq!(lane(&net, 1 - acceptor), None);
+
     send(&mut net, acceptor, "last");
     stop_with_the_goodbye_first(&mut net, acceptor);
     assert_closed_gracefully(&net, 1 - acceptor);

@@ -17,6 +17,7 @@ fn an_exit_signal_ends_a_linked_process() {
         let mut net = cluster(2);
         let other = pid(there, 2);
         link(&mut net, here, other);
+
         end(&mut net, there, 2, why("x"));
         net.settle();
         assert_eq!(ended(&mut net), [(here, 1, why("x"))]);
@@ -30,6 +31,7 @@ fn an_exit_signal_propagates_along_links() {
     let (second, third) = (pid(1, 1), pid(2, 1));
     link(&mut net, 0, second);
     link(&mut net, 1, third);
+
     end(&mut net, 0, 1, why("x"));
     net.settle();
     assert_eq!(ended(&mut net), [(1, 1, why("x")), (2, 1, why("x"))]);
@@ -59,9 +61,12 @@ fn a_normal_exit_only_reaches_linked_processes_that_trap_exits() {
 fn linking_to_a_missing_process_returns_an_exit_signal() {
     let mut net = cluster(2);
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
+
+    // No node has a process 99, and there is no node 7.
     let targets = [(pid(0, 99), ExitReason::NoProcess)];
     let there = [(pid(1, 99), ExitReason::NoProcess)];
     let unknown = [(pid(7, 1), ExitReason::NoConnection)];
+
     for (from, reason) in targets.into_iter().chain(there).chain(unknown) {
         link(&mut net, 0, from);
         assert_eq!(signals(&mut net, 0, 1), [Signal::Exit { from, reason }]);
@@ -89,6 +94,7 @@ fn an_unlinked_process_gets_no_exit_signal() {
         net.settle();
         assert_clean(&net);
     }
+
     end(&mut net, 1, 2, why("x"));
     end(&mut net, 0, 2, why("x"));
     net.settle();
@@ -100,14 +106,17 @@ fn concurrent_link_and_unlink_leave_both_ends_in_the_same_state() {
     let mut net = cluster(2);
     let (one, other) = (pid(0, 1), pid(1, 1));
     link(&mut net, 0, other);
+
     // Each process acts before it learns what the other did.
     act(&mut net, 0, 1, ProcessAct::Link(other));
     act(&mut net, 1, 1, ProcessAct::Unlink(one));
     act(&mut net, 0, 1, ProcessAct::Unlink(other));
     act(&mut net, 0, 1, ProcessAct::Link(other));
     net.settle();
+
     let links = |index: usize| net.node(index).process(Serial(1)).unwrap().links.len();
     assert_eq!(links(0), links(1));
+
     end(&mut net, 1, 1, why("x"));
     net.settle();
     assert_eq!(
@@ -128,6 +137,8 @@ fn an_exit_signal_that_races_with_unlink_is_dropped() {
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
     let other = pid(1, 2);
     link(&mut net, 0, other);
+
+    // The exit signal is still in flight when the process unlinks.
     end(&mut net, 1, 2, why("x"));
     act(&mut net, 0, 1, ProcessAct::Unlink(other));
     net.settle();
@@ -140,9 +151,11 @@ fn an_exit_signal_ends_a_process_that_does_not_trap_exits() {
     let mut net = cluster(2);
     let exit = |target: ProcessId, reason| ProcessAct::Exit { target: target.into(), reason };
     let (one, two) = (pid(1, 1), pid(1, 2));
+
     act(&mut net, 0, 1, exit(one, ExitReason::Normal));
     net.settle();
     assert_eq!(ended(&mut net), [], "a normal exit signal does not end another process");
+
     act(&mut net, 0, 1, exit(one, why("x")));
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
     act(&mut net, 0, 1, exit(two, why("y")));
@@ -150,11 +163,13 @@ fn an_exit_signal_ends_a_process_that_does_not_trap_exits() {
     assert_eq!(ended(&mut net), [(1, 1, why("x"))]);
     let from = pid(0, 1);
     assert_eq!(signals(&mut net, 1, 2), [Signal::Exit { from, reason: why("y") }]);
+
     // Kill cannot be trapped, and a process that has exited is not killed again.
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     net.settle();
     assert_eq!(ended(&mut net), [(1, 2, ExitReason::Killed)]);
+
     let local = pid(0, 1);
     act(&mut net, 0, 1, exit(local, ExitReason::Normal));
     assert_eq!(
@@ -181,6 +196,7 @@ fn a_link_and_a_monitor_set_at_spawn_report_an_immediate_exit() {
     let options =
         SpawnOptions { link: Some(Serial(2)), monitor: Some(parent), ..SpawnOptions::default() };
     spawn(&mut net, 0, 5, options);
+
     end(&mut net, 0, 5, why("at once"));
     assert_eq!(downs(&mut net, 0), [(3, why("at once"))]);
     assert_eq!(ended(&mut net), [(0, 2, why("at once"))]);
@@ -195,10 +211,12 @@ fn the_links_of_a_peer_are_limited() {
     act(&mut net, 1, 1, ProcessAct::TrapExit(true));
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
     let one = pid(0, 1);
+
     for serial in [1, 2] {
         act(&mut net, 1, serial, ProcessAct::Link(one));
         net.settle();
     }
+
     assert_eq!(signals(&mut net, 1, 1), []);
     let reason = ExitReason::SystemLimit;
     assert_eq!(signals(&mut net, 1, 2), [Signal::Exit { from: one, reason }]);

@@ -43,11 +43,15 @@ fn received(net: &mut Net) -> Vec<(u64, u64)> {
 fn members_are_sent_immediately_for_a_stale_version_and_otherwise_on_the_next_change() {
     let (mut net, requested_changes) = node(&Config::default());
     wait(&mut net, 1, None);
+
+    // The pairs are the number of the wait and the version of the members.
     assert_eq!(received(&mut net), [(1, 0)]);
+
     wait(&mut net, 2, Some(0));
     assert_eq!(received(&mut net), []);
     change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), [(2, 1)]);
+
     change(&mut net, &requested_changes);
     change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), [], "one answer for each wait");
@@ -63,6 +67,7 @@ fn a_canceled_wait_gets_no_notification() {
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
     change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), []);
+
     wait(&mut net, 2, Some(1));
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_clean(&net);
@@ -76,6 +81,7 @@ fn the_number_of_waiting_processes_is_limited() {
         wait(&mut net, number, Some(0));
     }
     assert!(net.nodes[0].as_ref().unwrap().process(Serial(1)).is_some());
+
     wait(&mut net, 3, Some(0));
     assert!(net.nodes[0].as_ref().unwrap().process(Serial(1)).is_none());
     assert_clean(&net);

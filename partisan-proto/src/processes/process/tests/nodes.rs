@@ -20,14 +20,18 @@ fn the_loss_of_a_node_is_reported_once_for_each_monitor() {
     for (number, node) in [(1, one), (2, one), (3, two), (4, nobody), (5, net.id(0))] {
         act(&mut net, 0, 1, ProcessAct::MonitorNode { number, node });
     }
+
+    // The pairs are the number of the monitor, and whether its signal has a reason.
     assert_eq!(
         lost(&signals(&mut net, 0, 1)),
         [(4, false)],
         "a node that is not connected counts as lost at once"
     );
+
     net.crash(1);
     net.settle();
     assert_eq!(lost(&signals(&mut net, 0, 1)), [(1, true), (2, true)]);
+
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 3 });
     net.crash(2);
     net.settle();
@@ -44,6 +48,7 @@ fn a_subscriber_is_notified_when_nodes_come_up_and_go_down() {
     assert!(
         matches!(&received[..], [Signal::NodeUp { instance, .. }] if instance.node == net.id(1))
     );
+
     net.cut(|_, _| true);
     net.run_for(Duration::from_secs(60));
     let received = signals(&mut net, 0, 1);
@@ -53,6 +58,7 @@ fn a_subscriber_is_notified_when_nodes_come_up_and_go_down() {
         _ => false,
     });
     assert!(alternating && received.len() >= 2 && received.len().is_multiple_of(2), "{received:?}");
+
     act(&mut net, 0, 1, ProcessAct::DemonitorNodes(filter));
     net.crash(1);
     net.settle();
@@ -97,6 +103,7 @@ fn a_repeated_peer_up_does_not_notify_subscribers_again() {
     let (mut net, requested_changes) = cluster_with_scripted_manager();
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(NodeFilter { tag: None, present: true }));
     assert_eq!(signals(&mut net, 0, 1).len(), 1);
+
     let instance = Instance { node: net.id(1), incarnation: Incarnation(1) };
     let spec = Arc::new(spec(1, &Config::default()));
     requested_changes.lock().unwrap().push(Change::Probe { instance, spec });
@@ -128,8 +135,10 @@ fn process_monitors_end_before_node_monitors() {
     act(&mut net, 0, 1, ProcessAct::MonitorNode { number: 1, node });
     monitor(&mut net, 0, 2, target);
     net.settle();
+
     net.crash(1);
     net.settle();
+
     let received = signals(&mut net, 0, 1);
     let order = [Signal::is_down, Signal::is_node_lost, Signal::is_node_down];
     assert_eq!(received.len(), 3);

@@ -49,11 +49,13 @@ fn signals_that_are_lost_with_their_lane_arrive_once_and_in_order() {
     let mut net = trapping();
     exits(&mut net, &["1", "2"]);
     net.settle();
+
     exits(&mut net, &["3", "4"]);
     lose_lanes(&mut net);
     exits(&mut net, &["5"]);
     net.settle();
     assert_eq!(arrived(&mut net), ["1", "2", "3", "4", "5"].map(why));
+
     // The lanes are open again, and carry the next signals.
     net.run_for(Duration::from_secs(30));
     exits(&mut net, &["6", "7"]);
@@ -65,12 +67,16 @@ fn signals_that_are_lost_with_their_lane_arrive_once_and_in_order() {
 fn a_message_on_a_new_lane_does_not_overtake_the_signals_that_its_sender_sent_before() {
     let mut net = trapping();
     exits(&mut net, &["1"]);
+
+    // Frames on the membership connection to node 1 are delayed until they are released below.
     let slow = membership(&net)[1];
     net.late.push(slow);
+
     lose_lanes(&mut net);
     exits(&mut net, &["2"]);
     net.run_for(Duration::from_secs(2));
     assert_eq!(arrived(&mut net), ["1", "2"].map(why), "the first frames of the new lane");
+
     exits(&mut net, &["3"]);
     net.settle();
     net.late.clear();
@@ -87,6 +93,7 @@ fn signals_that_have_arrived_are_not_handled_again() {
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     exits(&mut net, &many);
     net.settle();
+
     lose_lanes(&mut net);
     net.run_for(Duration::from_secs(30));
     assert_eq!(arrived(&mut net), many.into_iter().map(why).collect::<Vec<_>>());

@@ -224,6 +224,7 @@ proptest! {
             spawn(&mut run.net, index, run.spawned[index], SpawnOptions { trap_exit: true, ..SpawnOptions::default() });
             run.spawned[index]
         }).collect();
+
         let mut expected = 0;
         for step in steps {
             if let Step::Monitor(index, _, other, target) = step {
@@ -240,11 +241,13 @@ proptest! {
                 end(&mut run.net, index, serial, why("x"));
             }
         }
+
         for (index, serial) in [(0, 1), (0, 2), (1, 1), (1, 2), (2, 1), (2, 2)] {
             end(&mut run.net, index, serial, why("x"));
         }
         run.net.run_for(Duration::from_secs(10));
         run.check();
+
         let left: usize = run.open.values().map(BTreeSet::len).sum();
         prop_assert_eq!(left, 0, "monitors that never ended");
     }

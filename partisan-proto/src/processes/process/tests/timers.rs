@@ -28,8 +28,10 @@ fn a_delayed_message_arrives_once_and_on_time() {
     send_after(&mut net, 1, 1_000, local);
     send_after(&mut net, 2, 1_000, other);
     send_after(&mut net, 3, 1_000, Target::Name(NodeId::from_u64(9), name("nobody")));
+
     net.run_for(Duration::from_millis(999));
     assert_eq!((signals(&mut net, 0, 1), net.deliveries.len()), (vec![], 0));
+
     net.run_for(Duration::from_millis(1));
     let payload = Bytes::from_static(b"late");
     assert_eq!(signals(&mut net, 0, 1), [Signal::Timer { number: 1, payload: payload.clone() }]);
@@ -50,6 +52,7 @@ fn a_message_for_a_past_time_is_sent_at_once() {
         let payload = Bytes::new();
         act(net, 0, 1, ProcessAct::SendAt { number, at, target, payload });
     };
+
     at(&mut net, 1, now + Duration::from_millis(700));
     at(&mut net, 2, Instant::ZERO);
     net.run_for(Duration::ZERO);
@@ -57,10 +60,12 @@ fn a_message_for_a_past_time_is_sent_at_once() {
         signals(net, 0, 1).iter().map(Signal::number).collect()
     };
     assert_eq!(numbers(&mut net), [Some(2)]);
+
     net.run_for(Duration::from_millis(600));
     let timer = TimerId { owner: Serial(1), number: 1 };
     let rest = time_left(&mut net, Command::ReadTimer(timer));
     assert_eq!(rest, Some(Duration::from_millis(100)));
+
     net.run_for(Duration::from_millis(99));
     assert_eq!(numbers(&mut net), []);
     net.run_for(Duration::from_millis(1));
@@ -74,12 +79,14 @@ fn a_canceled_message_does_not_arrive() {
     let timer = TimerId { owner: Serial(1), number: 1 };
     send_after(&mut net, 1, 1_000, local);
     net.run_for(Duration::from_millis(400));
+
     let rest = Some(Duration::from_millis(600));
     assert_eq!(time_left(&mut net, Command::ReadTimer(timer)), rest);
     assert_eq!(time_left(&mut net, Command::CancelTimer(timer)), rest);
     assert_eq!(time_left(&mut net, Command::CancelTimer(timer)), None);
     net.run_for(Duration::from_secs(2));
     assert_eq!(signals(&mut net, 0, 1), []);
+
     send_after(&mut net, 2, 0, local);
     net.run_for(Duration::ZERO);
     assert_eq!(signals(&mut net, 0, 1).len(), 1);
@@ -119,6 +126,7 @@ fn timers_and_monitors_of_library_helpers_do_not_count_toward_the_limits() {
     let (local, server) = (pid(0, 1), pid(0, 3));
     let name = Some(Service::Topics.name());
     spawn(&mut net, 0, 3, SpawnOptions { name, ..SpawnOptions::default() });
+
     for helper in [4, 5] {
         let monitor = Some(MonitorId { owner: server.serial, number: helper });
         spawn(&mut net, 0, helper, SpawnOptions { monitor, ..SpawnOptions::default() });
@@ -135,8 +143,11 @@ fn timers_and_monitors_of_library_helpers_do_not_count_toward_the_limits() {
             ProcessAct::Monitor { number: 2, target, lane, tag: 0, alias: None },
         );
     }
+
     send_after(&mut net, 1, 1_000, local);
     monitor(&mut net, 0, 2, server);
     assert!(net.ended.is_empty() && net.signals.is_empty());
+
+    // One timer for each helper, and one of process 1.
     assert_eq!(net.node(0).process_counts().timers, 3);
 }

@@ -237,6 +237,7 @@ fn three(strategy: Strategy) -> Supervisor {
 fn children_start_in_order_and_stop_in_reverse_order() {
     let mut tree = Tree::new(three(Strategy::OneForOne));
     assert_eq!(tree.log(), ["a starts", "b starts", "c starts"]);
+
     tree.solo.request(SystemRequest::Stop(ExitReason::Shutdown).write().unwrap());
     tree.settle();
     assert_eq!(tree.log(), ["c ends", "b ends", "a ends"]);
@@ -264,6 +265,7 @@ fn the_error_for_a_taken_name_gives_the_name_and_its_holder() {
     let text = format!("the child `c` did not start: {error}");
     assert!(text.contains("the name `shop` is taken by"), "{text}");
     assert_eq!(tree.solo.ended().cloned(), ExitReason::shutdown_with(text.as_bytes()));
+
     let mut tree =
         Tree::new(Supervisor::new(Strategy::OneForOne).dynamic(|_| Some(test_child("d"))));
     tree.name_taken.insert("d");
@@ -271,6 +273,7 @@ fn the_error_for_a_taken_name_gives_the_name_and_its_holder() {
     let holder = ProcessId { serial: Serial(77), ..tree.solo.me() };
     let taken = ChildError::NameTaken { name: shop(), holder };
     assert_eq!(tree.call(start("d")), Answer::Started(Err(taken)));
+
     // The supervisor must not wait for a reply from the process that was never spawned.
     tree.name_taken.clear();
     assert!(matches!(tree.call(start("d")), Answer::Started(Ok(Some(_)))));
@@ -283,6 +286,7 @@ fn the_strategy_decides_which_children_are_restarted() {
         (Strategy::RestForOne, &["c ends", "b starts", "c starts"]),
         (Strategy::OneForAll, &["c ends", "a ends", "a starts", "b starts", "c starts"]),
     ];
+
     for (strategy, expected) in cases {
         let mut tree = Tree::new(three(strategy));
         tree.log();
@@ -297,6 +301,8 @@ fn the_restart_type_and_the_reason_decide_whether_a_child_is_restarted() {
     let shutdown_with = ExitReason::shutdown_with(b"x").unwrap();
     let orderly = [ExitReason::Normal, ExitReason::Shutdown, shutdown_with];
     let abnormal = [boom(), ExitReason::Killed, ExitReason::panicked("oh")];
+
+    // Returns whether the child runs again after its exit, and whether it is still listed.
     let again = |restart, reason: &ExitReason| {
         let supervisor =
             Supervisor::new(Strategy::OneForOne).child(test_child("a").restart(restart));
@@ -306,11 +312,13 @@ fn the_restart_type_and_the_reason_decide_whether_a_child_is_restarted() {
         let known = tree.call(Ask::WhichChildren) != Answer::Children(vec![]);
         (tree.running_children() == ["a"], known)
     };
+
     for reason in &orderly {
         assert_eq!(again(Restart::Permanent, reason), (true, true));
         assert_eq!(again(Restart::Transient, reason), (false, true));
         assert_eq!(again(Restart::Temporary, reason), (false, false));
     }
+
     for reason in &abnormal {
         assert_eq!(again(Restart::Permanent, reason), (true, true));
         assert_eq!(again(Restart::Transient, reason), (true, true));
@@ -334,11 +342,13 @@ fn temporary_children_stopped_by_a_siblings_restart_are_removed() {
 fn exceeding_the_restart_intensity_shuts_down_the_supervisor() {
     let supervisor = three(Strategy::OneForOne).intensity(2, Duration::from_secs(5));
     let mut tree = Tree::new(supervisor);
+
     for _ in 0..4 {
         tree.exit_child("b", boom());
         tree.advance(3_000);
     }
     assert_eq!(tree.solo.ended(), None, "one restart every three seconds is allowed");
+
     tree.advance(60_000);
     tree.log();
     for _ in 0..3 {
@@ -361,14 +371,17 @@ fn the_shutdown_setting_determines_when_a_child_is_killed() {
         tree.settle();
         tree
     };
+
     let mut tree = with(Shutdown::Kill);
     assert_eq!(tree.log(), ["a is killed"]);
+
     let mut tree = with(Shutdown::After(Duration::from_millis(100)));
     tree.advance(99);
     assert_eq!(tree.log(), ["a does not end"]);
     tree.advance(1);
     assert_eq!(tree.log(), ["a is killed"]);
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Normal));
+
     let mut tree = with(Shutdown::Infinity);
     tree.advance(1_000_000);
     assert_eq!((tree.log(), tree.solo.ended()), (vec!["a does not end".to_string()], None));
@@ -381,12 +394,14 @@ fn a_failed_restart_is_retried_after_queued_requests() {
     tree.fails_to_start.insert("b");
     tree.exit_child("b", boom());
     let request = tree.ask(Ask::WhichChildren);
+
     // Handles the first attempt and the request behind it, but not the second attempt.
     tree.solo.step();
     let effects = tree.solo.take_effects();
     let mut spawned = BTreeMap::new();
     effects.into_iter().for_each(|effect| tree.perform(effect, &mut spawned));
     while tree.solo.step() {}
+
     match tree.reply(request) {
         Some(Answer::Children(children)) => {
             let states: Vec<_> = children.iter().map(|child| child.restarting).collect();
@@ -394,6 +409,7 @@ fn a_failed_restart_is_retried_after_queued_requests() {
         }
         other => panic!("{other:?}"),
     }
+
     tree.fails_to_start.clear();
     tree.settle();
     assert_eq!(tree.log(), ["b fails", "b starts"]);
@@ -420,6 +436,7 @@ fn after_a_failed_one_for_all_restart_all_children_are_restarted() {
     tree.fails_to_start.clear();
     tree.fails_to_start.insert("b");
     tree.settle();
+
     let log = tree.log();
     assert_eq!(log[..4], ["b ends", "a ends", "a starts", "b fails"]);
     assert_eq!(log[4..6], ["a ends", "a starts"], "all children are restarted");
@@ -435,9 +452,11 @@ fn children_are_started_terminated_and_deleted_on_request() {
         other => panic!("{other:?}"),
     };
     let failed = |error| Answer::Started(Err(error));
+
     let x = started(tree.call(start("x1")));
     assert_eq!(tree.call(start("x1")), failed(ChildError::AlreadyStarted(x)));
     assert_eq!(tree.call(start("y")), failed(ChildError::Unknown));
+
     let id = || "x1".to_string();
     assert_eq!(tree.call(Ask::DeleteChild(id())), Answer::Done(Err(ChildError::Running)));
     assert_eq!(tree.call(Ask::RestartChild(id())), failed(ChildError::Running));
@@ -448,11 +467,14 @@ fn children_are_started_terminated_and_deleted_on_request() {
     assert_eq!(tree.call(Ask::TerminateChild(Child::Process(process))), Answer::Done(Ok(())));
     assert_eq!(tree.call(Ask::DeleteChild(id())), Answer::Done(Ok(())));
     assert_eq!(tree.call(Ask::DeleteChild(id())), Answer::Done(Err(ChildError::NotFound)));
+
     tree.fails_to_start.insert("x");
     assert_eq!(tree.call(start("x2")), failed(ChildError::Failed(boom())));
     tree.idle.insert("x");
     tree.fails_to_start.clear();
     assert_eq!(tree.call(start("x2")), Answer::Started(Ok(None)));
+
+    // `a`, `b` and `c` run. `x2` returned `ignore`, so it has a specification but no process.
     let count = ChildCount { specs: 4, active: 3, supervisors: 0, workers: 4 };
     assert_eq!(tree.call(Ask::CountChildren), Answer::Count(count));
 }
@@ -467,15 +489,18 @@ fn simple_one_for_one_children_start_with_their_arguments() {
         .child(template.restart(Restart::Transient));
     let mut tree = Tree::new(supervisor);
     assert_eq!(tree.log(), Vec::<String>::new(), "there are no children at first");
+
     for args in [b"x", b"y", b"z"] {
         tree.call(Ask::StartChild { id: String::new(), args: args.to_vec() });
     }
+
     tree.exit_child("y", boom());
     tree.exit_child("z", ExitReason::Normal);
     tree.settle();
     assert_eq!(tree.log(), ["x starts", "y starts", "z starts", "y starts"]);
     let count = ChildCount { specs: 1, active: 2, supervisors: 0, workers: 2 };
     assert_eq!(tree.call(Ask::CountChildren), Answer::Count(count));
+
     let nameless = Answer::Done(Err(ChildError::Nameless));
     assert_eq!(tree.call(Ask::TerminateChild(Child::Id("test_child".into()))), nameless);
     let x = Child::Process(tree.process("x"));
@@ -491,12 +516,14 @@ fn the_exit_of_significant_children_triggers_auto_shutdown() {
         let supervisor = supervisor.child(test_child("a")).child(significant("s"));
         Tree::new(supervisor.child(significant("t")))
     };
+
     let mut tree = with(AutoShutdown::AnySignificant);
     tree.log();
     tree.exit_child("s", ExitReason::Normal);
     tree.settle();
     assert_eq!(tree.log(), ["t ends", "a ends"]);
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
+
     let mut tree = with(AutoShutdown::AllSignificant);
     tree.exit_child("s", ExitReason::Normal);
     tree.settle();
@@ -504,6 +531,7 @@ fn the_exit_of_significant_children_triggers_auto_shutdown() {
     tree.exit_child("t", ExitReason::Shutdown);
     tree.settle();
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
+
     let mut tree = with(AutoShutdown::AnySignificant);
     tree.call(Ask::TerminateChild(Child::Id("s".into())));
     assert_eq!(tree.solo.ended(), None, "the child did not end by itself");
@@ -531,6 +559,7 @@ fn an_invalid_specification_is_refused_before_any_child_starts() {
         ),
         (three(Strategy::SimpleOneForOne), SpecError::NotOneKind(3)),
     ];
+
     for (supervisor, error) in cases {
         assert_eq!(supervisor.check(), Err(error.clone()));
         let mut tree = Tree::not_started(supervisor);
@@ -548,11 +577,13 @@ fn a_child_that_exits_during_a_restart_is_part_of_that_restart() {
     tree.exit_child("b", boom());
     // The supervisor now waits for `c` to exit.
     tree.settle();
+
     tree.exit_child("a", boom());
     let request = tree.ask(Ask::CountChildren);
     tree.advance(1);
     assert_eq!(tree.log(), ["c does not end"]);
     assert_eq!(tree.reply(request), None, "requests wait");
+
     tree.advance(5_000);
     assert_eq!(tree.log(), ["c is killed", "a starts", "b starts", "c starts"]);
     let count = ChildCount { specs: 3, active: 3, supervisors: 0, workers: 3 };
@@ -577,6 +608,7 @@ fn starting_a_child_that_returns_ignore_completes_only_after_it_exits() {
     let known = |_: &str| Some(test_child("x"));
     let mut tree = Tree::new(Supervisor::new(Strategy::OneForOne).dynamic(known));
     tree.idle.insert("x");
+
     let request = tree.ask(Ask::StartChild { id: "x".into(), args: vec![] });
     tree.solo.run();
     let mut spawned = BTreeMap::new();
@@ -585,6 +617,7 @@ fn starting_a_child_that_returns_ignore_completes_only_after_it_exits() {
     }
     tree.solo.run();
     assert_eq!((tree.ending.len(), tree.reply(request)), (1, None));
+
     tree.settle();
     assert_eq!(tree.reply(request), Some(Answer::Started(Ok(None))));
 }
@@ -592,14 +625,19 @@ fn starting_a_child_that_returns_ignore_completes_only_after_it_exits() {
 #[test]
 fn max_waiting_limits_the_requests_during_a_change() {
     let mut tree = Tree::new(three(Strategy::OneForAll).max_waiting(2));
+
+    // The restart after the crash of `b` has to wait for `c`.
     tree.ignores_shutdown.insert("c");
     tree.exit_child("b", boom());
     tree.settle();
+
     let requests = [(); 3].map(|()| tree.ask(Ask::CountChildren));
     tree.settle();
     let overloaded = Some(Err(Failure::Overloaded));
     let replies = requests.map(|request| tree.solo.take_reply(request));
     assert_eq!(replies, [None, None, overloaded]);
+
+    // The default shutdown timeout expires, and `c` is killed.
     tree.advance(5_000);
     let count = ChildCount { specs: 3, active: 3, supervisors: 0, workers: 3 };
     assert_eq!(tree.reply(requests[1]), Some(Answer::Count(count)));

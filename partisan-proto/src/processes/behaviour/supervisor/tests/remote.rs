@@ -124,6 +124,7 @@ fn a_remote_child_is_started_with_a_call_and_monitored() {
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2])]));
     let (number, on, what) = owner.call();
     assert_eq!((on, &*what), (node(2), "begin"));
+
     owner.answer(number, Ok(envelope::write(&process_on(2, 7)).unwrap()));
     assert!(
         matches!(owner.effects()[..], [RemoteEffect::Monitor(_, id)] if id == process_on(2, 7))
@@ -136,9 +137,12 @@ fn a_remote_child_is_restarted_when_it_exits_or_its_connection_is_lost() {
     for reason in [boom(), ExitReason::NoConnection, ExitReason::NoProcess] {
         let mut owner = RemoteOwner::begin(one_for_one([remote(&[2])]));
         let monitor = owner.starts(process_on(2, 7));
+
         owner.down(monitor, process_on(2, 7), reason.clone());
         let monitor = owner.starts(process_on(2, 8));
         assert_eq!(owner.children()[0].process, Some(process_on(2, 8)));
+
+        // The supervisor allows only one restart.
         owner.down(monitor, process_on(2, 8), reason);
         owner.solo.run();
         assert_eq!(owner.solo.ended(), Some(&ExitReason::Shutdown), "each restart counts");
@@ -159,11 +163,14 @@ fn the_first_place_that_replies_starts_the_child() {
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2, 3, 4])]));
     let (number, ..) = owner.call();
     owner.answer(number, Err(CallError::NoConnection));
+
     let (number, on, _) = owner.call();
     assert_eq!(on, node(3));
     owner.answer(number, Ok(bytes::Bytes::from_static(b"no process")));
     assert_eq!(owner.effects(), [], "an invalid answer ends the search for a place");
     assert!(matches!(owner.solo.ended(), Some(ExitReason::ShutdownWith(_))));
+
+    // No node has the function.
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2, 3])]));
     for _ in 0..2 {
         let (number, ..) = owner.call();
@@ -192,12 +199,14 @@ fn with_lost_retry_attempts_do_not_count_toward_the_restart_intensity() {
         assert!(owner.children()[0].restarting);
         owner.solo.advance(every);
     }
+
     let mut monitor = owner.starts(process_on(2, 7));
     for serial in 8..14 {
         owner.down(monitor, process_on(2, serial - 1), ExitReason::NoConnection);
         monitor = owner.starts(process_on(2, serial));
     }
     assert_eq!(owner.solo.ended(), None);
+
     // Any other abnormal exit counts toward the restart intensity.
     owner.down(monitor, process_on(2, 13), boom());
     let monitor = owner.starts(process_on(2, 14));
@@ -211,11 +220,14 @@ fn a_remote_child_that_does_not_shut_down_in_time_is_killed() {
     let after = Shutdown::After(Duration::from_secs(1));
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2]).shutdown(after)]));
     let monitor = owner.starts(process_on(2, 7));
+
     owner.solo.request(SystemRequest::Stop(ExitReason::Shutdown).write().unwrap());
     assert_eq!(owner.effects(), [RemoteEffect::Exit(process_on(2, 7), ExitReason::Shutdown)]);
+
     owner.solo.advance(Duration::from_secs(1));
     assert_eq!(owner.effects(), [RemoteEffect::Exit(process_on(2, 7), ExitReason::Kill)]);
     assert_eq!(owner.solo.ended(), None, "the supervisor waits for the end of the child");
+
     owner.down(monitor, process_on(2, 7), ExitReason::Killed);
     owner.solo.run();
     assert_eq!(owner.solo.ended(), Some(&ExitReason::Shutdown));
@@ -223,6 +235,7 @@ fn a_remote_child_that_does_not_shut_down_in_time_is_killed() {
 
 #[test]
 fn a_host_that_may_have_started_the_child_is_asked_to_release_it() {
+    // The first place is a host on node 2, and the second a function on node 3.
     let child = ChildSpec::remote("r", |_| vec![Place::host(host(2), "kind", "x"), function(3)]);
     for (error, uncertain) in [
         (CallError::NoConnection, true),
@@ -232,6 +245,7 @@ fn a_host_that_may_have_started_the_child_is_asked_to_release_it() {
         let mut owner = RemoteOwner::begin(one_for_one([child.clone()]));
         let (number, on, what) = owner.call();
         assert_eq!((on, &*what), (node(2), "HostChild { number: 1, id: \"kind\", args: [120] }"));
+
         owner.answer(number, Err(error));
         let effects = owner.effects();
         let released = matches!(&effects[0], RemoteEffect::Call(_, on, what)
@@ -239,6 +253,8 @@ fn a_host_that_may_have_started_the_child_is_asked_to_release_it() {
         assert_eq!(released, uncertain);
         assert!(matches!(effects.last(), Some(RemoteEffect::Call(_, on, _)) if *on == node(3)));
     }
+
+    // The supervisor stops while its request to the host is unanswered.
     let mut owner = RemoteOwner::begin(one_for_one([child]));
     owner.call();
     owner.solo.request(SystemRequest::Stop(ExitReason::Shutdown).write().unwrap());
@@ -267,8 +283,10 @@ fn a_host_runs_one_child_for_each_number_of_an_owner() {
     tree.call(hosted(1, "a"));
     tree.call(hosted(2, "b"));
     assert_eq!(tree.log(), ["a starts", "b starts"]);
+
     tree.call(hosted(1, "a"));
     assert_eq!(tree.log(), ["a ends", "a starts"], "the old child ends first");
+
     assert_eq!(tree.call(Ask::ReleaseChild { number: 1 }), Answer::Done(Ok(())));
     let gone = Answer::Done(Err(ChildError::NotFound));
     assert_eq!(tree.call(Ask::ReleaseChild { number: 1 }), gone);
@@ -281,6 +299,7 @@ fn a_host_does_not_restart_a_hosted_child() {
     let mut tree = hosting();
     tree.call(hosted(1, "a"));
     tree.log();
+
     tree.exit_child("a", boom());
     tree.settle();
     assert_eq!(
@@ -292,6 +311,8 @@ fn a_host_does_not_restart_a_hosted_child() {
 #[test]
 fn a_host_stops_the_children_of_an_unreachable_owner() {
     let mut tree = hosting();
+
+    // Perform the effects of the first start one by one, to find the monitor on the owner.
     let request = tree.ask(hosted(1, "a"));
     tree.solo.run();
     let effects = tree.solo.take_effects();
@@ -306,13 +327,17 @@ fn a_host_stops_the_children_of_an_unreachable_owner() {
     effects.into_iter().for_each(|effect| tree.perform(effect, &mut spawned));
     tree.settle();
     assert!(matches!(tree.reply(request), Some(Answer::Started(Ok(Some(_))))));
+
+    // A second hosted child, and a child of the host itself.
     tree.call(hosted(2, "b"));
     tree.call(Ask::StartChild { id: "a".into(), args: vec![] });
     tree.log();
+
     let number = monitor.unwrap();
     let target = tree.solo.other().into();
     tree.solo.signal(Signal::Down { number, target, reason: ExitReason::NoConnection, tag: 0 });
     tree.settle();
+
     assert_eq!(tree.log(), ["a ends", "b ends"]);
     assert_eq!(tree.running_children(), ["a"], "the host's own child stays");
 }
@@ -322,6 +347,7 @@ fn a_hosted_child_gets_its_owner_as_second_parent() {
     let mut tree = hosting();
     tree.ask(hosted(1, "a"));
     tree.solo.run();
+
     let start = tree.solo.take_effects().into_iter().find_map(|effect| match effect {
         Effect::Act(ProcessAct::Call { payload, .. }) => Some(payload),
         _ => None,
@@ -336,6 +362,7 @@ fn a_lost_child_is_reported_as_an_abnormal_exit() {
     let monitor = owner.starts(process_on(2, 7));
     owner.down(monitor, process_on(2, 7), ExitReason::NoConnection);
     owner.solo.run();
+
     let reports = reports(&mut owner.solo);
     assert!(
         matches!(&reports[..], [Report::ChildEnded { reason: ExitReason::NoConnection, .. }]),

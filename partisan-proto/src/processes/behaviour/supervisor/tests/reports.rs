@@ -39,6 +39,7 @@ fn only_an_abnormal_exit_is_reported_as_an_error() {
             .map(|summary| summary.0)
             .collect::<Vec<_>>()
     };
+
     let with = ExitReason::shutdown_with(b"x").unwrap();
     for restart in [Restart::Permanent, Restart::Transient, Restart::Temporary] {
         for bad in [boom(), ExitReason::Killed, ExitReason::panicked("oh")] {
@@ -72,6 +73,7 @@ fn a_failed_start_is_reported_unless_a_caller_gets_the_error() {
     tree.call(Ask::TerminateChild(Child::Id("b".into())));
     tree.call(Ask::RestartChild("b".into()));
     assert_eq!(take_summaries(&mut tree), [], "the caller gets the error instead");
+
     let mut tree = Tree::not_started(three(Strategy::OneForOne));
     tree.fails_to_start.insert("b");
     tree.start();
@@ -93,6 +95,7 @@ fn killing_a_child_is_an_error_unless_its_shutdown_is_kill() {
         assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
         take_summaries(&mut tree)
     };
+
     assert_eq!(stopped(test_child("a").shutdown(Shutdown::Kill)), []);
     let error = line(Severity::Error, "child_not_shut_down", "a");
     assert_eq!(stopped(test_child("a")), [error]);
@@ -101,10 +104,13 @@ fn killing_a_child_is_an_error_unless_its_shutdown_is_kill() {
 #[test]
 fn an_abnormal_exit_during_a_restart_is_also_reported() {
     let mut tree = Tree::new(three(Strategy::OneForAll));
+
+    // The restart after the crash of `b` has to wait for `c`.
     tree.ignores_shutdown.insert("c");
     tree.exit_child("b", boom());
     tree.settle();
     tree.reports.clear();
+
     tree.exit_child("a", boom());
     tree.advance(5_000);
     let summaries = take_summaries(&mut tree);
