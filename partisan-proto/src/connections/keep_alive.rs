@@ -343,6 +343,8 @@ mod tests {
     fn pings_go_out_at_the_configured_times_and_the_second_raises_suspicion() {
         let (mut keep_alive, config) = dialed();
         let mut due = |seconds| keep_alive.due(&config, at(seconds), NEVER);
+
+        // Ping 1 was the measurement in `dialed`. Each result has the time of the next check.
         assert_eq!(due(19), Due::Wait(at(20)));
         assert_eq!(due(20), Due::Ping(2, at(30)));
         assert_eq!(due(30), Due::Suspect(3, at(40)));
@@ -350,6 +352,7 @@ mod tests {
             assert_eq!(due(seconds), Due::Ping(ping, at(seconds + 10)));
         }
         assert_eq!(due(70), Due::Dead);
+
         assert!(
             keep_alive.on_received(at(70)) && !keep_alive.on_received(at(70)),
             "trusted again, once"
@@ -360,6 +363,7 @@ mod tests {
     fn only_a_ping_soon_after_another_shows_that_a_lane_is_unheard() {
         let config = KeepAliveConfig::default();
         let mut lane = KeepAlive::new(Instant::ZERO, false, Watch::Lane);
+
         // Data arrives all the time. The early pings come where a clock modulo 256 would mislead.
         for seconds in 1..=412 {
             lane.on_received(at(seconds));
@@ -386,6 +390,7 @@ mod tests {
                     other => panic!("{other:?} after silence"),
                 }
             }
+
             let silent = now.since(began);
             let min = Duration::from_secs(5);
             let max = Duration::from_secs(10);
@@ -398,6 +403,8 @@ mod tests {
         let config = KeepAliveConfig::default();
         let mut lane = KeepAlive::new(Instant::ZERO, true, Watch::Lane);
         let timeout = config.lane_timeout.as_secs();
+
+        // The pings begin after a third of the timeout, and follow each other by a sixth.
         for pings in 1..=4 {
             let now = at(timeout / 3 + (pings - 1) * timeout / 6);
             assert_eq!(
@@ -405,6 +412,7 @@ mod tests {
                 Due::Ping(pings, now + config.lane_timeout / 6)
             );
         }
+
         assert_eq!(lane.due(&config, at(timeout), NEVER), Due::Dead);
     }
 
@@ -413,6 +421,7 @@ mod tests {
         let config = KeepAliveConfig::default();
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Loose);
         assert_eq!(keep_alive.idle_deadline(&config), Instant::ZERO + config.lane_timeout / 3);
+
         let mut peer_pinged = |seconds| keep_alive.on_ping(&config, at(seconds));
         assert!(
             !peer_pinged(0) && !peer_pinged(20),
@@ -422,9 +431,11 @@ mod tests {
             peer_pinged(23) && !peer_pinged(26),
             "often: the peer watches closely, which is reported only once"
         );
+
         let soon = Instant::ZERO + config.idle_timeout;
         assert_eq!(keep_alive.idle_deadline(&config), soon);
         assert!(matches!(keep_alive.due(&config, soon, NEVER), Due::Ping(_, _)));
+
         keep_alive.on_received(soon);
         assert!(keep_alive.idle_deadline(&config) >= soon + config.lane_timeout / 3);
     }
@@ -433,10 +444,13 @@ mod tests {
     fn traffic_on_other_lanes_extends_the_timeout_to_the_lane_timeout() {
         let (mut keep_alive, config) = dialed();
         let lane_timeout = config.lane_timeout.as_secs();
+
         for seconds in (20..lane_timeout).step_by(10) {
+            // Another lane received a frame a second ago.
             let due = keep_alive.due(&config, at(seconds), at(seconds - 1));
             assert!(matches!(due, Due::Ping(_, _)), "{due:?} after {seconds} s");
         }
+
         assert_eq!(keep_alive.due(&config, at(lane_timeout), at(lane_timeout - 1)), Due::Dead);
     }
 
@@ -451,17 +465,20 @@ mod tests {
     fn the_round_trip_of_a_busy_connection_is_measured_from_time_to_time() {
         let (_, config) = dialed();
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Close);
+
         let mut measured = 0;
         for seconds in (15..=615).step_by(15) {
             keep_alive.on_received(at(seconds - 1));
             match keep_alive.due(&config, at(seconds), NEVER) {
                 Due::Measure(_, until) => {
+                    // The idle timeout of 20 s counts from the frame of a second ago.
                     assert_eq!(until, at(seconds + 19));
                     measured += 1;
                 }
                 due => assert_eq!(due, Due::Wait(at(seconds + 19))),
             }
         }
+
         assert_eq!(measured, 3, "at the start, then every 200 s");
     }
 
@@ -470,6 +487,7 @@ mod tests {
         let (mut keep_alive, config) = dialed();
         keep_alive.due(&config, at(20), NEVER);
         keep_alive.on_received(at(25));
+
         assert_eq!(keep_alive.due(&config, at(30), NEVER), Due::Wait(at(45)));
         assert_eq!(keep_alive.due(&config, at(45), NEVER), Due::Ping(3, at(55)));
     }
@@ -477,8 +495,10 @@ mod tests {
     #[test]
     fn a_late_pong_is_distinguished_from_an_unsolicited_one() {
         let (mut keep_alive, config) = dialed();
+        // Sends the pings 2 and 3.
         keep_alive.due(&config, at(20), NEVER);
         keep_alive.due(&config, at(30), NEVER);
+
         assert_eq!(keep_alive.pong(at(31), 3), PongMatch::RoundTrip(Duration::from_secs(1)));
         assert_eq!(keep_alive.pong(at(31), 2), PongMatch::Late);
         assert_eq!(keep_alive.pong(at(31), 0), PongMatch::Unsolicited);

@@ -124,13 +124,19 @@ impl<K: Copy + Ord> Pending<K> {
 
     /// Selects the connection to evict for the new one. `None` means that the new one is rejected.
     fn select_victim(&self, now: Instant, key: K, new: &Entry) -> Option<(K, Entry)> {
+        // A connection from an unknown address counts as its own source.
         let count = |entry: &Entry| {
             entry.source.and_then(|source| self.sources.get(source)).copied().unwrap_or(1)
         };
         let max = self.sources.values().copied().max().unwrap_or(1);
+
+        // Only the busiest sources lose a connection: silent ones first, then the earliest to be
+        // overdue.
         let others = self.connections.iter().filter(|(other, _)| **other != key);
         let of_busiest = others.filter(|(_, entry)| count(entry) == max);
         let (key, old) = of_busiest.min_by_key(|(_, it)| (!it.is_silent, it.overdue_at))?;
+
+        // A handshake in progress yields only if it is overdue, or to a less busy source.
         (old.is_silent || old.overdue_at <= now || count(new) < max).then_some((*key, *old))
     }
 }
@@ -194,6 +200,7 @@ mod tests {
     #[test]
     fn the_busiest_source_loses_its_oldest_connection_and_cannot_reclaim_the_slot() {
         let mut port = Port::busy(["10.0.0.2", "10.0.0.1", "10.0.0.1", "10.0.0.1"]);
+        // The port has the connections 1 to 4, so the new ones are 5 and 6.
         assert_eq!(port.accept("10.0.0.3"), Some(2));
         assert_eq!(port.accept("10.0.0.1"), Some(6));
     }
@@ -211,6 +218,7 @@ mod tests {
     fn handshakes_in_progress_are_evicted_only_when_overdue() {
         for sources in [["10.0.0.1"; MAX], ["unknown"; MAX]] {
             let mut port = Port::busy(sources);
+            // Connection 5 is the new one, and connection 1 the oldest.
             assert_eq!(port.accept(sources[0]), Some(5));
             port.elapsed += TIMEOUT;
             assert_eq!(port.accept(sources[0]), Some(1));

@@ -236,6 +236,7 @@ mod tests {
             prover.check(given, Role::Connector, &a, &b)
         };
 
+        // The result is the index of the checking node's key that matches.
         assert_eq!(check(&both, proof(&new, 0), BINDING, None), Ok(0));
         assert_eq!(check(&both, proof(&old, 0), BINDING, None), Ok(1));
         assert_eq!(check(&old, proof(&both, 0), BINDING, proof(&both, 1)), Ok(0));

@@ -161,6 +161,7 @@ mod tests {
     #[test]
     fn congestion_is_reported_once_and_ends_at_half_of_the_limit() {
         let mut gauge = QueueGauge::new(LIMITS);
+        // Congestion begins at 7/8 of the 800 bytes.
         assert_eq!([699, 700, 800].map(|load| gauge.congests(load)), [false, true, false]);
         assert_eq!([401, 400, 0].map(|load| gauge.drains(load)), [false, true, false]);
         assert!(gauge.congests(700));
@@ -170,6 +171,7 @@ mod tests {
     fn control_frames_beyond_the_limit_stall_the_connection() {
         let mut gauge = QueueGauge::new(LIMITS);
         assert_eq!([(); 3].map(|()| gauge.admit_control(&PING, || 60_000)), [true, true, false]);
+
         gauge.on_control_taken();
         let admitted = (0..10_000).take_while(|_| gauge.admit_control(&PING, || 8)).count();
         assert_eq!(admitted, 2 * CONTROL_UNIT / 8, "short frames count together");
@@ -181,11 +183,13 @@ mod tests {
         let seen = ProcessMessage::DownSeen { monitor };
         let seen = Frame::Control(ControlMessage::Process(seen.into()));
         let mut gauge = QueueGauge::new(LIMITS);
+
         for count in 1..=10 {
             assert!(gauge.admit_control(&seen, || 10));
             assert_eq!(gauge.has_signal_room(), count < 5);
         }
         assert!(!gauge.admit_control(&seen, || 10) && gauge.admit_control(&PING, || 9));
+
         gauge.on_control_taken();
         assert!(gauge.has_signal_room());
     }

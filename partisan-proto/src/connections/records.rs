@@ -51,6 +51,7 @@ impl RecordFrame {
             frame.end = out.len();
             return false;
         }
+
         let start = out.len();
         wire::encode_app(header, record.len(), out);
         out.extend_from_slice(record);

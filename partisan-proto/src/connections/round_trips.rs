@@ -57,8 +57,10 @@ mod tests {
         for micros in [0, 100, 101, 5_000_000, 5_000_001] {
             round_trips.add(Duration::from_micros(micros));
         }
+
         let last = RoundTrips::BOUNDS.len();
         let mut expected = [0; 16];
+        // 100 µs and 5 s are the first and the last bound, and bounds are inclusive.
         (expected[0], expected[1], expected[last - 1], expected[last]) = (2, 1, 1, 1);
         assert_eq!(round_trips.counts(), expected);
         assert_eq!(round_trips.total(), Duration::from_micros(10_000_202));

@@ -108,6 +108,7 @@ impl LaneShares {
     pub fn on_written(&mut self, mut bytes: usize) {
         // Progress resets the idle time.
         self.idle_since.take_if(|_| bytes > 0);
+
         while bytes > 0
             && let Some((share, left)) = self.earlier.front_mut()
         {
@@ -120,6 +121,7 @@ impl LaneShares {
             }
             self.remove(share, written);
         }
+
         let written = bytes.min(self.last_bytes);
         self.last_bytes -= written;
         self.release(self.last, written);
@@ -195,9 +197,11 @@ mod tests {
         let mut shares = LaneShares::new(1000);
         shares.on_queued(Share::Calls, 999);
         assert_eq!(shares.report(), None);
+
         shares.on_queued(Share::Calls, 1);
         let room = shares.report().unwrap();
         assert!(room.is_full(Share::Calls) && !room.is_full(Share::Messages));
+
         shares.on_written(499);
         assert!(shares.is_full(Share::Calls) && !shares.has_report());
         shares.on_written(1);
@@ -210,6 +214,7 @@ mod tests {
         shares.reserve(Share::Messages, 1000);
         shares.on_written(1000);
         assert!(shares.is_full(Share::Messages));
+
         shares.release(Share::Messages, 1000);
         assert!(!shares.is_full(Share::Messages));
     }
@@ -221,6 +226,7 @@ mod tests {
         assert_eq!(shares.idle_since(at(1)), None);
         shares.on_queued(Share::Messages, 10);
         assert_eq!([2, 3].map(|n| shares.idle_since(at(n))), [Some(at(2)); 2]);
+
         shares.on_written(1);
         assert_eq!(shares.idle_since(at(4)), Some(at(4)));
     }

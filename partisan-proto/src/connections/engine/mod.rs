@@ -96,6 +96,7 @@ impl Engine {
         self.peers.check_lanes(cx, &self.table, slot.node);
     }
 
+    /// Marks a connection as open after its handshake, whose round trip becomes an RTT sample.
     fn establish(
         &mut self,
         cx: &mut Context<'_>,

@@ -386,6 +386,7 @@ mod tests {
         let mut acceptor = Side::new(1, "same");
         assert!(matches!(confirm(&mut connector, &mut acceptor), Ok(Progress::Confirmed { .. })));
 
+        // The acceptor's last epoch with this peer was 6.
         let accepted = acceptor.handshake.admit(&mut acceptor.env.context(), Epoch(6)).unwrap();
         let Ok(Progress::Session(dialed)) = connector.receive(&mut acceptor) else {
             panic!("the connector has no session")

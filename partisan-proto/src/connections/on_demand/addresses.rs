@@ -174,16 +174,19 @@ mod tests {
         let mut node = Environment::numbered(0, &Config::default());
         let mut addresses = Addresses::default();
         node.neighbors = Neighbors::of([id(1)]);
+
         let mut delays = Vec::new();
         for _ in 0..6 {
             let next = addresses.look_up(&mut node.context(), id(2));
             assert!(addresses.sought.remove(&id(2)));
+            // A second lookup within the backoff sends no query.
             assert_eq!(
                 (addresses.look_up(&mut node.context(), id(2)), addresses.sought.len()),
                 (next, 0)
             );
             delays.push(next.since(core::mem::replace(&mut node.now, next)).as_secs());
         }
+
         assert_eq!(delays, [1, 2, 4, 8, 10, 10]);
     }
 
@@ -192,7 +195,9 @@ mod tests {
         let mut config = Config::default();
         let mut addresses = Addresses::default();
         config.on_demand.max_addresses = 2;
+
         (0..3).for_each(|node| _ = addresses.entry(&config, id(node)));
+
         assert_eq!([0, 1, 2].map(|node| addresses.get(id(node)).is_some()), [false, true, true]);
     }
 }

@@ -197,6 +197,7 @@ impl Demands {
         true
     }
 
+    /// Suspends dials to a node for `backoff`, during which its senders find `gate`.
     fn suspend_dials(&mut self, cx: &mut Context<'_>, node: NodeId, gate: Gate, backoff: Duration) {
         // Bound the table by ending another node's backoff early.
         if self.failed.len() >= MAX_DEMANDS

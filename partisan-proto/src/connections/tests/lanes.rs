@@ -42,6 +42,7 @@ fn lanes_and_the_next_session_use_the_address_that_opened_the_session() {
     net.join(0, 1);
     net.run_for(SECOND);
     assert!(net.joined(0, 1));
+
     net.cut(|_, _| true);
     net.run_for(10 * SECOND);
     assert!(net.joined(0, 1));
@@ -50,9 +51,12 @@ fn lanes_and_the_next_session_use_the_address_that_opened_the_session() {
 #[test]
 fn a_lane_that_a_balancer_misleads_opens_at_the_advertised_address_at_once_and_quietly() {
     let (mut net, _) = advertising(address(1));
+    // The balancer leads the session to node 1, and the next connection to node 2.
     net.shared = Some((address(VACANT), vec![1, 2]));
+
     net.join(0, VACANT);
     net.run_for(Duration::ZERO);
+
     assert!(net.joined(0, 1));
     assert_eq!(net.node(2).counters().refused, 1);
     let is_failure = |note: &Notification| {
@@ -71,9 +75,11 @@ fn both_nodes_report_a_missing_lane_once_and_until_it_opens() {
     net.start_as(1, advertised, &config, 1, TestManager::keeping(hidden));
     // Only the first connection gets through.
     net.shared = Some((address(8), [vec![1], vec![2; 100]].concat()));
+
     net.join(0, 8);
     net.run_for(config.connections.handshake_timeout);
     assert_eq!(net.node(0).lane_concerns(), [""; 0]);
+
     net.run_for(300 * SECOND);
     let [warning] = &lane_warnings(&mut net, 0)[..] else { panic!("not one warning") };
     assert!(warning.starts_with("node1@h at 127.0.0.1:9008 or 127.0.0.1:9009"), "{warning}");
@@ -90,15 +96,19 @@ fn a_lane_that_keeps_timing_out_is_reported_once_and_until_it_has_worked_for_a_w
     let config = Config::default();
     let timeout = config.connections.keep_alive.lane_timeout;
     let mut net = Net::mesh(2, &config);
+
     for _ in 0..3 {
+        // The current lane delivers nothing in either direction.
         net.late = lane(&net).into();
         net.run_for(timeout + timeout / 4);
     }
+
     let warnings = [lane_warnings(&mut net, 0), lane_warnings(&mut net, 1)].concat();
     assert!(matches!(&warnings[..], [warning] if warning.contains("MTU")), "{warnings:?}");
     let concerns =
         |net: &Net| net.node(0).lane_concerns().len() + net.node(1).lane_concerns().len();
     assert_eq!(concerns(&net), 1);
+
     net.run_for(4 * timeout);
     assert_eq!(concerns(&net), 0);
 }

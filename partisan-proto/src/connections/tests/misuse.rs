@@ -109,11 +109,13 @@ fn a_session_is_refused_when_the_epoch_would_overflow() {
             .send_frame(RawPeer::confirm("raw@h"));
         raw
     };
+
     let last = connect_with(Epoch(Epoch::MAX.0 - 1));
     let Some(Frame::Control(ControlMessage::Accept(accept))) = last.sent.last() else {
         panic!("not accepted: {:?}", last.sent);
     };
     assert_eq!(accept.epoch, Epoch::MAX);
+
     let beyond = connect_with(Epoch::MAX);
     assert_eq!(beyond.closed, [CloseReason::Refused(Refusal::NoSession)]);
     assert_eq!(beyond.net.node(0).counters().sessions, 0);
@@ -127,6 +129,7 @@ fn an_acceptor_cannot_begin_a_session_with_an_old_epoch() {
     raw.event(Event::Command { ticket: crate::Ticket(1), command });
     let connection = ConnectionId::dialled(0);
     raw.event(Event::Opened { connection });
+
     let frame = RawPeer::hello_with(|h| h.role = Role::Acceptor);
     raw.event(Event::Received { connection, frame });
     let Frame::Control(ControlMessage::Confirm(confirm)) = RawPeer::confirm("raw@h") else {
@@ -135,6 +138,7 @@ fn an_acceptor_cannot_begin_a_session_with_an_old_epoch() {
     let accept = Accept { proof: None, spec: confirm.spec, epoch: Epoch(0) };
     let frame = Frame::Control(ControlMessage::Accept(Box::new(accept)));
     raw.event(Event::Received { connection, frame });
+
     assert_eq!(raw.closed, [CloseReason::Refused(Refusal::NoSession)]);
     assert_eq!(raw.net.node(0).counters().sessions, 0);
 }
@@ -224,6 +228,7 @@ fn each_protocol_violation_closes_an_open_connection() {
         (RawPeer::confirm("raw@h"), Misbehaviour::HandshakeTwice),
         (gossip(), Misbehaviour::OtherManager),
     ];
+
     for (frame, misbehaviour) in cases {
         let mut raw = RawPeer::open();
         raw.send_frame(frame);
@@ -239,6 +244,7 @@ fn a_ping_is_answered_and_an_unsolicited_pong_is_counted() {
     let mut raw = RawPeer::open();
     raw.send_frame(Frame::Control(ControlMessage::Ping { id: 5 }));
     assert_eq!(raw.sent.last(), Some(&Frame::Control(ControlMessage::Pong { id: 5 })));
+
     raw.send_frame(Frame::Control(ControlMessage::Pong { id: 99 }));
     assert_eq!(raw.net.node(0).counters().stray_pongs, 1);
     assert!(raw.closed.is_empty());
@@ -257,9 +263,12 @@ fn a_slow_handshake_is_cut_off_at_its_deadline() {
 fn connections_beyond_the_limit_of_handshakes_are_closed_at_once() {
     let mut raw = RawPeer::new();
     let limit = Config::default().connections.max_pending as u64;
+
     for number in 0..limit + 5 {
         raw.event(Event::Accepted { connection: ConnectionId::accepted(1_000 + number) });
     }
+
+    // `RawPeer::new` has opened one more connection.
     assert_eq!(raw.closed, [CloseReason::TooMany; 6]);
     assert_eq!(raw.net.node(0).counters().too_many, 6);
 }
@@ -275,10 +284,14 @@ fn idle_connections_do_not_lock_out_peers_and_are_reported_once() {
             raw.event(Event::AcceptedFrom { connection, source });
         }
     };
+
+    // A real peer connects in the middle of a flood from one address.
     idle(&mut raw, 1_000..1_000 + limit);
     raw.event(Event::AcceptedFrom { connection: CONNECTION, source: [10, 0, 0, 1].into() });
     idle(&mut raw, 2_000..3_000);
     raw.send_frame(RawPeer::hello_with(|_| {})).send_frame(RawPeer::confirm("raw@h"));
+
+    // The peer and each of the 1,000 later connections have evicted an idle one.
     assert_eq!((raw.net.node(0).counters().sessions, raw.closed.len()), (1, 1_001));
     let mut notes = raw.net.take_notes(0);
     notes.retain(|note| matches!(note, Notification::TooManyPending { .. }));
@@ -293,11 +306,13 @@ fn a_node_with_certificates_does_not_trust_an_unauthenticated_hello_with_its_own
         if is_certified {
             node.encrypt(crate::config::Encryption::new(true, vec![]));
         }
+
         let name = node.spec().name().clone();
         let later = node.instance().incarnation.next();
         raw.send_frame(RawPeer::hello_with(|hello| {
             (hello.name, hello.incarnation) = (name, later)
         }));
+
         let is_notified = raw.net.take_notes(0).contains(&Notification::DuplicateName { at: None });
         assert_eq!(is_notified, !is_certified);
     }
@@ -312,7 +327,9 @@ fn a_dial_that_reaches_another_node_fails_without_a_session() {
     let wrong = crate::NodeSpec::new(name, addresses, &config.channels, vec![]).unwrap();
     net.add(&config, 1, TestManager::keeping(wrong));
     net.add(&config, 1, TestManager::default());
+
     net.run_for(Duration::from_secs(20));
+
     for node in 0..2 {
         let notes = net.take_notes(node);
         assert!(!notes.iter().any(|note| matches!(
@@ -327,17 +344,20 @@ fn a_dial_that_reaches_another_node_fails_without_a_session() {
 fn a_stale_incarnation_is_refused_while_a_newer_one_is_known() {
     let config = Config::default();
     let mut net = Net::new();
+    // Node 0 gets to know node 1 in incarnation 5.
     net.add(&config, 1, TestManager::keeping(super::net::spec(1, &config)));
     net.add(&config, 5, TestManager::default());
     net.run_for(Duration::from_secs(1));
     net.crash(1);
     net.settle();
+
     let mut raw = RawPeer { net, sent: vec![], closed: vec![] };
     raw.event(Event::Accepted { connection: CONNECTION });
     raw.send_frame(RawPeer::hello_with(|h| {
         h.name = "node1@h".parse().unwrap();
         h.incarnation = Incarnation(4);
     }));
+
     let stale = Refusal::StaleIncarnation(Incarnation(5));
     assert_eq!(raw.closed, [CloseReason::Refused(stale)]);
 }
@@ -379,6 +399,7 @@ fn a_redial_with_the_current_epoch_replaces_the_session() {
     let frame = RawPeer::hello_with(|h| h.epoch = Epoch(1));
     raw.event(Event::Received { connection: second, frame });
     assert!(raw.closed.is_empty(), "the session is not replaced before the proof");
+
     raw.event(Event::Received { connection: second, frame: RawPeer::confirm("raw@h") });
     assert_eq!(raw.closed, [CloseReason::Replaced]);
     let routes = raw.net.node(0).routes().peers().next().unwrap().clone();
@@ -389,11 +410,13 @@ fn a_redial_with_the_current_epoch_replaces_the_session() {
 fn events_about_unknown_connections_are_ignored() {
     let mut raw = RawPeer::open();
     let other = ConnectionId::dialled(99);
+
     raw.event(Event::Opened { connection: other });
     raw.event(Event::Received { connection: other, frame: app() });
     raw.event(Event::Closed { connection: other, reason: CloseReason::Broken });
     raw.event(Event::OpenFailed { connection: CONNECTION, error: crate::OpenError::Refused });
     raw.event(Event::Opened { connection: CONNECTION });
+
     assert!(raw.closed.is_empty());
     assert_eq!(raw.net.node(0).routes().peers().count(), 1);
 }
@@ -434,6 +457,8 @@ fn a_stale_incarnation_refusal_is_trusted_only_with_a_proof_of_the_secret() {
         let prover = Prover { config: &config, encryption: None, auth: AuthState::default() };
         prover.refusal_proof(Refusal::StaleIncarnation(Incarnation(50)), hello)
     };
+
+    // The node starts in incarnation 1.
     assert_eq!(refused_with(|_| None), 1);
     assert_eq!(refused_with(|hello| proof_with("another secret!!", hello)), 1);
     let right = refused_with(|hello| proof_with("a shared secret!", hello));

@@ -51,15 +51,18 @@ fn is_down(note: &Notification) -> bool {
 #[test]
 fn a_joining_node_is_refused_while_a_node_with_its_name_responds() {
     for config in configs() {
+        // Node 2 claims the name of node 0, in an incarnation below or above its 5.
         for incarnation in [2, 9] {
             let mut net = pair(&config);
             net.add(&config, 1, TestManager::default());
             net.start_as(2, named_as_0(2, &config), &config, incarnation, TestManager::default());
+
             net.join(2, 1);
             net.run_for(Duration::from_secs(60));
             assert!(was_refused(&mut net, 2, Refusal::DuplicateName));
             assert!(net.joined(0, 1), "the working node stays connected");
             assert!(!net.take_notes(1).iter().any(is_down));
+
             // The name is free once the working node has stopped.
             net.command(0, Command::Stop);
             net.run_for(Duration::from_secs(60));
@@ -71,10 +74,12 @@ fn a_joining_node_is_refused_while_a_node_with_its_name_responds() {
 #[test]
 fn dialing_a_node_with_a_duplicate_name_does_not_displace_the_responsive_one() {
     for config in configs() {
+        // Node 2 has the name of node 0, in an incarnation below or above its 5.
         for incarnation in [2, 9] {
             let mut net = pair(&config);
             net.add(&config, 1, TestManager::default());
             net.start_as(2, named_as_0(2, &config), &config, incarnation, TestManager::default());
+
             net.join(1, 2);
             net.run_for(Duration::from_secs(60));
             assert!(was_refused(&mut net, 1, Refusal::DuplicateName));
@@ -90,10 +95,12 @@ fn a_node_that_stops_while_a_name_is_claimed_has_no_timers() {
         net.vanish(0);
         net.add(&config, 1, TestManager::default());
         net.start_as(2, named_as_0(2, &config), &config, 9, TestManager::default());
+
         net.join(2, 1);
         net.run_for(Duration::from_millis(200));
         let claims = |timer: &Timer| matches!(timer, Timer::Dial(_, ChannelId::MEMBERSHIP, 1));
         assert!(net.node(1).timers().any(|(_, timer)| claims(&timer)), "no timer for a claim");
+
         net.command(1, Command::Stop);
         assert_eq!(net.node(1).timers().next(), None);
     }
@@ -104,6 +111,7 @@ fn a_node_whose_crash_was_not_noticed_reconnects_within_two_seconds() {
     for config in configs() {
         // Without a stored incarnation the node takes one from the clock, which may have gone back.
         for incarnation in [2, 5, 6] {
+            // It comes back at its old address or at a new one.
             for at in [0, 2] {
                 let mut net = pair(&config);
                 net.vanish(0);
@@ -137,6 +145,8 @@ fn a_node_whose_clock_went_back_takes_a_later_incarnation_when_it_is_dialed() {
         net.add(&config, 1, TestManager::keeping(spec(0, &config)));
         net.run_for(Duration::from_secs(1));
         assert_eq!(connected(&net), Some(5));
+
+        // Node 0 restarts in incarnation 2, while node 1 remembers 5.
         net.crash(0);
         net.start(0, &config, 2, TestManager::default());
         net.run_for(Duration::from_secs(10));
@@ -217,12 +227,15 @@ fn managed(count: usize) -> Net {
 fn a_host_name_that_resolves_to_all_nodes_eventually_reaches_another_node() {
     let mut net = managed(3);
     let shared: Address = "all.example:9000".parse().unwrap();
+    // The first two dials of the name reach node 0.
     net.shared = Some((shared.clone(), vec![0, 0, 1, 2]));
+
     for node in 0..3 {
         net.command(node, Command::Join(Contact::at(shared.clone())));
         net.settle();
     }
     assert!(was_refused(&mut net, 0, Refusal::SelfConnection));
+
     net.run_for(Duration::from_secs(120));
     assert!((0..3).all(|node| net.node(node).members().len() == 3));
 }
@@ -230,16 +243,19 @@ fn a_host_name_that_resolves_to_all_nodes_eventually_reaches_another_node() {
 #[test]
 fn a_node_with_a_duplicate_name_cannot_join_while_the_original_responds() {
     let config = Config::default();
+    // Node 3 claims the name of node 0, in an incarnation below or above its 10.
     for incarnation in [2, 90] {
         let mut net = managed(3);
         net.join(0, 1);
         net.join(2, 1);
         net.run_for(Duration::from_secs(20));
+
         net.add(&config, 1, TestManager::default());
         net.start_with(3, named_as_0(3, &config), &config, incarnation, None);
         net.join(3, 1);
         net.join(3, 2);
         net.run_for(Duration::from_secs(60));
+
         assert!(net.joined(0, 1) && net.joined(0, 2) && net.joined(1, 2));
         let is_duplicate = |note: &Notification| matches!(note, Notification::DuplicateName { .. });
         assert_eq!(net.take_notes(3).iter().filter(|note| is_duplicate(note)).count(), 1);
@@ -257,12 +273,14 @@ fn a_displaced_node_comes_back_when_the_other_one_is_gone() {
     net.run_for(Duration::from_secs(20));
     net.add(&config, 1, TestManager::default());
     net.start_with(3, named_as_0(3, &config), &config, 90, None);
+
     // Node 0 does not answer in time.
     net.mute.push(0);
     net.join(3, 1);
     net.run_for(Duration::from_secs(5));
     net.mute.clear();
     net.run_for(Duration::from_secs(60));
+
     net.crash(3);
     net.run_for(Duration::from_secs(120));
     assert!(net.joined(0, 1) && net.joined(0, 2));

@@ -48,6 +48,7 @@ fn a_node_without_tls_is_refused_only_where_encryption_is_required() {
             let mut net = pair([(secret, one), (secret, other)]);
             net.join(0, 1);
             net.run_for(HANDSHAKE_TIME);
+
             let is_compatible = !matches!((one, other), (None, Some(true)) | (Some(true), None));
             assert_eq!(net.joined(0, 1), is_compatible, "{one:?} and {other:?}");
             if !is_compatible {
@@ -63,8 +64,10 @@ fn a_tls_man_in_the_middle_is_refused() {
     let secret: &[&str] = &[NEW];
     let mut net = pair([(secret, Some(false)), (secret, Some(false))]);
     net.intercepted = true;
+
     net.join(0, 1);
     net.run_for(HANDSHAKE_TIME);
+
     assert!(!net.joined(0, 1));
     assert_eq!(refusals(&mut net, 1), vec![Refusal::Secret]);
 }
@@ -79,6 +82,7 @@ fn a_rolling_secret_rotation_causes_no_refusals() {
         assert!(net.joined(0, 1), "{one:?} and {other:?}");
         assert!(refusals(&mut net, 1).is_empty());
     }
+
     let mut net = pair([(old, Some(true)), (new, Some(true))]);
     net.join(0, 1);
     net.run_for(HANDSHAKE_TIME);

@@ -41,6 +41,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
+    /// Verifies the peer's certificate. Without a configured check, any certificate passes.
     fn check(
         &self,
         certificate: &CertificateDer<'_>,
