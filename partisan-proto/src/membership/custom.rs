@@ -113,10 +113,13 @@ const fn word(word: u64) -> Entry {
     Entry { node: NodeId::from_u64(word), removed: Incarnation::NONE, presence: None }
 }
 
+/// Encodes the state as 64-bit words, one to an entry: `MARK`, the length in bytes, and then the
+/// length-prefixed name and the content, padded with zeros.
 fn pack<T: Custom>(state: &T) -> Result<Vec<Entry>, CustomError> {
     let name = T::NAME.as_bytes();
     let content = write_custom(state, MAX_CUSTOM_STATE)?;
     let bytes = [&[name.len() as u8][..], name, &content[..]].concat();
+
     let words = bytes.chunks(8).map(|chunk| {
         let mut padded = [0; 8];
         padded[..chunk.len()].copy_from_slice(chunk);
@@ -132,15 +135,18 @@ fn state_range(entries: &[Entry]) -> Option<Range<usize>> {
     Some(start..(start as u64 + 2 + words).min(entries.len() as u64) as usize)
 }
 
+/// Decodes what `pack` has written. `entries` begins with the mark.
 fn unpack<T: Custom>(entries: &[Entry]) -> Result<T, SnapshotError> {
     let mut words = entries.iter().skip(1).map(|entry| entry.node.as_u64());
     let length = words.next().and_then(|length| usize::try_from(length).ok());
     let bytes: Vec<u8> = words.flat_map(u64::to_be_bytes).collect();
+
     let parts = length.and_then(|length| {
         let (name_length, rest) = bytes.get(..length)?.split_first()?;
         rest.split_at_checked(usize::from(*name_length))
     });
     let (name, content) = parts.ok_or(SnapshotError::Content)?;
+
     if name != T::NAME.as_bytes() {
         return Err(SnapshotError::OtherManager { found: String::from_utf8_lossy(name).into() });
     }
@@ -184,6 +190,7 @@ mod tests {
             let mut saved = Saved { entries: nodes.clone(), ..Saved::default() };
             saved.put_custom(&Other(vec![1; 9])).unwrap();
             saved.put_custom(&List(vec![0xff; length])).unwrap();
+
             saved.entries = snapshot(saved.entries).entries;
             assert_eq!(saved.take_custom(), Ok(Some(List(vec![0xff; length]))));
             assert_eq!(saved.entries, nodes);
@@ -193,6 +200,7 @@ mod tests {
 
     #[test]
     fn the_format_does_not_change() {
+        // The mark, the length in bytes, and then the name and the list, each after its length.
         let words = [0x2363_7573_746f_6d23, 9, 0x046c_6973_7403_0102, 0x0300_0000_0000_0000];
         assert_eq!(pack(&List(vec![1, 2, 3])), Ok(words.map(word).to_vec()));
     }
@@ -202,6 +210,7 @@ mod tests {
         let entries = pack(&List(vec![1, 2, 3])).unwrap();
         let other = SnapshotError::OtherManager { found: "list".into() };
         assert_eq!(snapshot(entries.clone()).custom::<Other>(), Err(other));
+
         let cut = (1..entries.len()).map(|length| entries[..length].to_vec());
         for damaged in cut.chain([vec![word(MARK), word(u64::MAX), word(0)]]) {
             assert_eq!(snapshot(damaged).custom::<List>(), Err(SnapshotError::Content));
@@ -213,6 +222,7 @@ mod tests {
         let mut saved = Saved::default();
         let max = MAX_CUSTOM_STATE;
         let result = saved.put_custom(&List(vec![0; max]));
+        // The list's length prefix takes 3 bytes.
         assert_eq!(result, Err(CustomError::TooLarge { len: max + 3, max }));
         assert_eq!(saved, Saved::default());
     }

@@ -167,6 +167,7 @@ impl Static {
             out.push(Outcome::Unwanted { node });
             return out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         }
+
         self.listed.insert(node, member);
         self.removed.remove(&node);
         self.report_member(out, node);
@@ -177,6 +178,7 @@ impl Static {
     fn unlist(&mut self, out: &mut Outcomes, node: NodeId, reason: CloseReason) {
         if self.listed.remove(&node).is_some() {
             self.unknown_origin.remove(&node);
+            // Otherwise the configuration would bring the peer back after a restart.
             if self.configured.contains(&node) {
                 self.removed.insert(node);
             }
@@ -193,6 +195,7 @@ impl Strategy for Static {
         if self.joined == Incarnation::NONE {
             self.joined = cx.me.instance.incarnation;
         }
+
         for node in self.listed.keys() {
             self.report_member(out, *node);
         }
@@ -399,6 +402,7 @@ mod tests {
         kept.collect()
     }
 
+    /// Node `name` requests a session. Returns the manager's answer.
     fn knock(machine: &mut Machine<Pluggable>, name: &str) -> Vec<Change> {
         let spec = spec_at(name, 9);
         let connection = ConnectionId::accepted(9);
@@ -409,6 +413,7 @@ mod tests {
     #[test]
     fn configured_peers_are_members_and_are_dialed_from_the_start() {
         let mut machine = machine(&listed(&[("a", 2), ("b", 3), ("m", 1)]), None);
+
         let output = machine.start();
         let both = OrderedSet::from_iter([spec_at("a", 2).id(), spec_at("b", 3).id()]);
         assert_eq!(OrderedSet::from_iter(kept(&output.changes)), both);
@@ -420,6 +425,7 @@ mod tests {
         let mut machine = machine(&listed(&[("a", 2)]), None);
         machine.start();
         assert!(matches!(knock(&mut machine, "x")[..], [Change::Admit { .. }]));
+
         let output = machine.up(&spec_at("x", 9), 1, ConnectionId::accepted(9), None);
         assert_eq!(output.changes.len(), 0);
         assert_eq!(machine.names(), ["a", "m"]);
@@ -431,6 +437,7 @@ mod tests {
     fn every_connected_peer_is_a_neighbor_whether_listed_or_not() {
         let mut machine = machine(&listed(&[("a", 2)]), None);
         machine.start();
+
         for name in ["a", "x"] {
             let spec = spec_at(name, 9);
             let output = machine.up(&spec, 1, ConnectionId::accepted(9), None);
@@ -444,6 +451,7 @@ mod tests {
         let config = StaticConfig { refuse_unlisted: true, ..listed(&[("a", 2)]) };
         let mut machine = machine(&config, None);
         machine.start();
+
         let refused = knock(&mut machine, "x");
         let expected = Refusal::NotWanted;
         assert!(matches!(refused[..], [Change::TurnAway { refusal, .. }] if refusal == expected));
@@ -455,8 +463,10 @@ mod tests {
         let mut machine = machine(&listed(&[]), None);
         machine.start();
         let spec = spec_at("b", 3);
+
         machine.command(1, Command::Join(Contact::at(spec.addresses()[0].clone())));
         let output = machine.up(&spec, 4, ConnectionId::dialled(3), Some(ContactId(0)));
+
         assert_eq!(kept(&output.changes), [spec.id()]);
         assert_eq!(output.overlay.len(), 1, "it is a neighbor");
         let stored = Snapshot::decode(output.persisted()[0]).unwrap();
@@ -471,10 +481,12 @@ mod tests {
         machine.start();
         let spec = spec_at("x", 9);
         machine.up(&spec, 1, ConnectionId::accepted(9), None);
+
         machine.command(1, Command::Join(Contact::at(spec.addresses()[0].clone())));
         let contact = ContactId(0);
         let node = spec.id();
         let output = machine.change(Change::ContactReached { contact, node });
+
         assert_eq!(machine.names(), ["m", "x"]);
         assert!(output.notifications().contains(&&Notification::JoinEnded { result: Ok(node) }));
     }
@@ -485,8 +497,10 @@ mod tests {
         let mut machine = machine(&config, None);
         machine.start();
         let spec = spec_at("b", 3);
+
         machine.command(1, Command::Join(Contact::at(spec.addresses()[0].clone())));
         let output = machine.up(&spec, 4, ConnectionId::dialled(3), Some(ContactId(0)));
+
         let last = Some(JoinError::Refused(Refusal::NotWanted));
         assert_eq!(machine.manager.joins()[0].last_failure, last);
         assert!(output.changes.iter().any(|change| matches!(change, Change::Release { .. })));
@@ -499,9 +513,11 @@ mod tests {
         let mut first = machine(&config, None);
         first.start();
         first.fire(crate::interface::Timer::News);
+
         let output = first.command(1, Command::Remove(spec_at("a", 2).id()));
         assert!(output.sent().is_empty());
         assert_eq!(output.replies(), [(Ticket(1), Ok(crate::Answer::Done))]);
+
         let stored = Snapshot::decode(output.persisted()[0]).unwrap();
         let mut second = machine(&config, Some(stored));
         second.start();
@@ -523,6 +539,8 @@ mod tests {
             joined: Incarnation(5),
             entries: [("a", 7), ("b", 7), ("c", 0)].map(entry).into(),
         };
+
+        // Returns the number of members, this node included, and the peers that are reported.
         let mut restart = |config: &StaticConfig| {
             let mut machine = machine(config, Some(stored.clone()));
             let output = machine.start();
@@ -534,9 +552,12 @@ mod tests {
                 });
             (machine.names().len(), reported.collect::<Vec<_>>())
         };
+
         for _ in 0..2 {
             assert_eq!(restart(&listed(&[("a", 2)])), (3, vec![spec_at("b", 2).id()]));
         }
+
+        // Once `b` has been configured, it goes when it leaves the configuration.
         assert_eq!(restart(&listed(&[("b", 2)])), (2, vec![]));
         assert_eq!(restart(&listed(&[])), (1, vec![]));
     }
@@ -545,9 +566,11 @@ mod tests {
     fn a_peer_that_dials_from_a_new_address_updates_its_entry() {
         let mut machine = machine(&listed(&[("a", 2)]), None);
         machine.start();
+
         let moved = spec_at("a", 77);
         machine.up(&moved, 5, ConnectionId::accepted(1), None);
         assert_eq!(machine.manager.member(moved.id()).unwrap().spec, moved);
+
         let stale = Change::Knock {
             connection: ConnectionId::accepted(2),
             instance: instance(&moved, 4),
@@ -564,8 +587,10 @@ mod tests {
         let mut machine = machine(&listed(&[("a", 2)]), None);
         machine.start();
         machine.up(&spec_at("a", 2), 5, ConnectionId::dialled(1), None);
+
         machine.command(1, Command::Leave);
         assert_eq!(machine.names(), ["m"]);
+        // The node started in incarnation 10.
         assert_eq!(machine.me.instance.incarnation, Incarnation(11));
     }
 
@@ -583,10 +608,12 @@ mod tests {
     fn update_members_replaces_the_list() {
         let mut machine = machine(&listed(&[("a", 2), ("b", 3)]), None);
         machine.start();
+
         let wanted = vec![(*spec_at("b", 3)).clone(), (*spec_at("c", 4)).clone()];
         let output = machine.command(1, Command::UpdateMembers(wanted));
         assert_eq!(machine.names(), ["b", "m"]);
         assert!(output.changes.iter().any(|c| matches!(c, Change::DialContact { .. })));
+
         let refused = machine.command(2, Command::Join(Contact { name: None, addresses: vec![] }));
         assert_eq!(refused.replies(), [(Ticket(2), Err(CommandError::NoAddress))]);
     }

@@ -52,6 +52,7 @@ impl ClientServer {
     /// Sends this client's own entry and all its confirmed entries to a newly connected server.
     pub(super) fn attach(&mut self, cx: &mut Context<'_>, server: NodeId) {
         self.attempts.0.entry(server).or_default().is_dialing = false;
+
         // Servers drop tombstones after `removal_memory`. If this client has been out of sync for
         // that long, any member that it knows may have left.
         if self
@@ -60,6 +61,7 @@ impl ClientServer {
         {
             self.full.unconfirm_all();
         }
+
         let local_entry = self.full.set().entry(self.me);
         let is_gossipable =
             |entry: &Entry| entry.node != self.me && self.full.can_gossip(entry.node);
@@ -285,7 +287,9 @@ impl ClientServer {
                 _ => ready.push(node),
             }
         }
+
         let failures = |node: &NodeId| self.attempts.0.get(node).map_or(0, |it| it.failures);
+        // The fewest failed attempts come first, and the rank breaks ties.
         ready.sort_unstable_by_key(|node| (failures(node), self.rank(*node)));
         (ready, next)
     }

@@ -224,6 +224,7 @@ impl ClientServer {
     ) {
         let mut chunks =
             split_into_deltas(entries).into_iter().map(|delta| delta.entries).peekable();
+
         if chunks.peek().is_none() {
             let chunk = Box::new(StarPiece { last: true, ..StarPiece::default() });
             cx.send(peer, ControlMessage::Star(message(chunk)));
@@ -544,6 +545,7 @@ impl Strategy for ClientServer {
     fn views(&self) -> Views {
         let known = self.full.set().members().map(|(node, _)| node);
         let others = known.filter(|node| *node != self.me);
+        // Active are the other servers for a server, and the attached servers for a client.
         let (active, passive) = match self.role {
             Role::Server => others.partition(|node| self.is_server(*node)),
             Role::Client | Role::Other => {

@@ -183,10 +183,12 @@ impl ClientServer {
         if self.role != Role::Server {
             return;
         }
+
         let here = self.peers.iter().filter(|(_, peer)| peer.role == Role::Client && peer.synced);
         let here = here.map(|(node, _)| *node);
         let attached: Vec<NodeId> =
             here.chain(self.remote_clients.values().flatten().copied()).collect();
+
         self.step_full(cx, out, |full, cx, out| {
             attached.iter().for_each(|node| full.mark_up_elsewhere(cx, out, *node));
         });

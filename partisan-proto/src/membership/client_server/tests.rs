@@ -91,7 +91,9 @@ fn a_client_keeps_as_many_servers_as_configured() {
 #[test]
 fn a_client_keeps_only_the_seeds_that_it_needs_but_all_servers_that_the_application_joins() {
     for (joined_by_application, expected) in [(0, 2), (5, 5)] {
+        // The servers 0 to 4 form a cluster. Node 5, the client, has all of them as seeds.
         let mut mesh = joined(nodes(5, 1), 5);
+
         for server in 0..5 {
             if server < joined_by_application {
                 mesh.join(5, server);
@@ -101,6 +103,7 @@ fn a_client_keeps_only_the_seeds_that_it_needs_but_all_servers_that_the_applicat
             mesh.run(5, |manager, cx| manager.join_seed(cx, Ticket(u64::MAX), command));
         }
         mesh.pass(Duration::from_secs(5));
+
         let client = &mesh.machines[5];
         assert_eq!(client.manager.views().active.len(), expected);
         assert_eq!(client.routes.peers().count(), expected);
@@ -128,13 +131,16 @@ fn nodes_without_a_role_and_clients_that_cannot_be_referred_are_refused() {
 
 #[test]
 fn a_client_fails_over_to_another_server() {
+    // The nodes 0 to 2 are the servers, and node 3 is the client.
     let mut mesh = cluster(3, 1);
     let kept = mesh.machines[3].manager.views().active;
     let is_kept = |i: &usize| kept.contains(&mesh.machines[*i].me.instance.node);
     let lost = (0..3).find(is_kept).unwrap();
+
     mesh.cut.push(lost);
     mesh.disconnect(3, lost);
     mesh.pass(Duration::from_secs(5));
+
     let now = mesh.machines[3].manager.views().active;
     assert_eq!(now.len(), 2);
     assert!(!now.contains(&mesh.machines[lost].me.instance.node));
@@ -143,9 +149,12 @@ fn a_client_fails_over_to_another_server() {
 #[test]
 fn a_client_that_leaves_is_removed_on_every_server() {
     let mut mesh = cluster(3, 2);
+
+    // Node 3 is the client `c0`.
     mesh.command(3, Command::Leave);
     mesh.settle();
     mesh.pass(Duration::from_secs(1));
+
     for server in &mesh.machines[..3] {
         assert_eq!(server.names(), ["c1", "s0", "s1", "s2"]);
     }
@@ -154,14 +163,18 @@ fn a_client_that_leaves_is_removed_on_every_server() {
 
 #[test]
 fn a_server_removed_by_a_client_is_gone_everywhere() {
+    // The nodes 0 to 2 are servers, and the nodes 3 and 4 clients.
     let mut mesh = cluster(3, 2);
     let removed = mesh.machines[2].me.instance.node;
+
     mesh.command(3, Command::Remove(removed));
     mesh.settle();
     mesh.pass(Duration::from_secs(5));
+
     for node in [0, 1, 3, 4] {
         assert!(mesh.machines[node].manager.member(removed).is_none(), "node {node}");
     }
+
     // The removed server learns of its removal when it requests a session.
     let removed = mesh.machines[2].me.spec.clone();
     let connection = ConnectionId::accepted(9);
@@ -177,6 +190,8 @@ fn a_long_isolated_client_does_not_resurrect_a_removed_node() {
     let removal_memory = Duration::from_secs(20);
     let config = ClientServerConfig { removal_spread, removal_memory, ..Default::default() };
     let mut mesh = joined(nodes_with(&config, 3, 1), 4);
+
+    // The client, node 3, misses the removal of `s2` for longer than servers remember it.
     mesh.lose(3);
     let removed = mesh.machines[2].me.instance.node;
     mesh.command(0, Command::Remove(removed));
@@ -184,6 +199,7 @@ fn a_long_isolated_client_does_not_resurrect_a_removed_node() {
     mesh.lose(2);
     mesh.pass(Duration::from_secs(60));
     assert_eq!(mesh.machines[3].names(), ["c0", "s0", "s1", "s2"]);
+
     mesh.cut.retain(|node| *node != 3);
     mesh.pass(Duration::from_secs(60));
     assert_eq!(mesh.machines[0].names(), ["c0", "s0", "s1"]);
@@ -193,6 +209,7 @@ fn a_long_isolated_client_does_not_resurrect_a_removed_node() {
 
 #[test]
 fn a_message_between_clients_is_routed_through_servers() {
+    // The nodes 0 to 2 are servers, and the nodes 3 and 4 clients.
     let mut mesh = nodes(3, 2);
     mesh.join(1, 0);
     mesh.join(2, 1);
@@ -201,6 +218,7 @@ fn a_message_between_clients_is_routed_through_servers() {
     mesh.join(4, 2);
     mesh.settle();
     mesh.pass(Duration::from_secs(5));
+
     let id = |i: usize| mesh.machines[i].me.instance.node;
     let hop = |at: usize, to: usize| mesh.machines[at].manager.next_hop(id(to));
     let first = hop(3, 4).unwrap();
@@ -210,6 +228,7 @@ fn a_message_between_clients_is_routed_through_servers() {
         let second = (0..3).find(|i| id(*i) == second).unwrap();
         assert!(mesh.machines[second].routes.peer(id(4)).is_some());
     }
+
     for at in 0..3 {
         let there = mesh.machines[at].routes.peer(id(4)).is_some();
         assert!(there || hop(at, 4).is_some(), "server {at} does not know where the client is");
@@ -236,6 +255,7 @@ fn a_client_corrects_a_stale_entry_from_a_server() {
     let server = spec_of("server", "m", 2);
     let other = spec_of("server", "n", 3);
     client.up(&server, 1, ConnectionId::dialled(1), None);
+
     let entries = |incarnation| {
         let incarnation = Incarnation(incarnation);
         let presence = Presence { incarnation, joined: incarnation, spec: other.clone() };
@@ -246,7 +266,10 @@ fn a_client_corrects_a_stale_entry_from_a_server() {
         let piece = StarPiece { entries: entries(incarnation), last: false };
         ControlMessage::Star(StarMessage::Servers(Box::new(piece)))
     };
+
     assert_eq!(client.receive(instance(&server, 1), server_list(20)).sent(), []);
+
+    // The server now lists an older incarnation of `n` than it did before.
     let answer = StarPiece { entries: entries(20), last: true };
     let answer = ControlMessage::Star(StarMessage::News(Box::new(answer)));
     let sent = client.receive(instance(&server, 1), server_list(10));

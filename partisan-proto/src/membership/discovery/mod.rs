@@ -473,6 +473,7 @@ impl Discovery {
                 Command::SyncJoin { contact: join.contact.clone(), deadline: join.deadline };
             steps.push(Step::Join { id: join.id, command });
         }
+
         while let Some(index) = self.joins.iter().position(|join| join.reply_deadline <= now) {
             self.end_join(now, index, JoinOutcome::Failed);
         }
@@ -528,12 +529,14 @@ impl Discovery {
         }
     }
 
+    /// Reports the finding if it has changed, and a lookup failure that is not reported yet.
     fn report(&mut self, steps: &mut Vec<Step>) {
         let finding = self.contacts.as_ref().map(Contacts::finding);
         if finding != self.reported {
             self.reported.clone_from(&finding);
             steps.extend(finding.map(Step::Report));
         }
+
         if !core::mem::replace(&mut self.is_failure_reported, true) {
             steps.extend(self.failure.clone().map(Finding::Failed).map(Step::Report));
         }

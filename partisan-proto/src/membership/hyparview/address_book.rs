@@ -65,6 +65,7 @@ impl AddressBook {
         if self.max_len == 0 {
             return;
         }
+
         match self.index(known.node) {
             // The node is in the unreachable section.
             Some(index) if index >= self.reachable_count() => {
@@ -76,6 +77,7 @@ impl AddressBook {
             Some(index) => drop(self.take(index)),
             None => {}
         }
+
         self.evict_if_full();
         self.entries.push_front(known);
     }

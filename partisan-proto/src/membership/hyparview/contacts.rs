@@ -126,6 +126,7 @@ mod tests {
         contacts.dial(&mut env.context());
 
         assert_eq!(env.changes.len(), MAX_CONTACTS);
+        // Contact 0, the oldest, was evicted.
         for (number, change) in (1..).zip(env.changes) {
             let Change::DialContact { contact, target, .. } = change else { panic!("not a dial") };
             assert!(FallbackContacts::is_fallback(contact));

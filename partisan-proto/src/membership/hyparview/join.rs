@@ -95,6 +95,7 @@ impl HyParView {
         let mut hops: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         hops.retain(|hop| *hop != node);
         self.random.shuffle_front(&mut hops, walks);
+
         for hop in hops.into_iter().take(walks) {
             let length = self.config.active_walk.saturating_mul(2);
             let walk = Walk { node: joiner.clone(), hops: length, joins: true };

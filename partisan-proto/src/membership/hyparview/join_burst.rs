@@ -91,6 +91,7 @@ impl Burst {
             self.tokens = self.tokens.saturating_add(earned).min(bucket_capacity(per_second));
             self.refilled_at = now;
         }
+
         let admitted = self.tokens > 0;
         self.tokens = self.tokens.saturating_sub(1);
         admitted
@@ -111,16 +112,20 @@ mod tests {
     #[test]
     fn the_token_bucket_limits_bursts_and_refills_at_the_configured_rate() {
         let mut now = Instant::ZERO;
+        // At 80 joins a second, the bucket holds 10 tokens and gains one every 12.5 ms.
         let mut join_burst = Burst::new(now, bucket_capacity(80));
         let at_once = (0..100).filter(|_| join_burst.try_acquire(now, 80)).count();
         assert_eq!(at_once, 10);
+
         for _ in 0..100 {
             now += Duration::from_nanos(12_500_000);
             assert!(join_burst.try_acquire(now, 80));
             assert!(!join_burst.try_acquire(now, 80));
         }
+
         now += Duration::from_secs(60);
         assert_eq!((0..100).filter(|_| join_burst.try_acquire(now, 80)).count(), 10);
+
         assert_eq!([1, 7, 8, 128].map(bucket_capacity), [1, 1, 1, 16]);
     }
 

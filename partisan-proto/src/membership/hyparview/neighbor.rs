@@ -206,6 +206,7 @@ impl HyParView {
         let Some(victim) = self.pick_victim(node) else {
             return self.send_decline(cx, node, Declined::Full);
         };
+
         self.last_eviction = Some(cx.now);
         self.drop_neighbor(cx, victim, DisconnectReason::Evicted, hints);
         self.accept(cx, node);
@@ -301,6 +302,7 @@ impl HyParView {
         self.on_declined(cx, node, purpose, decline.why);
     }
 
+    /// Handles a declined request: the peer goes to the passive view, unless a join waits for it.
     fn on_declined(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose, why: Declined) {
         debug!(cx, "declined by the peer", peer = node, reason = Variant(&why));
         self.stats.counters.declined_by_peer += 1;
@@ -398,6 +400,7 @@ impl HyParView {
         let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.state == State::Active) else {
             return;
         };
+
         peer.state = State::Draining;
         cx.notify(Notification::MemberLeft { node });
         cx.change(Change::MembersChanged);
@@ -417,6 +420,7 @@ impl HyParView {
         let Some(known) = self.peers.get(node).map(Peer::to_known) else {
             return;
         };
+
         debug!(cx, "neighbor dropped", peer = node, reason = reasons::of_disconnect(why));
         self.send_disconnect(cx, node, why, hints);
         self.deactivate(cx, node);
@@ -571,6 +575,7 @@ impl HyParView {
         if !self.tombstones.covers(known.instance()) {
             self.address_book.mark_unreachable(known);
         }
+
         self.joining.retry(cx, node);
         // `Merge` keeps redialing nodes that are known to be unreachable, so its failures do not
         // suggest that more nodes have died.

@@ -41,6 +41,7 @@ impl HyParView {
             }
             return;
         }
+
         self.record_removal(cx, node, upto.min(Incarnation::MAX), Some(from));
     }
 

@@ -157,6 +157,7 @@ impl HyParView {
         let origin = path.first().copied().unwrap_or(from);
         let count = nodes.len().max(1 + self.config.shuffle_active + self.config.shuffle_passive);
         let mut reply = self.sample_passive(count);
+
         // If the passive view has too few nodes, fill up the reply with neighbors.
         let mut active: Vec<&Peer> = self.peers.active().collect();
         let shortfall = count.saturating_sub(reply.len());
@@ -186,6 +187,7 @@ impl HyParView {
         if !reply.path.is_empty() {
             return self.send_back(cx, reply);
         }
+
         let sent = match reply.number == self.last_shuffle_number {
             true => core::mem::take(&mut self.last_shuffle_sample),
             false => Vec::new(),

@@ -135,6 +135,7 @@ impl Tombstones {
         self.insert(node, Removal { upto, at, wildcard_at: Some(at) });
     }
 
+    /// Stores a tombstone. At capacity, a new node evicts the oldest one.
     fn insert(&mut self, node: NodeId, removal: Removal) {
         if self.by_node.len() >= self.max_len && !self.by_node.contains_key(&node) {
             let oldest = self.by_node.iter().min_by_key(|(_, removal)| removal.at);

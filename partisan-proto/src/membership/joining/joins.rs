@@ -260,6 +260,7 @@ impl Joins {
     ) -> Vec<(ContactId, ContactId, Contact)> {
         let matches = self.pending.iter().filter(|(_, join)| matching(join));
         let old_ids: Vec<ContactId> = matches.map(|(id, _)| *id).collect();
+
         let mut renewed = Vec::new();
         for old_id in old_ids {
             if let Some(mut join) = self.remove(old_id) {

@@ -191,6 +191,7 @@ impl Joining {
             cx.timers.cancel(Timer::EndJoin(ticket));
             return cx.reply(ticket, Ok(Answer::Joined(node)));
         }
+
         self.joins.finish(node, target, outlives_deadline, ticket);
         if let Some(deadline) = deadline {
             cx.set_timer(Timer::EndJoin(ticket), deadline);
@@ -350,6 +351,7 @@ impl Joining {
         {
             return self.declined(cx, node, answer);
         }
+
         for (contact, join) in self.joins.cancel(node) {
             cx.change(Change::DropContact { contact });
             end_join(cx, join, error);
@@ -430,6 +432,7 @@ fn without_own_addresses(cx: &Context<'_>, mut target: Contact) -> Result<Contac
     if target.name.as_ref().is_some_and(|name| name == local.name()) {
         return Err(CommandError::SelfJoin);
     }
+
     let given = target.addresses.len();
     target.addresses.retain(|address| !local.addresses().contains(address));
     if given > 0 && target.addresses.is_empty() {

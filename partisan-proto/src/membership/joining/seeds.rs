@@ -69,6 +69,7 @@ impl Joining {
                     Some(JoinError::Open(_) | JoinError::Refused(Refusal::SelfConnection))
                 )
         };
+
         let unreached = self.joins.iter().filter(|(_, join)| is_unreached(join));
         let unreached: Vec<ContactId> = unreached.map(|(contact, _)| contact).collect();
         for contact in unreached {

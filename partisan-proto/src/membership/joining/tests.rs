@@ -123,14 +123,18 @@ fn a_join_retries_after_any_rejection_and_its_timeout_reports_the_last_one() {
         DialError::Open(OpenError::Unresolved),
         refused(Refusal::Secret),
     ];
+
     for error in answers {
         let output = machine.change(Change::ContactFailed { contact, error });
         assert!(output.changes.is_empty() && output.actions.is_empty(), "{error:?}");
     }
+
     let last = Some(JoinError::Refused(Refusal::Secret));
     let [join] = &machine.manager.joining.list()[..] else { panic!("not one join") };
+    // Twelve attempts have failed, and the next one counts too.
     assert_eq!((join.attempts, &join.last_failure), (13, &last));
     assert_eq!((&join.contact, join.began), (&Contact::from(&*a), machine.now));
+
     let timeout = Err(CommandError::JoinTimeout { last });
     assert_eq!(machine.pass(DEADLINE).replies(), [(Ticket(1), timeout)]);
     assert_eq!(machine.manager.joining.len(), 1);
@@ -143,6 +147,7 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
     let peer = instance(&a, 1);
     let mut contact = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     let began = machine.now;
+
     for failures in 0..3 {
         machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
         let again = dialed(&machine.down_for(peer, CloseReason::OTHER_MANAGER));
@@ -150,11 +155,14 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
         contact = again[0].0;
         machine.now += Duration::from_secs(5);
     }
+
+    // After three closed sessions, the fourth attempt is declined.
     machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
     let answer = JoinError::Refused(Refusal::NotWanted);
     let again = machine.run(|joiner, cx| {
         joiner.joining.cancel(cx, a.id(), &CommandError::Join(answer.clone()));
     });
+
     assert_eq!(dialed(&again)[0].1, 3);
     assert_eq!(again.actions.len(), 1);
     assert!(matches!(
@@ -172,6 +180,7 @@ fn the_first_refusal_by_a_manager_delays_the_next_dial() {
     let a = spec_at("a", 2);
     let contact = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
+
     let answer = JoinError::Refused(Refusal::NotWanted);
     let again = machine.run(|joiner, cx| joiner.joining.declined(cx, a.id(), &answer));
     assert_eq!(dialed(&again)[0].1, 1);
@@ -182,8 +191,10 @@ fn the_application_can_cancel_a_join() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
     let contact = dialed(&machine.command(1, sync(&a)))[0].0;
+
     let cancelled = CommandError::Join(JoinError::Cancelled);
     let output = machine.run(|joiner, cx| joiner.joining.cancel(cx, a.id(), &cancelled));
+
     assert_eq!(output.changes, [Change::DropContact { contact }]);
     assert_eq!(output.replies(), [(Ticket(1), Err(cancelled))]);
     let result = Err(JoinError::Cancelled);
@@ -197,6 +208,7 @@ fn a_join_to_an_unconnected_member_dials_it() {
     let a = spec_at("a", 2);
     machine.manager.members.push(a.id());
     assert_eq!(dialed(&machine.command(1, sync(&a))).len(), 1);
+
     // A contact without an address cannot be dialed. The join succeeds immediately, because the
     // manager dials its members anyway.
     let nowhere = Contact { addresses: vec![], ..Contact::from(&*a) };
@@ -216,6 +228,7 @@ fn a_sync_join_that_waits_for_lanes_reports_why_the_session_ended() {
         joiner.joining.reached(contact, peer.node);
         joiner.joining.through(cx, peer.node);
     });
+
     machine.down_for(peer, CloseReason::PingTimeout);
     let last = Some(JoinError::Closed(CloseReason::PingTimeout));
     let timeout = Err(CommandError::JoinTimeout { last });
@@ -236,7 +249,9 @@ fn a_removal_during_a_join_restarts_the_join() {
         // The removal comes after the join has succeeded and before every lane is open.
         joiner.joining.through(cx, peer.node);
     });
+
     let output = machine.run(|joiner, cx| joiner.joining.renew(cx));
+
     assert!(output.replies().is_empty());
     assert_eq!(dialed(&output).len(), 2);
     let contacts: Vec<_> = machine.manager.joining.list();
@@ -254,6 +269,7 @@ fn try_join_stops_at_its_deadline_unless_another_command_shares_the_join() {
         let contact = Contact::from(spec);
         Command::TryJoin { contact, deadline: DEADLINE }
     };
+
     let contact = dialed(&machine.command(1, attempt(&a)))[0].0;
     let ended = machine.pass(DEADLINE);
     let timeout = Err(CommandError::JoinTimeout { last: None });

@@ -41,6 +41,7 @@ impl MembershipCommands for Pluggable {
         if is_only_member && cx.routes.peers().next().is_none() {
             return;
         }
+
         self.strategy.leave(cx);
         let upto = cx.me.instance.incarnation;
         self.start_alone(cx, upto, CloseReason::Left);

@@ -263,12 +263,14 @@ impl Pluggable {
         if !(has_updates || must_save) || is_rate_limited || cx.me.stopping {
             return;
         }
+
         if has_updates {
             self.strategy.send_news(cx);
         }
         if must_save {
             self.save(cx);
         }
+
         // A write that is rate limited by `Timer::Store` must not also delay the next update.
         if has_updates || cx.timers.due(Timer::Store).is_none() {
             cx.set_timer(Timer::News, self.config.news_interval);
@@ -280,6 +282,7 @@ impl Pluggable {
         if !core::mem::take(&mut self.is_dirty) {
             return;
         }
+
         let Saved { joined, mut entries } = self.strategy.saved();
         self.former.store(cx.me, &mut entries);
         let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
@@ -288,6 +291,7 @@ impl Pluggable {
         if delay > self.config.news_interval && !cx.me.stopping {
             cx.set_timer(Timer::Store, delay);
         }
+
         let snapshot = Snapshot {
             name: cx.me.spec.name().clone(),
             incarnation: cx.me.instance.incarnation,
@@ -406,6 +410,7 @@ impl Pluggable {
         } else {
             Err(Refusal::IdentifierCollision)
         };
+
         cx.change(match verdict {
             Ok(()) => Change::Admit { connection },
             Err(refusal) => Change::TurnAway { connection, refusal },
@@ -476,6 +481,7 @@ impl Manager for Pluggable {
         self.step(cx, |strategy, cx, out| strategy.start(cx, out));
         self.is_starting = false;
         self.poll_moved_members(cx);
+
         // Start at a random offset, so that nodes do not gossip in lockstep.
         let first = self.random.up_to(self.config.gossip_interval);
         cx.set_timer(Timer::Gossip, first);

@@ -118,6 +118,7 @@ impl Contacts {
         };
         let all = found.into_iter().map(with_state).collect();
         let before = core::mem::replace(&mut self.all, all);
+
         // Keep the place in the ring until the next comparison.
         let first = before.get(self.first).map(|entry| key(&entry.contact));
         self.first = self.all.partition_point(|entry| Some(key(&entry.contact)) < first);
@@ -273,6 +274,7 @@ impl Contacts {
         Some((entry.contact.clone(), deadline))
     }
 
+    /// Updates a contact with the outcome of its join or recheck.
     pub(super) fn end_join(&mut self, now: Instant, contact: &Contact, outcome: JoinOutcome) {
         let Some(index) = self.index_of(contact) else { return };
         let retry = self.retry(now, self.all[index].failures().unwrap_or(0), outcome);
@@ -290,6 +292,7 @@ impl Contacts {
         entry.state = match (entry.state, outcome) {
             (State::Joining { .. }, JoinOutcome::Left) => State::Left { id: None },
             (State::Joining { .. }, JoinOutcome::Failed | JoinOutcome::Busy) => retry,
+            // Neither a join nor a recheck is waiting for this outcome.
             (state, _) if !is_recheck && !matches!(state, State::Joining { .. }) => state,
             (_, JoinOutcome::Joined(id)) => State::Node { id, seen: now },
             (_, JoinOutcome::ThisNode) => State::ThisNode,
@@ -393,9 +396,11 @@ impl Contacts {
             let known = self.count(Entry::is_known);
             walk.retain(|index| {
                 let family = self.all[*index].family() as usize;
+                // Keep families with several addresses, if that family has worked or none has yet.
                 listed[family] > 1 && (known[family] > 0 || known == [0; 3])
             });
         }
+
         if self.mode == Mode::Ring {
             self.truncate_at_successor(&mut walk);
             if let Some(shortcut) = self.shortcut() {
@@ -426,6 +431,7 @@ pub(super) fn usable(mut contacts: Vec<Contact>) -> Vec<Contact> {
     contacts.retain(|contact| !contact.addresses.is_empty());
     contacts.sort_by(|a, b| key(a).cmp(&key(b)));
     contacts.dedup();
+
     let mut addresses = 0;
     contacts.retain(|contact| {
         addresses += contact.addresses.len();

@@ -127,8 +127,10 @@ impl Driver {
 
 #[test]
 fn joins_start_after_the_local_address_and_skip_members() {
+    // The local node is node 2.
     let mut driver = Driver::new([4, 1, 3, 2, 5]);
     driver.set_members(&[4]);
+
     let mut next = || driver.next_join(SECOND).map(|(_, number)| number);
     assert_eq!([next(), next(), next(), next()], [Some(3), Some(5), Some(1), None]);
 }
@@ -136,6 +138,7 @@ fn joins_start_after_the_local_address_and_skip_members() {
 #[test]
 fn an_unresponsive_contact_is_retried_with_exponential_backoff() {
     let mut driver = Driver::new([3]);
+
     let mut delays = Vec::new();
     for _ in 0..9 {
         let before = driver.now;
@@ -145,6 +148,7 @@ fn an_unresponsive_contact_is_retried_with_exponential_backoff() {
         // A new lookup result does not reset the backoff.
         driver.find([3]);
     }
+
     assert_eq!(delays, [0, 5, 10, 20, 40, 80, 160, 300, 300]);
 }
 
@@ -152,8 +156,10 @@ fn an_unresponsive_contact_is_retried_with_exponential_backoff() {
 fn a_contact_that_turns_out_to_be_this_node_is_rechecked_without_a_new_finding() {
     let mut driver = Driver::new([9]);
     let (id, _) = driver.next_join(SECOND).unwrap();
+
     driver.time_out(id, Some(JoinError::Refused(Refusal::SelfConnection)));
     assert_eq!(driver.poll(), [Step::Report(Finding::OnlyItself)]);
+
     assert!(matches!(driver.poll()[..], [Step::LookUp { .. }]));
     driver.find([9]);
     assert!(matches!(driver.poll()[..], [Step::Join { .. }]));
@@ -168,6 +174,7 @@ fn a_node_that_left_is_not_joined_unless_the_view_is_partial() {
         driver.find([2, 3, 4]);
         driver.set_members(&[3, 4]);
         assert_eq!(driver.poll(), [Step::Report(Finding::Known)]);
+
         driver.discovery.on_notification(&Notification::MemberLeft { node: member(3).spec.id() });
         driver.set_members(&[]);
         assert_eq!(driver.next_join(HOUR - SECOND), None, "a view may lack members for a while");
@@ -179,8 +186,10 @@ fn a_node_that_left_is_not_joined_unless_the_view_is_partial() {
 fn the_join_interval_grows_with_the_number_of_contacts() {
     let mut driver = Driver::new(3..=202);
     driver.set_members(&[3]);
+
     driver.next_join(HOUR).unwrap();
     driver.next_join(HOUR).unwrap();
+    // 100 ms for each of the 200 contacts.
     assert_eq!(driver.now, Instant::from_secs(20));
 }
 
@@ -189,6 +198,7 @@ fn concurrent_joins_are_bounded_and_time_out_without_a_reply() {
     let mut driver = Driver::new(3..100);
     let open: Vec<_> = core::iter::from_fn(|| driver.next_join(SECOND)).collect();
     assert_eq!(open.len(), MAX_JOINS);
+
     driver.next_join(HOUR).unwrap();
     assert_eq!(driver.now, Instant::ZERO + JOIN_DEADLINE + REPLY_GRACE);
     assert!(!driver.discovery.is_joining(open[0].0) && driver.discovery.is_joining(open[1].0));
@@ -199,9 +209,11 @@ fn a_manager_without_try_join_gets_sync_join_once() {
     let mut driver = Driver::new([3]);
     let (id, _) = driver.next_join(SECOND).unwrap();
     let refusal = Err(CommandError::NotSupported("join"));
+
     driver.discovery.on_reply(driver.now, id, &refusal);
     let command = Command::SyncJoin { contact: contact(3), deadline: JOIN_DEADLINE };
     assert_eq!(driver.poll(), [Step::Join { id, command }]);
+
     driver.discovery.on_reply(driver.now, id, &refusal);
     assert!(!driver.discovery.is_joining(id));
 }
@@ -211,6 +223,7 @@ fn failed_lookups_back_off_and_each_reason_is_reported_once() {
     let mut driver = Driver::with(&ManagerConfig::default());
     let mut delays = Vec::new();
     let mut steps = Vec::new();
+
     for reason in ["a", "a", "a", "b", "b", "b", "b", "b"] {
         let failed_at = driver.now;
         driver.discovery.on_failure(failed_at, reason.into());
@@ -219,6 +232,7 @@ fn failed_lookups_back_off_and_each_reason_is_reported_once() {
         }
         delays.push(driver.now.since(failed_at).as_secs());
     }
+
     assert_eq!(delays, [1, 2, 4, 8, 16, 32, 60, 60]);
     assert_eq!(steps, ["a", "b"].map(|reason| Step::Report(Finding::Failed(reason.into()))));
 }
@@ -247,7 +261,9 @@ fn a_lookup_result_is_sorted_deduplicated_and_bounded() {
 #[test]
 fn discovery_ends_when_the_node_leaves() {
     let mut driver = Driver::new([3]);
+
     driver.discovery.on_notification(&node_up());
+    // A node that leaves takes a new incarnation.
     driver.members[0].incarnation = Incarnation(2);
     assert_eq!(driver.poll(), [Step::End]);
     assert_eq!(driver.discovery.wake_at(), None);
@@ -267,12 +283,14 @@ fn discovery_starts_over_if_a_session_reveals_a_removal_while_the_node_was_down(
     let mut driver = Driver::new([2, 3]);
     driver.set_members(&[3]);
     assert_eq!(driver.next_join(SECOND), None);
+
     driver.discovery.on_notification(&node_up());
     driver.discovery.on_notification(&Notification::RemovedWhileDown);
     driver.notify_left(3);
     driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(2) });
     driver.set_members(&[]);
     driver.members[0].incarnation = Incarnation(2);
+
     assert_eq!(driver.join_reaches(3, SECOND), Some(3));
 
     driver.discovery.on_notification(&node_up());
@@ -287,7 +305,9 @@ fn a_contact_that_no_member_advertises_is_rechecked() {
         let mut driver = Driver::with(&manager);
         driver.find([9]);
         driver.set_members(&[3]);
+
         for round in 0..3 {
+            // Address 9 leads to member 3, which advertises another.
             assert_eq!(driver.join_reaches(3, 2 * HOUR), Some(9));
             assert_eq!(driver.now, Instant::ZERO + interval * round);
         }
@@ -312,6 +332,7 @@ fn a_members_address_is_rechecked_once_another_node_answers_there() {
     let mut driver = Driver::new([2, 3]);
     driver.set_members(&[3]);
     assert_eq!(driver.next_join(HOUR), None);
+
     driver.displace(3);
     assert_eq!(driver.join_reaches(4, SECOND), Some(3));
 
@@ -327,9 +348,11 @@ fn a_contact_is_not_rechecked_while_it_might_lead_to_a_node_that_left() {
     let mut driver = Driver::new([9]);
     driver.set_members(&[3, 4]);
     driver.join_reaches(3, SECOND).unwrap();
+
     driver.notify_left(4);
     driver.set_members(&[3]);
     assert_eq!(driver.next_join(2 * HOUR), None);
+
     driver.set_members(&[3, 4]);
     assert_eq!(driver.join_reaches(3, HOUR), Some(9));
 }
@@ -340,12 +363,15 @@ fn a_name_is_joined_until_each_of_its_addresses_has_succeeded() {
     let mut driver = Driver::once(&found);
     assert_eq!(driver.join_reaches(3, SECOND), Some(3));
     driver.discovery.on_notification(&node_up());
+
+    // Address 2 is the node's own, so only address 1 remains.
     for _ in 0..10 {
         let (id, number) = driver.next_join(SECOND).expect("the join itself backs off");
         assert_eq!(number, 1);
         driver.time_out(id, None);
         driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
     }
+
     assert_eq!(driver.join_reaches(1, SECOND), Some(1));
     assert_eq!(driver.next_join(2 * HOUR), None, "although neither is a member");
     driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
@@ -356,6 +382,7 @@ fn a_name_is_joined_until_each_of_its_addresses_has_succeeded() {
 fn a_name_needs_no_further_join_for_a_second_address_family() {
     let ipv6 = |number| Contact::at(format!("[fd00::1]:{number}").parse().unwrap());
     assert_eq!(Driver::once(&[contact(3), ipv6(3)]).next_join(HOUR), None);
+
     let mut driver = Driver::once(&[contact(2), contact(3), ipv6(8), ipv6(9)]);
     assert_eq!(driver.join_reaches(3, SECOND), Some(3));
     assert_eq!(driver.next_join(HOUR), None);
@@ -375,6 +402,8 @@ fn a_host_name_that_always_leads_to_one_member_is_no_longer_rechecked() {
     let mut driver = Driver::with(&ManagerConfig::default());
     driver.list(vec![Contact::at("a:8".parse().unwrap())]);
     driver.set_members(&[3, 4]);
+
+    // The count of repeats starts over when the name leads to member 4.
     for node in [3, 3, 4].into_iter().chain([4; MAX_REPEATS as usize]) {
         assert_eq!(driver.join_reaches(node, 2 * RECHECK_INTERVAL), Some(8));
     }
@@ -409,6 +438,7 @@ fn a_reused_address_is_joined_only_if_a_later_lookup_lists_it() {
         let mut driver = Driver::new([2, 3]);
         driver.set_members(&[3]);
         driver.poll();
+
         driver.listed = answer.map(|numbers| numbers.into_iter().map(contact).collect());
         driver.displace(3);
         assert_eq!(driver.join_reaches(4, HOUR), expected);
@@ -421,6 +451,8 @@ fn a_name_with_a_dead_address_is_not_followed_to_another_cluster() {
     let mut driver = Driver::once(&found);
     driver.discovery.on_notification(&node_up());
     driver.discovery.on_found(driver.now, found.to_vec(), HOUR);
+
+    // The name now resolves to none of its former addresses.
     driver.find([7, 8]);
     assert_eq!(driver.poll(), [Step::End]);
 }

@@ -24,6 +24,7 @@ fn a_node_joins_only_its_successor_and_again_after_an_hour_without_it() {
         assert_eq!(driver.join_reaches(3, 2 * HOUR), Some(3));
         assert_eq!(driver.now, Instant::ZERO + HOUR * round);
     }
+
     driver.set_members(&[3]);
     assert_eq!(driver.next_join(3 * HOUR), None);
 }
@@ -33,6 +34,7 @@ fn an_unreachable_successor_is_skipped_and_retried() {
     let mut driver = connected(1..=9);
     let (id, _) = driver.next_join(SECOND).unwrap();
     driver.time_out(id, None);
+
     assert_eq!(driver.join_reaches(4, SECOND), Some(4));
     assert_eq!(driver.join_reaches(3, MINUTE), Some(3));
     assert_eq!(driver.next_join(HOUR / 2), None);
@@ -51,8 +53,10 @@ fn a_busy_successor_is_not_skipped() {
 fn a_new_successor_is_joined_even_if_it_was_a_member_before() {
     let mut driver = connected([1, 2, 5]);
     assert_eq!(driver.join_reaches(5, SECOND), Some(5));
+
     driver.find([1, 2, 4, 5, 6]);
     assert_eq!(driver.join_reaches(4, SECOND), Some(4));
+
     driver.find([1, 2, 5, 6]);
     assert_eq!(driver.join_reaches(5, SECOND), Some(5));
     assert_eq!(driver.next_join(HOUR / 2), None);
@@ -77,6 +81,7 @@ fn nodes_that_do_not_find_their_own_address_all_begin_at_one_contact() {
         let mut driver = Driver { members, discovery, now: Instant::ZERO, listed };
         driver.next_join(SECOND).unwrap().1
     };
+
     assert!((2..20).all(|number| first_contact(number) == first_contact(1)));
 }
 
@@ -84,7 +89,9 @@ fn nodes_that_do_not_find_their_own_address_all_begin_at_one_contact() {
 fn a_new_node_in_a_large_ring_first_joins_a_distant_contact() {
     let mut driver = Driver::with(&HyParViewConfig::default().into());
     driver.find(1..=1000);
+    // Node 3 is the successor.
     assert!(driver.join_reaches(500, SECOND) > Some(3));
+
     driver.set_members(&[500]);
     assert_eq!(driver.join_reaches(3, SECOND), Some(3));
     assert_eq!(driver.next_join(HOUR / 2), None);
@@ -97,6 +104,7 @@ fn a_list_of_seeds_replaces_a_failed_successor_and_joins_no_contact_twice() {
     let listed = Some((1..=9).map(contact).collect());
     let mut driver = Driver { members, discovery, now: Instant::ZERO, listed };
     assert_eq!(driver.join_reaches(3, SECOND), Some(3));
+
     driver.discovery.on_notification(&node_down(3, CloseReason::Left));
     assert_eq!(driver.join_reaches(4, MINUTE), Some(4));
     assert_eq!(driver.next_join(3 * HOUR), None);

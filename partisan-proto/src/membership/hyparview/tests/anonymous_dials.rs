@@ -25,6 +25,7 @@ fn a_node_that_answers_at_the_address_of_another_is_tried() {
     let [(contact, target)] = &dials[..] else { panic!("{dials:?}") };
     assert_eq!((&target.name, &target.addresses[..]), (&None, spec(1).addresses()));
     assert_eq!(machine.manager.address_book.unreachable_count(), 1);
+
     let output = machine.up(&spec(9), INCARNATION, ConnectionId::accepted(9), Some(*contact));
     assert!(matches!(sent_to(&output, 9)[..], [HyParViewMessage::Neighbor(_), ..]));
     assert_eq!(
@@ -32,6 +33,7 @@ fn a_node_that_answers_at_the_address_of_another_is_tried() {
         0,
         "the expected node is not there"
     );
+
     receive(&mut machine, 9, accept(0));
     assert!(is_neighbor(&machine, 9));
 }
@@ -40,9 +42,11 @@ fn a_node_that_answers_at_the_address_of_another_is_tried() {
 fn a_node_whose_clock_went_back_becomes_a_neighbor_under_its_current_incarnation() {
     let (mut machine, dials) = refused(Refusal::StaleIncarnation(Incarnation(INCARNATION)));
     let [(contact, _)] = dials[..] else { panic!("{dials:?}") };
+
     machine.up(&spec(1), INCARNATION - 5, ConnectionId::accepted(1), Some(contact));
     let message = ControlMessage::HyParView(accept(0));
     machine.receive(instance(&spec(1), INCARNATION - 5), message);
+
     assert!(is_neighbor(&machine, 1));
 }
 
@@ -58,6 +62,7 @@ fn other_refusals_lead_to_no_further_dial() {
 fn a_failed_anonymous_dial_is_not_retried() {
     let (mut machine, dials) = refused(Refusal::UnexpectedPeer);
     let (contact, _) = dials[0];
+
     let error = DialError::Closed(CloseReason::Refused(Refusal::SelfConnection));
     let output = machine.change(Change::ContactFailed { contact, error });
     assert!(output.changes.contains(&Change::DropContact { contact }));
@@ -73,6 +78,7 @@ fn concurrent_anonymous_dials_are_bounded() {
     let mut machine = new_node(0, config());
     machine.start();
     let error = DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer));
+
     let mut dials = 0;
     for number in 10..30 {
         let output = machine.run(|manager, cx| {
@@ -81,5 +87,6 @@ fn concurrent_anonymous_dials_are_bounded() {
         let dial = |change: &&Change| matches!(change, Change::DialContact { .. });
         dials += output.changes.iter().filter(dial).count();
     }
+
     assert_eq!(dials, 4);
 }

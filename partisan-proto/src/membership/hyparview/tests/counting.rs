@@ -13,6 +13,7 @@ fn every_active_view_event_is_counted_once() {
     let formed = ViewCounters { gained: 5, shuffles: 1, ..ViewCounters::default() };
     assert_eq!(counters(&machine), formed);
 
+    // The view is full: node 6 is declined, and the join of node 7 evicts a neighbor.
     connect(&mut machine, 6);
     receive(&mut machine, 6, request(Priority::Low, 0));
     connect(&mut machine, 7);
@@ -53,8 +54,10 @@ fn every_active_view_event_is_counted_once() {
 fn declined_requests_are_counted() {
     let mut machine = with_neighbors(config(), 1);
     machine.run(|manager, _| manager.add_to_passive(intro(10, INCARNATION).into()));
+
     machine.down(instance(&spec(1), INCARNATION));
     connect(&mut machine, 10);
     receive(&mut machine, 10, decline(Declined::Full));
+
     assert_eq!(machine.manager.counters().views.declined_by_peer, 1);
 }

@@ -39,12 +39,15 @@ fn check_walk((size, neighbors): (usize, usize), hops: u8, joins: bool) {
     if neighbors == 0 {
         connect(&mut machine, 1);
     }
+
     let output = receive(&mut machine, 1, walk(hops, joins));
+
     let room = neighbors < size;
     // A search walk may end early at a node with a free slot, but not within its first hops.
     let early = !joins && room && hops + 2 <= 2 * config().active_walk;
     let is_forwarded = neighbors > 1 && hops > 0 && !early;
     let ends = !is_forwarded && (room || joins);
+
     match forwarded(&output) {
         Some((to, left)) => {
             assert!(is_forwarded, "{text}");
@@ -62,6 +65,7 @@ fn check_walk((size, neighbors): (usize, usize), hops: u8, joins: bool) {
 fn the_ttl_of_a_received_walk_is_clamped() {
     let mut machine = with_neighbors(sized(3), 3);
     let output = receive(&mut machine, 1, walk(u8::MAX, true));
+    // The limit of twice `active_walk`, less this hop.
     assert_eq!(forwarded(&output).map(|(_, hops)| hops), Some(11));
 }
 
@@ -71,9 +75,11 @@ fn a_walk_about_the_node_itself_or_a_neighbor_adds_no_neighbor() {
     let own = Walk { node: intro(0, INCARNATION), hops: 5, joins: true };
     let output = receive(&mut machine, 1, HyParViewMessage::Walk(Box::new(own)));
     assert_eq!((messages(&output).len(), dialed(&output).len()), (0, 0));
+
     let neighbor = Walk { node: intro(2, INCARNATION), hops: 0, joins: true };
     let output = receive(&mut machine, 1, HyParViewMessage::Walk(Box::new(neighbor)));
     assert_eq!((forwarded(&output), dialed(&output).len()), (None, 0));
+
     // The walk is not forwarded to the node on whose behalf it travels.
     let output = receive(
         &mut machine,
@@ -92,9 +98,11 @@ fn a_joiners_walk_ends_by_splitting_a_link() {
     let mut machine = with_neighbors(sized(2), 2);
     let output = receive(&mut machine, 1, walk(0, true));
     assert_eq!(dialed(&output), [id(WALKER)]);
+
     let output = connect(&mut machine, WALKER);
     assert!(matches!(sent_to(&output, WALKER)[..], [HyParViewMessage::Neighbor(_)]));
     assert_eq!(machine.manager.views().active.len(), 2, "no neighbor is dropped before it accepts");
+
     let output = receive(&mut machine, WALKER, accept(0));
     assert!(is_neighbor(&machine, WALKER));
     let ends: Vec<_> = messages(&output)
@@ -124,7 +132,9 @@ fn evictions(output: &Output) -> usize {
 #[test]
 fn a_contact_with_a_free_slot_accepts_the_joiner_and_starts_walks() {
     let mut machine = with_neighbors(config(), 3);
+
     let output = join_request(&mut machine, 9);
+
     assert!(is_neighbor(&machine, 9));
     let walks: Vec<usize> = messages(&output)
         .into_iter()
@@ -138,8 +148,10 @@ fn a_contact_with_a_free_slot_accepts_the_joiner_and_starts_walks() {
 #[test]
 fn a_full_contact_evicts_at_most_one_neighbor_per_eviction_pause() {
     let mut machine = with_neighbors(config(), 5);
+    // Ten nodes join at the same instant.
     let parted: usize = (10..20).map(|joiner| evictions(&join_request(&mut machine, joiner))).sum();
     assert_eq!((parted, machine.manager.views().active.len()), (1, 5));
+
     machine.now += config().eviction_pause;
     assert_eq!(evictions(&join_request(&mut machine, 20)), 1);
 }
@@ -148,6 +160,7 @@ fn a_full_contact_evicts_at_most_one_neighbor_per_eviction_pause() {
 fn a_contact_refers_the_joiners_of_a_burst_to_each_other() {
     let mut machine = with_neighbors(config(), 5);
     let mut referred = 0;
+
     for joiner in 10..200 {
         let output = join_request(&mut machine, joiner);
         for message in sent_to(&output, joiner) {
@@ -162,7 +175,9 @@ fn a_contact_refers_the_joiners_of_a_burst_to_each_other() {
             }
         }
     }
+
     assert!(referred > 150, "all but the first 16: {referred}");
+
     machine.pass(Duration::from_secs(25));
     assert!(machine.manager.join_burst.is_over(), "the join burst expires");
 }
@@ -185,6 +200,7 @@ fn dialed_numbers(output: &Output) -> Vec<usize> {
     dialed(output).iter().map(number).collect()
 }
 
+/// The priority of the neighbor request that a step sent to node `number`.
 fn wish(output: &Output, number: usize) -> Option<Priority> {
     sent_to(output, number).into_iter().find_map(|message| match message {
         HyParViewMessage::Neighbor(request) => Some(request.wish),
@@ -197,15 +213,18 @@ fn a_joiner_in_a_burst_splits_links_and_sends_a_walk_for_the_last_neighbor() {
     let (mut machine, output) = joined_in_burst(16);
     let asked = dialed_numbers(&output);
     assert_eq!(asked.len(), 2, "each request yields two neighbors, which leaves one slot");
+
     for number in asked {
         assert_eq!(wish(&connect(&mut machine, number), number), Some(Priority::High));
         assert_eq!(dialed_numbers(&receive(&mut machine, number, accept(0))), []);
     }
+
     // The neighbors that were evicted by the link splits send requests to this node.
     for number in [17, 18] {
         add_neighbor(&mut machine, number);
     }
     assert_eq!(machine.manager.views().active.len(), 4);
+
     let output = machine.pass(config().promotion_interval / 5);
     assert!(
         forwarded(&output).is_some() && dialed_numbers(&output).is_empty(),
@@ -222,6 +241,8 @@ fn a_joiner_in_a_burst_sends_low_priority_requests_after_failed_walks() {
     }
     add_neighbor(&mut machine, 17);
     add_neighbor(&mut machine, 18);
+
+    // The last slot stays free, because nobody answers the walks.
     let mut output = machine.pass(config().promotion_interval / 5);
     let longest = config().promotion_interval * 12;
     let deadline = machine.now + longest;
@@ -229,6 +250,7 @@ fn a_joiner_in_a_burst_sends_low_priority_requests_after_failed_walks() {
         assert!(machine.now < deadline, "no node is asked");
         output = machine.pass(Duration::from_secs(1));
     }
+
     let number = dialed_numbers(&output)[0];
     assert_eq!(wish(&connect(&mut machine, number), number), Some(Priority::Low));
 }
@@ -243,6 +265,7 @@ fn a_joiner_in_a_burst_that_loses_a_neighbor_dials_others_immediately() {
     }
     add_neighbor(&mut machine, 17);
     add_neighbor(&mut machine, 18);
+
     let output = machine.down(instance(&spec(asked[0]), INCARNATION));
     assert!(!dialed_numbers(&output).is_empty());
 }
@@ -253,8 +276,10 @@ fn a_joiner_in_a_burst_with_an_active_size_of_one_sends_high_priority_requests()
     machine.start();
     machine.command(1, Command::Join(Contact::from(&*spec(50))));
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), Some(ContactId(0)));
+
     let decline = NeighborDecline { why: Declined::Crowded, exchange: intros(1..=3) };
     let output = receive(&mut machine, 50, HyParViewMessage::Decline(decline.into()));
+
     let number = dialed_numbers(&output)[0];
     assert_eq!(wish(&connect(&mut machine, number), number), Some(Priority::High));
 }
@@ -262,12 +287,14 @@ fn a_joiner_in_a_burst_with_an_active_size_of_one_sends_high_priority_requests()
 #[test]
 fn two_nodes_that_join_each_other_concurrently_form_one_link() {
     let mut mesh = isolated_nodes(2, &config());
+
     mesh.join(0, 1);
     mesh.join(1, 0);
     mesh.settle();
     assert_eq!(neighbors_of(&mesh, 0), [1]);
     mesh.pass(Duration::from_secs(30));
     assert_stable(&mesh);
+
     mesh.join(0, 1);
     mesh.pass(Duration::from_secs(30));
     assert_stable(&mesh);
@@ -312,14 +339,17 @@ fn a_declined_join_is_retried_even_if_the_active_view_is_full() {
     let mut machine = with_neighbors(config(), size);
     machine.command(1, Command::Join(Contact::from(&*spec(50))));
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), Some(ContactId(0)));
+
     receive(&mut machine, 50, decline(Declined::Placed));
     assert_eq!(machine.manager.joining.len(), 1);
+
     let output = machine.pass(config().promotion_interval / 5);
     let again = output.changes.iter().find_map(|change| match change {
         Change::DialContact { contact, .. } => Some(*contact),
         _ => None,
     });
     assert!(again.is_some(), "{:?}", output.changes);
+
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), again);
     receive(&mut machine, 50, accept(0));
     assert_eq!((machine.manager.joining.len(), is_neighbor(&machine, 50)), (0, true));

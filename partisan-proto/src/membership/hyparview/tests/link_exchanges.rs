@@ -83,6 +83,7 @@ fn links(mesh: &Mesh<HyParView>) -> Vec<(usize, usize)> {
     all.flat_map(of).filter(|(one, other)| one < other).collect()
 }
 
+/// The sum of the costs of all links, in microseconds.
 fn total(mesh: &Mesh<HyParView>) -> u128 {
     let cost = |(one, other)| (mesh.round_trip)(one, other).as_micros();
     links(mesh).into_iter().map(cost).sum()
@@ -98,12 +99,16 @@ fn four_nodes_exchange_two_links_for_cheaper_ones_and_keep_their_degrees() {
     for criterion in [Criterion::Each, Criterion::Sum] {
         let mut mesh = exchange_ring(XBotConfig { criterion, ..xbot() });
         let before = total(&mesh);
+
         optimize(&mut mesh, INITIATOR);
         mesh.settle();
+
         assert!(has_swapped(&mesh), "{criterion:?}: {:?}", links(&mesh));
+        // Two links have gone from 40 ms to 10 ms.
         assert_eq!(total(&mesh), before - 60_000);
         assert!((0..6).all(|node| neighbors_of(&mesh, node).len() == 2));
         assert_invariants(&mesh);
+
         mesh.pass(Duration::from_secs(20));
         assert!(has_swapped(&mesh), "the new links are stable");
         assert_stable(&mesh);
@@ -115,6 +120,7 @@ fn an_exchange_notifies_the_overlay_of_both_neighbors() {
     let mut mesh = exchange_ring(xbot());
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
+
     for (node, gone, come) in [
         (INITIATOR, OLD, CANDIDATE),
         (OLD, INITIATOR, FOURTH),
@@ -154,10 +160,12 @@ fn run_with_fault(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
     optimize(&mut mesh, INITIATOR);
     advance(&mut mesh, after);
     disturb(&mut mesh);
+
     while mesh.step() {
         assert_invariants(&mesh);
     }
     mesh.pass(Duration::from_secs(200));
+
     assert_invariants(&mesh);
     assert_stable(&mesh);
     let live = |node: &usize| !mesh.cut.contains(node);
@@ -201,9 +209,11 @@ fn the_overlay_recovers_if_any_participant_leaves_at_any_step() {
             let mut mesh = exchange_ring(xbot());
             optimize(&mut mesh, INITIATOR);
             advance(&mut mesh, after);
+
             mesh.command(gone, Command::Leave);
             mesh.settle();
             mesh.pass(Duration::from_secs(200));
+
             assert_invariants(&mesh);
             assert_stable(&mesh);
             assert!(neighbors_of(&mesh, gone).is_empty());
@@ -215,10 +225,12 @@ fn the_overlay_recovers_if_any_participant_leaves_at_any_step() {
 fn the_most_expensive_neighbors_are_protected() {
     let mut mesh = exchange_ring(XBotConfig { protected: 2, ..xbot() });
     let before = links(&mesh);
+
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     mesh.pass(Duration::from_secs(20));
     assert_eq!(links(&mesh), before);
+
     for protected in [1, 2] {
         let mut mesh = exchange_ring(XBotConfig { protected, ..xbot() });
         optimize(&mut mesh, INITIATOR);
@@ -257,11 +269,13 @@ fn an_unknown_or_expired_cost_causes_no_exchange() {
     mesh.pass(Duration::from_secs(6));
     mesh.run(INITIATOR, |manager, _| manager.add_to_passive(intro(CANDIDATE, INCARNATION).into()));
     let before = links(&mesh);
+
     // The initiator refreshes the costs of its own links, but the other nodes' costs stay expired.
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
+
     assert_eq!(links(&mesh), before);
 }
 
@@ -270,10 +284,13 @@ fn a_candidate_with_a_free_slot_accepts_the_initiator_directly() {
     let mut mesh = exchange_ring(xbot());
     let old = mesh.machines[INITIATOR].manager.peers.is_active(id(OLD));
     assert!(old);
+
+    // The loss frees a slot, and the candidate knows no node to fill it with.
     mesh.lose(FOURTH);
     clear_known_nodes(&mut mesh, CANDIDATE);
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
+
     assert!(links(&mesh).contains(&(INITIATOR, CANDIDATE)));
     mesh.pass(Duration::from_secs(100));
     assert_stable(&mesh);
@@ -298,12 +315,15 @@ fn a_node_in_an_exchange_refuses_others_at_once() {
         let span = Duration::from_millis(millis);
         machine.change(Change::RoundTrip { node, span });
     }
+
+    // This node is the candidate for the initiator 9, and then also for node 10.
     connect(&mut machine, 9);
     let output = receive(&mut machine, 9, proposal(1));
     assert!(
         matches!(sent_to(&output, 2)[..], [HyParViewMessage::Replace(_)]),
         "the most expensive neighbor that is not protected"
     );
+
     connect(&mut machine, 10);
     let round = Round { initiator: instance(&spec(10), INCARNATION), number: 1 };
     let costs = Some(Costs { old: 40_000, new: 10_000 });
@@ -311,6 +331,8 @@ fn a_node_in_an_exchange_refuses_others_at_once() {
     let output = receive(&mut machine, 10, HyParViewMessage::Optimize(Box::new(other)));
     let [HyParViewMessage::Optimized(verdict)] = sent_to(&output, 10)[..] else { panic!() };
     assert!(!verdict.accepted);
+
+    // Neighbor 2 never answers.
     let output = machine.pass(xbot().round_timeout);
     let denied = sent_to(&output, 9).into_iter().any(
         |message| matches!(message, HyParViewMessage::Optimized(verdict) if !verdict.accepted),
@@ -324,6 +346,8 @@ fn the_application_is_asked_for_costs_if_it_is_the_oracle() {
     let config = exchanging(2, XBotConfig { oracle: Oracle::Application, ..xbot() });
     let mut machine = with_neighbors(config, 2);
     machine.run(|manager, _| manager.add_to_passive(intro(9, INCARNATION).into()));
+
+    // Answers the cost queries: 90,000 for node 1, 40,000 for node 2, and 0 for node 9.
     let respond = |machine: &mut Machine<HyParView>, output: &Output| {
         let mut after = Vec::new();
         for action in &output.actions {
@@ -336,13 +360,17 @@ fn the_application_is_asked_for_costs_if_it_is_the_oracle() {
         }
         after
     };
+
     let output = machine.run(|manager, cx| manager.optimize(cx));
     assert_eq!(respond(&mut machine, &output).len(), 2, "the costs of its own links");
+
     let output = machine.run(|manager, cx| manager.optimize(cx));
     let [(9, asked)] = &respond(&mut machine, &output)[..] else { panic!() };
     assert_eq!(dialed(asked), [id(9)]);
+
     let output = connect(&mut machine, 9);
     assert!(matches!(sent_to(&output, 9)[..], [HyParViewMessage::Optimize(_)]));
+
     // A response that matches no query is ignored.
     let unsolicited = Response::Cost(Some(1));
     let output = machine.run(|manager, cx| manager.answered(cx, QuestionId(999), &unsolicited));
@@ -385,6 +413,7 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
             full(&mesh)
         });
         assert!(complete, "{criterion:?}: a node never filled its view");
+
         let mut last = total(&mesh);
         for _ in 0..400 {
             mesh.pass(Duration::from_secs(1));
@@ -393,7 +422,9 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
             assert!(full(&mesh), "{criterion:?}: a node lost a neighbor");
             last = now;
         }
+
         // Two random nodes are eight hops apart on average.
+        // There are 48 links, and a hop costs 5,000 µs.
         let mean = last / 48 / 5_000;
         assert!(mean <= 5, "{criterion:?}: a link is {mean} long");
         assert_eq!(component(&mesh, 0).len(), 24, "{criterion:?}");
@@ -407,6 +438,7 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
 fn noise_in_round_trips_causes_hardly_any_exchange() {
     let mut mesh = line(XBotConfig::default(), about_apart);
     mesh.pass(Duration::from_secs(1_200));
+
     let minutes = 10;
     let mut exchanged = 0;
     let mut last = links(&mesh);
@@ -416,6 +448,7 @@ fn noise_in_round_trips_causes_hardly_any_exchange() {
         exchanged += now.iter().filter(|link| !last.contains(link)).count();
         last = now;
     }
+
     // An exchange creates two links.
     let most = 2 * 24 * minutes / 100;
     assert!(

@@ -62,9 +62,11 @@ fn no_liveness_checks_run_unless_a_neighbor_fails() {
     for number in PASSIVE_NODES {
         machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
+
     for _ in 0..10 {
         assert!(shuffle(&mut machine).is_empty());
     }
+
     let removed = HyParViewMessage::Removal { node: id(5), upto: Incarnation(INCARNATION) };
     receive(&mut machine, 5, removed);
     add_neighbor(&mut machine, 7);
@@ -74,6 +76,7 @@ fn no_liveness_checks_run_unless_a_neighbor_fails() {
 #[test]
 fn each_shuffle_checks_two_nodes_until_enough_in_a_row_were_alive() {
     let mut machine = after_loss(HyParViewConfig { checks: 4, ..config() });
+
     let mut checked = Vec::new();
     for _ in 0..2 {
         let [one, other] = shuffle(&mut machine)[..] else { panic!() };
@@ -92,6 +95,7 @@ fn each_shuffle_checks_two_nodes_until_enough_in_a_row_were_alive() {
             checked.push(node);
         }
     }
+
     assert!(shuffle(&mut machine).is_empty() && !machine.manager.checks.is_scheduled());
     checked.sort_unstable();
     checked.dedup();
@@ -103,6 +107,7 @@ fn after_an_unreachable_node_the_next_is_checked_at_once() {
     let mut machine = after_loss(checking(2));
     let [first] = shuffle(&mut machine)[..] else { panic!() };
     connect_and_drain(&mut machine, first);
+
     let [mut node] = shuffle(&mut machine)[..] else { panic!() };
     for _ in 0..5 {
         let output = fail(&mut machine, node, OpenError::TimedOut.into());
@@ -111,6 +116,7 @@ fn after_an_unreachable_node_the_next_is_checked_at_once() {
         let [next] = dialed(&output)[..] else { panic!() };
         node = next;
     }
+
     connect_and_drain(&mut machine, node);
     assert!(machine.manager.checks.is_scheduled(), "the count starts again");
     let [last] = shuffle(&mut machine)[..] else { panic!() };
@@ -132,7 +138,9 @@ fn a_check_that_finds_a_later_incarnation_updates_the_view() {
     let mut machine = after_loss(checking(16));
     let [node] = shuffle(&mut machine)[..] else { panic!() };
     let number = number_of(node);
+
     machine.up(&spec(number), INCARNATION + 1, ConnectionId::accepted(number as u64), None);
+
     let incarnation = machine.manager.passive.get(node).map(|known| known.incarnation);
     assert_eq!(incarnation, Some(Incarnation(INCARNATION + 1)));
 }
@@ -151,7 +159,9 @@ fn a_refusal_by_the_checked_node_shows_that_it_is_alive() {
     ] {
         let mut machine = after_loss(checking(1));
         let [node] = shuffle(&mut machine)[..] else { panic!() };
+
         let output = fail(&mut machine, node, error);
+
         assert_eq!(machine.manager.views().passive.contains(&node), kept, "{error}");
         assert_eq!(dialed(&output).is_empty(), kept, "{error}: the next check waits for a shuffle");
         assert!(machine.manager.checks.is_scheduled(), "{error}: checks are still due");
@@ -162,7 +172,9 @@ fn a_refusal_by_the_checked_node_shows_that_it_is_alive() {
 fn parallel_requests_also_limits_checks() {
     let mut machine = after_loss(config());
     let most = config().parallel_requests;
+    // A shuffle begins up to two checks, and none of them is answered.
     assert_eq!([(); 4].map(|()| shuffle(&mut machine).len()), [2, most - 2, 0, 0]);
+
     let output = machine.pass(4 * config().answer_timeout);
     let next = dialed(&output).len();
     assert!(next >= most, "after the timeout other nodes are checked: {next}");
@@ -177,6 +189,7 @@ fn checks_end_when_every_node_was_checked() {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
         connect_and_drain(&mut machine, node);
     }
+
     assert!(machine.manager.checks.is_scheduled());
     assert!(shuffle(&mut machine).is_empty() && !machine.manager.checks.is_scheduled());
 }
@@ -188,7 +201,9 @@ fn during_checks_samples_contain_only_nodes_found_alive() {
         let samples = (0..40).flat_map(|_| machine.manager.sample(id(2)));
         samples.map(|node| node.spec.id()).collect()
     };
+
     assert!(sampled(&mut machine).is_empty());
+
     let mut alive = BTreeSet::new();
     for _ in 0..2 {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
@@ -196,6 +211,7 @@ fn during_checks_samples_contain_only_nodes_found_alive() {
         alive.insert(node);
         assert_eq!(sampled(&mut machine), alive);
     }
+
     let [last] = shuffle(&mut machine)[..] else { panic!() };
     connect_and_drain(&mut machine, last);
     assert!(sampled(&mut machine).len() > 20, "samples cover the whole passive view again");
@@ -206,6 +222,7 @@ fn a_node_with_free_slots_dials_a_peer_that_connected_briefly() {
     let mut machine = with_neighbors(config(), 1);
     connect(&mut machine, 9);
     assert!(!is_in_passive_view(&machine, 9), "it may still send a request");
+
     machine.down(instance(&spec(9), INCARNATION));
     assert!(is_in_passive_view(&machine, 9));
     assert!(dialed(&machine.pass(Duration::from_secs(10))).contains(&id(9)));
@@ -217,8 +234,10 @@ fn a_peer_that_connected_briefly_does_not_enter_a_full_passive_view() {
     for number in [10, 11] {
         machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
+
     connect(&mut machine, 9);
     machine.down(instance(&spec(9), INCARNATION));
+
     assert!(
         !is_in_passive_view(&machine, 9)
             && is_in_passive_view(&machine, 10)
@@ -236,9 +255,12 @@ fn zero_checks_disables_checks() {
 fn a_search_reuses_the_dial_of_a_pending_liveness_check() {
     let mut machine = after_loss(checking(16));
     let [node] = shuffle(&mut machine)[..] else { panic!() };
+
+    // Neighbor 2 evicts this node, and suggests the node that is being checked.
     let hints = intros([number_of(node)]);
     let output = receive(&mut machine, 2, disconnect(DisconnectReason::Evicted, hints));
     assert!(!dialed(&output).contains(&node), "the pending dial is reused");
+
     let output = complete_dial(&mut machine, node);
     let [HyParViewMessage::Neighbor(request)] = sent_to(&output, number_of(node))[..] else {
         panic!("{output:?}")
@@ -251,12 +273,15 @@ fn a_search_reuses_the_dial_of_a_pending_liveness_check() {
 fn nearly_all_dead_nodes_leave_the_passive_views_within_twenty_shuffles() {
     let mut mesh = joined(80, &config());
     mesh.pass(Duration::from_secs(200));
+
     let is_live = |node: &usize| node.is_multiple_of(2);
     (0..80).filter(|node| !is_live(node)).for_each(|node| mesh.lose(node));
     mesh.pass(20 * config().shuffle_interval);
+
     let views = (0..80).filter(is_live).map(|node| mesh.machines[node].manager.views());
     let entries: Vec<NodeId> = views.flat_map(|views| views.passive).collect();
     let dead = entries.iter().filter(|node| !is_live(&number_among(**node, 80))).count();
+    // Fewer than 5%.
     assert!(dead * 20 < entries.len(), "{dead} of {} entries", entries.len());
     assert_invariants(&mesh);
 }

@@ -91,6 +91,7 @@ fn receive(machine: &mut Machine<HyParView>, from: usize, message: HyParViewMess
     machine.receive(instance(&spec(from), INCARNATION), ControlMessage::HyParView(message))
 }
 
+/// `seen` is the number of disconnects that the sender has received from this node.
 fn request(wish: Priority, seen: u32) -> HyParViewMessage {
     let exchange = Bounded::default();
     HyParViewMessage::Neighbor(Box::new(NeighborRequest { wish, seen, offer: None, exchange }))

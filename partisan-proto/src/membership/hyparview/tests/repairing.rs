@@ -34,13 +34,17 @@ fn after_a_loss_several_replacements_are_dialed_in_parallel() {
 fn a_neighbor_that_is_lost_twice_is_redialed_only_in_the_next_search() {
     let mut machine = with_neighbors(config(), 1);
     let lost = instance(&spec(1), INCARNATION);
+
     let output = machine.down(lost);
     assert_eq!(dialed(&output), [id(1)], "no other node is known");
+
     connect(&mut machine, 1);
     receive(&mut machine, 1, accept(0));
     assert!(is_neighbor(&machine, 1));
+
     let output = machine.down(lost);
     assert_eq!(dialed(&output), []);
+
     let output = machine.pass(2 * config().promotion_interval);
     assert_eq!(dialed(&output), [id(1)]);
 }
@@ -54,6 +58,7 @@ fn a_node_whose_links_keep_failing_early_pauses_its_search_until_one_has_lasted(
             machine.manager.peers.remove(node);
         }
     };
+
     let mut is_searching_after_failure = |number, lifetime| {
         connect(&mut machine, number);
         machine.run(|manager, cx| manager.activate(cx, id(number)));
@@ -63,6 +68,8 @@ fn a_node_whose_links_keep_failing_early_pauses_its_search_until_one_has_lasted(
         abandon_dials(&mut machine, &output);
         !dialed(&output).is_empty()
     };
+
+    // One active view of brief links is tolerated, and the next one pauses the search.
     for number in 1..=config().active_size {
         assert!(is_searching_after_failure(number, Duration::ZERO));
     }
@@ -76,6 +83,7 @@ fn a_peer_that_disconnects_deliberately_is_not_redialed_immediately() {
         let mut machine = with_neighbors(config(), 1);
         let output = machine.down_for(instance(&spec(1), INCARNATION), reason);
         assert_eq!(dialed(&output), []);
+
         let output = machine.pass(2 * config().promotion_interval);
         assert_eq!(dialed(&output), [id(1)]);
     }
@@ -87,6 +95,7 @@ fn a_peer_with_another_manager_is_removed_from_both_views() {
     let output = machine.down_for(instance(&spec(1), INCARNATION), CloseReason::OTHER_MANAGER);
     assert_eq!(dialed(&output), []);
     assert!(!is_in_passive_view(&machine, 1));
+
     let output = machine.pass(2 * config().promotion_interval);
     assert_eq!(dialed(&output), []);
 }
@@ -117,8 +126,10 @@ fn an_unreachable_node_leaves_the_passive_view_and_another_is_tried() {
 fn a_node_that_declines_stays_in_the_passive_view_and_another_is_tried() {
     let (mut machine, asked) = after_loss(10);
     let first = (10..20).find(|number| id(*number) == asked[0]).unwrap();
+
     connect(&mut machine, first);
     let output = receive(&mut machine, first, decline(Declined::Full));
+
     assert!(is_in_passive_view(&machine, first));
     assert_eq!(released(&output), [asked[0]]);
     let [next] = dialed(&output)[..] else { panic!() };
@@ -134,9 +145,12 @@ fn an_isolated_node_tries_its_address_book_and_then_its_contacts() {
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), Some(ContactId(0)));
     receive(&mut machine, 50, accept(0));
     assert!(is_neighbor(&machine, 50));
+
+    // Node 50 is the contact and the only neighbor. Node 30 is in the address book.
     machine.manager.address_book.insert(intro(30, INCARNATION).into());
     let output = machine.down(instance(&spec(50), INCARNATION));
     assert!(dialed(&output).contains(&id(30)), "{:?}", dialed(&output));
+
     let mut recalled = false;
     for node in [30, 50] {
         unreachable(&mut machine, id(node));
@@ -148,6 +162,7 @@ fn an_isolated_node_tries_its_address_book_and_then_its_contacts() {
         );
         dialed(&output).into_iter().for_each(|node| drop(unreachable(&mut machine, node)));
     }
+
     assert!(recalled, "the contact was not dialed");
 }
 
@@ -155,6 +170,7 @@ fn an_isolated_node_tries_its_address_book_and_then_its_contacts() {
 fn failed_searches_are_retried_with_backoff() {
     let mut machine = with_neighbors(config(), 1);
     add_to_passive(&mut machine, 10..12);
+
     let mut asked = Vec::new();
     for _ in 0..300 {
         let output = machine.pass(Duration::from_secs(1));
@@ -166,6 +182,7 @@ fn failed_searches_are_retried_with_backoff() {
             receive(&mut machine, number, decline(Declined::Full));
         }
     }
+
     let early = Instant::from_secs(30);
     let late = Instant::from_secs(200);
     let before = asked.iter().filter(|at| **at < early).count();
@@ -199,10 +216,12 @@ fn run_search(machine: &mut Machine<HyParView>, known: usize) -> (Vec<Priority>,
 
 #[test]
 fn a_node_that_lacks_two_neighbors_escalates_its_requests() {
+    // Four failed searches in a row, by a node with so many of its five neighbors.
     let searches = |neighbors: usize| {
         let mut machine = with_neighbors(config(), neighbors);
         [10, 11, 12, 13].map(|known| run_search(&mut machine, known))
     };
+
     let low = vec![Priority::Low];
     let high = vec![Priority::High];
     assert_eq!(searches(5), [(); 4].map(|()| (vec![], None)), "no neighbor is missing");
@@ -217,10 +236,13 @@ fn a_node_that_lacks_two_neighbors_escalates_its_requests() {
 #[test]
 fn a_node_that_lacks_two_neighbors_sends_one_request_with_high_priority() {
     let mut machine = with_neighbors(config(), 3);
+    // The third search is the first with high priority.
     run_search(&mut machine, 9);
     run_search(&mut machine, 10);
+
     add_to_passive(&mut machine, [11, 12]);
     machine.fire(Timer::Promote);
+
     let mut wish = |number| {
         let output = connect(&mut machine, number);
         let [HyParViewMessage::Neighbor(request)] = sent_to(&output, number)[..] else { panic!() };
@@ -236,13 +258,16 @@ fn a_node_that_lacks_two_neighbors_sends_one_request_with_high_priority() {
 #[test]
 fn a_disconnected_clique_merges_with_the_rest_of_the_overlay() {
     let mut mesh = isolated_nodes(8, &sized(3));
+    // Two cliques of four nodes, so that every active view is full.
     for first in [0, 4] {
         (first + 1..first + 4).for_each(|node| mesh.join(node, first));
         mesh.pass(Duration::from_secs(20));
     }
     assert_eq!((component(&mesh, 0), component(&mesh, 4)), (vec![0, 1, 2, 3], vec![4, 5, 6, 7]));
+
     mesh.pass(Duration::from_secs(200));
     assert_eq!(component(&mesh, 0).len(), 4, "they know no other nodes");
+
     mesh.run(0, |manager, _| manager.add_to_passive(intro(6, INCARNATION).into()));
     mesh.pass(Duration::from_secs(100));
     assert_eq!(component(&mesh, 0).len(), 8);
@@ -254,6 +279,7 @@ fn a_stopping_node_sends_no_requests() {
     let mut machine = with_neighbors(config(), 2);
     add_to_passive(&mut machine, 10..20);
     assert!(!dialed(&machine.fire(Timer::Promote)).is_empty());
+
     machine.me.stopping = true;
     machine.change(Change::Stopping);
     let output = machine.down(instance(&spec(1), INCARNATION));
@@ -267,10 +293,12 @@ fn a_stopping_node_sends_no_requests() {
 fn the_live_nodes_find_each_other_after_most_have_failed() {
     let mut mesh = joined(40, &config());
     mesh.pass(Duration::from_secs(100));
+
     for node in (0..40).filter(|node| node % 5 != 0) {
         mesh.lose(node);
     }
     mesh.pass(Duration::from_secs(120));
+
     assert_stable(&mesh);
     assert_eq!(component(&mesh, 0), [0, 5, 10, 15, 20, 25, 30, 35]);
 }
@@ -281,10 +309,12 @@ fn the_overlay_reconnects_after_a_partition_heals() {
     let config = HyParViewConfig { remembered: 50, ..config() };
     let mut mesh = joined(16, &config);
     mesh.pass(Duration::from_secs(100));
+
     // Half of the nodes can reach neither the others nor each other.
     (8..16).for_each(|node| mesh.lose(node));
     mesh.pass(Duration::from_secs(300));
     assert_eq!(component(&mesh, 0).len(), 8);
+
     mesh.cut.clear();
     mesh.pass(Duration::from_secs(400));
     assert_eq!(component(&mesh, 0).len(), 16);
@@ -302,13 +332,16 @@ fn a_new_node_survives_the_loss_of_all_its_neighbors() {
             mesh.join(node, node - 1);
             mesh.pass(Duration::from_millis(50));
         }
+
         mesh.join(new_member, new_member - 1);
         mesh.pass(Duration::from_millis(50));
         let neighbors = neighbors_of(&mesh, new_member);
         assert!(!neighbors.is_empty(), "node {new_member} has joined");
+
         neighbors.into_iter().for_each(|node| mesh.lose(node));
         mesh.lose(new_member - 1);
         mesh.pass(config().shuffle_interval / 2);
+
         let found = component(&mesh, new_member);
         assert!(found.len() > 1, "node {new_member} is isolated");
     }
@@ -326,6 +359,7 @@ fn a_new_member_soon_knows_nodes_besides_its_neighbors() {
         (0..2).for_each(|_| mesh.hop());
     }
     mesh.settle();
+
     for (node, machine) in mesh.machines.iter().enumerate().skip(10) {
         let views = machine.manager.views();
         assert!(views.passive.len() >= 3, "node {node}: {views:?}");

@@ -4,6 +4,7 @@ use super::*;
 use crate::wire::{Shuffle, ShuffleReply};
 use alloc::vec;
 
+/// Shuffle number 7, with `hops` left. `path` begins with its origin.
 fn shuffle(hops: u8, path: &[usize], nodes: Introductions) -> HyParViewMessage {
     let path = Bounded::from_first(path.iter().map(|number| id(*number)));
     HyParViewMessage::Shuffle(Box::new(Shuffle { number: 7, hops, path, nodes }))
@@ -39,7 +40,9 @@ fn ids(nodes: &[Introduction]) -> Vec<NodeId> {
 fn a_shuffle_carries_its_origin_three_neighbors_and_four_passive_nodes() {
     let mut machine = with_neighbors(config(), 5);
     add_to_passive(&mut machine, 10..30);
+
     let output = machine.fire(Timer::Shuffle);
+
     let [(to, shuffle)] = &shuffles(&output)[..] else { panic!() };
     let named = ids(&shuffle.nodes);
     let manager = &machine.manager;
@@ -64,6 +67,7 @@ fn only_the_first_neighbor_triggers_an_immediate_shuffle() {
     let mut machine = new_node(0, config());
     machine.start();
     let regular = machine.timers.due(Timer::Shuffle);
+
     for _ in 0..2 {
         connect(&mut machine, 1);
         let output = receive(&mut machine, 1, request(Priority::Low, 0));
@@ -73,18 +77,23 @@ fn only_the_first_neighbor_triggers_an_immediate_shuffle() {
             panic!("the peer must know of the link before the shuffle arrives")
         };
         assert_eq!(ids(&sent.nodes), [id(0)]);
+
         connect(&mut machine, 2);
         let output = receive(&mut machine, 2, request(Priority::Low, 0));
         assert!(shuffles(&output).is_empty());
+
+        // The second round begins without neighbors again.
         machine.down(instance(&spec(1), INCARNATION));
         machine.down(instance(&spec(2), INCARNATION));
     }
+
     assert_eq!(machine.timers.due(Timer::Shuffle), regular, "the regular shuffles are not moved");
 }
 
 #[test]
 fn a_shuffle_is_forwarded_to_a_neighbor_it_has_not_visited() {
     let mut machine = with_neighbors(config(), 4);
+
     for _ in 0..20 {
         let output = receive(&mut machine, 1, shuffle(5, &[9, 2, 1], intros([9, 8])));
         let [(to, forwarded)] = &shuffles(&output)[..] else { panic!() };
@@ -94,6 +103,7 @@ fn a_shuffle_is_forwarded_to_a_neighbor_it_has_not_visited() {
         assert_eq!(ids(&forwarded.nodes), [9, 8].map(id), "the sample is unchanged");
     }
     assert!(!is_in_passive_view(&machine, 8), "forwarding nodes do not merge the sample");
+
     // A shuffle that has been at every neighbor goes to any of them but the sender and the origin.
     let output = receive(&mut machine, 1, shuffle(5, &[2, 3, 4, 1], intros([9])));
     assert!(matches!(shuffles(&output)[..], [(3 | 4, _)]));
@@ -107,6 +117,7 @@ fn a_shuffle_ends_when_its_ttl_expires_or_there_is_no_next_hop() {
         assert!(shuffles(&output).is_empty());
         assert!(is_in_passive_view(&machine, 8) && is_in_passive_view(&machine, 9));
     }
+
     let mut machine = with_neighbors(config(), 3);
     let output = receive(&mut machine, 1, shuffle(u8::MAX, &[9, 1], intros([9])));
     assert_eq!(shuffles(&output)[0].1.hops, 5, "the number of hops is limited");
@@ -123,8 +134,10 @@ fn a_shuffle_that_returns_to_its_origin_is_dropped() {
 fn a_reply_brings_a_full_sample_and_returns_along_the_path() {
     let mut machine = with_neighbors(config(), 4);
     add_to_passive(&mut machine, [20, 21]);
+
     // The origin knows few nodes.
     let output = receive(&mut machine, 1, shuffle(1, &[9, 8, 1], intros([9, 30, 31, 32, 33])));
+
     let [(to, reply)] = &replies(&output)[..] else { panic!() };
     assert_eq!((*to, reply.number, &reply.path[..]), (1, 7, &[9, 8].map(id)[..]));
     let named = ids(&reply.nodes);
@@ -141,12 +154,16 @@ fn a_reply_takes_the_shortest_remaining_path() {
         let reply = ShuffleReply { number: 1, path, nodes: intros([30]) };
         HyParViewMessage::ShuffleReply(Box::new(reply))
     };
+
     let output = receive(&mut machine, 1, reply(&[9, 3, 2]));
     let [(to, forwarded)] = &replies(&output)[..] else { panic!() };
     assert_eq!((*to, &forwarded.path[..]), (3, &[id(9)][..]), "node 2 is skipped");
+
     let output = receive(&mut machine, 1, reply(&[9, 8]));
     assert!(messages(&output).is_empty(), "no node on the path is a neighbor");
     assert!(!is_in_passive_view(&machine, 30), "forwarding nodes do not merge the sample");
+
+    // An empty path means that this node is the origin.
     receive(&mut machine, 1, reply(&[]));
     assert!(is_in_passive_view(&machine, 30));
 }
@@ -159,10 +176,12 @@ fn nodes_sent_in_a_shuffle_are_evicted_for_those_in_the_reply() {
     let output = machine.fire(Timer::Shuffle);
     let [(_, sent)] = &shuffles(&output)[..] else { panic!() };
     let named = ids(&sent.nodes);
+
     let reply =
         ShuffleReply { number: sent.number, path: Bounded::default(), nodes: intros(40..44) };
     let kept: Vec<usize> = (10..16).filter(|number| !named.contains(&id(*number))).collect();
     receive(&mut machine, 1, HyParViewMessage::ShuffleReply(Box::new(reply)));
+
     let expected: Vec<usize> = kept.into_iter().chain(40..44).collect();
     assert_eq!(expected.len(), 6);
     assert!(expected.into_iter().all(|number| is_in_passive_view(&machine, number)));
@@ -181,9 +200,12 @@ fn the_sample_includes_neighbors_in_a_decline_but_not_in_an_accept() {
             other => panic!("{other:?}"),
         }
     };
+
     let declined = named(&mut machine, 8, Priority::Low);
     let neighbors = declined.iter().filter(|node| machine.manager.peers.is_active(**node));
+    // Node 10 and three neighbors.
     assert_eq!((declined.len(), neighbors.count()), (4, 3));
+
     let accepted = named(&mut machine, 9, Priority::High);
     let neighbors = accepted.iter().filter(|node| machine.manager.peers.is_active(**node));
     assert_eq!(neighbors.count(), 0, "links to them would close triangles");
@@ -216,6 +238,7 @@ fn introductions_fit_into_a_frame_for_specs_of_any_length() {
     };
     let Ok(spec) = long(0) else { return assert!(long(0).is_ok()) };
     let of = |_: u16| Introduction { incarnation: Incarnation(1), spec: spec.clone().into() };
+
     let few = shuffle::introductions((0..1_000).map(of));
     let message = HyParViewMessage::Decline(Box::new(NeighborDecline {
         why: Declined::Full,
@@ -224,5 +247,6 @@ fn introductions_fit_into_a_frame_for_specs_of_any_length() {
     let mut frame = Vec::new();
     let control = ControlMessage::HyParView(message);
     crate::wire::encode(&crate::wire::Frame::Control(control), &mut frame);
+
     assert!(few.len() > 4 && frame.len() <= crate::wire::MAX_CONTROL_FRAME as usize);
 }

@@ -24,7 +24,9 @@ fn a_restarted_node_dials_the_nodes_it_persisted() {
         manager.unsaved = true;
     });
     let stored = snapshot(&machine.fire(Timer::Store)).unwrap();
+
     let (machine, output) = restart(stored);
+
     for number in [1, 2, 10, 11, 12, 13, 20] {
         let known = is_in_passive_view(&machine, number)
             || machine.manager.address_book.get(id(number)).is_some();
@@ -39,9 +41,11 @@ fn a_restarted_node_dials_the_nodes_it_persisted() {
 fn a_new_node_that_crashes_soon_finds_its_first_neighbor_again() {
     let mut machine = new_node(0, config());
     assert_eq!(snapshot(&machine.start()).unwrap().entries, []);
+
     connect(&mut machine, 1);
     let stored =
         snapshot(&receive(&mut machine, 1, request(Priority::High, 0))).expect("stored at once");
+
     let (_, output) = restart(stored);
     assert_eq!(dialed(&output), [id(1)]);
 }
@@ -52,6 +56,7 @@ fn removals_are_restored_after_a_restart() {
     let upto = Incarnation(INCARNATION);
     receive(&mut machine, 1, HyParViewMessage::Removal { node: id(7), upto });
     let stored = snapshot(&machine.fire(Timer::Store)).unwrap();
+
     let (machine, _) = restart(stored);
     assert!(machine.manager.tombstones.covers(instance(&spec(7), INCARNATION)));
 }
@@ -62,6 +67,8 @@ fn membership_continues_after_a_restart_even_if_the_clock_went_back() {
     machine.manager.unsaved = true;
     let mut stored = snapshot(&machine.fire(Timer::Store)).unwrap();
     assert_eq!((stored.joined.0, stored.incarnation.0), (INCARNATION, INCARNATION));
+
+    // The stored incarnation is ahead of the one with which the node restarts.
     stored.incarnation = Incarnation(INCARNATION + 50);
     let (machine, _) = restart(stored);
     assert_eq!(machine.me.instance.incarnation, Incarnation(INCARNATION + 51));
@@ -72,6 +79,7 @@ fn membership_continues_after_a_restart_even_if_the_clock_went_back() {
 fn a_node_that_left_is_not_brought_back_after_a_restart() {
     let mut machine = with_neighbors(config(), 1);
     let stored = snapshot(&machine.command(1, Command::Leave)).expect("stored at once");
+
     let me = me(&spec(0), INCARNATION + 9);
     let manager = HyParView::new(&me, config(), &[7; 32], Some(stored)).unwrap();
     assert_eq!(
@@ -88,8 +96,10 @@ fn contacts_of_joins_are_dialed_again_after_a_restart_when_all_others_have_moved
     machine.command(1, Command::Join(contact.clone()));
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), Some(ContactId(0)));
     let stored = snapshot(&receive(&mut machine, 50, accept(0))).expect("stored at once");
+
     let (mut machine, output) = restart(stored);
     assert_eq!(dialed(&output), [id(50)]);
+
     let error = DialError::Open(crate::types::OpenError::Unreachable);
     machine.change(Change::ProbeFailed { node: id(50), error });
     let mut targets = Vec::new();
@@ -103,6 +113,7 @@ fn contacts_of_joins_are_dialed_again_after_a_restart_when_all_others_have_moved
             machine.change(Change::ProbeFailed { node, error });
         }
     }
+
     assert_eq!(targets, [contact]);
 }
 
@@ -111,6 +122,7 @@ fn a_snapshot_of_another_node_is_refused() {
     let mut machine = with_neighbors(config(), 1);
     machine.manager.unsaved = true;
     let stored = snapshot(&machine.fire(Timer::Store)).unwrap();
+
     let error =
         HyParView::new(&me(&spec(1), INCARNATION), config(), &[7; 32], Some(stored)).unwrap_err();
     assert!(matches!(error, ConfigError::Snapshot(SnapshotError::OtherNode { .. })), "{error}");
@@ -129,6 +141,7 @@ fn views_are_stored_at_most_once_per_interval_and_never_if_it_is_zero() {
         stored += machine.pass(store_interval()).persisted().len();
         stored
     };
+
     assert_eq!(count(config()), 3, "at the start, for the first neighbor, and once for all others");
     assert_eq!(count(HyParViewConfig { store_interval: Duration::ZERO, ..config() }), 0);
 }

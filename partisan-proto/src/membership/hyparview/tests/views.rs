@@ -31,6 +31,7 @@ fn the_passive_view_holds_neither_the_node_itself_nor_a_neighbor() {
 fn the_passive_view_is_limited_and_overflows_into_the_address_book() {
     let config = HyParViewConfig { passive_size: 5, remembered: 7, ..config() };
     let mut machine = with_neighbors(config, 1);
+
     for first in (10..250).step_by(10) {
         receive_shuffle(&mut machine, 1, first..first + 10);
         assert!(
@@ -54,6 +55,7 @@ fn joins_and_leaves_of_a_neighbor_are_notified_alternately() {
     let mut machine = new_node(0, config());
     machine.start();
     connect(&mut machine, 1);
+
     let joins = |output: &Output| {
         let joined = |notification: &&Notification| {
             matches!(notification, Notification::MemberJoined { .. })
@@ -65,13 +67,17 @@ fn joins_and_leaves_of_a_neighbor_are_notified_alternately() {
             |notification: &&Notification| matches!(notification, Notification::MemberLeft { .. });
         output.notifications().into_iter().filter(left).count()
     };
+
     let output = receive(&mut machine, 1, request(Priority::Low, 0));
     assert_eq!((joins(&output), leaves(&output)), (1, 0));
+
     let output = receive(&mut machine, 1, request(Priority::High, 0));
     assert_eq!((joins(&output), leaves(&output)), (0, 0), "it is a neighbor already");
+
     let output =
         receive(&mut machine, 1, disconnect(DisconnectReason::Evicted, Bounded::default()));
     assert_eq!((joins(&output), leaves(&output)), (0, 1));
+
     let output = machine.down(instance(&spec(1), INCARNATION));
     assert_eq!((joins(&output), leaves(&output)), (0, 0), "it is not a neighbor");
 }
@@ -83,9 +89,11 @@ fn suspects_are_evicted_first_and_are_not_sampled() {
     (1..=4).for_each(|number| drop(passive.insert(known(number), &Sent::default(), &mut random)));
     passive.suspect(id(2));
     assert!(passive.sample(&mut random, 9, |_| true).iter().all(|known| known.node != id(2)));
+
     let evicted =
         passive.insert(known(5), &Vec::from([id(1)]).into(), &mut random).expect("it was full");
     assert_eq!((evicted.known.node, evicted.suspect), (id(2), true));
+
     let evicted =
         passive.insert(known(6), &Vec::from([id(1)]).into(), &mut random).expect("it was full");
     assert_eq!(evicted.known.node, id(1), "next comes a node that was sent in the shuffle");
@@ -106,6 +114,7 @@ fn the_passive_view_is_sampled_uniformly() {
     let mut random = Random::fork(&[1; 32], "test");
     let mut passive = PassiveView::new(20);
     (1..=20).for_each(|number| drop(passive.insert(known(number), &Sent::default(), &mut random)));
+
     let mut counts = [0_u32; 20];
     for _ in 0..2_000 {
         for known in passive.sample(&mut random, 4, |_| true) {
@@ -113,6 +122,7 @@ fn the_passive_view_is_sampled_uniformly() {
             counts[number - 1] += 1;
         }
     }
+
     // The expected count is 400 for each node. With 19 degrees of freedom, chi-square exceeds 44
     // once in a thousand runs.
     let square = |count: &u32| (f64::from(*count) - 400.0) * (f64::from(*count) - 400.0) / 400.0;
@@ -127,12 +137,14 @@ fn unreachable_nodes_keep_a_quarter_of_the_address_book_and_are_tried_last() {
     (11..=18).for_each(|number| address_book.insert(known(number)));
     assert_eq!((address_book.len(), address_book.unreachable_count()), (8, 2));
     assert_eq!(address_book.take_best().map(|known| known.node), Some(id(18)), "the newest entry");
+
     address_book.insert(known(8));
     assert_eq!(
         address_book.unreachable_count(),
         2,
         "a report of the same incarnation changes nothing"
     );
+
     address_book.on_advertised(id(8), Incarnation(INCARNATION + 1));
     assert_eq!(address_book.unreachable_count(), 1, "a later incarnation means that it restarted");
 }

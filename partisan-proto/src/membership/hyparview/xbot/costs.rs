@@ -92,12 +92,16 @@ mod tests {
         let bounds = Bounds { ttl: TTL, max_len: 8 };
         let mut costs = Costs::default();
         let start = Instant::from_secs(1);
+
         costs.add(node(1), Duration::from_millis(8), start, bounds);
         assert_eq!(costs.get(node(1), start, TTL), Some(8_000));
+
+        // A new sample has a weight of a quarter.
         costs.add(node(1), Duration::from_millis(16), start, bounds);
         assert_eq!(costs.get(node(1), start, TTL), Some(10_000));
         assert!(!costs.is_stale(node(1), start, TTL));
         assert!(costs.is_stale(node(1), start + TTL / 2, TTL));
+
         let late = start + TTL;
         assert_eq!(costs.get(node(1), late, TTL), None);
         costs.add(node(1), Duration::from_millis(2), late, bounds);
@@ -106,6 +110,7 @@ mod tests {
             Some(2_000),
             "an old cost does not count in the average"
         );
+
         costs.add(node(1), Duration::MAX, late, bounds);
         assert!(costs.get(node(1), late, TTL).is_some_and(|cost| cost > 1 << 30));
     }
@@ -117,11 +122,15 @@ mod tests {
             costs.set(node(number), 1, Instant::from_secs(number as u64), 8);
         }
         assert_eq!(costs.len(), 8);
+
         let now = Instant::from_secs(20);
         assert_eq!(costs.get(node(11), now, TTL * 9), None);
         assert_eq!(costs.get(node(12), now, TTL * 9), Some(1));
+
+        // The nodes 17 to 19 remain.
         costs.expire(now, Duration::from_secs(4));
         assert_eq!(costs.len(), 3);
+
         costs.remove(node(19));
         assert_eq!(costs.len(), 2);
     }

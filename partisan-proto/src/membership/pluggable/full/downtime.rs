@@ -166,10 +166,12 @@ mod tests {
         downtime.mark_seen(node(1), at(0));
         downtime.mark_up(node(1));
         assert_eq!(downtime.overdue(DAY, at(1_000_000)), []);
+
         downtime.mark_down(node(1), at(1_000_000));
         downtime.mark_down(node(1), at(1_050_000));
         assert_eq!(downtime.overdue(DAY, at(1_086_399)), []);
         assert_eq!(downtime.overdue(DAY, at(1_086_400)), [node(1)]);
+
         downtime.remove(node(1));
         assert_eq!(downtime.overdue(DAY, at(2_000_000)), []);
     }
@@ -182,6 +184,8 @@ mod tests {
             downtime.mark_up(node(number));
             downtime.mark_down(node(number), at(uptime));
         }
+
+        // The limit is 24 times the uptime, but at least an hour and at most `DAY`.
         assert_eq!(downtime.overdue(DAY, at(30 + 3_599)), []);
         assert_eq!(downtime.overdue(DAY, at(30 + 3_600)), [node(1)]);
         assert_eq!(downtime.overdue(DAY, at(600 + 14_400)), [node(1), node(2)]);
@@ -194,11 +198,13 @@ mod tests {
     fn a_stored_member_is_unconfirmed_until_a_peer_knows_it() {
         let mut downtime = Downtime::default();
         (1..=4).for_each(|number| downtime.add_restored(node(number), at(0)));
+
         downtime.confirm(node(1));
         downtime.mark_up(node(2));
         downtime.mark_seen(node(3), at(5));
         assert_eq!(downtime.unconfirmed(), [node(4)]);
         assert!(downtime.is_restored(node(4)));
+
         downtime.unconfirm_after(DAY, at(86_400));
         assert_eq!(downtime.unconfirmed(), [node(1), node(4)]);
     }
@@ -208,7 +214,9 @@ mod tests {
         let mut downtime = Downtime::default();
         (1..=3).for_each(|number| downtime.mark_seen(node(number), at(number)));
         downtime.mark_up(node(1));
+
         let minute = Duration::from_secs(60);
+        // Node 2 was last seen at 2 s.
         assert_eq!(downtime.longest_down(minute, at(61)), None);
         assert_eq!(downtime.longest_down(minute, at(62)), Some(node(2)));
     }

@@ -212,6 +212,7 @@ impl Full {
         }
     }
 
+    /// Merges a peer's entries, and replies with this node's own where the peer is behind.
     pub(super) fn on_delta(
         &mut self,
         cx: &mut Context<'_>,
@@ -228,6 +229,7 @@ impl Full {
                 session.requested.remove(&entry.node);
             }
         }
+
         self.send_entries(cx, from, &behind);
         self.check_initial_sync(out, from);
     }

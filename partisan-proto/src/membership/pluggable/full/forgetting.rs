@@ -68,17 +68,20 @@ impl Full {
         self.set.is_full() && self.eviction_candidate().is_none()
     }
 
+    /// Drops a member without a tombstone, so that it can return.
     pub(crate) fn forget(&mut self, cx: &Context<'_>, out: &mut Outcomes, node: NodeId) {
         // Never forget the local node, whatever a peer claims about it.
         let Some(entry) = (node != self.me).then(|| self.set.forget_member(node)).flatten() else {
             return;
         };
+
         self.downtime.remove(node);
         self.updates.forget(node);
         // A follower does not dial forgotten members, so it does not record them.
         if !self.is_follower {
             self.forgotten.add(entry, cx.now, self.max_removals);
         }
+
         out.push(Outcome::Forgotten { node });
         out.push(Outcome::Changed);
     }
@@ -120,6 +123,7 @@ impl Full {
         if unconfirmed.is_empty() || peers.is_empty() {
             return;
         }
+
         let peer = peers[self.random.below(peers.len())];
         self.random.shuffle_front(&mut unconfirmed, MAX_SUMMARY);
         self.request_entries(cx, peer, unconfirmed);
@@ -150,6 +154,7 @@ impl Full {
                 dial(cx, instance, spec);
             }
         }
+
         // A peer of version 0.1.0, recognized by its lack of flow control, would reply to an empty
         // entry with its own entry, and the two nodes would loop forever.
         if !nodes.is_empty() && cx.routes.controls_flow(from) {
@@ -238,6 +243,7 @@ impl Full {
         let forgotten = saved.iter().filter(|entry| is_empty_entry(entry)).map(|entry| entry.node);
         let mut forgotten: Vec<NodeId> = forgotten.collect();
         forgotten.sort_unstable();
+
         for entry in
             saved.into_iter().filter(|entry| entry.node != self.me && !is_empty_entry(entry))
         {

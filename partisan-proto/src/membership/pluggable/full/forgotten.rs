@@ -48,6 +48,7 @@ impl Forgotten {
             last_dialed: now,
         };
         self.0.insert(member.entry.node, member);
+
         while self.0.len() > max_len {
             let oldest = self.0.iter().min_by_key(|(_, member)| member.last_listed);
             let Some(oldest) = oldest.map(|(node, _)| *node) else { return };

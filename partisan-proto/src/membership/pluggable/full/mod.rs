@@ -303,6 +303,7 @@ impl Full {
         if peer.is_some_and(|peer| peer.instance.incarnation > removed) {
             return;
         }
+
         let reason = match from == node {
             true => CloseReason::Left,
             false => CloseReason::Removed,
@@ -339,6 +340,7 @@ impl Strategy for Full {
         if !resumes_membership {
             self.joined = cx.me.instance.incarnation;
         }
+
         // Drop a tombstone that would cover the current membership period.
         let removed = match removed < self.joined {
             true => removed,
@@ -405,6 +407,7 @@ impl Strategy for Full {
         let is_dialer = membership.is_some_and(|connection| connection.is_dialled());
         let session = Session { is_dialer, since: cx.now, ..Session::default() };
         self.sessions.insert(node, session);
+
         self.on_session_opened(cx, instance);
         self.send_entries(cx, node, &[self.me]);
         if is_dialer {
@@ -447,6 +450,7 @@ impl Strategy for Full {
             out.push(Outcome::Changed);
         }
         self.forget_dead(cx, out);
+
         // Skip peers that dialed and have not sent their first digest yet. They get a reply to that
         // digest anyway.
         let can_send_digest = |session: &Session| session.is_dialer || session.is_initial_sync_done;
@@ -461,6 +465,7 @@ impl Strategy for Full {
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]) {
         let mut removed = Vec::new();
         for node in nodes.iter().copied().filter(|node| *node != self.me) {
+            // The session may belong to a later incarnation than the entry does.
             let session = cx.routes.peer(node).map(|peer| peer.instance.incarnation);
             if self.set.remove(node, session.unwrap_or_default(), cx.now) {
                 removed.push(node);
@@ -469,6 +474,7 @@ impl Strategy for Full {
         if removed.is_empty() {
             return;
         }
+
         self.send_to_all(cx, &removed);
         for node in removed {
             self.downtime.remove(node);
@@ -489,11 +495,13 @@ impl Strategy for Full {
         for (node, _) in others {
             out.push(Outcome::Left { node });
         }
+
         self.set.clear();
         self.sessions.clear();
         self.updates.clear();
         self.downtime.clear();
         self.forgotten.clear();
+
         self.joined = cx.me.instance.incarnation;
         self.update_own_entry(cx, removed);
         out.push(Outcome::Changed);

@@ -364,10 +364,12 @@ impl MemberSet {
         self.take(node);
     }
 
+    /// Removes a node's record, and updates the digest, the member count and the removals.
     fn take(&mut self, node: NodeId) {
         let Some(record) = self.records.remove(&node) else {
             return;
         };
+
         if record.counted {
             self.digest.entries -= 1;
             self.digest.hash ^= record.hash;
@@ -436,6 +438,7 @@ fn newest<'a>(one: Option<&'a Presence>, other: Option<&'a Presence>) -> Option<
     }
 }
 
+/// Classifies a change to a record by its presence before and after.
 fn effect(before: Option<&Presence>, after: Option<&Presence>) -> Effect {
     match (before, after) {
         (None, Some(_)) => Effect::Joined { again: false },

@@ -64,6 +64,7 @@ fn merged(one: &MemberSet, other: &MemberSet) -> MemberSet {
     all
 }
 
+/// The members' ports, by which the tests tell their specs apart.
 fn ports(set: &MemberSet) -> Vec<u16> {
     let port = |(_, presence): (_, &Presence)| presence.spec.addresses()[0].port;
     let mut ports: Vec<u16> = set.members().map(port).collect();
@@ -134,6 +135,7 @@ fn associative_with_removes() {
     let mut b = a.clone();
     b.remove(node("a"), Incarnation::NONE, Instant::ZERO);
     let c = set_of(&[present("a", 2, 2, 3), tombstone("b", 1)]);
+
     let left = merged(&merged(&a, &b), &c);
     assert_eq!(left, merged(&a, &merged(&b, &c)));
     assert_eq!(left, merged(&merged(&c, &a), &b));
@@ -164,6 +166,7 @@ fn a_member_removed_on_both_sides_is_gone() {
     let mut b = set_of(&[present("x", 2, 1, 2)]);
     a.remove(node("x"), Incarnation::NONE, Instant::ZERO);
     b.remove(node("x"), Incarnation::NONE, Instant::ZERO);
+
     let both = merged(&a, &b);
     assert!(both.is_empty());
     assert_eq!(both.removed(node("x")), Incarnation(2));
@@ -199,6 +202,7 @@ fn a_merge_reports_whether_the_sender_is_behind() {
     let mut set = set_of(&[present("a", 2, 1, 1)]);
     let behind =
         |set: &mut MemberSet, entry: Entry| set.merge(&entry, Instant::ZERO).unwrap().behind;
+
     assert!(behind(&mut set, present("a", 1, 1, 1)));
     assert!(!behind(&mut set, present("a", 2, 1, 1)));
     assert!(!behind(&mut set, present("a", 3, 1, 1)));
@@ -220,7 +224,9 @@ fn a_removal_covers_the_newest_incarnation_seen() {
 fn malformed_entries_are_rejected_and_counted() {
     let mut set = set();
     let wrong_node = Entry { node: node("b"), ..present("a", 1, 1, 1) };
+    // Another node's ID, `joined` of zero (twice), and `joined` after the incarnation.
     let entries = [wrong_node, present("a", 1, 0, 1), present("a", 0, 0, 1), present("a", 1, 2, 1)];
+
     for entry in &entries {
         assert_eq!(set.merge(entry, Instant::ZERO), Err(Rejected::Malformed));
     }
@@ -234,9 +240,11 @@ fn one_member_too_many_is_refused_and_counted() {
     let mut set = MemberSet::new(limits);
     merge_entry(&mut set, &present("a", 1, 1, 1));
     merge_entry(&mut set, &present("b", 1, 1, 2));
+
     let third = present("c", 1, 1, 3);
     assert_eq!(set.merge(&third, Instant::ZERO), Err(Rejected::Full));
     assert_eq!(set.counters().refused, 1);
+
     // Existing members can still be updated, and a member that leaves frees a slot.
     assert_eq!(merge_entry(&mut set, &present("b", 2, 1, 4)), Effect::Joined { again: true });
     merge_entry(&mut set, &tombstone("a", 1));
@@ -247,10 +255,12 @@ fn one_member_too_many_is_refused_and_counted() {
 fn the_oldest_tombstone_is_evicted_first() {
     let limits = Limits { removals: 2, ..LIMITS };
     let mut set = MemberSet::new(limits);
+
     for (second, name) in ["a", "b", "c"].into_iter().enumerate() {
         let now = Instant::from_secs(second as u64);
         set.merge(&tombstone(name, 1), now).unwrap();
     }
+
     assert_eq!(set.removed(node("a")), Incarnation::NONE);
     assert_eq!(set.removed(node("b")), Incarnation(1));
     assert_eq!(set.removed(node("c")), Incarnation(1));
@@ -264,6 +274,8 @@ fn tombstones_leave_the_digest_before_they_expire() {
     let alone = set.digest();
     set.merge(&tombstone("b", 3), Instant::from_secs(10)).unwrap();
     assert_ne!(set.digest(), alone);
+
+    // Counted from 10 s, `LIMITS` spreads the tombstone for 60 s and keeps it for 600 s.
     set.age(Instant::from_secs(69));
     assert_ne!(set.digest(), alone);
     set.age(Instant::from_secs(70));
@@ -271,8 +283,10 @@ fn tombstones_leave_the_digest_before_they_expire() {
     let all =
         |set: &MemberSet| set.summary(NodeId::from_u64(0), NodeId::from_u64(u64::MAX)).count();
     assert_eq!(all(&set), 1);
+
     // The tombstone has left the digest, but still rejects stale updates.
     assert_eq!(merge_entry(&mut set, &present("b", 3, 3, 1)), Effect::Nothing);
+
     assert_eq!(set.age(Instant::from_secs(609)), 0);
     assert_eq!(set.age(Instant::from_secs(610)), 1);
     assert_eq!(set.removed(node("b")), Incarnation::NONE);
@@ -285,6 +299,7 @@ fn a_node_id_collision_is_rejected_and_counted() {
     let mut set = set_of(&[present("a", 1, 1, 1)]);
     let record = set.records.get_mut(&node("a")).unwrap();
     record.presence.as_mut().unwrap().spec = spec_at("other", 1);
+
     let updates = present("a", 9, 9, 1);
     assert_eq!(set.merge(&updates, Instant::ZERO), Err(Rejected::Collision));
     assert_eq!(set.counters().collisions, 1);

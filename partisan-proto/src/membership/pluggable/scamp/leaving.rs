@@ -33,10 +33,12 @@ impl Removals {
         if upto <= self.upto(node) {
             return false;
         }
+
         if let Some((_, learned)) = self.known.insert(node, (upto, now)) {
             self.order.remove(&(learned, node));
         }
         self.order.insert((now, node));
+
         if self.known.len() > self.limit
             && let Some((_, oldest)) = self.order.pop_first()
         {
@@ -174,6 +176,7 @@ impl Scamp {
         let in_view: Vec<NodeId> = in_view.map(|(node, _)| *node).collect();
         let replacement_count = in_view.len().saturating_sub(self.config.copies + 1);
         let mut replacements = self.view.iter().cycle();
+
         for (index, peer) in in_view.into_iter().enumerate() {
             // A peer cannot be its own replacement, so take the next candidate in that case.
             let mut next =

@@ -260,6 +260,7 @@ impl Scamp {
         let entry = self.view.remove(&node)?;
         out.push(Outcome::Left { node });
         out.push(Outcome::Changed);
+
         if !self.has_me_in_view(node) || reason != CloseReason::NotWanted {
             out.push(Outcome::Release { node, reason });
         } else {
@@ -268,6 +269,7 @@ impl Scamp {
         Some(entry)
     }
 
+    /// Handles a peer's report of whether it has this node in its view.
     fn on_holds(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, from: NodeId, holds: bool) {
         let now = cx.now;
         let Some(session) = self.sessions.get_mut(&from) else {
@@ -298,9 +300,11 @@ impl Strategy for Scamp {
         }
         // The local tombstone must not cover the current period.
         self.ended = self.ended.min(Incarnation(self.joined.0.saturating_sub(1)));
+
         self.last_heartbeat = cx.now;
         self.last_subscribed = cx.now;
         self.removals.start(cx.now);
+
         for (node, entry) in self.view.iter_mut() {
             entry.since = cx.now;
             entry.last_seen = cx.now;
@@ -452,6 +456,7 @@ impl Strategy for Scamp {
         self.sessions.clear();
         self.removals.clear();
         self.lost_nodes = LostNodes::default();
+
         self.me.incarnation = cx.me.instance.incarnation;
         self.joined = cx.me.instance.incarnation;
         // The local tombstone must not cover the new membership period.

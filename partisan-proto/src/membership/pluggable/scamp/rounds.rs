@@ -99,6 +99,7 @@ impl Scamp {
                 entry.last_seen = now;
             }
         }
+
         let dead = self.view.iter();
         let dead = dead.filter(|(_, entry)| now.since(entry.last_seen) >= self.config.dead_after);
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
@@ -117,6 +118,7 @@ impl Scamp {
         if lease.is_zero() {
             return;
         }
+
         let expired = self.view.iter().filter(|(_, entry)| cx.now.since(entry.since) >= lease);
         let expired: Vec<NodeId> = expired.map(|(node, _)| *node).collect();
         for node in expired {

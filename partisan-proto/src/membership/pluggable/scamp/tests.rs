@@ -79,13 +79,16 @@ fn names(machine: &Machine<Pluggable>) -> Vec<alloc::string::String> {
 fn a_joining_node_subscribes_through_its_contact_and_adds_it_to_its_view() {
     let mut machine = v2();
     let contact = spec_at("k", 2);
+
     machine.command(1, Command::Join(Contact::at(contact.addresses()[0].clone())));
     let output = machine.up(&contact, 1, membership(2), Some(ContactId(0)));
+
     let node = introduce(&machine.me.spec.clone(), 10);
     let subscribe = ScampMessage::Subscribe { node, hops: 0, renewed: false };
     let expected = [(membership(2), ScampMessage::Holds(true)), (membership(2), subscribe)];
     assert_eq!(sent(&output), expected);
     assert_eq!(names(&machine), ["k", "m"]);
+
     let output = machine.receive(instance(&contact, 1), scamp(ScampMessage::Subscribed));
     let ended = crate::Notification::JoinEnded { result: Ok(contact.id()) };
     assert!(output.notifications().contains(&&ended));
@@ -132,12 +135,15 @@ fn a_contact_forwards_one_copy_per_view_entry_plus_c_extra() {
     }
     let joiner = spec_at("n", 9);
     machine.up(&joiner, 1, membership(9), None);
+
     let node = introduce(&joiner, 1);
     let subscribe = ScampMessage::Subscribe { node: node.clone(), hops: 0, renewed: false };
     let output = machine.receive(instance(&joiner, 1), scamp(subscribe));
+
     let copy = ScampMessage::Forward { node, hops: 0 };
     let copies = sent(&output).into_iter().filter(|(_, message)| *message == copy);
     let copies: Vec<_> = copies.map(|(to, _)| to).collect();
+    // The view has four nodes, and c is 5 by default.
     assert_eq!(copies.len(), 4 + 5);
     assert!((2..6).all(|port| copies.contains(&membership(port))));
     assert!(sent(&output).contains(&(membership(9), ScampMessage::Subscribed)));
@@ -152,6 +158,7 @@ fn a_copy_is_kept_with_the_probability_of_the_paper() {
         add_view_peer(&mut machine, &alloc::format!("p{port}"), port);
     }
     let from = instance(&spec_at("p2", 2), 1);
+
     for round in 0..rounds {
         let subscriber = spec_at(&alloc::format!("s{round}"), 100 + round);
         let node = introduce(&subscriber, 1);
@@ -164,6 +171,7 @@ fn a_copy_is_kept_with_the_probability_of_the_paper() {
             assert_eq!(sent(&output).len(), 1, "the copy is forwarded to one peer");
         }
     }
+
     // A quarter of 600 is expected, with a tolerance of four standard deviations.
     assert!((107..=193).contains(&kept), "{kept} of {rounds}");
 }
@@ -172,6 +180,7 @@ fn a_copy_is_kept_with_the_probability_of_the_paper() {
 fn the_view_contains_neither_the_local_node_nor_duplicates() {
     let mut machine = v2();
     let peer = add_view_peer(&mut machine, "p", 2);
+
     let own = introduce(&machine.me.spec.clone(), 10);
     for node in [own, introduce(&peer, 1)] {
         machine.receive(instance(&peer, 1), scamp(ScampMessage::Forward { node, hops: 9_999 }));
@@ -186,6 +195,7 @@ fn a_node_of_the_in_view_is_a_neighbor_and_not_a_member() {
     assert_eq!(names(&machine), ["m"]);
     assert_eq!(machine.manager.views().passive, [holder.id()]);
     assert!(machine.neighbors.contains(holder.id()));
+
     machine.receive(instance(&holder, 1), scamp(ScampMessage::Holds(false)));
     assert!(!machine.neighbors.contains(holder.id()));
 }
@@ -201,11 +211,14 @@ fn a_leaving_node_names_replacements_to_all_but_c_plus_one_of_its_in_view() {
             for holder in 0..holders {
                 add_in_view_peer(&mut machine, &alloc::format!("h{holder}"), 200 + holder);
             }
+
             let output = machine.command(1, Command::Leave);
+
             let messages = sent(&output);
             let replaced = |m: &&(_, ScampMessage)| matches!(m.1, ScampMessage::Replace { .. });
             let replaced = messages.iter().filter(replaced).count();
             let gone = messages.iter().filter(|(_, m)| *m == ScampMessage::Gone).count();
+            // c + 1 is 6 by default.
             let expected =
                 if replacements == 0 { 0 } else { usize::from(holders).saturating_sub(6) };
             assert_eq!((replaced, gone), (expected, usize::from(holders) - expected));
@@ -229,10 +242,13 @@ fn a_removal_is_forwarded_once_and_blocks_the_removed_incarnation() {
     let b = add_view_peer(&mut machine, "b", 3);
     let gone = spec_at("g", 9);
     let remove = ScampMessage::Remove { node: gone.id(), upto: Incarnation(5) };
+
     let first = machine.receive(instance(&a, 1), scamp(remove.clone()));
     assert_eq!(sent(&first), [(membership(3), remove.clone())]);
+
     let second = machine.receive(instance(&b, 1), scamp(remove));
     assert!(sent(&second).is_empty());
+
     for (incarnation, is_member) in [(5, false), (6, true)] {
         let node = introduce(&gone, incarnation);
         machine.receive(instance(&a, 1), scamp(ScampMessage::Forward { node, hops: 9_999 }));
@@ -244,9 +260,11 @@ fn a_removal_is_forwarded_once_and_blocks_the_removed_incarnation() {
 fn a_removed_node_continues_alone_with_a_new_incarnation() {
     let mut machine = v2();
     let peer = add_view_peer(&mut machine, "p", 2);
+
     let node = machine.me.instance.node;
     let remove = ScampMessage::Remove { node, upto: Incarnation(10) };
     machine.receive(instance(&peer, 1), scamp(remove));
+
     assert_eq!(names(&machine), ["m"]);
     assert_eq!(machine.me.instance.incarnation, Incarnation(11));
 }
@@ -292,9 +310,12 @@ fn a_subscription_is_renewed_before_its_lease_ends_and_dropped_after_it() {
     let mut machine = machine(StrategyConfig::ScampV2(config), None);
     add_view_peer(&mut machine, "p", 2);
     add_view_peer(&mut machine, "q", 3);
+
     let at = subscribes_at(&mut machine, true).unwrap();
     assert!((50..=60).contains(&at), "{at}");
+
     machine.pass(Duration::from_secs(20));
+    // The members include the local node.
     assert_eq!(machine.manager.members().len(), 2, "the last node of the view is never dropped");
 }
 
@@ -302,9 +323,11 @@ fn a_subscription_is_renewed_before_its_lease_ends_and_dropped_after_it() {
 fn an_unreachable_node_leaves_the_view_and_is_dialed_later() {
     let mut machine = v2();
     let peer = add_view_peer(&mut machine, "p", 2);
+
     machine.down(instance(&peer, 1));
     machine.pass(Duration::from_secs(60));
     assert_eq!(names(&machine), ["m", "p"]);
+
     let output = machine.pass(Duration::from_secs(40));
     assert_eq!(names(&machine), ["m"]);
     assert!(output.changes.iter().any(|change| matches!(change, Change::Probe { .. })));
@@ -317,9 +340,12 @@ fn the_size_of_the_view_is_limited_and_refusals_are_counted() {
     for port in 2..4 {
         add_view_peer(&mut machine, &alloc::format!("p{port}"), port);
     }
+
     let third = spec_at("t", 9);
     machine.command(1, Command::Join(Contact::at(third.addresses()[0].clone())));
     machine.up(&third, 1, membership(9), Some(ContactId(0)));
+
+    // The local node and the two in its view.
     assert_eq!(machine.manager.members().len(), 3);
     assert_eq!(machine.manager.counters().refused, 1);
 }
@@ -333,8 +359,10 @@ fn a_restart_restores_the_view_and_the_removals() {
     first.command(1, Command::Remove(gone.id()));
     let output = first.fire(Timer::News);
     let stored = Snapshot::decode(output.persisted()[0]).unwrap();
+
     let mut second = machine(StrategyConfig::ScampV2(no_indirection()), Some(stored));
     assert_eq!(names(&second), ["m", "p"]);
+
     let knock = Change::Knock {
         connection: membership(3),
         instance: instance(&gone, 1),
@@ -352,6 +380,7 @@ fn update_members_joins_only_if_no_member_is_known() {
     let specs = |name| alloc::vec![(*spec_at(name, 5)).clone()];
     let output = machine.command(1, Command::UpdateMembers(specs("c")));
     assert!(output.changes.iter().any(|change| matches!(change, Change::DialContact { .. })));
+
     add_view_peer(&mut machine, "p", 2);
     let output = machine.command(2, Command::UpdateMembers(specs("d")));
     assert!(output.changes.is_empty());
@@ -368,9 +397,12 @@ fn only_a_node_without_a_snapshot_survives_the_removal_of_a_later_incarnation() 
         assert!(machine.me.instance.incarnation > Incarnation(upto));
         names(&machine).len() > 1
     };
+
     let name = spec_at("m", 1).name().clone();
     let incarnation = Incarnation(9);
     let old_copy = Snapshot { name, incarnation, joined: incarnation, entries: Vec::new() };
+
+    // The node runs as incarnation 10.
     assert!(keeps_members(None, 30));
     assert!(!keeps_members(None, 10), "this incarnation was removed");
     assert!(!keeps_members(Some(old_copy), 30));

@@ -40,6 +40,7 @@ fn check_stored(output: &Output) {
 #[test]
 fn forged_entries_do_not_exceed_the_limits() {
     let (mut machine, faulty_peer) = with_faulty_peer();
+
     for round in 0..40u64 {
         let present = (0..40).map(|i| {
             let spec = spec_at(&alloc::format!("ghost-{round}-{i}"), 100 + i);
@@ -53,6 +54,7 @@ fn forged_entries_do_not_exceed_the_limits() {
         }
         check(&machine);
     }
+
     let output = machine.pass(Duration::from_secs(1));
     check_stored(&output);
     assert_eq!(machine.names().len(), MEMBERS);
@@ -64,6 +66,7 @@ fn a_forged_member_with_the_max_incarnation_can_be_removed() {
     let ghost = spec_at("ghost", 9);
     machine.receive(faulty_peer, delta(&[entry_of(&ghost, MAX_INCARNATION, MAX_INCARNATION)]));
     assert_eq!(machine.names(), ["ghost", "liar", "m"]);
+
     machine.command(1, Command::Remove(ghost.id()));
     machine.receive(faulty_peer, delta(&[entry_of(&ghost, MAX_INCARNATION, MAX_INCARNATION)]));
     assert_eq!(machine.names(), ["liar", "m"]);
@@ -73,6 +76,7 @@ fn a_forged_member_with_the_max_incarnation_can_be_removed() {
 fn a_node_removed_up_to_the_max_incarnation_continues_alone() {
     let (mut machine, faulty_peer) = with_faulty_peer();
     let own = machine.me.instance.node;
+
     for upto in [MAX_INCARNATION - 1, MAX_INCARNATION, MAX_INCARNATION] {
         let output = machine.receive(faulty_peer, delta(&[removal(own, upto)]));
         assert_eq!(output.persisted().len(), 1);
@@ -81,6 +85,7 @@ fn a_node_removed_up_to_the_max_incarnation_continues_alone() {
         assert_eq!(machine.names(), ["m"]);
         machine.up(&spec_at("liar", 2), 1, ConnectionId::accepted(2), None);
     }
+
     check_stored(&machine.command(2, Command::Leave));
     check(&machine);
 }
@@ -91,6 +96,7 @@ fn a_refusal_does_not_restart_a_node_at_the_max_incarnation() {
     let refusal = Refusal::Removed(Incarnation::MAX);
     let first = machine.change(Change::Outdated { refusal });
     assert!(first.changes.iter().any(|change| matches!(change, Change::Reborn { .. })));
+
     for refusal in [refusal, Refusal::StaleIncarnation(Incarnation::MAX)] {
         let again = machine.change(Change::Outdated { refusal });
         assert!(again.changes.is_empty(), "{:?}", again.changes);
@@ -103,9 +109,11 @@ fn forged_removals_drop_every_member_except_the_local_node() {
     for port in 3..9 {
         member(&mut machine, &alloc::format!("x{port}"), port);
     }
+
     let members = machine.manager.members().into_iter().map(|member| member.spec.id());
     let all: Vec<_> = members.map(|node| removal(node, MAX_INCARNATION)).collect();
     check_stored(&machine.receive(faulty_peer, delta(&all)));
+
     assert_eq!(machine.names(), ["m"]);
     check(&machine);
 }
@@ -116,11 +124,13 @@ fn a_spec_is_accepted_only_for_its_own_name() {
     let own = machine.me.spec.clone();
     let x = spec_at("x", 3);
     let y = spec_at("y", 4);
+
     let mismatched =
         |node, spec: &Arc<NodeSpec>| Entry { node, ..entry_of(spec, MAX_INCARNATION, 1) };
     let forged = [mismatched(x.id(), &y), mismatched(own.id(), &y), mismatched(y.id(), &own)];
     machine.receive(faulty_peer, delta(&forged));
     assert_eq!(machine.names(), ["liar", "m"]);
+
     let impostor = entry_of(&spec_at("m", 9), MAX_INCARNATION, MAX_INCARNATION);
     let output = machine.receive(faulty_peer, delta(&[impostor]));
     let is_duplicate_name =
@@ -144,11 +154,14 @@ fn pending_entry_requests_are_bounded_under_an_endless_summary() {
         let last = NodeId::from_u64(last);
         ControlMessage::Gossip(Gossip::Summary(Summary { first, last, entries }))
     };
+
     for round in 1..50 {
         machine.receive(faulty_peer, chunk(round * 1_000, round * 1_000 + 999, 900));
     }
     machine.receive(faulty_peer, chunk(u64::MAX - 9, u64::MAX, 0));
     assert!(!machine.manager.strategy.is_synced(faulty_peer.node));
+
+    // Only as many entries were requested as the set can hold, so these complete the sync.
     let asked = (1_000..).take(MEMBERS + REMOVALS);
     let answer: Vec<_> = asked.map(|node| removal(NodeId::from_u64(node), 1)).collect();
     machine.receive(faulty_peer, delta(&answer));

@@ -40,13 +40,16 @@ fn unknown_entry(node: NodeId) -> Entry {
 fn a_forgotten_member_listed_by_a_peer_is_dialed_but_not_restored() {
     let (mut machine, a, x) = with_forgotten();
     machine.now += Duration::from_secs(61);
+
     let output = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     assert_eq!(probes(&output), [x.node]);
     assert_eq!(sent_entries(&output, A), [unknown_entry(x.node)]);
     assert!(output.notifications().is_empty());
+
     let again = machine.receive(instance(&a, 1), delta(&[x]));
     assert_eq!(probes(&again), [], "it was dialed a moment ago");
     assert_eq!(machine.names(), ["a", "m"]);
+
     // A later incarnation shows that the member is alive.
     machine.receive(instance(&a, 1), delta(&[entry_of(&spec_at("x", 3), 6, 4)]));
     assert_eq!(machine.names(), ["a", "m", "x"]);
@@ -57,6 +60,7 @@ fn a_forgotten_member_listed_by_a_peer_is_dialed_but_not_restored() {
 fn dials_of_a_forgotten_member_alternate_between_known_and_reported_address() {
     let (mut machine, a, x) = with_forgotten();
     let earlier = entry_of(&spec_at("x", 9), 3, 3);
+
     let mut dialed = Vec::new();
     for _ in 0..4 {
         let now = machine.pass(Duration::from_secs(60));
@@ -67,6 +71,7 @@ fn dials_of_a_forgotten_member_alternate_between_known_and_reported_address() {
             }
         }
     }
+
     // Each is an incarnation and a port.
     let known = (5, 3);
     let reported = (3, 9);
@@ -79,6 +84,7 @@ fn dials_of_a_forgotten_member_alternate_between_known_and_reported_address() {
 #[test]
 fn a_v0_1_0_peer_gets_no_reply_about_forgotten_members() {
     let (mut machine, a, x) = with_forgotten();
+    // The peer announces no features.
     let channels = vec![vec![Some(A)], vec![None]].into();
     let instance = instance(&a, 1);
     let epoch = Epoch(1);
@@ -87,6 +93,7 @@ fn a_v0_1_0_peer_gets_no_reply_about_forgotten_members() {
     let anchor = A;
     let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
     machine.routes.up(routes, 0);
+
     let output = machine.receive(instance, delta(&[x]));
     assert!(output.sent().is_empty());
 }
@@ -96,6 +103,7 @@ fn a_forgotten_member_is_restored_when_it_sends_its_own_entry() {
     let (mut machine, _, x) = with_forgotten();
     let spec = spec_at("x", 3);
     machine.up(&spec, 5, ConnectionId::dialled(3), None);
+
     let output = machine.receive(instance(&spec, 5), delta(&[x]));
     let joined = |note: &&Notification| matches!(note, Notification::MemberJoined { .. });
     assert_eq!(output.notifications().into_iter().filter(joined).count(), 1);
@@ -106,6 +114,7 @@ fn a_forgotten_member_is_restored_when_it_sends_its_own_entry() {
 fn a_removal_applies_to_forgotten_members_too() {
     let (mut machine, a, x) = with_forgotten();
     machine.receive(instance(&a, 1), delta(&[removal(x.node, 5)]));
+
     let request_session = Change::Knock {
         connection: ConnectionId::accepted(9),
         instance: instance(&spec_at("x", 3), 5),
@@ -126,10 +135,13 @@ fn v0_1_0_reads_stored_forgotten_members_as_members() {
         let Saved { joined, entries } = machine.manager.strategy.saved();
         Snapshot { name: machine.me.spec.name().clone(), incarnation: joined, joined, entries }
     });
+
     let mut again = self::machine("m", 1, 11, config(), Some(stored.clone()));
     let output = again.start();
     assert_eq!(again.names(), ["a", "m"]);
     assert!(output.notifications().is_empty());
+
+    // Version 0.1.0 merges every stored entry into its member set.
     let lifetime = Duration::from_secs(60);
     let limits = Limits { members: 100, removals: 100, spread: lifetime, memory: lifetime };
     let mut released = MemberSet::new(limits);
@@ -146,9 +158,11 @@ fn a_member_that_a_peer_does_not_know_is_forgotten_if_it_has_been_down_for_a_whi
     let b = member(&mut machine, "b", 4);
     let x = entry_of(&spec_at("x", 3), 5, 4);
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
+
     let unknown = delta(&[unknown_entry(x.node), unknown_entry(b.id())]);
     machine.receive(instance(&a, 1), unknown.clone());
     assert_eq!(machine.names(), ["a", "b", "m", "x"], "it may be about to connect");
+
     machine.pass(Duration::from_secs(61));
     let output = machine.receive(instance(&a, 1), unknown);
     assert_eq!(machine.names(), ["a", "b", "m"]);
@@ -185,9 +199,11 @@ fn has_request_for(output: &Output, node: NodeId) -> bool {
 fn stored_members_are_not_gossiped_until_confirmed() {
     let x = entry_of(&spec_at("x", 3), 5, 4);
     let (mut machine, a) = restarted_with(&x);
+
     let output = machine.receive(instance(&a, 1), summary(&[]));
     assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
     assert!(has_request_for(&output, x.node));
+
     // The peer confirms the member.
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     let output = machine.receive(instance(&a, 1), summary(&[]));
@@ -198,10 +214,12 @@ fn stored_members_are_not_gossiped_until_confirmed() {
 fn only_the_current_incarnation_of_a_returning_stored_member_is_gossiped() {
     let x = entry_of(&spec_at("x", 3), 5, 4);
     let (mut machine, a) = restarted_with(&x);
+
     // `x` connects with a later incarnation, so it may have left and rejoined.
     machine.up(&spec_at("x", 3), 7, ConnectionId::dialled(3), None);
     let output = machine.receive(instance(&a, 1), summary(&[]));
     assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
+
     let present = entry_of(&spec_at("x", 3), 7, 7);
     machine.receive(instance(&spec_at("x", 3), 7), delta(core::slice::from_ref(&present)));
     let output = machine.receive(instance(&a, 1), summary(&[]));
@@ -217,13 +235,16 @@ fn an_earlier_incarnation_from_a_peer_replaces_an_unconfirmed_one() {
     let removed = Incarnation::NONE;
     let present = Incarnation(3);
     let known = SummaryEntry { node, hash: 7, removed, present };
+
     let output = machine.receive(instance(&a, 1), summary(&[known]));
     assert!(has_request_for(&output, x.node));
     assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
+
     let output = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     assert!(sent_entries(&output, A).is_empty(), "this node knows nothing newer");
     let output = machine.receive(instance(&a, 1), summary(&[]));
     assert!(sent_entries(&output, A).contains(&x));
+
     // A confirmed member is not replaced by an earlier incarnation.
     machine.receive(instance(&a, 1), delta(&[entry_of(&spec_at("x", 3), 2, 2)]));
     let output = machine.receive(instance(&a, 1), summary(&[]));

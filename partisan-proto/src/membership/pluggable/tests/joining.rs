@@ -51,11 +51,14 @@ fn exchange(machine: &mut Machine<Pluggable>, spec: &Arc<NodeSpec>) -> Output {
 fn a_join_replies_immediately_and_completes_when_the_state_is_merged() {
     let mut machine = started();
     let a = spec_at("a", 2);
+
     let output = machine.command(1, Join(contact(&a)));
     assert_eq!(output.replies(), [done(1)]);
+
     let id = dialed_contacts(&output)[0];
     let up = machine.up(&a, 1, MEMBERSHIP, Some(id));
     assert!(up.notifications().is_empty());
+
     let end = exchange(&mut machine, &a);
     let result = Ok(a.id());
     let ended = Notification::JoinEnded { result };
@@ -75,6 +78,7 @@ fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
             _ => None,
         });
         let (contact, failures) = dial.expect("no further dial");
+        // The first redial is immediate.
         assert_eq!(failures, if lost == 0 { 0 } else { lost - 1 });
         machine.up(&a, 1, MEMBERSHIP, Some(contact));
         output = machine.down(instance(&a, 1));
@@ -87,7 +91,9 @@ fn a_contact_with_another_manager_is_dialed_again() {
     let a = spec_at("a", 2);
     let contact = dialed_contacts(&machine.command(1, sync(&a)))[0];
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
+
     let end = machine.down_for(instance(&a, 1), CloseReason::OTHER_MANAGER);
+
     assert!(end.replies().is_empty());
     assert_eq!(dialed_contacts(&end).len(), 1);
     let last = Some(JoinError::Closed(CloseReason::OTHER_MANAGER));
@@ -101,9 +107,11 @@ fn a_join_is_persisted_before_it_is_reported() {
     // Trigger a write now, so that the next one would normally be delayed.
     member(&mut machine, "b", 3);
     machine.receive(instance(&spec_at("b", 3), 1), delta(&[entry_of(&spec_at("c", 4), 1, 1)]));
+
     let contact = dialed_contacts(&machine.command(1, Join(contact(&a))))[0];
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = exchange(&mut machine, &a);
+
     let stored = end.actions.iter().position(|action| match action {
         Action::Persist(bytes) => {
             let entries = Snapshot::decode(bytes).unwrap().entries;
@@ -124,6 +132,8 @@ fn the_dialer_sends_its_own_entry_and_its_digest() {
     let output = machine.up(&a, 1, MEMBERSHIP, None);
     assert_eq!(sent_entries(&output, MEMBERSHIP), [entry_of(&machine.me.spec, 10, 10)]);
     assert_eq!(digests(&output), 1);
+
+    // The acceptor sends no digest.
     let output = machine.up(&spec_at("b", 3), 1, ConnectionId::accepted(3), None);
     assert_eq!(digests(&output), 0);
     assert_eq!(output.sent().len(), 1);
@@ -135,6 +145,7 @@ fn a_join_of_the_node_itself_is_refused_by_name_and_by_address() {
     let by_name = contact(&spec_at("m", 77));
     let output = machine.command(1, Join(by_name));
     assert_eq!(output.replies(), [failed(1, CommandError::SelfJoin)]);
+
     let address = machine.me.spec.addresses()[0].clone();
     let output = machine.command(2, Join(Contact::at(address)));
     assert_eq!(output.replies(), [failed(2, CommandError::SelfJoin)]);
@@ -158,10 +169,12 @@ fn too_many_joins_are_refused_and_the_same_target_counts_once() {
         machine.command(ticket, Join(contact(&spec_at("a", 2))));
         machine.command(ticket, Join(contact(&spec_at("b", 3))));
     }
+
     let output = machine.command(9, Join(contact(&spec_at("c", 4))));
     let limit = 2;
     let refused = failed(9, CommandError::TooManyJoins { limit });
     assert_eq!(output.replies()[0], refused);
+
     // The limit also applies to pending `SyncJoin` commands.
     machine.command(3, sync(&spec_at("a", 2)));
     machine.command(4, sync(&spec_at("a", 2)));
@@ -173,6 +186,7 @@ fn too_many_joins_are_refused_and_the_same_target_counts_once() {
 fn joining_a_member_again_changes_nothing() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
+
     let output = machine.command(1, Join(contact(&a)));
     assert_eq!(output.replies(), [done(1)]);
     let result = Ok(a.id());
@@ -185,6 +199,7 @@ fn refusals_do_not_cancel_a_join() {
     let mut machine = started();
     let output = machine.command(1, Join(contact(&spec_at("a", 2))));
     let id = dialed_contacts(&output)[0];
+
     for refusal in [
         Refusal::Cluster,
         Refusal::Secret,
@@ -210,7 +225,9 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
     let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     assert!(output.replies().is_empty());
+
     let contact = Some(dialed_contacts(&output)[0]);
+    // The session begins with a lane missing.
     machine.route(instance(&a, 1), MEMBERSHIP, false);
     machine.change(Change::PeerUp {
         instance: instance(&a, 1),
@@ -219,6 +236,7 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
         contact,
     });
     assert!(exchange(&mut machine, &a).replies().is_empty());
+
     let output = machine.change(Change::FullyConnected { node: a.id() });
     assert_eq!(output.replies(), [joined(1, &a)]);
     assert!(machine.timers.due(Timer::EndJoin(Ticket(1))).is_none());
@@ -230,8 +248,10 @@ fn a_sync_join_fully_connected_before_it_is_merged_waits_for_the_merge() {
     let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     machine.up(&a, 1, MEMBERSHIP, Some(dialed_contacts(&output)[0]));
+
     let output = machine.change(Change::FullyConnected { node: a.id() });
     assert!(output.replies().is_empty());
+
     assert_eq!(exchange(&mut machine, &a).replies(), [joined(1, &a)]);
 }
 
@@ -253,6 +273,7 @@ fn all_sync_joins_of_one_contact_are_answered() {
         let output = machine.command(ticket, sync(&a));
         assert!(dialed_contacts(&output).is_empty());
     }
+
     machine.up(&a, 1, MEMBERSHIP, Some(dialed_contacts(&output)[0]));
     let replies = exchange(&mut machine, &a).replies();
     assert_eq!(replies, [joined(1, &a), joined(2, &a), joined(3, &a)]);
@@ -266,10 +287,12 @@ fn a_sync_join_times_out_with_the_last_failure_and_the_join_continues() {
     let contact = dialed_contacts(&output)[0];
     let error = DialError::Open(OpenError::Refused);
     machine.change(Change::ContactFailed { contact, error });
+
     let output = machine.pass(DEADLINE);
     let last = Some(JoinError::Open(OpenError::Refused));
     let late = failed(1, CommandError::JoinTimeout { last });
     assert_eq!(output.replies(), [late]);
+
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let output = exchange(&mut machine, &a);
     let result = Ok(a.id());
@@ -285,12 +308,16 @@ fn a_contact_lost_before_the_merge_is_dialed_again() {
     let output = machine.command(1, Join(contact(&a)));
     let first = dialed_contacts(&output)[0];
     machine.up(&a, 1, MEMBERSHIP, Some(first));
+
     let second = dialed_contacts(&machine.down(instance(&a, 1)));
     assert_eq!(second.len(), 1);
     assert_ne!(second[0], first);
+
     machine.up(&a, 1, MEMBERSHIP, Some(second[0]));
     exchange(&mut machine, &a);
     assert_eq!(machine.names(), ["a", "m"]);
+
+    // The join has completed, so a further loss dials no contact.
     assert!(dialed_contacts(&machine.down(instance(&a, 1))).is_empty());
 }
 
@@ -302,10 +329,12 @@ fn a_join_completes_when_the_contact_is_a_connected_member() {
     other.name = None;
     machine.up(&a, 1, MEMBERSHIP, None);
     exchange(&mut machine, &a);
+
     let output = machine.command(1, Join(other));
     let contact = dialed_contacts(&output)[0];
     let node = a.id();
     let output = machine.change(Change::ContactReached { contact, node });
+
     let result = Ok(node);
     assert_eq!(output.notifications(), [&Notification::JoinEnded { result }]);
 }
@@ -317,7 +346,9 @@ fn removing_a_non_member_cancels_the_joins_to_it() {
     let b = spec_at("b", 3);
     let to_a = dialed_contacts(&machine.command(1, sync(&a)))[0];
     machine.command(2, sync(&b));
+
     let output = machine.command(3, Remove(a.id()));
+
     let contact = to_a;
     assert_eq!(output.changes, [Change::DropContact { contact }]);
     let cancelled = failed(1, CommandError::Join(JoinError::Cancelled));
@@ -329,8 +360,10 @@ fn removing_a_non_member_cancels_the_joins_to_it() {
 fn shutdown_fails_pending_commands_and_cancels_joins() {
     let mut machine = started();
     let contact = dialed_contacts(&machine.command(1, sync(&spec_at("a", 2))))[0];
+
     machine.me.stopping = true;
     let output = machine.change(Change::Stopping);
+
     assert_eq!(output.replies(), [failed(1, CommandError::Stopping)]);
     assert_eq!(output.changes, [Change::DropContact { contact }]);
     let result = Err(JoinError::Cancelled);
@@ -343,6 +376,7 @@ fn a_connected_member_is_a_neighbor_during_its_session() {
     let a = member(&mut machine, "a", 2);
     let up = Change::NeighborUp { instance: instance(&a, 1) };
     assert!(machine.neighbors.contains(a.id()));
+
     let output = machine.down(instance(&a, 1));
     assert_eq!(output.overlay, [Change::NeighborDown { node: a.id() }]);
     assert_eq!(machine.up(&a, 1, ConnectionId::accepted(9), None).overlay, [up]);

@@ -56,6 +56,7 @@ fn admitted() -> Change {
 fn a_new_node_starts_as_the_only_member_and_stores_that() {
     let mut machine = machine("m", 1, 10, config(), None);
     let output = machine.start();
+
     assert_eq!(machine.names(), ["m"]);
     let snapshot = stored(&output);
     assert_eq!(snapshot.incarnation, Incarnation(10));
@@ -68,10 +69,12 @@ fn a_new_node_starts_as_the_only_member_and_stores_that() {
 fn the_first_gossip_round_is_within_one_interval_and_later_ones_are_periodic() {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
+    // Counts the rounds: each makes one `Verify`. The interval is 10 s.
     let verified = |output: Output| {
         let verify = |change: &&Change| **change == Change::Verify;
         output.changes.iter().filter(verify).count()
     };
+
     assert_eq!(verified(machine.pass(Duration::from_secs(10))), 1);
     assert_eq!(verified(machine.pass(Duration::from_secs(100))), 10);
 }
@@ -81,7 +84,9 @@ fn a_restarted_node_resumes_its_membership_and_dials_stored_members() {
     let other = spec_at("other", 2);
     let snapshot = snapshot_with(vec![entry_of(&other, 3, 3)]);
     let mut machine = machine("m", 1, 10, config(), Some(snapshot));
+
     let output = machine.start();
+
     assert_eq!(machine.names(), ["m", "other"]);
     let kept = Change::Keep { instance: instance(&other, 3), spec: other.clone(), patient: false };
     assert_eq!(output.changes, [kept]);
@@ -93,6 +98,7 @@ fn a_restarted_node_resumes_its_membership_and_dials_stored_members() {
 
 #[test]
 fn an_incarnation_that_is_not_later_than_the_stored_one_is_raised_above_it() {
+    // The stored incarnation is 8.
     for given in [3, 8] {
         let mut machine = machine("m", 1, given, config(), Some(snapshot_with(vec![])));
         machine.start();
@@ -105,6 +111,7 @@ fn an_incarnation_that_is_not_later_than_the_stored_one_is_raised_above_it() {
 #[test]
 fn a_removed_node_does_not_resume_its_membership_after_a_restart() {
     let own = spec_at("m", 1).id();
+    // The stored membership began with incarnation 5, which this removal covers.
     let snapshot = snapshot_with(vec![removal(own, 6)]);
     let mut machine = machine("m", 1, 10, config(), Some(snapshot));
     let output = machine.start();
@@ -127,6 +134,7 @@ fn stored_members_are_restored_after_a_restart() {
     let b = spec_at("b", 3);
     let output = first.receive(instance(&a, 1), delta(&[entry_of(&b, 1, 1)]));
     let snapshot = stored(&output);
+
     let mut second = machine("m", 1, 11, config(), Some(snapshot));
     second.start();
     assert_eq!(second.names(), ["a", "b", "m"]);
@@ -136,6 +144,7 @@ fn stored_members_are_restored_after_a_restart() {
 fn consecutive_changes_are_batched_into_one_write() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
+
     let mut writes = 0;
     for port in 10..60 {
         let spec = spec_at(&alloc::format!("x{port}"), port);
@@ -143,9 +152,11 @@ fn consecutive_changes_are_batched_into_one_write() {
         writes += output.persisted().len();
     }
     assert_eq!(writes, 1);
+
     let later = machine.pass(Duration::from_millis(100));
     assert_eq!(stored(&later).entries.len(), 52, "51 members, and this node's addresses");
     assert_eq!(later.persisted().len(), 1);
+
     let rest = machine.pass(Duration::from_secs(60));
     assert_eq!(rest.persisted().len(), 0);
 }
@@ -163,12 +174,15 @@ fn a_removed_or_outdated_incarnation_is_refused_and_a_later_one_admitted() {
     let b = member(&mut machine, "b", 3);
     let update = [removal(a.id(), 4), entry_of(&b, 7, 7)];
     machine.receive(instance(&b, 1), delta(&update));
+
     let removed = refused(Refusal::Removed(Incarnation(4)));
     assert_eq!(request_session(&mut machine, &a, 4), removed);
     assert_eq!(request_session(&mut machine, &a, 5), admitted());
+
     let stale = refused(Refusal::StaleIncarnation(Incarnation(7)));
     assert_eq!(request_session(&mut machine, &b, 6), stale);
     assert_eq!(request_session(&mut machine, &b, 7), admitted());
+
     let elsewhere = spec_at("b", 30);
     assert_eq!(
         request_session(&mut machine, &elsewhere, 7),
@@ -193,8 +207,10 @@ fn a_node_at_max_members_refuses_unknown_nodes_and_admits_members() {
     machine.start();
     let a = member(&mut machine, "a", 2);
     let b = spec_at("b", 3);
+
     assert_eq!(request_session(&mut machine, &b, 1), refused(Refusal::ClusterFull));
     assert_eq!(request_session(&mut machine, &a, 1), admitted());
+
     // A node that was admitted before the limit was reached is released when its entry arrives.
     machine.up(&b, 1, ConnectionId::accepted(3), None);
     let output = machine.receive(instance(&b, 1), delta(&[entry_of(&b, 1, 1)]));
@@ -208,8 +224,10 @@ fn a_node_at_max_members_refuses_unknown_nodes_and_admits_members() {
 fn a_stopping_node_refuses_every_node_and_cancels_its_timers() {
     let mut machine = started();
     member(&mut machine, "a", 2);
+
     machine.me.stopping = true;
     machine.change(Change::Stopping);
+
     assert_eq!(machine.timers.iter().count(), 0);
     let stopping = refused(Refusal::Stopping);
     assert_eq!(request_session(&mut machine, &spec_at("b", 3), 1), stopping);
@@ -221,10 +239,12 @@ fn a_live_duplicate_name_is_reported_once_and_does_not_raise_the_incarnation() {
     let a = member(&mut machine, "a", 2);
     let duplicate_spec = spec_at("m", 99);
     let update = delta(&[entry_of(&duplicate_spec, 50, 50)]);
+
     let output = machine.receive(instance(&a, 1), update.clone());
     let at = Some(Box::new((*duplicate_spec).clone()));
     assert_eq!(output.notifications(), [&Notification::DuplicateName { at }]);
     assert!(machine.receive(instance(&a, 1), update).actions.is_empty());
+
     // A peer refuses this node, because it is connected to the duplicate.
     machine.change(Change::Outdated { refusal: Refusal::DuplicateName });
     let refusal = Refusal::StaleIncarnation(Incarnation(50));
@@ -232,6 +252,7 @@ fn a_live_duplicate_name_is_reported_once_and_does_not_raise_the_incarnation() {
     assert_eq!(machine.me.instance.incarnation, Incarnation(10));
     let own = machine.manager.member(machine.me.instance.node).unwrap();
     assert_eq!(own.spec, machine.me.spec);
+
     // After ten seconds without such a refusal, this node reclaims the name.
     machine.pass(Duration::from_secs(10));
     machine.change(Change::Outdated { refusal });
@@ -248,6 +269,8 @@ fn gossip_of_a_higher_incarnation_raises_the_local_one_unless_the_duplicate_is_a
             if is_duplicate_alive && second % 30 == 5 {
                 machine.change(Change::Outdated { refusal: Refusal::DuplicateName });
             }
+
+            // Never while the duplicate is alive, and otherwise after 10 to 21 s.
             let has_raised_incarnation = machine.me.instance.incarnation > Incarnation(50);
             assert!(
                 has_raised_incarnation != (is_duplicate_alive || second < 10)
@@ -265,6 +288,7 @@ fn a_duplicate_name_found_in_a_handshake_is_notified_once() {
     let output = machine.change(Change::Outdated { refusal });
     let notification = Notification::DuplicateName { at: None };
     assert_eq!(output.notifications(), [&notification]);
+
     let again = machine.change(Change::Outdated { refusal });
     assert!(again.notifications().is_empty());
 }
@@ -273,14 +297,17 @@ fn a_duplicate_name_found_in_a_handshake_is_notified_once() {
 fn a_node_refused_as_stale_raises_its_incarnation_and_notifies_its_peers() {
     let mut machine = started();
     member(&mut machine, "a", 2);
+
     let refusal = Refusal::StaleIncarnation(Incarnation(40));
     let output = machine.change(Change::Outdated { refusal });
+
     let later = machine.me.instance.incarnation;
     assert!(later > Incarnation(40), "later than what the peer knows");
     let entries = sent_entries(&output, ConnectionId::accepted(2));
     assert_eq!(entries, [entry_of(&machine.me.spec, later.0, later.0)]);
     assert_eq!(stored(&output).incarnation, later);
     assert_eq!(machine.names(), ["a", "m"]);
+
     // A repeated refusal is about the earlier incarnation, so it changes nothing.
     machine.change(Change::Outdated { refusal });
     assert_eq!(machine.me.instance.incarnation, later);
@@ -301,8 +328,10 @@ fn equal_states_have_equal_fingerprints_and_different_states_do_not() {
     let mut one = started();
     let mut other = started();
     assert_eq!(one.manager.fingerprint(), other.manager.fingerprint());
+
     member(&mut one, "a", 2);
     assert_ne!(one.manager.fingerprint(), other.manager.fingerprint());
+
     member(&mut other, "a", 2);
     assert_eq!(one.manager.fingerprint(), other.manager.fingerprint());
 }
@@ -313,11 +342,13 @@ fn a_node_that_left_refuses_peers_that_missed_the_leave() {
     machine.start();
     let other = spec_at("other", 2);
     assert_eq!(request_session(&mut machine, &other, 1), admitted());
+
     member(&mut machine, "third", 3);
     machine.command(1, Command::Leave);
     let refusal = Refusal::NotMember(Incarnation(10));
     assert_eq!(request_session(&mut machine, &other, 1), refused(refusal));
     assert_eq!(request_session_knowing(&mut machine, &other, 1, None), admitted());
+
     // A peer that knows the incarnation after the leave is admitted.
     let present = Some(Incarnation(11));
     assert_eq!(request_session_knowing(&mut machine, &other, 1, present), admitted());
@@ -330,7 +361,9 @@ fn a_node_that_reports_its_own_leave_is_removed() {
     let other = member(&mut machine, "other", 2);
     let node = other.id();
     let upto = Incarnation(1);
+
     let output = machine.change(Change::NotMember { node, upto });
+
     assert_eq!(machine.names(), ["m"]);
     let left = Notification::MemberLeft { node };
     assert!(output.notifications().contains(&&left));
