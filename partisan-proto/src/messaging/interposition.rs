@@ -172,6 +172,7 @@ impl Fate {
         let Self::Passes { rewritten, mut delay, copies } = self else {
             return None;
         };
+
         // Counts the verdicts that a limit prevents from being applied.
         let mut refused = 0;
         match rewritten.map(|payload| rewrite(frame.clone(), payload)) {
@@ -179,6 +180,7 @@ impl Fate {
             Some(rewritten) => frame = rewritten,
             None => {}
         }
+
         if !delay.is_zero() && !may_delay {
             delay = Duration::ZERO;
             refused += 1;
@@ -320,6 +322,7 @@ mod tests {
             let message = frame.has_payload() && !matches!(frame, Frame::Signal(_));
             let acknowledges = shown == Some(Kind::Acknowledgement);
             prop_assert_eq!(shown.is_some(), message || acknowledges);
+
             let with = Bytes::from_static(b"instead");
             let rewritten = rewrite(frame.clone(), with.clone());
             match Kind::of(&rewritten) {
@@ -350,6 +353,7 @@ mod tests {
         });
         all.add("third", |_: &Passing<'_>| Verdict::Duplicate);
         all.add("fourth", |_: &Passing<'_>| Verdict::Delay(Duration::from_secs(2)));
+
         let rewritten = Some(Bytes::from_static(b"other"));
         let fate = Fate::Passes { rewritten, delay: Duration::from_secs(3), copies: 1 };
         assert_eq!(all.judge(&passing(b"sent")), fate);
@@ -364,10 +368,14 @@ mod tests {
         let delay = Duration::from_secs(1);
         let fate = Fate::Passes { rewritten: Some("longer".into()), delay, copies: 1 };
         let fits = frame("longer").payload_frame_len();
+
         let passage = Passage { frame: frame("longer"), times: 2, delay, refused: 0 };
         assert_eq!(fate.clone().apply(frame("x"), fits, true), Some(passage));
+
+        // Both the rewrite and the delay are refused.
         let passage = Passage { frame: frame("x"), times: 2, delay: Duration::ZERO, refused: 2 };
         assert_eq!(fate.apply(frame("x"), fits - 1, false), Some(passage));
+
         assert_eq!(Fate::Dropped.apply(frame("x"), fits, true), None);
     }
 
@@ -385,9 +393,11 @@ mod tests {
         all.add("b", |_: &Passing<'_>| Verdict::Drop);
         all.add("a", |_: &Passing<'_>| Verdict::Pass);
         assert_eq!(all.judge(&passing(b"x")), Fate::Dropped);
+
         all.add("b", |_: &Passing<'_>| Verdict::Pass);
         assert_eq!(all.judge(&passing(b"x")), Fate::UNTOUCHED);
         assert_eq!(all.names().collect::<Vec<_>>(), vec!["b", "a"]);
+
         assert!(all.remove("b") && !all.remove("b") && !all.is_empty());
         assert_eq!(alloc::format!("{all:?}"), r#"["a"]"#);
     }

@@ -62,6 +62,7 @@ impl Partitions {
         if self.active.len() >= limit {
             return Err(CommandError::TooManyPartitions { limit });
         }
+
         let Instance { node: origin, incarnation } = cx.me.instance;
         self.injected += 1;
         let id = PartitionId { origin, incarnation, number: self.injected };
@@ -147,6 +148,7 @@ impl Partitions {
                 cx.notify(Notification::PartitionInjected { id });
             }
         }
+
         if let Some(ttl) = ttl.checked_sub(1) {
             let neighbors: Vec<NodeId> = cx.neighbors.iter().map(|peer| peer.node).collect();
             flood(cx, from, neighbors, &PartitionMessage::Inject { id, ttl });
@@ -157,6 +159,7 @@ impl Partitions {
         let was_resolved = self.resolved.has_seen(number(id), WINDOW);
         let bounds = Bounds { nodes: cx.config.partitions.max_resolved, window: WINDOW };
         self.resolved.record(cx.now, number(id), Class::Flood, cx.me.instance.node, bounds);
+
         if self.active.remove(&id).is_some() {
             self.publish(cx);
             cx.notify(Notification::PartitionResolved { id });
@@ -165,6 +168,7 @@ impl Partitions {
             // the nodes that missed the first one.
             return;
         }
+
         // If the cache is too small to recognize a duplicate, the TTL still ends the flood.
         if let Some(ttl) = ttl.checked_sub(1) {
             // Send to all peers, not just neighbors, because the neighbor relation can be

@@ -57,9 +57,11 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
             *value = None;
             self.tombstones += 1;
         }
+
         if self.tombstones > 0 {
             self.drop_tombstones();
         }
+
         // Release memory once nearly all of the capacity is unused.
         if self.entries.capacity() > MIN_CAPACITY.max(64 * self.entries.len()) {
             self.entries.shrink_to(MIN_CAPACITY.max(2 * self.entries.len()));
@@ -155,12 +157,14 @@ mod tests {
         let mut random = Random::fork(&[1; 32], "steps");
         let mut map = AscendingMap::default();
         let mut model = BTreeMap::new();
+
         for step in 40..3_000 {
             let key = step - random.below(40);
             if random.below(4) == 0 {
                 map.push(step, !step);
                 model.insert(step, !step);
             }
+
             assert_eq!(map.get(key), model.get(&key));
             assert_eq!(map.remove(key), model.remove(&key).is_some());
             assert!(map.tombstones <= map.entries.len() / 2);
@@ -175,6 +179,7 @@ mod tests {
     fn a_long_lived_entry_does_not_pin_the_memory_of_removed_ones() {
         let mut map = AscendingMap::default();
         (0..10_000).for_each(|key| map.push(key, ()));
+
         (1..10_000).for_each(|key| _ = map.remove(key));
         assert_eq!(map.first_key(), Some(0));
         assert!(map.entries.len() <= 2 && map.entries.capacity() <= 2 * MIN_CAPACITY);

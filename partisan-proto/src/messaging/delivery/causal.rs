@@ -148,10 +148,12 @@ impl Causal {
         else {
             return;
         };
+
         self.barrier.remove(&key);
         for Predecessor { message, at } in stamp.after() {
             self.learn(stamp.to, message.origin, Timestamped { number: message.number, at });
         }
+
         // An expired entry subsumes this node's earlier messages, so add it only once they have
         // expired too.
         let has_expired = |earlier: &Timestamped| earlier.at.plus(config.expire_after) <= now;
@@ -244,6 +246,7 @@ impl Causal {
         if ready.is_none() && self.waiting.front()?.since + timeout > cx.now {
             return None;
         }
+
         let index = self.first_before(ready.unwrap_or(0), cx.me.instance);
         Some((self.waiting.remove(index)?, ready.is_some()))
     }
@@ -307,6 +310,7 @@ impl Causal {
         // Only a message that arrived more than this long before `next` can be such a predecessor.
         let min_lead =
             if follows_a_loss { Duration::ZERO } else { cx.config.delivery.expire_after };
+
         let mut earlier =
             self.waiting.iter().take_while(|pending| pending.since + min_lead < next.since);
         let index = earlier.position(|pending| !pending.follows(next, me))?;

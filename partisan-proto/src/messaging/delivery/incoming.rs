@@ -333,6 +333,7 @@ impl Incoming {
             self.orders.retain(|_, last| *last > upto);
             self.since_cleanup = 0;
         }
+
         if let Some(InOrder { order, .. }) = order.filter(|_| sequence > upto) {
             self.orders.insert(order, sequence);
         }
@@ -374,9 +375,11 @@ impl Incoming {
         if self.from != from {
             return false;
         }
+
         self.waiting.remove(&sequence);
         self.known.insert(sequence);
         self.arrived(sequence);
+
         // Release the buffered successors of a message that was delivered beyond a gap.
         if sequence > self.known.upto() {
             let next = self.after.range((sequence, 0)..=(sequence, u64::MAX));
@@ -508,6 +511,7 @@ mod tests {
             let mut incoming = Incoming::new(from(1));
             let mut known = BTreeSet::new();
             let mut lowest = 1;
+
             for (sequence, floor) in numbers {
                 let floor = floor.min(sequence);
                 lowest = lowest.max(floor);
@@ -515,10 +519,12 @@ mod tests {
                     true => ArrivalClass::Known,
                     false => ArrivalClass::New,
                 };
+
                 incoming.advance_floor(floor);
                 prop_assert_eq!(incoming.classify(sequence, 100), expected);
                 incoming.delivered(from(1), sequence);
                 known.insert(sequence);
+
                 incoming.mark_ack_pending();
                 let ack = incoming.acknowledgement().unwrap();
                 let covers = |number: &u64| {
@@ -536,14 +542,17 @@ mod tests {
     #[test]
     fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {
         let mut incoming = Incoming::new(from(1));
+        // This leaves two gaps, which is the limit: 1, and 100 to 199.
         for sequence in (2..100).chain([200]) {
             assert_eq!(incoming.classify(sequence, 2), ArrivalClass::New);
             incoming.delivered(from(1), sequence);
         }
+
         assert_eq!(
             (incoming.classify(300, 2), incoming.classify(1, 2)),
             (ArrivalClass::TooFarAhead, ArrivalClass::New)
         );
+
         incoming.delivered(from(1), 1);
         assert_eq!(incoming.classify(300, 2), ArrivalClass::New);
     }
@@ -555,10 +564,12 @@ mod tests {
             let all = core::iter::from_fn(|| incoming.acknowledgement()).flat_map(|one| one.also);
             all.flat_map(|(first, last)| first..=last).collect::<Vec<_>>()
         };
+
         let mut incoming = Incoming::new(from(1));
         let even: Vec<u64> = (1..1_000).map(|half| 2 * half).collect();
         even.iter().for_each(|sequence| _ = incoming.delivered(from(1), *sequence));
         assert_eq!(acknowledged(&mut incoming), even);
+
         incoming.on_duplicate(1_500);
         assert_eq!(acknowledged(&mut incoming), [1_500]);
     }
@@ -567,6 +578,7 @@ mod tests {
     fn a_new_incarnation_starts_with_an_empty_record() {
         let mut incoming = Incoming::new(from(1));
         incoming.delivered(from(1), 1);
+
         incoming.begin(from(2), Instant::default());
         assert_eq!(incoming.classify(1, 4), ArrivalClass::New);
         assert!(!incoming.delivered(from(1), 1));

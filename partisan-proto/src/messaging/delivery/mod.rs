@@ -327,6 +327,7 @@ impl Deliveries {
                 Some(&CommandError::PeerRestarted(instance.node)),
             );
         }
+
         if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
             outgoing.connected();
             outgoing.skip_to(self.used);
@@ -334,6 +335,7 @@ impl Deliveries {
                 self.labels.entry(label).or_default().rename(instance, message, cx.me.instance);
             }
         }
+
         self.deliver_all_causal(cx);
     }
 
@@ -353,11 +355,13 @@ impl Deliveries {
             self.complete(cx, to, &all, Some(error));
             cx.timers.cancel(Timer::Retransmit(to));
         }
+
         for (node, incoming) in self.incoming.iter_mut() {
             cx.timers.cancel(Timer::Acknowledge(*node));
             cx.timers.cancel(Timer::Ordered(*node));
             incoming.pause();
         }
+
         cx.timers.cancel(Timer::Causal);
         self.places = 0;
         self.outgoing.clear();

@@ -129,6 +129,7 @@ impl Newest {
         if unacknowledged.len() >= window || !self.unsent.contains(&place) {
             return None;
         }
+
         let destination = destination.clone();
         let header = Box::new(NewestHeader { place, number: newest.0, destination });
         let frame = Frame::Newest { header, payload: newest.1.clone() };
@@ -170,6 +171,7 @@ impl Newest {
             self.unsent.insert(place);
             return true;
         }
+
         state.unacknowledged.retain(|number, _| *number > upto);
         if state.newest.0 <= upto {
             self.remove(place);

@@ -122,6 +122,7 @@ impl Outgoing {
         if highest_acked <= self.last || highest_acked >= MAX_NUMBER || self.renumbered {
             return false;
         }
+
         let newest = core::mem::take(&mut self.newest);
         let old = core::mem::replace(self, Self { last: highest_acked, newest, ..Self::default() });
         self.renumbered = true;
@@ -199,6 +200,7 @@ impl Outgoing {
                 order.and_then(|order| order.range(sequence + 1..).next().copied())
             }
         };
+
         let soon = now + SKIP_AFTER;
         // Retransmit together with an already scheduled successor, if that one is due earlier.
         let at = self.stale.first().map_or(soon, |(first, _)| soon.min(*first));
@@ -313,6 +315,7 @@ impl Outgoing {
         let message = self.messages.get(sequence)?;
         let lane =
             Some(message.next_lane(cx.routes, to)).filter(|lane| !congested.contains(lane))?;
+
         // Allocate first, so that the header is built in place rather than copied into the box.
         let header = Box::new_uninit();
         let floor = self.floor(sequence);

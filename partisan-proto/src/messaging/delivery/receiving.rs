@@ -328,6 +328,7 @@ impl Deliveries {
         }
     }
 
+    /// Delivers a causal message whose wait has ended, unless a successor was delivered first.
     fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Pending) {
         let label = waiting.header.label;
         let number = waiting.header.number;
@@ -336,12 +337,14 @@ impl Deliveries {
         if self.labels.get(&label).is_some_and(|causal| causal.is_skipped(message)) {
             return self.drop_overtaken(&waiting);
         }
+
         // Drop the buffered messages that this one may overtake, to preserve causal order.
         while let Some(causal) = self.labels.get_mut(&label)
             && let Some(overtaken) = causal.next_overtaken(cx, &waiting)
         {
             self.drop_overtaken(&overtaken);
         }
+
         let Pending { from, sequence, header, arrival, header_received_at, .. } = waiting;
         if self.deliver(cx, from, sequence, arrival)
             && let Some(causal) = self.labels.get_mut(&label)
@@ -452,6 +455,7 @@ impl Deliveries {
         if self.incoming.len() < cx.config.delivery.max_senders {
             return;
         }
+
         let eviction_order = |(node, incoming): &(&NodeId, &Incoming)| {
             (cx.routes.session(**node).is_some(), incoming.last_heard(), **node)
         };

@@ -42,6 +42,7 @@ pub(crate) fn hash_payload(start: u64, payload: &[u8]) -> u64 {
 pub(super) struct ContentHashes(VecDeque<(u64, u64)>);
 
 impl ContentHashes {
+    /// Records a message's content hash. Beyond `MAX_HASHES`, the lowest number is evicted.
     pub(super) fn add(&mut self, sequence: u64, content_hash: u64) {
         match self.index(sequence) {
             Ok(index) => self.0[index].1 = content_hash,

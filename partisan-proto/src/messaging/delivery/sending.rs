@@ -67,6 +67,7 @@ impl Deliveries {
         if channel == ChannelId::MEMBERSHIP {
             return Err(CommandError::ReservedChannel);
         }
+
         let not_supported = |what| Err(CommandError::NotSupported(what));
         if cx.config.channels.is_monotonic(channel) {
             return not_supported("acknowledgements on monotonic channels; use another channel");
@@ -77,6 +78,7 @@ impl Deliveries {
         if ordered && label.is_some() {
             return not_supported("two orders of one message; leave out the label or `ordered`");
         }
+
         match label.filter(|label| !self.labels.contains_key(label)) {
             Some(label) => Err(CommandError::UnknownLabel(label)),
             None => Ok(()),

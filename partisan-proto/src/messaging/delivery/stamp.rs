@@ -64,12 +64,14 @@ impl Stamp {
         if self.after().all(|before| before.message != failed.message()) {
             return false;
         }
+
         let remaining = self.after().filter(|before| before.message != failed.message());
         let inherited = failed.after().filter(|before| before.at.plus(timeout) > now);
         let mut all: Vec<Predecessor> = remaining.chain(inherited).collect();
         // Keep only the last message of each origin, because it subsumes the earlier ones.
         all.sort_unstable_by_key(|before| core::cmp::Reverse(before.message));
         all.dedup_by_key(|before| before.message.origin);
+
         self.after = None;
         self.more.iter_mut().for_each(|more| more.after.clear());
         all.into_iter().for_each(|before| self.add_dependency(before));
@@ -94,6 +96,7 @@ impl Stamp {
             let after = self.after.map_or_else(Bounded::new, |it| Bounded::of_one(it.message));
             return CausalHeader { label, number, after, elsewhere: Bounded::new() };
         }
+
         let after = Bounded::from_first(self.after().filter(can_arrive).map(|it| it.message));
         let expired = self.after().filter(|before| !can_arrive(before)).map(|it| (self.to, it));
         let others = self.more.iter().flat_map(|more| &more.elsewhere).copied();

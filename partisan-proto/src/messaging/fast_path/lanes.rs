@@ -108,8 +108,10 @@ mod tests {
     fn a_thread_moves_to_a_lane_with_less_than_half_the_load() {
         let mut picker = LanePicker::NEW;
         let mut loads = [0; 4];
+
         fill(&mut picker, &mut loads, 100, STICKY_BYTES);
         assert_eq!(loads.iter().filter(|load| **load > 0).count(), 1);
+
         fill(&mut picker, &mut loads, 100, 8 * STICKY_BYTES);
         loads.sort_unstable();
         assert!(loads[3] <= 2 * loads[0] + STICKY_BYTES + 2 * LOAD_STEP, "{loads:?}");
@@ -120,6 +122,7 @@ mod tests {
         let mut picker = LanePicker::NEW;
         let mut loads = [0; 4];
         fill(&mut picker, &mut loads, 100, STICKY_BYTES);
+
         fill(&mut picker, &mut loads, LOAD_STEP, 5 * STICKY_BYTES);
         loads.sort_unstable();
         assert!(loads[3] - loads[0] <= 2 * LOAD_STEP, "{loads:?}");

@@ -169,8 +169,10 @@ mod tests {
         let mut order = ReceiveOrder::default();
         order.number(&PING);
         assert_eq!(message(&mut order, 0, LANE), Fast);
+
         assert_eq!(order.path(&signal(), || unreachable!()), Loop);
         assert_eq!(order.number(&signal()), 2);
+        // The signal is frame 2, so the next two messages become the frames 3 and 4.
         assert_eq!(message(&mut order, 1, LANE), Loop);
         assert_eq!(message(&mut order, 2, LANE), Loop, "the first message is not handled yet");
         assert_eq!(message(&mut order, 4, LANE), Fast);
@@ -181,6 +183,7 @@ mod tests {
         let mut order = ReceiveOrder::default();
         order.number(&signal());
         assert!((0..FOLLOWERS_MAX).all(|_| message(&mut order, 0, LANE) == Loop));
+
         let last = FOLLOWERS_MAX as u64 + 1;
         assert_eq!(message(&mut order, last - 1, LANE), Wait(last));
         assert_eq!(message(&mut order, last, LANE), Fast);

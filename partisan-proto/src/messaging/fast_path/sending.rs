@@ -87,6 +87,7 @@ mod tests {
         let me = NodeId::from_u64(1);
         let peer = NodeId::from_u64(2);
         let path = |to, channel| SendPath::of(me, to, channel, &channels);
+
         assert_eq!(path(peer, ChannelId::DEFAULT), Ok(SendPath::Lane));
         assert_eq!(path(peer, ChannelId(2)), Ok(SendPath::Monotonic));
         assert_eq!(path(me, ChannelId(2)), Ok(SendPath::Local));

@@ -38,15 +38,18 @@ struct Entry {
 }
 
 impl InFlight {
+    /// Caches a publication that was sent to `hop`, so that it can be resent if `hop` disconnects.
     pub(super) fn keep(&mut self, now: Instant, rtt: Rtt, hop: NodeId, transit: &InTransit) {
         if transit.payload.len() > MAX_BYTES {
             return;
         }
+
         // A slice would keep the whole read buffer alive.
         let payload = Bytes::copy_from_slice(&transit.payload);
         self.bytes += payload.len();
         let transit = InTransit { payload, ..transit.clone() };
         self.entries.push_back(Entry { hop, expires_at: now + rtt.exchange(RETENTION), transit });
+
         while let Some(oldest) = self.entries.front()
             && (oldest.expires_at < now
                 || self.entries.len() > MAX_MESSAGES

@@ -187,6 +187,7 @@ impl Known {
         self.nodes.len()
     }
 
+    /// Returns a node's entry, creating it if necessary, and marks it as the most recently used.
     fn entry(&mut self, node: NodeId, bounds: Bounds) -> &mut Entry {
         // At capacity, evict the least recently used node.
         if !self.nodes.contains_key(&node)
@@ -195,6 +196,7 @@ impl Known {
         {
             self.nodes.remove(&oldest);
         }
+
         self.clock += 1;
         let entry = self.nodes.entry(node).or_default();
         self.order.remove(&entry.used);
@@ -262,11 +264,13 @@ impl Window {
         if sequence / 64 < self.first_index {
             return false;
         }
+
         let bit = 1 << (sequence % 64);
         match self.position(sequence) {
             Ok(position) => self.words[position].1 |= bit,
             Err(position) => self.words.insert(position, (sequence / 64, bit)),
         }
+
         if self.words.len() > length.div_ceil(64) + SPARE_WORDS
             && let Some((index, _)) = self.words.pop_front()
         {
@@ -309,12 +313,15 @@ mod tests {
         for origin in 1..=3 {
             known.record(NOW, id(origin, 1, 1), Flood, node(9), BOUNDS);
         }
+        // Using origin 1 again makes origin 2 the least recently used.
         assert_eq!(known.record(NOW, id(1, 1, 1), Flood, node(8), BOUNDS), Novelty::Seen);
+
         known.learn(node(4), node(7), BOUNDS);
         assert_eq!(known.len(), 3);
         assert_eq!(known.next_hop(node(2)), None, "the oldest is removed");
         assert_eq!(known.next_hop(node(1)), Some(node(9)), "only a new message shows a path");
         assert_eq!(known.next_hop(node(4)), Some(node(7)));
+
         assert_eq!(
             known.record(NOW, id(2, 1, 1), Flood, node(9), BOUNDS),
             Novelty::New,
@@ -329,10 +336,14 @@ mod tests {
         known.record(NOW, id(1, 1, 2), Flood, node(9), BOUNDS);
         assert_eq!(known.record(NOW, id(1, 1, 1), Flood, node(8), BOUNDS), Novelty::New);
         assert_eq!(known.next_hop(node(1)), Some(node(9)));
+
+        // A message from node 1 arrives between a flood to it and that flood's notice.
         known.record_flood(node(1), id(2, 1, 1));
         known.record(NOW, id(1, 1, 3), Flood, node(7), BOUNDS);
         known.record_found(node(1), id(2, 1, 1), node(6), BOUNDS);
         assert_eq!(known.next_hop(node(1)), Some(node(7)));
+
+        // Without such a message, the notice sets the path.
         known.record_flood(node(1), id(2, 1, 2));
         known.record_found(node(1), id(2, 1, 2), node(6), BOUNDS);
         assert_eq!(known.next_hop(node(1)), Some(node(6)));
@@ -346,6 +357,7 @@ mod tests {
         assert_eq!(known.record(NOW, id(1, 3, 7), Flood, node(9), BOUNDS), Novelty::New);
         assert_eq!(known.record(NOW, id(1, 3, 6), Flood, node(9), BOUNDS), Novelty::New);
         assert_eq!(known.record(NOW, id(1, 3, 7), Flood, node(9), BOUNDS), Novelty::Seen);
+
         assert!(known.has_seen(id(1, 2, 1), 64) && known.has_seen(id(1, 3, 6), 64));
         assert!(!known.has_seen(id(1, 3, 5), 64) && !known.has_seen(id(1, 3, 8), 64));
         assert!(!known.has_seen(id(1, 4, 1), 64) && !known.has_seen(id(2, 1, 1), 64));
@@ -355,6 +367,7 @@ mod tests {
     fn a_node_whose_clock_was_set_back_is_accepted_after_a_while() {
         let mut known = Known::default();
         assert_eq!(known.record(NOW, id(1, 2, 7), Flood, node(9), BOUNDS), Novelty::New);
+
         let soon = NOW + Duration::from_secs(119);
         assert_eq!(known.record(soon, id(1, 1, 1), Flood, node(9), BOUNDS), Novelty::TooOld);
         assert_eq!(
@@ -373,11 +386,14 @@ mod tests {
         known.learn(node(1), node(9), BOUNDS);
         known.invalidate(node(1), node(8));
         assert_eq!(known.next_hop(node(1)), Some(node(9)));
+
         known.invalidate(node(1), node(9));
         assert_eq!(known.next_hop(node(1)), None);
+
         known.learn(node(1), node(9), BOUNDS);
         known.clear_next_hop(node(1));
         assert_eq!(known.next_hop(node(1)), None);
+
         known.learn(node(1), node(9), BOUNDS);
         assert_eq!(known.record(NOW, id(2, 1, 1), Flood, node(9), BOUNDS), Novelty::New);
         known.clear_next_hops();
@@ -392,6 +408,7 @@ mod tests {
     fn a_number_far_below_the_newest_counts_as_seen() {
         let mut known = Known::default();
         known.record(NOW, id(1, 1, 70), Flood, node(9), BOUNDS);
+        // The 64 numbers up to 70 begin with 7.
         assert!(known.has_seen(id(1, 1, 6), 64) && !known.has_seen(id(1, 1, 7), 64));
     }
 
@@ -407,6 +424,7 @@ mod tests {
         let mut seen = Seen::default();
         assert_eq!(seen.insert(3 * SKIPPED + 2, Flood, 64), Novelty::New);
         assert_eq!([1, 1].map(|it| seen.insert(it, Flood, 64)), [Novelty::New, Novelty::Seen]);
+
         (4..40).for_each(|skips| _ = seen.insert(skips * (SKIPPED + 1), Flood, 64));
         assert_eq!(seen.windows[Flood as usize].words.len(), 1 + SPARE_WORDS);
         assert_eq!(seen.insert(1, Flood, 64), Novelty::TooOld);
@@ -418,6 +436,7 @@ mod tests {
             for overtaking in [Unicast, Flood, FloodForMe] {
                 let mut seen = Seen::default();
                 (2..5_000).for_each(|sequence| _ = seen.insert(sequence, overtaking, 64));
+
                 let is_too_old = late == overtaking && late != Unicast;
                 let expected = if is_too_old { Novelty::TooOld } else { Novelty::New };
                 assert_eq!(seen.insert(1, late, 64), expected, "{late:?} behind {overtaking:?}");

@@ -172,6 +172,7 @@ impl Relay {
         let flooded = false;
         let header = RelayHeader { id, target, ttl, hops, flooded, key, cargo, destination };
         let transit = InTransit { header, channel, payload, from: None };
+
         self.forward(cx, transport, &transit)?;
         self.counters.sent += 1;
         Ok(self.sequence)
@@ -246,11 +247,13 @@ impl Relay {
         if header.flooded || header.target == cx.me.instance.node {
             return;
         }
+
         let index = self.forwarded.iter().rposition(|(id, _)| *id == header.id);
         let previous = index.and_then(|index| self.forwarded.remove(index));
         let has_hops = header.ttl > 0 && header.ttl + header.hops <= MAX_RELAY_TTL;
         let has_changed = |hop: &NodeId| previous.is_some_and(|(_, old_hop)| old_hop != *hop);
         let hop = self.hop(cx, transport, transit).filter(|hop| has_hops && has_changed(hop));
+
         let flooded = false;
         if hop.is_none_or(|hop| self.transmit(cx, transport, transit, hop, flooded).is_err()) {
             self.known.clear_next_hop(header.target);
@@ -258,6 +261,8 @@ impl Relay {
         }
     }
 
+    /// Handles a message that has reached its target, this node. After a flood, the origin gets a
+    /// notice, from which it learns the path.
     fn deliver(&mut self, cx: &mut Context<'_>, transit: InTransit) {
         let InTransit { header, channel, payload, .. } = transit;
         self.counters.delivered += 1;
@@ -265,6 +270,7 @@ impl Relay {
             let notice = notice(&header);
             self.send_notice(cx, header.id.origin, RelayMessage::Found(Box::new(notice)));
         }
+
         let RelayHeader { id, target: to, key, cargo, destination, .. } = header;
         if cargo == RelayedFrame::Message {
             let from = id.origin;
@@ -277,6 +283,7 @@ impl Relay {
                 payload,
             }));
         }
+
         let from = Instance { node: id.origin, incarnation: id.incarnation };
         let parcel = Box::new(Parcel { to, channel, key, cargo, destination, payload });
         cx.change(Change::Relayed { from, parcel });
@@ -353,6 +360,7 @@ impl Relay {
         let visited = [transit.from, Some(transit.header.id.origin), Some(cx.me.instance.node)];
         let is_unvisited = |hop: &NodeId| !visited.contains(&Some(*hop));
         let from_manager = transport.next_hop(target).filter(is_unvisited);
+
         // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
         let learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
         let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
@@ -453,6 +461,7 @@ impl Relay {
         let never_sent = waiting.review(node, |Queued { transit, flooded, unsent, .. }| {
             let sent = self.transmit(cx, transport, transit, node, *flooded);
             *unsent &= sent.is_err();
+            // Keep waiting only if the message's own lane is still closed.
             !matches!(sent, Err(CommandError::LaneDown(_)))
         });
         self.waiting = waiting;
@@ -562,6 +571,7 @@ impl Relay {
             self.notice_window_start = cx.now;
             self.notices_sent = 0;
         }
+
         let Some(via) = self.known.next_hop(origin) else {
             return;
         };
@@ -634,6 +644,7 @@ fn bounds(cx: &Context<'_>) -> Bounds {
     Bounds { nodes: config.max_known, window: config.window }
 }
 
+/// The reason to report to the origin when forwarding has failed with `error`.
 fn failure(error: &CommandError, transit: &InTransit) -> RelayFailure {
     match error {
         CommandError::QueueFull(_) => RelayFailure::Congested,

@@ -20,8 +20,11 @@ struct World {
     relays: Vec<Relay>,
     /// The receiving node, the origin and the payload.
     delivered: Vec<(usize, NodeId, Vec<u8>)>,
+    /// The notified origin, the message's sequence number and the reason.
     failed: Vec<(usize, u64, RelayFailure)>,
+    /// The next hop that a node's manager names for every target.
     hops: BTreeMap<usize, usize>,
+    /// The congested links, each as its sender and its receiver.
     full: BTreeSet<(usize, usize)>,
 }
 
@@ -184,7 +187,9 @@ fn a_message_travels_one_hop_more_than_its_ttl() {
     for count in 3..=20 {
         let mut world = World::new(count, &line(count));
         world.send(0, count - 1, "hello").unwrap();
+
         let hops = count - 1;
+        // The default ttl is 16.
         let arrives = hops <= 17;
         assert_eq!(world.delivered.len(), usize::from(arrives), "{hops} hops");
         assert_eq!(world.transmissions(), if arrives { hops } else { 16 }, "{hops} hops");
@@ -216,8 +221,10 @@ fn the_highest_ttl_can_be_used_up_and_every_frame_is_valid() {
     config.relay.ttl = MAX_RELAY_TTL;
     let count = usize::from(MAX_RELAY_TTL) + 2;
     let mut world = World::with(count, &line(count), &config);
+
     world.send(0, count - 1, "hello").unwrap();
     assert_eq!(world.texts(count - 1), ["hello"]);
+
     let header = |ttl, hops| RelayHeader {
         id: RelayId { origin: id(9), incarnation: Incarnation(1), sequence: 1 },
         target: id(count - 1),
@@ -243,7 +250,9 @@ fn a_flood_in_a_clique_crosses_each_edge_once_each_way_and_delivers_once() {
     edges.push((5, 6));
     let manager = crate::config::HyParViewConfig::default().into();
     let mut world = World::with(7, &edges, &Config { manager, ..Config::default() });
+
     world.send(0, 6, "hello").unwrap();
+
     assert_eq!(world.texts(6), ["hello"]);
     world.assert_no_duplicate_sends();
     assert!(world.transmissions() <= 2 * edges.len());
@@ -259,7 +268,9 @@ fn a_flood_in_a_clique_crosses_each_edge_once_each_way_and_delivers_once() {
 fn a_flood_in_a_full_mesh_costs_four_frames_for_each_node() {
     let mut world = World::new(41, &clique(40));
     world.send(0, 40, "nobody has it").unwrap();
+    // The origin sends to its 39 neighbors, and each forwards to `FULL_MESH_FANOUT` others.
     assert_eq!(world.transmissions(), 4 * 39);
+
     // The origin has one neighbor, and so has the target.
     let mut world = World::new(32, &[clique(30), vec![(30, 7), (31, 22)]].concat());
     world.send(30, 31, "far").unwrap();
@@ -270,17 +281,21 @@ fn a_flood_in_a_full_mesh_costs_four_frames_for_each_node() {
 fn a_message_that_loops_back_takes_the_updated_path() {
     let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (4, 5)]);
     let bounds = Bounds { nodes: 9, window: 64 };
+    // The learned paths to node 5 form the loop 1, 2, 3.
     for (node, via) in [(1, 2), (2, 3), (3, 1)] {
         world.relays[node].known.learn(id(5), id(via), bounds);
     }
     world.hops.insert(0, 1);
+
     world
         .step(0, |relay, cx, transport| relay.send(cx, transport, parcel(id(5), "on time")))
         .unwrap();
     let InFlight { from, to, frame, .. } = world.net.next_frame().unwrap();
     world.give(from, to, frame);
+    // Node 1 learns the right path while the message is in the loop.
     world.relays[1].known.learn(id(5), id(4), bounds);
     world.settle();
+
     assert_eq!((world.texts(5), &world.failed[..]), (vec!["on time"], &[][..]));
     world.assert_no_duplicate_sends();
 }
@@ -289,6 +304,7 @@ fn a_message_that_loops_back_takes_the_updated_path() {
 fn no_copy_returns_to_its_sender_or_origin() {
     let mut world = World::new(6, &ring(5));
     world.send_to(0, id(5), "nobody has it").unwrap();
+
     let sent = world.sent();
     assert!(sent.iter().all(|(_, to, _)| *to != 0), "{sent:?}");
     assert!(sent.iter().all(|(from, to, id)| !sent.contains(&(*to, *from, *id))
@@ -304,6 +320,7 @@ fn copies_on_both_sides_of_a_ring_cause_one_delivery() {
         let mut world = World::new(count, &ring(count));
         let target = count / 2;
         world.send(0, target, "hello").unwrap();
+
         assert_eq!(world.texts(target).len(), usize::from(target <= 6), "{count} nodes");
         world.assert_no_duplicate_sends();
         let at_target = world.counters(target);
@@ -317,10 +334,12 @@ fn copies_on_both_sides_of_a_ring_cause_one_delivery() {
 fn the_hub_of_a_star_hands_messages_to_their_targets() {
     let edges: Vec<_> = (1..8).map(|leaf| (0, leaf)).collect();
     let mut world = World::new(8, &edges);
+
     for target in 2..8 {
         world.send(1, target, "hello").unwrap();
         assert_eq!(world.texts(target), ["hello"]);
     }
+    // Two hops for each of the six messages.
     assert_eq!(world.transmissions(), 12);
 }
 
@@ -329,10 +348,13 @@ fn messages_use_a_single_path_after_a_flood_has_found_the_target() {
     let mut edges = clique(5);
     edges.push((4, 5));
     let mut world = World::new(6, &edges);
+
     world.send(0, 5, "flooded").unwrap();
     let flood = world.transmissions();
+
     world.send(0, 5, "straight").unwrap();
     assert_eq!(world.transmissions() - flood, 2, "0 to 4 to 5");
+
     // The first message has shown the target the path back to the origin.
     world.send(5, 0, "back").unwrap();
     assert_eq!(world.transmissions() - flood, 4);
@@ -345,10 +367,12 @@ fn a_flood_finds_a_new_path_after_the_old_one_is_lost() {
     let edges = [(0, 1), (1, 2), (0, 3), (3, 4), (4, 2)];
     let mut world = World::new(5, &edges);
     world.send(0, 2, "by 1").unwrap();
+
     world.net.cut(1, 2);
     world.send(0, 2, "stuck at 1").unwrap();
     assert_eq!(world.texts(2), ["by 1"]);
     assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)], "the sender is notified");
+
     world.send(0, 2, "by 3 and 4").unwrap();
     assert_eq!(world.texts(2), ["by 1", "by 3 and 4"]);
     world.assert_no_duplicate_sends();
@@ -358,6 +382,7 @@ fn a_flood_finds_a_new_path_after_the_old_one_is_lost() {
 fn the_next_hop_of_the_manager_takes_precedence() {
     let mut world = World::new(4, &[(0, 1), (1, 3), (0, 2), (2, 3)]);
     world.hops.insert(0, 2);
+
     world.send(0, 3, "hello").unwrap();
     assert_eq!(world.texts(3), ["hello"]);
     assert_eq!(world.transmissions(), 2);
@@ -370,6 +395,7 @@ fn a_message_in_a_loop_stops_and_its_sender_is_notified() {
     let mut world = World::new(5, &ring(4));
     world.net.link(3, 1);
     world.hops.extend([(0, 1), (1, 2), (2, 3), (3, 1)]);
+
     world.send_to(0, id(4), "nowhere").unwrap();
     assert_eq!(world.transmissions(), 4, "0 to 1 to 2 to 3 to 1");
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
@@ -380,6 +406,7 @@ fn a_message_in_a_loop_stops_and_its_sender_is_notified() {
 fn a_message_does_not_return_to_its_sender_even_if_the_manager_names_it() {
     let mut world = World::new(5, &ring(4));
     world.hops.extend([(0, 1), (1, 2), (2, 3), (3, 0)]);
+
     world.send_to(0, id(4), "nowhere").unwrap();
     assert_eq!(world.transmissions(), 3, "3 does not send it to its origin");
     assert_eq!(world.failed, [(0, 1, RelayFailure::NoWay)]);
@@ -398,9 +425,11 @@ fn with_stale_path() -> World {
 #[test]
 fn a_stale_path_is_invalidated_after_one_lost_message() {
     let mut world = with_stale_path();
+
     world.send(0, 5, "astray").unwrap();
     world.send(0, 5, "by 4").unwrap();
     world.send(0, 5, "by 4 alone").unwrap();
+
     assert_eq!(world.texts(5), ["by 1", "by 4", "by 4 alone"]);
     world.assert_no_duplicate_sends();
 }
@@ -411,6 +440,7 @@ fn no_failure_is_reported_for_a_message_that_a_relay_floods() {
     let mut world = World::new(5, &[(0, 1), (1, 2), (2, 3), (3, 4)]);
     world.relays[0].known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
     world.relays[1].known.learn(id(4), id(2), Bounds { nodes: 9, window: 64 });
+
     world.send(0, 4, "found").unwrap();
     assert_eq!(world.texts(4), ["found"]);
     assert!(world.failed.is_empty());
@@ -423,6 +453,7 @@ fn a_loop_of_learned_paths_is_removed() {
     for (node, via) in [(0, 1), (1, 2), (2, 3), (3, 1)] {
         world.relays[node].known.learn(id(9), id(via), Bounds { nodes: 9, window: 64 });
     }
+
     let gone = id(9);
     world.send_to(0, gone, "round").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
@@ -436,6 +467,7 @@ fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
     for node in 0..18 {
         world.hops.insert(node, node + 1);
     }
+
     world.send(0, 19, "too far").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Expired)]);
     let notices = world.net.log.len() - world.transmissions();
@@ -446,12 +478,15 @@ fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
 fn immediate_errors_are_returned_to_the_caller() {
     let mut world = World::new(4, &line(3));
     assert_eq!(world.send(3, 0, "x"), Err(CommandError::NoRelay(id(0))), "no neighbor");
+
     let long = "x".repeat(1 << 20);
     let error = world.send(0, 2, &long);
     assert!(matches!(error, Err(CommandError::PayloadTooLarge { .. })), "{error:?}");
+
     world.full.insert((0, 1));
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::QueueFull(id(1))));
     assert_eq!(world.transmissions(), 0);
+
     world.full.clear();
     world.net.nodes[0].routes.partition(vec![id(1)]);
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::Partitioned(id(1))));
@@ -461,9 +496,11 @@ fn immediate_errors_are_returned_to_the_caller() {
 fn a_full_queue_on_the_path_is_reported_and_the_path_is_kept() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
+
     world.full.insert((1, 2));
     world.send(0, 2, "2").unwrap();
     assert_eq!(world.failed, [(0, 2, RelayFailure::Congested)]);
+
     world.full.clear();
     world.send(0, 2, "3").unwrap();
     assert_eq!(world.texts(2), ["1", "3"]);
@@ -484,6 +521,7 @@ fn a_flood_waits_for_a_full_neighbor_although_another_is_disconnected() {
 fn messages_do_not_cross_an_injected_partition() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
+
     world.net.nodes[1].routes.partition(vec![id(2)]);
     world.send(0, 2, "2").unwrap();
     assert_eq!(world.texts(2), ["1"]);
@@ -496,11 +534,14 @@ fn the_number_of_notices_per_second_is_limited() {
     config.relay.notices_per_second = 3;
     let mut world = World::with(4, &line(3), &config);
     world.hops.extend([(0, 1), (1, 2)]);
+
     for _ in 0..5 {
         world.send_to(0, id(3), "nowhere").unwrap();
     }
     assert_eq!(world.failed.len(), 3);
+    // Node 2, where the path ends, has suppressed the other two notices.
     assert_eq!(world.counters(2).unsaid, 2);
+
     world.net.now = Instant::from_secs(2);
     world.send_to(0, id(3), "nowhere").unwrap();
     assert_eq!(world.failed.len(), 4);
@@ -527,11 +568,13 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
         };
         Frame::Relayed { header: header.into(), payload: "x".into() }
     };
+
     for _ in 0..3 {
         world.give(0, 1, frame(0, 1));
         world.give(2, 1, frame(2, 1));
     }
     assert_eq!(world.delivered.len(), 2);
+
     world.give(3, 1, frame(3, 1));
     world.give(0, 1, frame(0, 1));
     assert_eq!(world.delivered.len(), 4, "origin 3 replaced origin 0 in the record");
@@ -569,6 +612,7 @@ fn arrives_late(late: (bool, usize), overtaking: (bool, usize)) -> bool {
 
 #[test]
 fn an_overtaken_message_arrives_unless_it_cannot_be_told_from_a_duplicate() {
+    // Whether a message is flooded, and its target.
     let kinds = [(false, 1), (false, 2), (true, 1), (true, 2)];
     for late @ (is_flooded, _) in kinds {
         for overtaking in kinds {
@@ -584,9 +628,11 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
     world.send(0, 2, "1").unwrap();
     world.send(2, 0, "2").unwrap();
     assert_eq!(world.relays[0].known.next_hop(id(2)), Some(id(1)));
+
     let reborn = Change::Reborn { reason: CloseReason::Left };
     world.step(0, |relay, cx, transport| relay.on_change(cx, transport, &reborn));
     assert_eq!(world.relays[0].known.next_hop(id(2)), None);
+
     let header = RelayHeader {
         id: RelayId { origin: id(2), incarnation: Incarnation(1), sequence: 1 },
         target: id(0),
@@ -609,6 +655,8 @@ fn a_restarted_target_can_be_reached_and_can_send() {
         world.send(0, 2, "to the first incarnation").unwrap();
         world.send(2, 0, "of the first incarnation").unwrap();
     }
+
+    // Node 2 restarts.
     world.net.cut(1, 2);
     let mut config = Config::default();
     config.relay.ttl = 5;
@@ -616,8 +664,10 @@ fn a_restarted_target_can_be_reached_and_can_send() {
     world.relays[2] = Relay::default();
     world.net.nodes[2].me.instance.incarnation = Incarnation(2);
     world.net.link(1, 2);
+
     world.send(0, 2, "to the second incarnation").unwrap();
     world.send(2, 0, "of the second incarnation").unwrap();
+
     assert_eq!(world.texts(2).last(), Some(&"to the second incarnation"));
     assert_eq!(
         world.texts(0).last(),
@@ -634,11 +684,14 @@ fn equal_states_have_equal_fingerprints() {
         world.relays[1].fingerprint(&mut hasher);
         hasher.finish()
     };
+
     let mut one = World::new(3, &line(3));
     let mut other = World::new(3, &line(3));
     assert_eq!(fingerprint(&one), fingerprint(&other));
+
     one.send(0, 2, "1").unwrap();
     assert_ne!(fingerprint(&one), fingerprint(&other));
+
     other.send(0, 2, "1").unwrap();
     assert_eq!(fingerprint(&one), fingerprint(&other));
 }

@@ -53,10 +53,13 @@ fn batch(handler: HandlerId, first: u64, count: u64) -> BroadcastMessage {
 #[test]
 fn only_a_peer_that_accepts_a_batch_gets_one() {
     let mut net = batching(6, &[(0, 1), (1, 2), (1, 3), (1, 4), (3, 5)]);
+    // Node 1 relays to node 2, to node 3, which takes no batches, and to node 4, with small frames.
     announce(&mut net, 3, false, LARGE_FRAME);
     announce(&mut net, 4, true, MIN_FRAME_LIMIT);
+
     let ids = send_fast(&mut net, 1_000);
     net.advance(Duration::from_secs(1));
+
     assert!((0..6).all(|node| delivered(&net, node) == ids));
     let batches = net
         .log
@@ -64,6 +67,7 @@ fn only_a_peer_that_accepts_a_batch_gets_one() {
         .filter(|(_, _, frame)| matches!(frame, Frame::Broadcast(it) if it.is_batch()));
     let links: Vec<_> = batches.map(|(from, to, _)| (*from, *to)).collect();
     assert_eq!(links, [(0, 1), (0, 1), (1, 2), (1, 2)]);
+    // Five links carry each message, including the one of the setup.
     assert_eq!(
         net.counters().payloads,
         5 * (1 + ids.len() as u64),
@@ -80,9 +84,11 @@ fn a_message_above_a_peers_frame_limit_does_not_hold_back_the_rest_of_its_run() 
         builder.push(b"", &alloc::vec![0; len]);
     }
     let own = false;
+
     net.forge_message(0, 1, builder.finish(message(7, 1).id, handler("default"), own));
     // Too short for a repair by IHAVE and GRAFT.
     net.advance(ms(15));
+
     assert_eq!(delivered(&net, 2), [message(7, 1).id, message(7, 3).id]);
 }
 
@@ -92,8 +98,10 @@ fn a_lost_batch_is_repaired_from_the_cache_of_another_neighbor() {
     (0..3).for_each(|node| announce(&mut net, node, true, LARGE_FRAME));
     let is_lost = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.is_batch() && it.id.sequence < 100);
     net.filter = Box::new(move |from, to, frame| !((from, to) == (0, 2) && is_lost(frame)));
+
     let ids = send_fast(&mut net, 1_000);
     net.advance(Duration::from_secs(5));
+
     assert!(delivered(&net, 2) == ids);
     assert!(net.counters().grafts > 0);
     assert!(net.peers[2].delivered[20..].iter().all(|(_, message)| message.payload == "short"));
@@ -103,9 +111,11 @@ fn a_lost_batch_is_repaired_from_the_cache_of_another_neighbor() {
 fn a_malformed_batch_and_a_batch_of_control_broadcasts_are_dropped() {
     let mut net = batching(3, &[(0, 1), (1, 2)]);
     let valid = batch(handler("default"), 1, 3);
+
     net.forge_message(0, 1, BroadcastMessage { payload: valid.payload.slice(1..), ..valid });
     net.forge_message(0, 1, batch(handler(GROUP_HANDLER), 1, 3));
     net.advance(Duration::from_secs(1));
+
     assert_eq!(net.peers[1].broadcasts.counters().forged, 2);
     assert!(delivered(&net, 1).is_empty() && delivered(&net, 2).is_empty());
 }
@@ -114,8 +124,10 @@ fn a_malformed_batch_and_a_batch_of_control_broadcasts_are_dropped() {
 fn the_only_new_message_of_a_batch_does_not_keep_the_batch_alive() {
     let mut net = batching(2, &[(0, 1)]);
     net.forge_message(0, 1, batch(handler("default"), 1, 99));
+
     let overlapping = batch(handler("default"), 1, 100);
     net.forge_message(0, 1, overlapping.clone());
+
     let memory = overlapping.payload.as_ptr_range();
     let (_, new) = net.peers[1].delivered.last().unwrap();
     assert_eq!(new.id.sequence, 100);

@@ -31,6 +31,7 @@ fn graphs(nodes: usize) -> Vec<Vec<(usize, usize)>> {
     (0..1 << pairs.len()).map(chosen).filter(|edges| is_connected(nodes, edges)).collect()
 }
 
+/// The base-3 digits of `delays` select the delay of each edge from `DELAYS`.
 fn net(nodes: usize, edges: &[(usize, usize)], delays: u64, heartbeats: bool) -> Net {
     let mut net = Net::with(nodes, config(|broadcast| broadcast.heartbeats = heartbeats));
     let mut rest = delays;
@@ -48,13 +49,16 @@ fn assert_converges(mut net: Net, senders: &[usize], what: &str) {
     let all = net.all();
     let ids: Vec<_> = senders.iter().map(|sender| net.broadcast(*sender)).collect();
     net.advance(Duration::from_secs(3));
+
     for _ in 0..2 {
         net.broadcast(senders[0]);
         net.advance(Duration::from_secs(3));
     }
+
     net.take_log();
     let last = net.broadcast(senders[0]);
     net.advance(Duration::from_secs(3));
+
     assert!(ids.iter().chain([&last]).all(|id| net.receivers(*id) == all), "{what}");
     assert_eq!(payloads(&net.log), all.len() - 1, "{what}: {:?}", net.log);
     net.assert_spanning(senders[0]);
@@ -99,10 +103,12 @@ fn the_tree_converges_on_four_nodes_when_messages_cross() {
 fn two_messages_that_cross_leave_the_only_link_eager() {
     let mut net = Net::new(2);
     net.connect(0, 1);
+
     for _ in 0..5 {
         let ids = [net.broadcast(0), net.broadcast(1)];
         net.advance(ms(15));
         assert!(ids.iter().all(|id| net.receivers(*id) == [0, 1]));
     }
+
     assert_eq!(net.counters().prunes, 0);
 }

@@ -49,6 +49,7 @@ fn missed(net: &Net, node: usize) -> usize {
 fn a_new_node_gets_them_once_and_passes_them_on_to_a_returning_one() {
     let mut net = aged_cluster();
     assert_eq!([0, 1].map(|old| count_listed(&mut net, old, NEW)), [SENDERS, 0]);
+
     count_listed(&mut net, NEW, ABSENT);
     assert_eq!((missed(&net, NEW), missed(&net, ABSENT)), (0, SENDERS));
 }
@@ -59,7 +60,9 @@ fn a_client_gets_only_those_that_stopped_after_it_had_joined() {
     for client in [NEW, ABSENT] {
         net.nodes[client].config.manager = ManagerConfig::ClientServer(Default::default());
     }
+
     assert_eq!(count_listed(&mut net, 0, NEW), 0);
+
     count_listed(&mut net, 0, ABSENT);
     assert_eq!((missed(&net, NEW), missed(&net, ABSENT)), (0, SENDERS));
 }

@@ -24,12 +24,15 @@ fn any_single_lost_frame_is_recovered() {
         for lost in 0.. {
             let mut net = Net::with(5, config(|broadcast| broadcast.heartbeats = heartbeats));
             net.connect_all(&GRAPH);
+
+            // Drops the frame with index `lost`. The loop ends once that is beyond the last frame.
             let count = Rc::new(Cell::new(0));
             let counted = count.clone();
             net.filter = Box::new(move |_, _, _| {
                 counted.set(counted.get() + 1);
                 counted.get() != lost + 1
             });
+
             let mut ids = Vec::new();
             for sender in [0, 3, 0] {
                 ids.push(net.broadcast(sender));
@@ -37,9 +40,11 @@ fn any_single_lost_frame_is_recovered() {
             }
             let sent = count.get();
             net.advance(Duration::from_secs(90));
+
             for id in &ids {
                 assert_eq!(net.receivers(*id), net.all(), "frame {lost} was lost");
             }
+
             net.advance(Duration::from_secs(600));
             net.take_log();
             net.advance(Duration::from_secs(600));
@@ -56,9 +61,11 @@ fn a_message_that_was_lost_with_the_only_lane_arrives_at_once() {
     let mut net = Net::new(2);
     net.connect(0, 1);
     net.advance(Duration::from_secs(1));
+
     let id = net.broadcast(0);
     net.lose_lane(0, 1);
     net.advance(Duration::from_secs(1));
+
     assert_eq!(net.receivers(id), [0, 1]);
 }
 
@@ -67,11 +74,13 @@ fn a_message_that_was_lost_with_the_only_lane_arrives_at_once() {
 fn a_message_that_reached_one_node_reaches_all_after_its_origin_dies() {
     let mut net = Net::new(6);
     net.connect_all(&[(0, 1), (0, 2), (1, 3), (3, 4), (4, 5), (5, 2), (1, 4)]);
+
     let id = net.broadcast(0);
     net.advance(ms(10));
     net.disconnect(0, 1);
     net.disconnect(0, 2);
     net.advance(Duration::from_secs(30));
+
     assert_eq!(net.receivers(id), net.all());
 }
 
@@ -90,12 +99,14 @@ fn messages_lost_with_all_neighbors_reach_the_next_one() {
         net.connect_all(&[(0, 1), (0, 2), (2, 3)]);
         net.broadcast(0);
         net.advance(Duration::from_secs(2));
+
         net.disconnect(0, 2);
         let id = net.broadcast(0);
         // The frames in flight to node 1 are lost.
         net.disconnect(0, 1);
         net.advance(Duration::from_secs(60));
         assert_eq!(net.receivers(id), [0]);
+
         net.connect(0, 3);
         net.advance(Duration::from_secs(1));
         assert_eq!(net.receivers(id), [0, 2, 3], "heartbeats {heartbeats}");
@@ -106,17 +117,21 @@ fn messages_lost_with_all_neighbors_reach_the_next_one() {
 #[test]
 fn reconnected_partitions_get_the_messages_they_missed() {
     let mut net = Net::new(6);
+    // Two triangles, with one link between them.
     net.connect_all(&[(0, 1), (1, 2), (2, 0), (3, 4), (4, 5), (5, 3)]);
     net.connect(0, 3);
     net.broadcast(1);
     net.advance(Duration::from_secs(3));
+
     net.disconnect(0, 3);
     let ids = [net.broadcast(1), net.broadcast(4), net.broadcast(5), net.broadcast(1)];
     net.advance(Duration::from_secs(60));
     assert_eq!((net.receivers(ids[0]), net.receivers(ids[1])), (vec![0, 1, 2], vec![3, 4, 5]));
+
     net.connect(2, 4);
     net.advance(Duration::from_secs(10));
     assert!(ids.iter().all(|id| net.receivers(*id) == net.all()));
+
     let after = net.broadcast(5);
     net.advance(Duration::from_secs(3));
     assert_eq!(net.receivers(after), net.all());
@@ -128,8 +143,10 @@ fn a_long_lost_tail_is_reported_to_the_nodes_behind_the_one_that_lost_it() {
     for earlier in [0, 1] {
         let mut net = Net::with(12, config(|broadcast| broadcast.max_missing = 16));
         (1..12).for_each(|node| net.connect(node - 1, node));
+
         lose_messages_of_first_node(&mut net, earlier);
         net.advance(Duration::from_secs(10));
+
         let missed = Vec::from_iter(net.peers.iter().map(|it| it.broadcasts.counters().missed));
         assert_eq!(missed[1..], [LOST; 11], "after {earlier} earlier messages");
     }
@@ -141,11 +158,15 @@ fn the_messages_around_a_hole_in_a_cache_are_not_reported() {
     net.connect_all(&[(0, 1), (1, 2)]);
     net.advance(Duration::from_secs(1));
     net.disconnect(1, 2);
+
+    // Node 1 caches 100 messages before the hole, and one after it.
     lose_messages_of_first_node(&mut net, 100);
     net.broadcast(0);
     net.advance(Duration::from_secs(5));
+
     net.connect(1, 2);
     net.advance(Duration::from_secs(10));
+
     let counters = net.peers[2].broadcasts.counters();
     assert_eq!((counters.delivered, counters.missed), (101, LOST));
 }
@@ -229,6 +250,7 @@ fn every_message_is_delivered_exactly_once_under_churn(
     ) {
         let mut net = Net::with(NODES, config(|broadcast| broadcast.heartbeats = heartbeats));
         net.connect_all(&[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0), (1, 4)]);
+
         let mut ids = Vec::new();
         let began = net.now;
         for step in &steps {
@@ -237,6 +259,8 @@ fn every_message_is_delivered_exactly_once_under_churn(
                 break;
             }
         }
+
+        // Heal: clear all congestion and restore the ring.
         for a in 0..NODES {
             for b in a + 1..NODES {
                 if net.is_linked(a, b) {
@@ -250,12 +274,15 @@ fn every_message_is_delivered_exactly_once_under_churn(
             }
         }
         net.advance(Duration::from_secs(45));
+
         for id in &ids {
             prop_assert_eq!(net.receivers(*id), net.all(), "{} of {:?}", id, ids);
         }
+
         let last = net.broadcast(0);
         net.advance(Duration::from_secs(3));
         prop_assert_eq!(net.receivers(last), net.all());
+
         net.advance(Duration::from_secs(900));
         net.take_log();
         net.advance(Duration::from_secs(600));

@@ -402,6 +402,7 @@ impl Net {
         assert!(engine.trees.count_own() <= config.max_own_trees, "too many trees");
     }
 
+    /// The sums over all nodes of the counters listed here. All others are zero.
     pub(super) fn counters(&self) -> BroadcastCounters {
         let mut sum = BroadcastCounters::default();
         for counters in self.peers.iter().map(|peer| peer.broadcasts.counters()) {

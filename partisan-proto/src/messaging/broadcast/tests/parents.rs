@@ -27,6 +27,7 @@ fn parent(net: &Net, node: usize) -> Option<usize> {
 
 #[test]
 fn a_path_with_fewer_hops_wins_unless_it_is_much_slower() {
+    // The other way around the ring, node 4 is 4 ms from the root.
     assert_eq!(hops(&ring(Config::default(), ms(15))), [0, 1, 2, 2, 1]);
     assert_eq!(hops(&ring(Config::default(), ms(50))), [0, 1, 2, 3, 4]);
 }
@@ -51,6 +52,7 @@ fn square() -> Net {
 #[test]
 fn the_parent_stays_if_another_path_is_only_a_little_faster() {
     let mut net = square();
+    // The path through node 2 becomes 7 ms faster, and then 12 ms.
     for (delay, expected) in [(5, 1), (0, 2)] {
         net.set_delay(1, 3, ms(12));
         net.set_delay(2, 3, ms(delay));
@@ -59,6 +61,7 @@ fn the_parent_stays_if_another_path_is_only_a_little_faster() {
     }
 }
 
+/// Gives node 3 the root's second heartbeat, as forwarded by node `from`.
 fn next_heartbeat(net: &mut Net, from: usize, hops: u8) {
     let root = net.instance(0);
     let number = 2;
@@ -70,11 +73,13 @@ fn next_heartbeat(net: &mut Net, from: usize, hops: u8) {
 fn a_graft_does_not_overtake_a_heartbeat_that_is_held() {
     let mut net = square();
     net.filter = alloc::boxed::Box::new(|_, _, _| false);
+
     next_heartbeat(&mut net, 1, 1);
     next_heartbeat(&mut net, 2, 1);
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(2, 3, PlumtreeMessage::Graft(graft.into()));
     net.advance(ms(100));
+
     assert!(net.peers[3].engine().trees.shared().is_eager(net.id(2)));
 }
 
@@ -83,7 +88,10 @@ fn a_disconnected_neighbor_does_not_become_the_parent() {
     let mut net = square();
     next_heartbeat(&mut net, 2, 1);
     next_heartbeat(&mut net, 1, 2);
+
     net.disconnect(2, 3);
     net.advance(ms(15));
+
+    // The heartbeat from node 2 had fewer hops, but node 3 stays behind node 1.
     assert_eq!((parent(&net, 3), hops(&net)[3]), (Some(1), 3));
 }

@@ -28,6 +28,7 @@ fn diamond_with_backlog() -> (Net, usize, Vec<MessageId>) {
     assert_eq!((supplier(&net), lacking(&net, 3, &ids)), (Some(net.id(3 - parent)), ids.len()));
     // On slow links, a node learns to wait this long for an eager push.
     net.peers[3].engine_mut().repair.set_eager_timeout(5 * SECOND);
+    // The parent and the supplier are the nodes 1 and 2, in either order.
     (net, 3 - parent, ids)
 }
 
@@ -74,6 +75,7 @@ fn messages_in_flight_are_not_sent_again() {
     let (mut net, supplier, ids) = diamond_with_backlog();
     net.slow_down(supplier, 3, SECOND);
     net.advance(net.delay * 3);
+
     let all = (ids[0].sequence, ids[399].sequence);
     assert_eq!(request(&mut net, (3, supplier), ids[0].origin, &[all]), (0, Vec::new()));
 }
@@ -82,8 +84,12 @@ fn messages_in_flight_are_not_sent_again() {
 fn cached_messages_are_sent_once_and_all_others_are_denied() {
     let mut net = cluster(&LINE[..2], |broadcast| broadcast.cache = Default::default());
     [1, 2, 3, 5, 6].into_iter().for_each(|number| net.forge_message(0, 1, message(99, number)));
+
+    // Two ranges overlap, and the third is reversed.
     let ranges = [(5, u64::MAX), (2, 6), (9, 1)];
     let (sent, denied) = request(&mut net, (2, 1), message(99, 1).id.origin, &ranges);
+
+    // The messages 2, 3, 5 and 6 are sent.
     assert_eq!((sent, &denied[..]), (4, &[(4, 4), (7, u64::MAX)][..]));
 }
 
@@ -91,6 +97,7 @@ fn cached_messages_are_sent_once_and_all_others_are_denied() {
 #[test]
 fn a_warning_from_the_supplier_makes_a_node_request_its_backlog() {
     let (mut net, supplier, ids) = diamond_with_backlog();
+    // The former parent is the other one of the nodes 1 and 2.
     net.disconnect(3 - supplier, 3);
     net.congest(supplier, 3, true);
     net.advance(net.delay * 2);
@@ -99,6 +106,7 @@ fn a_warning_from_the_supplier_makes_a_node_request_its_backlog() {
     net.peers[supplier].engine_mut().flow.drop_queue(node, origin);
     net.peers[3].engine_mut().repair.forget_request(origin);
     net.congest(supplier, 3, false);
+
     net.advance(3 * SECOND);
     assert_eq!((lacking(&net, 3, &ids), net.peers[supplier].broadcasts.counters().skipped), (0, 0));
 }
@@ -111,12 +119,14 @@ fn a_skipped_neighbor_is_told_of_the_messages_that_were_evicted_from_its_queue()
     let skipped = net.id(1);
     let (first, last) = (ids[0].sequence, ids[9].sequence);
     net.take_log();
+
     net.run(0, |broadcasts, cx| {
         broadcasts.step(cx, |engine, cx| {
             engine.flow.queue_unsent(cx, &engine.log, skipped, ids[0].origin, (first, last));
             engine.flow.send_unsent(cx, &mut engine.log, skipped);
         });
     });
+
     let covers =
         |kind| matches!(kind, StatusKind::Hole { first: a, last: b } if a == first && b >= last);
     assert!(take_statuses(&mut net).any(covers));

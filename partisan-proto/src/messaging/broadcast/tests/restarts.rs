@@ -19,10 +19,12 @@ fn a_restarted_node_gets_the_messages_of_its_previous_incarnation() {
     net.connect_all(&[(0, 1), (1, 2), (0, 2)]);
     let id = net.broadcast(0);
     net.advance(ms(500));
+
     net.disconnect(0, 1);
     net.disconnect(0, 2);
     net.restart(0);
     assert_eq!(net.receivers(id), [1, 2]);
+
     net.connect(0, 1);
     net.advance(Duration::from_secs(1));
     assert_eq!(net.receivers(id), [0, 1, 2]);
@@ -36,15 +38,19 @@ fn the_tree_delivers_messages_of_the_previous_incarnation_to_their_sender() {
     net.connect_all(&[(0, 1), (1, 2)]);
     net.broadcast(2);
     net.advance(Duration::from_secs(1));
+
+    // The message takes the path 0, 2, 1, and is on the slow link during the restart.
     net.disconnect(0, 1);
     net.set_delay(1, 2, ms(400));
     net.connect(0, 2);
     let id = net.broadcast(0);
     net.advance(ms(50));
+
     net.disconnect(0, 2);
     net.restart(0);
     net.connect(0, 1);
     net.advance(ms(380));
+
     assert_eq!(net.receivers(id), [0, 1, 2]);
 }
 
@@ -56,6 +62,7 @@ fn a_node_that_left_and_joined_again_forwards_known_messages() {
     net.connect(0, 1);
     let id = net.broadcast(0);
     net.advance(ms(500));
+
     net.disconnect(0, 1);
     net.nodes[1].me.instance.incarnation = Incarnation(2);
     net.run(1, |broadcasts, cx| {
@@ -63,6 +70,7 @@ fn a_node_that_left_and_joined_again_forwards_known_messages() {
     });
     net.connect_all(&[(0, 1), (1, 2)]);
     net.advance(Duration::from_secs(2));
+
     assert_eq!(net.receivers(id), [0, 1, 2]);
     assert_eq!(net.peers[1].delivered.len(), 1);
 }
@@ -75,6 +83,7 @@ fn numbers_do_not_repeat_when_the_incarnation_cannot_grow() {
     net.connect(0, 1);
     let first = net.broadcast(0);
     net.advance(ms(500));
+
     net.disconnect(0, 1);
     net.run(0, |broadcasts, cx| {
         broadcasts.on_change(cx, &Change::Reborn { reason: CloseReason::Left })
@@ -82,6 +91,7 @@ fn numbers_do_not_repeat_when_the_incarnation_cannot_grow() {
     net.connect(0, 1);
     let second = net.broadcast(0);
     net.advance(ms(500));
+
     assert_eq!(net.receivers(first), [0, 1]);
     assert_eq!(net.receivers(second), [0, 1]);
     assert_eq!(second.sequence, first.sequence + 1);
@@ -93,10 +103,12 @@ fn numbers_do_not_repeat_when_the_incarnation_cannot_grow() {
 fn the_broadcast_root_has_no_tree_of_its_own() {
     let mut net = Net::with(2, config(|broadcast| broadcast.own_trees = OwnTrees::Always));
     net.connect(0, 1);
+    // The sender has the lower ID, but the other node broadcasts first and becomes the root.
     let sender = (0..2).min_by_key(|number| net.id(*number)).unwrap();
     let root_node = 1 - sender;
     net.broadcast(root_node);
     net.advance(Duration::from_secs(1));
+
     let send = |net: &mut Net, times| {
         for _ in 0..times {
             net.broadcast(sender);
@@ -104,8 +116,10 @@ fn the_broadcast_root_has_no_tree_of_its_own() {
         }
     };
     let trees = |net: &Net| [0, 1].map(|n| net.peers[n].broadcasts.tree(net.id(sender)).own);
+
     send(&mut net, 3);
     assert_eq!(trees(&net), [true; 2]);
+
     // The root stops sending heartbeats, and the other node replaces it.
     net.filter = Box::new(move |from, _, frame| {
         let log = [(from, sender, frame.clone())];
@@ -113,6 +127,7 @@ fn the_broadcast_root_has_no_tree_of_its_own() {
         from != root_node || !heartbeats
     });
     send(&mut net, 15);
+
     let root = net.peers[root_node].broadcasts.tree(net.id(root_node)).root;
     assert_eq!((root, trees(&net)), (Some(net.id(sender)), [false; 2]));
 }
@@ -130,13 +145,16 @@ fn another_broadcast_root_is_accepted_once_the_current_one_misses_a_heartbeat() 
     };
     let root =
         |net: &Net| net.peers[0].engine().trees.shared().root().map(|root| root.node.as_u64());
+
     net.forge(1, 0, heartbeat_from(1, 1));
     net.advance(Duration::from_secs(12));
     net.forge(1, 0, heartbeat_from(2, 1));
     assert_eq!(root(&net), Some(1), "its next heartbeat may be late");
+
     net.advance(Duration::from_secs(4));
     net.forge(1, 0, heartbeat_from(2, 2));
     assert_eq!(root(&net), Some(2));
+
     net.forge(1, 0, heartbeat_from(1, 2));
     assert_eq!(root(&net), Some(1), "the lower ID wins again when its heartbeat arrives");
 }
@@ -152,9 +170,11 @@ fn all_neighbors_become_links_when_few_are_left() {
         net.peers[0].engine().links.contains(id)
     };
     let (links, others): (Vec<_>, Vec<_>) = (1..7).partition(|number| is_link(&net, *number));
+
     // The neighbor that disconnects last is not a link.
     net.disconnect(0, links[0]);
     net.disconnect(0, others[0]);
+
     let left = (1..7).filter(|number| *number != links[0] && *number != others[0]);
     for number in left {
         assert!(is_link(&net, number), "{number} of {links:?} and {others:?}");
@@ -166,8 +186,10 @@ fn broadcasts_cross_the_only_link_between_two_hubs() {
     let mut config = config(|broadcast| broadcast.max_links = 4);
     config.manager = ManagerConfig::Static(StaticConfig::default());
     let mut net = Net::with(40, config);
+    // The nodes 0 and 1 are the hubs, with 19 leaves each.
     let leaves = (2..40).map(|leaf| (leaf % 2, leaf));
     net.connect_all(&leaves.chain([(0, 1)]).collect::<Vec<_>>());
+
     let id = net.broadcast(2);
     net.advance(Duration::from_secs(5));
     assert_eq!(net.receivers(id), net.all());
@@ -189,10 +211,13 @@ fn the_tree_of_an_older_incarnation_is_removed_at_once() {
             .into();
     let known = |net: &Net| net.peers[0].engine().trees.count_own();
     let [first, newer, late]: [PlumtreeMessage; 3] = heartbeats.try_into().unwrap();
+
     net.forge(1, 0, first);
     assert_eq!(known(&net), 1);
+
     net.forge(1, 0, newer);
     assert_eq!((known(&net), net.peers[0].broadcasts.tree(net.id(1)).own), (0, false));
+
     net.forge(1, 0, late);
     assert_eq!(known(&net), 0, "a late heartbeat of an older incarnation");
 }
@@ -208,6 +233,7 @@ fn a_tree_without_heartbeats_does_not_spread_again() {
         net.broadcast(0);
         net.advance(Duration::from_secs(4));
     }
+
     net.connect(1, 3);
     net.advance(Duration::from_secs(1));
     let knowing = |net: &Net| {
@@ -215,9 +241,12 @@ fn a_tree_without_heartbeats_does_not_spread_again() {
         (0..4).filter(knows).collect::<Vec<_>>()
     };
     assert_eq!(knowing(&net), [0, 1, 2, 3]);
+
+    // Wait until only one of the nodes 2 and 3 still has the tree.
     while knowing(&net).contains(&2) == knowing(&net).contains(&3) {
         net.advance(ms(100));
     }
+
     net.connect(2, 3);
     net.advance(Duration::from_secs(40));
     assert!(knowing(&net).is_empty());

@@ -64,9 +64,13 @@ pub(super) fn delivered(net: &Net, node: usize) -> Vec<MessageId> {
 fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
     let mut net = triangle();
     net.filter = Box::new(|from, to, frame| !((from, to) == (0, 2) && frame.has_payload()));
+
     let ids: Vec<_> = (0..100).map(|_| net.broadcast(0)).collect();
     net.advance(Duration::from_secs(1));
+
     assert_eq!(delivered(&net, 2), ids);
+
+    // Node 1 announces the whole run to node 2 in these two frames.
     let to_second = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 2));
     let frames: Vec<_> = to_second.map(|(_, _, message)| message).collect();
     let [PlumtreeMessage::IHave(list), PlumtreeMessage::Holdings(holdings)] = frames[..] else {
@@ -84,12 +88,14 @@ fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
     net.delay = Duration::from_micros(200);
     let is_lost = |frame: &Frame| matches!(frame, Frame::Broadcast(it) if it.id.sequence == 99);
     net.filter = Box::new(move |from, to, frame| !((from, to) == (0, 2) && is_lost(frame)));
+
     let mut ids = Vec::new();
     for _ in 0..24 {
         ids.extend((0..512).map(|_| net.broadcast(0)));
         net.advance(ms(2));
     }
     net.advance(Duration::from_secs(1));
+
     assert!(delivered(&net, 2) == ids);
     // The parent is asked first, and its second copy is lost too.
     assert_eq!((net.counters().grafts, net.counters().not_found), (2, 0));
@@ -100,18 +106,23 @@ fn a_burst_assigns_the_ids_with_which_its_messages_are_delivered() {
     let mut net = triangle();
     let mut ids: Vec<_> = (0..15).map(|_| net.broadcast(0)).collect();
     assert!(matches!(pace(&net), Pace::Single), "a short series goes one by one");
+
     ids.push(net.broadcast(0));
     let Pace::Burst(mut burst) = pace(&net) else { panic!("{:?}", pace(&net)) };
+
     let unfit = [
         Broadcast { handler: handler("other"), ..short() },
         Broadcast { key: alloc::vec![0; 256].into(), ..short() },
         Broadcast { payload: alloc::vec![0; 9 << 10].into(), ..short() },
     ];
     assert!(unfit.into_iter().all(|broadcast| burst.add(broadcast).is_err()));
+
     ids.extend(fill(&mut burst));
     net.run(0, |broadcasts, cx| broadcasts.send_burst(cx, burst));
     ids.push(net.broadcast(0));
     net.advance(Duration::from_secs(1));
+
+    // Sixteen single messages, a full burst, and one more.
     assert!(ids.len() == 16 + 512 + 1 && (0..3).all(|node| delivered(&net, node) == ids));
     assert!(matches!(pace(&net), Pace::Single), "the series has ended");
 }
@@ -121,8 +132,10 @@ fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
     let mut net = triangle();
     net.peers[0].broadcasts.let_senders_wait();
     net.congest(0, 1, true);
+
     (0..16).for_each(|_| _ = net.broadcast(0));
     assert!(matches!(pace(&net), Pace::Burst(_)));
+
     net.congest(0, 2, true);
     net.broadcast(0);
     assert!(matches!(pace(&net), Pace::Wait { .. }));
@@ -132,8 +145,10 @@ fn no_burst_is_offered_while_a_broadcast_would_be_refused() {
 fn an_older_origin_gets_its_acknowledgments_as_ihaves() {
     let mut net = triangle();
     net.make_old(0);
+
     send_fast(&mut net, 1_024);
     net.advance(ms(20));
+
     let to_origin = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 0));
     let mut acknowledged = to_origin.filter_map(|(_, _, message)| match message {
         PlumtreeMessage::IHave(list) => Some(list[0].id.sequence),
@@ -187,6 +202,7 @@ proptest! {
             Arc::new(BroadcastMessage { hops, payload, ..message(origin, last) })
         };
         let messages: Vec<_> = steps.into_iter().map(next).collect();
+
         let batched = outcome(&messages, announced, batch_len);
         let one_by_one = outcome(&messages, announced, 1);
         prop_assert_eq!(batched, one_by_one);

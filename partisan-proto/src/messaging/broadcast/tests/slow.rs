@@ -29,6 +29,8 @@ fn the_graft_timeout_adapts_to_slow_replies() {
     let mut net = diamond(Config::default());
     LAST_HOPS.iter().for_each(|(from, to)| net.slow_down(*from, *to, ms(800)));
     let duplicates = |net: &Net| net.peers[3].broadcasts.counters().duplicates;
+
+    // The total of node 3's duplicates after each round.
     let mut after = Vec::new();
     for _ in 0..20 {
         LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
@@ -39,6 +41,7 @@ fn the_graft_timeout_adapts_to_slow_replies() {
         assert_eq!(net.receivers(id), net.all());
         after.push(duplicates(&net));
     }
+
     assert!(after[2] > 0, "the first waits are too short: {after:?}");
     assert_eq!(after[19], after[4], "later waits are long enough: {after:?}");
 }
@@ -51,7 +54,9 @@ fn an_uncongested_path_replaces_a_congested_one() {
     let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     let send = |net: &mut Net| net.try_broadcast(0, handler("default"), &[7; 5_000]).unwrap();
     let duplicates = net.peers[3].broadcasts.counters().duplicates;
+
     let mut ids = Vec::new();
+    // 15 s in ticks of 50 ms. Only the first second of congestion may delay messages.
     for tick in 0..15 * 20 {
         if tick == 10 {
             net.congest(parent, 3, true);
@@ -61,8 +66,10 @@ fn an_uncongested_path_replaces_a_congested_one() {
         let has_arrived = net.peers[3].has(ids[tick]);
         assert!(has_arrived || (10..30).contains(&tick), "{tick} arrives without a request");
     }
+
     net.congest(parent, 3, false);
     net.advance(Duration::from_secs(20));
+
     assert!(ids.iter().all(|id| net.receivers(*id) == net.all()));
     let counters = net.peers[3].broadcasts.counters();
     assert_eq!(
@@ -77,9 +84,11 @@ fn an_uncongested_path_replaces_a_congested_one() {
 fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     let mut net = diamond(Config::default());
     let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
+    // The neighbors of node 3 are the nodes 1 and 2.
     let other = 3 - parent;
     net.congest(parent, 3, true);
     net.congest(other, 3, true);
+
     let send = |_| net.try_broadcast(0, handler("default"), &[7; 20_000]).unwrap();
     let ids = Vec::from_iter((0..30).map(send));
     let supplier =
@@ -91,6 +100,7 @@ fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
     }
     net.advance(ms(300));
     assert_eq!(supplier(&net), Some(net.id(other)));
+
     net.congest(other, 3, false);
     net.advance(ms(50));
     assert!(ids.iter().all(|id| net.peers[3].has(*id)));
@@ -101,11 +111,13 @@ fn a_supplier_is_chosen_before_the_first_message_and_gets_time_to_reply() {
 #[test]
 fn a_graft_that_crossed_a_prune_is_pruned_after_a_duplicate() {
     let mut net = diamond(Config::default());
+    // Whichever of the nodes 1 and 2 is not the parent of node 3.
     let other = 3 - net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(3, other, PlumtreeMessage::Graft(graft.into()));
     let is_eager = |net: &Net| net.peers[other].engine().trees.shared().is_eager(net.id(3));
     assert!(is_eager(&net));
+
     let before = net.counters().duplicates;
     for _ in 0..3 {
         net.broadcast(0);
@@ -125,12 +137,14 @@ fn more_messages_than_max_missing_are_requested_in_turns() {
     let mut net = diamond(tight);
     let parent = net.number(net.peers[3].engine().trees.shared().parent().unwrap());
     net.slow_down(parent, 3, Duration::from_secs(20));
+
     let mut ids = Vec::new();
     for _ in 0..60 {
         ids.push(net.broadcast(0));
         net.advance(ms(20));
     }
     net.advance(Duration::from_secs(3));
+
     let lost: Vec<_> = ids.iter().filter(|id| net.receivers(**id) != net.all()).collect();
     assert!(lost.is_empty(), "{lost:?}");
 }
@@ -139,13 +153,18 @@ fn more_messages_than_max_missing_are_requested_in_turns() {
 fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
     let mut net = diamond(config(|broadcast| broadcast.cache.messages = 4));
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
+
     let ids: Vec<_> = (0..10).map(|_| net.broadcast(0)).collect();
     net.advance(Duration::from_secs(3));
+
     LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
     net.advance(Duration::from_secs(300));
+
+    // The caches hold only the last four messages.
     let (lost, kept) = ids.split_at(6);
     assert!(lost.iter().all(|id| net.receivers(*id) == [0, 1, 2]));
     assert!(kept.iter().all(|id| net.receivers(*id) == net.all()));
+
     let missed = |peer: &Peer| {
         let missed = peer.notifications.iter().map(|notification| match notification {
             Notification::BroadcastsMissed { origin, count } if *origin == ids[0].origin => *count,
@@ -166,11 +185,13 @@ fn a_large_message_in_transit_is_requested_again_only_after_a_lost_lane_or_a_lon
         let id = net.try_broadcast(0, handler("default"), &[7; 100_000]).unwrap();
         net.advance(ms(30));
         LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
+
         for _ in 0..2_000 {
             net.advance(ms(5));
             net.in_flight.retain(|sent| !matches!(sent.frame, Frame::Broadcast(_)));
         }
         assert_eq!(net.peers[3].broadcasts.counters().grafts, 1);
+
         if loses_lane {
             LAST_HOPS.iter().for_each(|(from, to)| net.lose_lane(*from, *to));
         }

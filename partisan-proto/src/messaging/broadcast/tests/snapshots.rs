@@ -34,6 +34,8 @@ fn broadcasts_reach_all_nodes_after_their_sender_was_restored() {
                     net.advance(ms(100));
                 }
                 net.advance(later);
+
+                // Node 0 is replaced by its twin from a replay of the same events.
                 let mut snapshot = cluster_at_snapshot();
                 net.nodes[0] = snapshot.nodes.swap_remove(0);
                 net.peers[0] = snapshot.peers.swap_remove(0);
@@ -43,10 +45,12 @@ fn broadcasts_reach_all_nodes_after_their_sender_was_restored() {
                 net.connect(0, 1);
                 net.connect(0, 2);
                 net.advance(settled);
+
                 for text in [b"one", b"two"] {
                     net.try_broadcast(0, handler("default"), text).unwrap();
                 }
                 net.advance(Duration::from_secs(600));
+
                 let case = (rolled_back, later, settled);
                 assert_eq!(
                     [reached(&net, b"one"), reached(&net, b"two")],
@@ -71,10 +75,13 @@ fn impossible_sequence_numbers_are_ignored() {
     let mut net = cluster_at_snapshot();
     let origin = net.instance(0);
     let from = net.instance(1);
+
     for last in [u64::MAX, u64::MAX - 1] {
         let ranges = Bounded::from_first([Range { origin, first: 1, last }]);
         let holdings = PlumtreeMessage::Holdings(Holdings { answer: false, ranges });
         net.run(0, |broadcasts, cx| broadcasts.receive(cx, from, holdings));
     }
+
+    // The setup has used the numbers 1 to 3.
     assert_eq!(net.broadcast(0).sequence, 4);
 }

@@ -95,8 +95,10 @@ fn a_message_is_merged_and_then_forwarded() {
     let mut net = Net::with(4, config(stored));
     net.connect_all(&SQUARE);
     let mut stores = Stores::default();
+
     let id = send(&mut net, 0, &mut stores, b"a");
     stores.serve(&mut net, 2_000);
+
     assert_eq!(stores.nodes_with(id), [0, 1, 2, 3]);
     assert_eq!(stores.merges, 3, "once at each receiver");
     assert!(net.receivers(id).is_empty(), "merged, not delivered");
@@ -109,11 +111,13 @@ fn a_node_whose_store_has_validated_nothing_yet_is_not_skipped() {
         let mut net = super::flow::cluster(&[(0, 1)], stored);
         // The cache is so large that the node forwards nothing without validation.
         net.nodes[1].config.broadcast.cache = CacheConfig::default();
+
         net.try_broadcast(0, handler("store"), b"small").unwrap();
         for _ in 0..super::flow::CACHED {
             net.try_broadcast(0, handler(later), &[7; super::flow::PAYLOAD]).unwrap();
         }
         net.advance(Duration::from_secs(4));
+
         assert_eq!(net.counters().skipped, 0, "{later}");
     }
 }
@@ -130,8 +134,10 @@ fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
         } else {
             stores.failing.insert(1);
         }
+
         let ids = [0, 1].map(|_| send(&mut net, 0, &mut stores, b"a"));
         stores.serve(&mut net, 8_000);
+
         for id in ids {
             assert_eq!(stores.nodes_with(id), [0, 2, 3], "all nodes but the failing one");
         }
@@ -139,6 +145,7 @@ fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
         assert!(counters.failed_questions > 0);
         assert_eq!(counters.prunes, 0);
         assert!(net.peers[1].engine().trees.shared().is_eager(net.id(0)));
+
         stores.silent.clear();
         stores.failing.clear();
         stores.serve(&mut net, 6_000);
@@ -152,9 +159,11 @@ fn an_invalid_message_is_not_forwarded() {
     net.connect_all(&[(0, 1), (1, 2)]);
     net.try_broadcast(0, handler("store"), b"bad").unwrap();
     net.advance(ms(100));
+
     let (id, _) = net.peers[1].asked.remove(0);
     net.answer(1, id, Response::Merge(Merged::Invalid));
     net.advance(Duration::from_secs(10));
+
     assert!(net.peers[2].asked.iter().all(|(_, asked)| !matches!(asked, Question::Merge(_))));
     assert_eq!(net.peers[1].broadcasts.counters().invalid, 1);
 }
@@ -170,6 +179,7 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
     net.connect_all(&[(0, 1)]);
     let mut stores = Stores::default();
     net.connect(1, 2);
+
     // Node 2 gets announcements, but no payloads, and node 1 keeps none for it.
     net.congest(1, 2, true);
     let slow = net.id(2);
@@ -179,8 +189,10 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
         stores.serve(&mut net, 80);
         id
     });
+
     net.congest(1, 2, false);
     stores.serve(&mut net, 20_000);
+
     for id in ids {
         assert_eq!(stores.nodes_with(id), [0, 1, 2]);
     }
@@ -199,14 +211,18 @@ fn a_long_backlog_that_left_the_cache_is_fetched_from_the_store() {
     );
     net.connect_all(&[(0, 1), (0, 2)]);
     let mut stores = Stores::default();
+
     net.congest(0, 2, true);
     let slow = net.id(2);
     net.peers[0].engine_mut().flow.skip(slow);
     let ids = Vec::from_iter((0..400).map(|_| send(&mut net, 0, &mut stores, &[7; 2_000])));
     stores.serve(&mut net, 1_000);
+
     net.congest(0, 2, false);
     stores.serve(&mut net, 20_000);
+
     assert_eq!(ids.iter().filter(|id| stores.nodes_with(**id) != [0, 1, 2]).count(), 0);
+    // The cache holds only one of the 400 messages.
     assert!(stores.fetches >= 399, "{}", stores.fetches);
 }
 
@@ -215,13 +231,17 @@ fn stale_messages_are_not_requested() {
     let mut net = Net::with(3, config(stored));
     net.connect_all(&[(0, 1), (1, 2)]);
     let mut stores = Stores::default();
+
+    // Node 2's store already has the message, whose payload is held up.
     net.congest(1, 2, true);
     let id = send(&mut net, 0, &mut stores, b"a");
     stores.contents.entry(2).or_default().insert(id, b"a"[..].into());
     stores.serve(&mut net, 300);
+
     net.congest(1, 2, false);
     net.take_log();
     stores.serve(&mut net, 12_000);
+
     let grafts = plumtree(&net.log).into_iter().filter(|(from, _, message)| {
         *from == 2 && matches!(message, PlumtreeMessage::Graft(graft) if !graft.wanted.is_empty())
     });
@@ -234,10 +254,12 @@ fn a_message_that_a_store_has_already_is_still_announced_to_others() {
     let mut net = Net::with(4, config(stored));
     net.connect_all(&[(0, 1), (1, 2), (2, 3)]);
     let mut stores = Stores::default();
+
     net.congest(1, 2, true);
     let id = send(&mut net, 0, &mut stores, b"a");
     stores.contents.entry(2).or_default().insert(id, b"a"[..].into());
     stores.serve(&mut net, 12_000);
+
     assert_eq!(stores.nodes_with(id), [0, 1, 2, 3]);
 }
 
@@ -250,6 +272,8 @@ fn another_node_is_asked_if_a_store_has_lost_a_message() {
     let mut net = Net::with(4, config(change));
     net.connect_all(&[(0, 1), (0, 2), (1, 3), (2, 3)]);
     let mut stores = Stores::default();
+
+    // Node 3 gets no payload from the nodes 1 and 2.
     net.congest(1, 3, true);
     net.congest(2, 3, true);
     let ids = [b"a", b"b"].map(|payload| {
@@ -257,10 +281,12 @@ fn another_node_is_asked_if_a_store_has_lost_a_message() {
         stores.serve(&mut net, 80);
         id
     });
+
     stores.contents.get_mut(&1).unwrap().clear();
     net.congest(1, 3, false);
     net.congest(2, 3, false);
     stores.serve(&mut net, 20_000);
+
     assert!(ids.iter().all(|id| stores.nodes_with(*id).contains(&3)), "{:?}", stores.contents);
 }
 
@@ -275,10 +301,12 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
     let mut net = Net::with(3, config(change));
     net.connect_all(&[(0, 1), (1, 2)]);
     let mut stores = Stores::default();
+
     let ids = [(); 10].map(|()| send(&mut net, 0, &mut stores, b"x"));
     net.advance(ms(100));
     assert_eq!(net.peers[1].asked.len(), 3);
     assert_eq!(net.peers[2].broadcasts.counters().received, 4, "at most six await validation");
+
     send(&mut net, 0, &mut stores, &[7; 20 << 10]);
     net.advance(ms(100));
     let later = send(&mut net, 0, &mut stores, b"x");
@@ -287,8 +315,10 @@ fn queries_in_flight_are_bounded_and_cause_backpressure() {
         !net.peers[1].engine().log.seen().contains(later),
         "the window of the store is used up"
     );
+
     stores.serve(&mut net, 200);
     assert!(ids.iter().chain([&later]).all(|id| stores.nodes_with(*id) == [0, 1, 2]));
+    // Twelve messages at each of two receivers.
     assert_eq!(stores.merges, 24);
 }
 
@@ -307,6 +337,7 @@ fn backlog_overflow_is_reported_and_starts_an_exchange() {
         net.connect(0, 1);
         let mut stores = Stores::default();
         stores.failing.extend(is_failing.then_some(1));
+
         for _ in 0..25 {
             send(&mut net, 0, &mut stores, b"x");
             // Wait until the store counts as failing, which ends the backpressure, and then send
@@ -318,6 +349,7 @@ fn backlog_overflow_is_reported_and_starts_an_exchange() {
         stores.serve(&mut net, 1_500);
         stores.failing.clear();
         stores.serve(&mut net, 5_100);
+
         let lost = if is_failing { 15 } else { 0 };
         assert_eq!(stores.contents[&1].len(), 25 - lost);
         let missed = net.peers[1].notifications.iter().map(|notification| match notification {
@@ -333,6 +365,7 @@ fn backlog_overflow_is_reported_and_starts_an_exchange() {
 fn a_poison_message_is_reported_as_missed_while_the_store_merges_others() {
     let mut net = Net::with(2, config(stored));
     net.connect(0, 1);
+
     let poison = net.try_broadcast(0, handler("store"), b"poison").unwrap();
     let mut attempts = 0;
     for _ in 0..200 {
@@ -345,6 +378,7 @@ fn a_poison_message_is_reported_as_missed_while_the_store_merges_others() {
             net.answer(1, id, Response::Merge(merged));
         }
     }
+
     let counters = net.peers[1].broadcasts.counters();
     assert_eq!((counters.delivered, counters.missed), (200, 1));
     assert!((8..40).contains(&attempts), "{attempts}");
@@ -357,10 +391,13 @@ fn responses_without_a_matching_query_are_ignored() {
     net.try_broadcast(0, handler("store"), b"x").unwrap();
     net.advance(ms(100));
     let (id, _) = net.peers[1].asked[0];
+
+    // Two responses of the wrong kind, and one with an unknown ID.
     net.answer(1, id, Response::IsStale(true));
     net.answer(1, id, Response::Fetch(Fetched::Missing));
     net.answer(1, crate::interface::QuestionId(999), Response::Merge(Merged::New));
     assert_eq!(net.peers[1].broadcasts.counters().delivered, 0);
+
     net.answer(1, id, Response::Merge(Merged::New));
     net.answer(1, id, Response::Merge(Merged::New));
     assert_eq!(net.peers[1].broadcasts.counters().delivered, 1);
@@ -373,12 +410,15 @@ fn a_gap_before_a_message_that_all_stores_have_is_reported_everywhere() {
     let mut stores = Stores::default();
     let id = MessageId { origin: net.instance(0), sequence: 3 };
     [1, 2].iter().for_each(|node| _ = stores.contents.insert(*node, [(id, "c".into())].into()));
+
     let subject = Subject { handler: handler("store"), key: Bounded::from_first(*b"key") };
     let announcement = Announcement { id, hops: 1, own: false, subject: Some(subject.into()) };
     net.forge(0, 1, PlumtreeMessage::IHave(Bounded::of_one(announcement)));
     assert_eq!(net.broadcast(0).sequence, 1);
     stores.serve(&mut net, 3_000);
+
     net.disconnect(0, 1);
     stores.serve(&mut net, 10_000);
+
     assert_eq!([1, 2].map(|node| net.peers[node].broadcasts.counters().missed), [1, 1]);
 }

@@ -36,11 +36,13 @@ fn later_broadcasts_cost_one_payload_per_node_and_no_grafts() {
     net.advance(ms(3_000));
     assert_eq!(net.receivers(first), net.all());
     net.assert_spanning(0);
+
     for sender in [0, 5, 2, 0] {
         net.take_log();
         let before = net.counters();
         let id = net.broadcast(sender);
         net.advance(ms(3_000));
+
         assert_eq!(net.receivers(id), net.all());
         assert_eq!(payloads(&net.log), 7, "one payload for each other node");
         let after = net.counters();
@@ -58,6 +60,7 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
     net.filter = alloc::boxed::Box::new(|_, _, _| false);
     net.broadcast(0);
     let root = net.instance(0);
+    // Node `from` echoes a heartbeat. `parent` says whether the root is its parent.
     let send_heartbeat = |net: &mut Net, from: usize, number, parent| {
         let heartbeat = Heartbeat { root, own: false, number, hops: 1, parent };
         let list = Bounded::from_first([heartbeat]);
@@ -67,13 +70,16 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
         let nodes = net.peers[0].engine().trees.shared().eager_peers();
         nodes.map(|node| net.number(node)).collect::<Vec<_>>()
     };
+
     send_heartbeat(&mut net, 2, 1, false);
     send_heartbeat(&mut net, 1, 1, true);
     assert_eq!(eager(&net), [1]);
+
     net.advance(Duration::from_secs(10));
     assert_eq!(net.peers[0].engine().trees.shared().number(), 2, "the next heartbeat");
     send_heartbeat(&mut net, 1, 2, false);
     assert_eq!(eager(&net), [1], "one link stays eager");
+
     send_heartbeat(&mut net, 2, 2, true);
     assert_eq!(eager(&net), [2]);
 }
@@ -86,10 +92,12 @@ fn a_node_that_reconnects_by_one_link_joins_the_tree_at_once() {
     net.broadcast(0);
     net.advance(ms(1_000));
     net.assert_spanning(0);
+
     net.disconnect(0, 4);
     net.connect(3, 4);
     net.advance(ms(500));
     net.assert_spanning(0);
+
     let id = net.broadcast(0);
     net.take_log();
     net.advance(ms(500));

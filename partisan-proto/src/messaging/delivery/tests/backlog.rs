@@ -76,6 +76,7 @@ fn backlog() -> (Environment, Deliveries, FullLanes) {
 fn transmission_is_attempted_on_send_and_when_a_lane_drains() {
     let (mut node, mut deliveries, mut lanes) = backlog();
     assert_eq!(core::mem::take(&mut lanes.attempts), 2 * MESSAGES);
+
     deliveries.on_drained(&mut node.context(), &mut lanes, id(1));
     assert_eq!(lanes.attempts, MESSAGES, "once for each key");
 }
@@ -84,6 +85,7 @@ fn transmission_is_attempted_on_send_and_when_a_lane_drains() {
 fn an_acknowledgement_does_not_retry_the_backlog() {
     let (mut node, mut deliveries, _) = backlog();
     let mut lanes = FullLanes::default();
+
     let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
     deliveries.acknowledged(&mut node.context(), &mut lanes, instance(1), &nothing);
     assert_eq!(lanes.attempts, 0);
@@ -93,10 +95,12 @@ fn an_acknowledgement_does_not_retry_the_backlog() {
 fn an_expiry_does_not_retry_the_backlog() {
     let (mut node, mut deliveries, _) = backlog();
     let mut lanes = FullLanes::default();
+
     while let Some((at, timer)) = node.context().timers.next() {
         node.now = at;
         deliveries.on_timer(&mut node.context(), &mut lanes, timer);
     }
+
     assert_eq!((deliveries.counters().expired, lanes.attempts), (MESSAGES, 0));
 }
 
@@ -108,7 +112,9 @@ fn queued_causal_dependencies_move_to_the_new_incarnation() {
     let cx = &mut node.context();
     let label = Some(LabelId::of(&label()));
     let mut lanes = FullLanes::default();
+
     for number in 0..3 {
+        // The node takes a new incarnation before the third message.
         if number == 2 {
             cx.catch_up(cx.me.instance.incarnation);
             deliveries.on_peer_up(cx, instance(1));
@@ -117,7 +123,9 @@ fn queued_causal_dependencies_move_to_the_new_incarnation() {
             SendReliable { key: Some(number), label, ..SendReliable::new(id(1), "waits") };
         deliveries.send(cx, &mut lanes, Ticket(number), message);
     }
+
     lanes.origins.clear();
     deliveries.on_drained(cx, &mut lanes, id(1));
+    // The second and the third message each depend on the one before.
     assert_eq!(lanes.origins, [cx.me.instance; 2]);
 }

@@ -6,6 +6,7 @@ fn named(to: usize, (number, id): (u8, u128)) -> SendReliable {
     SendReliable { id: Some(id), ..message(to, number) }
 }
 
+/// Sends from node 0. Each pair is a message's number and its identifier.
 fn send_named(net: &mut Net, to: usize, all: impl IntoIterator<Item = (u8, u128)>) {
     for one in all {
         send(net, 0, named(to, one));
@@ -18,9 +19,11 @@ fn one_message_of_each_identifier_is_delivered_and_all_are_acknowledged() {
     for to in [0, 1] {
         let mut net = cluster(2);
         replies(&mut net);
+
         send_named(&mut net, to, [(1, 10), (2, 10), (3, 11)]);
         assert_eq!(delivered(&mut net, to), [1, 3]);
         assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 3]);
+
         // Messages without an identifier are all delivered.
         for _ in 0..2 {
             send(&mut net, 0, message(to, 4));
@@ -45,11 +48,13 @@ fn a_restarted_sender_can_safely_repeat_a_message() {
     let mut net = cluster(2);
     send_named(&mut net, 1, [(1, 10)]);
     assert_eq!(delivered(&mut net, 1), [1]);
+
     net.crash(0);
     net.run_for(SECOND);
     net.restart(0, &config());
     net.run_for(5 * SECOND);
     replies(&mut net);
+
     send_named(&mut net, 1, [(1, 10), (2, 11)]);
     assert_eq!(delivered(&mut net, 1), [2]);
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 2]);
@@ -60,8 +65,10 @@ fn the_number_of_remembered_identifiers_is_limited() {
     let mut config = config();
     config.delivery.max_ids = 2;
     let mut net = Net::mesh(2, &config);
+
     send_named(&mut net, 1, [(1, 10), (2, 11), (3, 10), (4, 12)]);
     assert_eq!(delivered(&mut net, 1), [1, 2, 4]);
+
     // The oldest identifier was removed for the last one.
     send_named(&mut net, 1, [(5, 11), (6, 12), (7, 10)]);
     assert_eq!(delivered(&mut net, 1), [7]);
@@ -71,12 +78,15 @@ fn the_number_of_remembered_identifiers_is_limited() {
 fn ordered_and_causal_messages_can_have_identifiers() {
     let mut net = cluster(2);
     replies(&mut net);
+
+    // Message 1 is lost at first, so the causal message overtakes the ordered ones.
     net.mute = vec![1];
     let ordered =
         |number, id| SendReliable { ordered: true, key: Some(1), ..named(1, (number, id)) };
     send(&mut net, 0, ordered(1, 10));
     net.settle();
     net.mute.clear();
+
     for (number, id) in [(2, 11), (3, 11)] {
         send(&mut net, 0, ordered(number, id));
     }
@@ -84,6 +94,7 @@ fn ordered_and_causal_messages_can_have_identifiers() {
     send(&mut net, 0, causal.clone());
     send(&mut net, 0, causal);
     net.run_for(3 * SECOND);
+
     assert_eq!(delivered(&mut net, 1), [4, 1, 2]);
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 5]);
     assert_clean(&net);

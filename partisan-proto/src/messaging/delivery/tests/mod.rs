@@ -80,6 +80,7 @@ fn assert_acknowledged(net: &mut Net, index: usize, number: u8) {
     assert_eq!(replies(net), [Ok(Answer::Acknowledged)]);
 }
 
+/// Asserts that no node still holds a message, as a sender or as a receiver.
 fn assert_clean(net: &Net) {
     for node in net.nodes.iter().flatten() {
         assert_eq!(node.deliveries(), (0, 0), "{:?}", node.instance());
@@ -95,6 +96,7 @@ fn a_message_arrives_and_is_acknowledged() {
     net.settle();
     assert_eq!(replies(&mut net), [], "no reply before the acknowledgement");
     assert_eq!(delivered(&mut net, 1), (1..=9).collect::<Vec<_>>());
+
     let before = net.frames;
     net.run_for(Duration::ZERO);
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 9]);
@@ -115,8 +117,10 @@ fn unacknowledged_messages_fail_when_their_receiver_leaves() {
     for number in 1..=3 {
         send(&mut net, 0, message(1, number));
     }
+
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.settle();
+
     let replies = replies(&mut net);
     let left = Err(CommandError::PeerLeft(net.id(1)));
     assert_eq!(replies.iter().filter(|answer| **answer == left).count(), 3, "{replies:?}");
@@ -130,6 +134,7 @@ fn a_node_acknowledges_before_it_leaves_or_stops() {
         send(&mut net, 0, message(1, 1));
         net.settle();
         assert_eq!((delivered(&mut net, 1), replies(&mut net)), (vec![1], vec![]));
+
         net.handle(1, Event::Command { ticket: Ticket(90), command });
         net.settle();
         assert!(replies(&mut net).contains(&Ok(Answer::Acknowledged)));
@@ -147,6 +152,7 @@ fn messages_for_a_disconnected_node_fail_when_it_is_removed() {
         send(&mut net, 0, message);
     }
     assert_eq!(replies(&mut net), []);
+
     let command = Command::Remove(net.id(1));
     net.handle(0, Event::Command { ticket: Ticket(90), command });
     let left = Err(CommandError::PeerLeft(net.id(1)));
@@ -158,9 +164,11 @@ fn messages_for_a_disconnected_node_fail_when_it_is_removed() {
 fn messages_in_flight_to_a_removed_node_may_still_be_acknowledged() {
     let mut net = cluster(2);
     send(&mut net, 0, message(1, 1));
+
     let command = Command::Remove(net.id(1));
     net.handle(0, Event::Command { ticket: Ticket(90), command });
     assert_eq!(replies(&mut net), [Ok(Answer::Done)]);
+
     net.run_for(Duration::ZERO);
     assert_eq!(replies(&mut net), [Ok(Answer::Acknowledged)]);
 }
@@ -172,6 +180,7 @@ fn messages_to_a_node_that_left_wait_for_its_return() {
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.run_for(SECOND);
     replies(&mut net);
+
     send(&mut net, 0, message(1, 1));
     net.run_for(20 * SECOND);
     assert_acknowledged(&mut net, 1, 1);
@@ -182,8 +191,10 @@ fn messages_to_a_disconnected_node_arrive_later() {
     let mut net = cluster(2);
     net.cut(|_, _| true);
     net.settle();
+
     send(&mut net, 0, message(1, 1));
     assert_eq!(replies(&mut net), []);
+
     net.run_for(20 * SECOND);
     assert_acknowledged(&mut net, 1, 1);
     assert_clean(&net);
@@ -196,9 +207,11 @@ fn messages_lost_with_a_connection_are_delivered_once() {
         for number in 1..=5 {
             send(&mut net, 0, message(1, number));
         }
+
         let membership = (0, net.node(0).routes().membership_connection(net.id(1)).unwrap());
         net.lose(|a, b| session_too || (a != membership && b != membership));
         net.run_for(20 * SECOND);
+
         let mut got = delivered(&mut net, 1);
         got.sort_unstable();
         assert_eq!(got, [1, 2, 3, 4, 5]);
@@ -213,8 +226,10 @@ fn a_lost_acknowledgement_causes_no_second_delivery() {
     send(&mut net, 0, message(1, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
+
     net.lose(|_, _| true);
     net.run_for(20 * SECOND);
+
     assert_eq!(
         (delivered(&mut net, 1), replies(&mut net)),
         (vec![], vec![Ok(Answer::Acknowledged)])
@@ -228,9 +243,12 @@ fn a_message_dropped_on_the_way_is_retransmitted() {
     let mut net = cluster(2);
     net.mute = vec![1];
     send(&mut net, 0, message(1, 1));
+    // The first retransmission is due after 1 s.
     net.run_for(Duration::from_millis(900));
+
     net.mute.clear();
     net.run_for(Duration::from_millis(200));
+
     assert_acknowledged(&mut net, 1, 1);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 1);
 }
@@ -253,13 +271,18 @@ fn an_expired_message_fails_once() {
     let first = SendReliable { expires: Some(10 * SECOND), ..message(1, 1) };
     send(&mut net, 0, first);
     send(&mut net, 0, message(1, 2));
+
     net.run_for(9 * SECOND);
     assert_eq!(replies(&mut net), []);
+
     net.run_for(SECOND);
     let failed = Err(CommandError::NotAcknowledged(net.id(1)));
     assert_eq!(replies(&mut net), vec![failed.clone(); 1]);
+
+    // The second message has the default expiry of 60 s.
     net.run_for(50 * SECOND);
     assert_eq!(replies(&mut net), [failed]);
+
     net.run_for(600 * SECOND);
     assert_eq!(replies(&mut net), []);
     assert_clean(&net);
@@ -272,12 +295,14 @@ fn delivery_resumes_after_the_receiver_or_the_sender_restarts() {
     net.settle();
     net.run_for(Duration::ZERO);
     assert_eq!(delivered(&mut net, 1), [1]);
+
     net.crash(1);
     net.settle();
     send(&mut net, 0, message(1, 2));
     net.restart(1, &config());
     net.run_for(20 * SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
+
     net.crash(0);
     net.settle();
     net.restart(0, &config());
@@ -297,12 +322,14 @@ fn a_full_lane_delays_only_its_own_messages() {
         |net: &Net, key| net.node(0).routes().lane(id, ChannelId(2), Some(key), 0, |_| 0).unwrap();
     let full = lane(&net, 1);
     let other = (2..50u8).find(|key| lane(&net, u64::from(*key)) != full).unwrap();
+
     net.handle(0, Event::Congested { connection: full });
     for number in [1, other] {
         send(&mut net, 0, message(1, number));
     }
     net.settle();
     assert_eq!(delivered(&mut net, 1), [other]);
+
     net.handle(0, Event::Drained { connection: full });
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
@@ -316,11 +343,14 @@ fn a_message_that_can_never_be_sent_fails_at_once() {
         send(&mut net, 0, send_it);
         replies(&mut net).pop().unwrap().unwrap_err()
     };
+
+    // The first two exceed the frame limit, and the third also `max_outstanding_bytes`.
     let plain = SendReliable { payload: vec![0; 32 << 20].into(), ..large.clone() };
     assert!(matches!(send_error(plain), CommandError::PayloadTooLarge { .. }));
     assert!(matches!(send_error(large.clone()), CommandError::PayloadTooLarge { .. }));
     let beyond = SendReliable { payload: vec![0; (64 << 20) + 1].into(), ..large.clone() };
     assert!(matches!(send_error(beyond), CommandError::TooManyOutstandingBytes { .. }));
+
     let channel = SendReliable { channel: ChannelId(9), ..large.clone() };
     assert_eq!(send_error(channel), CommandError::UnknownChannel(9));
     let reserved = SendReliable { channel: ChannelId::MEMBERSHIP, ..large.clone() };
@@ -336,12 +366,15 @@ fn the_number_of_outstanding_messages_is_limited() {
     let mut config = config();
     config.delivery.max_outstanding = 2;
     let mut net = Net::mesh(2, &config);
+
     for number in 1..=3 {
         send(&mut net, 0, message(1, number));
     }
     assert_eq!(replies(&mut net), [Err(CommandError::TooManyOutstanding { limit: 2 })]);
+
     net.run_for(SECOND);
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 2]);
+
     send(&mut net, 0, message(1, 4));
     net.run_for(SECOND);
     assert_eq!(replies(&mut net), [Ok(Answer::Acknowledged)]);
@@ -350,6 +383,7 @@ fn the_number_of_outstanding_messages_is_limited() {
 #[test]
 fn numbers_continue_after_the_record_of_an_idle_node_is_removed() {
     let mut net = cluster(3);
+
     for number in 1..=6u8 {
         for to in [1, 2] {
             send(&mut net, 0, message(to, number));
@@ -358,6 +392,7 @@ fn numbers_continue_after_the_record_of_an_idle_node_is_removed() {
         net.cut(|_, _| true);
         net.run_for(20 * SECOND);
     }
+
     assert_eq!(delivered(&mut net, 1), [1, 2, 3, 4, 5, 6]);
     assert_eq!(delivered(&mut net, 2), [1, 2, 3, 4, 5, 6]);
     assert_clean(&net);
@@ -368,10 +403,12 @@ fn the_number_of_remembered_senders_is_limited() {
     let mut config = config();
     config.delivery.max_senders = 1;
     let mut net = Net::mesh(3, &config);
+
     for from in [0, 1, 0, 1] {
         send(&mut net, from, message(2, from as u8));
         net.run_for(SECOND);
     }
+
     assert_eq!(delivered(&mut net, 2), [0, 1, 0, 1]);
     assert_clean(&net);
 }
@@ -385,7 +422,9 @@ fn waiting_messages_fail_when_the_node_stops_or_leaves() {
         net.mute = vec![1];
         send(&mut net, 0, message(1, 1));
         replies(&mut net);
+
         net.command(0, command);
+
         assert!(replies(&mut net).contains(&Err(error)));
         assert_eq!(net.node(0).deliveries(), (0, 0));
         let mine = |timer: Timer| matches!(timer, Timer::Retransmit(_) | Timer::Causal);
@@ -399,9 +438,11 @@ fn a_node_that_left_and_returned_gets_no_duplicates() {
     send(&mut net, 0, message(1, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
+
     net.command(1, Command::Leave);
     net.run_for(20 * SECOND);
     assert!(net.joined(0, 1));
+
     send(&mut net, 0, message(1, 2));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
@@ -413,6 +454,7 @@ fn a_node_that_left_and_returned_gets_no_duplicates() {
 fn acknowledgements_of_unsent_messages_are_ignored() {
     let mut net = cluster(2);
     let connection = net.node(0).routes().membership_connection(net.id(1)).unwrap();
+    // The congested lane keeps the message from being sent.
     net.handle(
         0,
         Event::Congested {
@@ -424,6 +466,7 @@ fn acknowledgements_of_unsent_messages_are_ignored() {
         },
     );
     send(&mut net, 0, message(1, 1));
+
     let forged = Acknowledgement {
         upto: u64::MAX,
         also: crate::types::Bounded::from_first([(9, 1)]),
@@ -431,6 +474,7 @@ fn acknowledgements_of_unsent_messages_are_ignored() {
     };
     let frame = crate::wire::Frame::Control(ControlMessage::Acknowledge(Box::new(forged)));
     net.handle(0, Event::Received { connection, frame });
+
     assert_eq!(replies(&mut net), [], "it has not been sent yet");
     assert_eq!(net.node(0).deliveries().0, 1);
     net.handle(0, Event::Closed { connection, reason: CloseReason::Broken });

@@ -115,6 +115,7 @@ proptest! {
         let mut model = Model::default();
         let mut number = 0;
         let mut wanted = 0;
+
         for step in steps {
             match step {
                 Step::Send { from, to, order } => {
@@ -150,6 +151,7 @@ proptest! {
             }
             check(&mut net, &mut model)?;
         }
+
         net.run_for(100 * SECOND);
         check(&mut net, &mut model)?;
         let arrived: usize = model.delivered.iter().map(Vec::len).sum();

@@ -57,9 +57,11 @@ fn messages_for_a_name_are_retransmitted_until_it_is_registered() {
     for kind in kinds() {
         let mut net = cluster(2);
         let mailboxes = Mailboxes::at(&mut net, 1);
+
         (1..=3).for_each(|number| send_to(&mut net, kind, number, name()));
         net.run_for(2 * SECOND);
         assert_eq!((delivered(&mut net, 1), replies(&mut net)), (vec![], vec![]));
+
         mailboxes.register();
         net.run_for(2 * SECOND);
         assert_eq!(delivered(&mut net, 1), [1, 2, 3]);
@@ -73,10 +75,12 @@ fn a_message_for_an_unregistered_name_expires_and_unblocks_later_ones() {
     for kind in kinds() {
         let mut net = cluster(2);
         Mailboxes::at(&mut net, 1);
+
         send_to(&mut net, kind, 1, name());
         net.run_for(SECOND / 10);
         send_to(&mut net, kind, 2, Destination::Inbox);
         net.run_for(61 * SECOND);
+
         assert_eq!(delivered(&mut net, 1), [2]);
         let replies = replies(&mut net);
         assert!(replies.contains(&Err(CommandError::NotAcknowledged(net.id(1)))));
@@ -90,9 +94,11 @@ fn a_message_for_an_exited_process_fails_fast_and_blocks_no_other() {
     for kind in kinds() {
         let mut net = cluster(2);
         Mailboxes::at(&mut net, 1);
+
         send_to(&mut net, kind, 1, exited_process());
         send_to(&mut net, kind, 2, Destination::Inbox);
         net.run_for(SECOND / 100);
+
         assert_eq!(delivered(&mut net, 1), [2]);
         let replies = replies(&mut net);
         assert!(replies.contains(&Err(CommandError::NoReceiver(net.id(1)))));
@@ -115,14 +121,18 @@ fn a_message_that_waited_is_not_acknowledged_if_its_receiver_has_gone_meanwhile(
     let mut net = cluster(2);
     let mailboxes = Mailboxes::at(&mut net, 1);
     mailboxes.register();
+
+    // Message 2, for the name, waits at node 1 for the lost message 1.
     net.mute = vec![1];
     send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
     send_to(&mut net, kinds()[2], 2, name());
     net.settle();
+
     mailboxes.0.lock().unwrap().clear();
     net.run_for(2 * SECOND);
     assert_eq!((delivered(&mut net, 1), replies(&mut net).len()), (vec![1], 1));
+
     mailboxes.register();
     net.run_for(4 * SECOND);
     assert_eq!((delivered(&mut net, 1), replies(&mut net).len()), (vec![2], 1));
@@ -148,9 +158,11 @@ fn the_newest_value_waits_for_a_name_for_a_limited_time() {
         let channel = ChannelId(2);
         let payload = vec![1].into();
         let value = Send { to, channel, key: None, destination: name(), relay: false, payload };
+
         net.command(0, Command::Send(value));
         net.run_for(2 * SECOND);
         assert_eq!(delivered(&mut net, 1), [0; 0]);
+
         if registers {
             mailboxes.register();
         }

@@ -56,9 +56,11 @@ fn a_message_and_its_acknowledgement_go_through_another_node() {
     net.settle();
     assert!(net.deliveries.iter().all(|(_, delivery)| delivery.relayed));
     assert_eq!(replies(&mut net), [], "no reply before the acknowledgement");
+
     net.run_for(SECOND / 10);
     assert_arrived(&mut net, 9);
     let counters = net.node(0).counters();
+    // No retransmissions, and one relayed message for each of the nine.
     assert_eq!((counters.delivery.retransmitted, counters.relay.sent), (0, 9));
 }
 
@@ -68,6 +70,7 @@ fn a_message_that_may_not_be_relayed_waits_for_its_target() {
     let message = SendReliable { expires: Some(SECOND), ..message(2, 1) };
     send(&mut net, 0, message);
     net.run_for(2 * SECOND);
+
     assert!(delivered(&mut net, 2).is_empty());
     assert_eq!(replies(&mut net), [Err(CommandError::NotAcknowledged(net.id(2)))]);
 }
@@ -78,8 +81,10 @@ fn messages_lost_on_the_way_are_retransmitted() {
     net.mute = vec![2];
     send_all(&mut net, 3);
     net.run_for(SECOND / 2);
+
     net.mute.clear();
     net.run_for(5 * SECOND);
+
     assert_arrived(&mut net, 3);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 3);
     let is_relay_failure = |(_, note): &(usize, crate::Notification)| {
@@ -94,10 +99,12 @@ fn a_lost_acknowledgement_is_repeated_without_a_second_delivery() {
     send_all(&mut net, 3);
     net.settle();
     assert_eq!(delivered(&mut net, 2), [1, 2, 3]);
+
     net.mute = vec![2];
     net.run_for(SECOND / 2);
     net.mute.clear();
     net.run_for(5 * SECOND);
+
     assert!(delivered(&mut net, 2).is_empty());
     assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 3]);
     assert_clean(&net);
@@ -108,9 +115,11 @@ fn the_relay_window_limits_messages_in_flight() {
     let mut config = config();
     config.delivery.relay_window = 2;
     let mut net = line(&config);
+
     send_all(&mut net, 9);
     net.settle();
     assert_eq!(delivered(&mut net, 2), [1, 2]);
+
     net.run_for(SECOND / 10);
     assert_eq!(delivered(&mut net, 2), [3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 0);
@@ -122,9 +131,11 @@ fn messages_that_may_not_be_relayed_do_not_delay_others() {
     let mut net = line(&config());
     let direct = SendReliable { expires: Some(30 * SECOND), ..message(2, 200) };
     send(&mut net, 0, direct);
+
     send_all(&mut net, 3);
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 2), [1, 2, 3]);
+    // The direct message still waits.
     assert_eq!(net.node(0).deliveries().0, 1);
 }
 
@@ -135,6 +146,8 @@ fn messages_go_directly_once_their_target_is_connected() {
     net.mute = vec![1];
     send_all(&mut net, 3);
     net.run_for(SECOND / 10);
+
+    // Node 0 connects to node 2.
     let instance = net.node(2).instance();
     let spec = spec(2, &config()).into();
     requested_changes.lock().unwrap().push(Change::Keep { instance, spec, patient: false });
@@ -142,6 +155,7 @@ fn messages_go_directly_once_their_target_is_connected() {
     net.settle();
     net.replies.clear();
     net.run_for(SECOND / 2);
+
     assert_arrived(&mut net, 3);
 }
 
@@ -154,10 +168,12 @@ fn a_late_message_of_an_earlier_incarnation_starts_no_new_record() {
     send_all(&mut net, 3);
     net.run_for(SECOND);
     assert_arrived(&mut net, 3);
+
     // A message that the first incarnation relayed arrives late.
     inject_relayed(&mut net, (0, 1), 7);
     net.run_for(SECOND);
     assert!(delivered(&mut net, 2).is_empty());
+
     send(&mut net, 0, relayed(2, 4));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 2), [4], "and no message of the second incarnation again");
@@ -188,12 +204,14 @@ fn a_session_of_an_earlier_incarnation_delivers_no_duplicate() {
     send(&mut net, 1, message(2, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 2), [1]);
+
     // The acknowledgement is lost. Then a message of the sender's next incarnation arrives before
     // the session with this one ends.
     net.mute = vec![2];
     net.run_for(SECOND / 2);
     inject_relayed(&mut net, (1, 2), 1);
     assert_eq!(delivered(&mut net, 2), [77]);
+
     net.mute.clear();
     net.run_for(5 * SECOND);
     assert!(delivered(&mut net, 2).is_empty());
@@ -245,6 +263,7 @@ fn a_message_too_long_for_a_node_on_its_way_fails_at_once() {
                 assert_arrived(&mut net, 1);
             }
         }
+
         let is_relay_failure = |(_, note): &(usize, crate::Notification)| {
             matches!(note, crate::Notification::RelayFailed { .. })
         };

@@ -53,6 +53,7 @@ fn a_restored_sender_gets_no_false_acknowledgements() {
             let mut net = at_snapshot(&config);
             (100..100 + rolled_back).for_each(|number| send_numbered(&mut net, number));
             net.run_for(SECOND);
+
             restore(&mut net, &config);
             (2_000..2_000 + unnoticed).for_each(|number| send_numbered(&mut net, number));
             net.lose(|_, _| true);
@@ -60,8 +61,10 @@ fn a_restored_sender_gets_no_false_acknowledgements() {
                 net.handle(0, Event::Reseeded { seed: [77; 32] });
             }
             net.run_for(5 * SECOND);
+
             (3_000..3_040).for_each(|number| send_numbered(&mut net, number));
             net.run_for(20 * SECOND);
+
             let case = (rolled_back, unnoticed, reseeded);
             let replies: Vec<_> = net.replies.drain(..).map(|(_, result)| result).collect();
             assert_eq!(
@@ -96,11 +99,14 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
         net.run_for(SECOND);
         net
     };
+
+    // How many values are sent after the snapshot, and after the restore on the dead session.
     for rolled_back in [0, 1, 2, 30] {
         for unnoticed in [0, 1, 2, 10] {
             let mut net = at_snapshot();
             (100..100 + rolled_back).for_each(|number| send_monotonic(&mut net, number));
             net.run_for(SECOND);
+
             net.nodes[0] = at_snapshot().nodes[0].take();
             net.deliveries.clear();
             (200..200 + unnoticed).for_each(|number| send_monotonic(&mut net, number));
@@ -108,6 +114,7 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
             net.run_for(5 * SECOND);
             let last = (unnoticed > 0).then_some(199 + unnoticed);
             assert_eq!(arrived(&mut net).into_keys().last(), last, "{rolled_back} {unnoticed}");
+
             send_monotonic(&mut net, 300);
             net.run_for(5 * SECOND);
             assert_eq!(
@@ -135,10 +142,14 @@ fn an_acknowledgement_of_unused_numbers_causes_one_retransmission() {
         net.handle(0, Event::Received { connection, frame });
     };
     let sent = |net: &Net| net.node(0).counters().delivery;
+
+    // The sender has used only number 1. It sends the message again as number 31.
     acknowledge(&mut net, 30);
     assert_eq!((replies(&mut net), sent(&net).acknowledged), (vec![], 0));
+
     acknowledge(&mut net, 30);
     assert_eq!(replies(&mut net), [], "the message has a higher number now");
+
     acknowledge(&mut net, 31);
     assert_eq!(replies(&mut net), [Ok(Answer::Acknowledged)]);
 }
@@ -157,14 +168,18 @@ fn causal_order_holds_after_the_sender_was_restored() {
         net.run_for(SECOND);
         net
     };
+
     let mut net = at_snapshot();
     (2..9).for_each(|number| send_causal(&mut net, 0, 1, number));
     net.run_for(SECOND);
+
     net.nodes[0] = at_snapshot().nodes[0].take();
     net.lose(|_, _| true);
     net.handle(0, Event::Reseeded { seed: [77; 32] });
     net.run_for(5 * SECOND);
     delivered(&mut net, 1);
+
+    // Message 20 is delayed, and message 22 depends on it by way of node 2.
     send_causal(&mut net, 0, 1, 20);
     net.hold(1);
     net.settle();
@@ -172,9 +187,11 @@ fn causal_order_holds_after_the_sender_was_restored() {
     send_causal(&mut net, 0, 2, 21);
     net.settle();
     assert_eq!(delivered(&mut net, 2), [21]);
+
     send_causal(&mut net, 2, 1, 22);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [0; 0], "it waits for the message before it");
+
     net.release(held);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [20, 22]);

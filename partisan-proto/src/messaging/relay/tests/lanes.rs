@@ -31,8 +31,10 @@ impl World {
 fn a_target_with_a_closed_lane_is_reached_through_other_nodes() {
     let mut world = World::new(4, &[(0, 1), (1, 2), (0, 2), (2, 3)]);
     world.net.close_lane(0, 2);
+
     world.send(0, 2, "by 1").unwrap();
     assert_eq!(world.texts(2), ["by 1"]);
+
     // A node on the path does the same, as long as the ttl permits more hops.
     world.net.close_lane(1, 2);
     world.net.link(1, 3);
@@ -47,11 +49,15 @@ fn a_closed_lane_at_the_last_hop_is_not_reported_as_an_exceeded_ttl() {
     config.relay.ttl = 1;
     let mut world = World::with(4, &line(3), &config);
     world.hops.insert(0, 1);
+
+    // For contrast: node 1 has no link to node 3, so this message does exceed its ttl.
     world.send_to(0, id(3), "too far").unwrap();
     world.net.nodes[1].routes.partition(vec![]);
+
     world.net.close_lane(1, 2);
     world.send(0, 2, "lane down").unwrap();
     assert_eq!(world.failed.len(), 1, "it waits for the lane");
+
     world.end_session(1, 2);
     let reasons: Vec<_> = world.failed.iter().map(|(_, _, reason)| *reason).collect();
     assert_eq!(reasons, [RelayFailure::Expired, RelayFailure::NoWay]);
@@ -86,8 +92,10 @@ fn the_wait_for_a_lane_times_out() {
         let mut world = World::new(3, &line(3));
         world.net.close_lane(1, 2);
         world.send(0, 2, "early").unwrap();
+
         world.net.now += after;
         world.open_lane(1, 2);
+
         assert_eq!(world.texts(2).len(), usize::from(arrives));
         assert_eq!(world.counters(1).ended, u64::from(!arrives));
     }
@@ -97,10 +105,12 @@ fn the_wait_for_a_lane_times_out() {
 fn the_number_of_queued_messages_is_bounded() {
     let mut world = World::new(3, &line(3));
     world.net.close_lane(1, 2);
+
     for _ in 0..=MAX_MESSAGES {
         world.send(0, 2, "early").unwrap();
     }
     assert_eq!(world.counters(1).ended, 1);
+
     world.open_lane(1, 2);
     assert_eq!(world.texts(2).len(), MAX_MESSAGES);
 }
@@ -111,10 +121,12 @@ fn the_size_of_queued_messages_is_bounded() {
     let fit = MAX_BYTES / long.len();
     let mut world = World::new(3, &line(3));
     world.net.close_lane(1, 2);
+
     for _ in 0..=fit {
         world.send(0, 2, &long).unwrap();
     }
     assert_eq!(world.counters(1).ended, 1);
+
     world.open_lane(1, 2);
     assert_eq!(world.texts(2).len(), fit);
 }
@@ -123,9 +135,11 @@ fn the_size_of_queued_messages_is_bounded() {
 fn a_message_whose_only_lane_never_opened_is_reported() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "first").unwrap();
+
     world.net.close_lane(1, 2);
     world.send(0, 2, "second").unwrap();
     assert_eq!(world.failed, []);
+
     world.end_session(1, 2);
     assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)]);
 }
