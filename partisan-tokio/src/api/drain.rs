@@ -44,6 +44,7 @@ impl Node {
         self.call_host((host.into(), kind), HostRequest::Undrain, options.into()).await.map(drop)
     }
 
+    /// Sends `request` to the router for this kind of keyed server on `host`.
     async fn call_host(
         &self,
         (host, kind): (Recipient, &KeyedOptions),

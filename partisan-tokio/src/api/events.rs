@@ -38,10 +38,12 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
+    /// Returns the node that `event` is about, if it is the watched change.
     fn matches(self, event: &NodeEvent) -> Option<NodeId> {
         let NodeEvent::Notification(notification) = event else {
             return None;
         };
+
         let (edge, node, channel) = match notification {
             Notification::NodeUp { instance, .. } => (Edge::Up, instance.node, None),
             Notification::NodeDown { instance, .. } => (Edge::Down, instance.node, None),
@@ -49,6 +51,7 @@ impl Watched {
             Notification::ChannelDown { node, channel } => (Edge::Down, *node, Some(*channel)),
             _ => return None,
         };
+
         let fits = edge == self.edge
             && channel == self.channel
             && self.node.is_none_or(|wanted| wanted == node);

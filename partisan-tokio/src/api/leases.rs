@@ -344,12 +344,14 @@ mod tests {
         let holder = node.spawn(|mut process| async move { _ = process.receive().await });
         let mut lease = leases.hold("writer", holder.await.unwrap()).await.unwrap();
         assert!(lease.is_valid());
+
         // Simulate a suspend: the wall clock has advanced a minute more than the monotonic clock.
         let (steady, of_day) = node.driver.machine.read_clocks();
         let earlier = (steady, of_day - Duration::from_secs(60));
         *leases.clocks.lock() = Clocks::new(earlier, partisan_proto::Instant::ZERO);
         let resumed = node.driver.clock();
         assert!(!lease.is_valid());
+
         lease.check().await.unwrap();
         assert!(!lease.lease.remaining(resumed, resumed).is_zero() && lease.is_valid());
     }

@@ -80,6 +80,7 @@ impl Node {
         let Started { driver, requests, events } = start(settings, built_in, manager).await?;
         let node = Self::new(driver, requests);
         node.driver.machine.on_start(WeakNode(Arc::downgrade(&node.driver)));
+
         for discovery in node.discover_all(&discovery)? {
             discovery.detach();
         }

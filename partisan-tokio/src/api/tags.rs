@@ -41,6 +41,7 @@ impl Node {
         let members = view.members.iter();
         let mut tags: BTreeMap<_, _> =
             members.map(|member| (member.spec.id(), member.spec.tags().to_vec())).collect();
+
         let connected = tags.keys().copied().filter(|id| *id != self.id && view.is_connected(*id));
         let connected: Vec<NodeId> = connected.collect();
         for (node, answer) in self.rpc_multicall::<_, Tags>(connected, TAGS, &(), deadline).await {
@@ -48,6 +49,7 @@ impl Node {
                 tags.insert(node, answer.to_vec());
             }
         }
+
         tags.insert(self.id, self.tags());
         tags
     }

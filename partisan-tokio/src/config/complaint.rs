@@ -142,6 +142,7 @@ fn path(table: &DeTable<'_>, at: usize) -> Option<Vec<String>> {
 
 type Wanted<'a> = &'a dyn Fn(Range<usize>, Range<usize>) -> bool;
 
+/// Returns the path of keys to the first entry that `wanted` accepts, preferring nested entries.
 fn search(table: &DeTable<'_>, wanted: Wanted<'_>) -> Option<Vec<String>> {
     table.iter().find_map(|(key, value)| {
         let inner = match value.get_ref() {
@@ -152,6 +153,7 @@ fn search(table: &DeTable<'_>, wanted: Wanted<'_>) -> Option<Vec<String>> {
             }),
             _ => None,
         };
+
         let match_here = || wanted(key.span(), value.span()).then(Vec::new);
         let mut keys = inner.or_else(match_here)?;
         keys.insert(0, key.get_ref().to_string());

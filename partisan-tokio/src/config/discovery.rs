@@ -173,6 +173,7 @@ mod tests {
              resolvers = ['10.0.0.2', '[::1]:5353']\nevery = '3s'\n",
         )
         .unwrap();
+
         let resolvers = ["10.0.0.2:53", "[::1]:5353"].map(|text| text.parse().unwrap());
         assert_eq!(config.resolvers, resolvers);
         assert_eq!(config.every, Duration::from_secs(3));
@@ -182,6 +183,7 @@ mod tests {
             names,
             ["dns:store.default:9000", "srv:_partisan._tcp.store.default", "file:nodes"]
         );
+
         let mut settings = Settings::new("a".parse().unwrap());
         assert!(settings.driver.discovery.providers(&Default::default()).unwrap().is_empty());
         settings.driver.discovery = config;
@@ -201,6 +203,7 @@ mod tests {
             let error = read(table).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+
         let mut settings = Settings::new("a".parse().unwrap());
         settings.driver.discovery.every = Duration::ZERO;
         assert!(settings.validate().unwrap_err().to_string().contains("discovery.every"));

@@ -262,10 +262,12 @@ pub(super) fn put<T: DeserializeOwned>(
     if matches!(shape::<T>(&keys[..depth]), Some(Shape::Choice(_))) {
         table.retain(|other, _| other == key);
     }
+
     if depth + 1 == keys.len() {
         table.insert(key.clone(), value);
         return;
     }
+
     let inner = table.entry(key.clone()).or_insert_with(|| Table::new().into());
     if !inner.is_table() {
         *inner = Table::new().into();

@@ -315,6 +315,7 @@ mod tests {
         let utf16 = |bytes: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             format!("{mark}{text}").encode_utf16().flat_map(bytes).collect()
         };
+
         for bytes in [
             text.as_bytes().to_vec(),
             format!("\u{feff}{text}").into_bytes(),
@@ -328,12 +329,14 @@ mod tests {
             assert_eq!(file.settings.name.as_str(), "knoten-\u{fc}");
             assert_eq!(file.join, ["10.0.0.1:9000".parse().unwrap()]);
         }
+
         let error = read(b"name = 'a'\n# caf\xe9\n").unwrap_err().to_string();
         assert!(error.contains("line 2") && error.contains("save it as UTF-8"), "{error}");
     }
 
     #[test]
     fn no_typo_leaks_a_secret_into_an_error() {
+        // `S` stands for the secret.
         let typos = [
             "secret = S",
             "secret = \"S",
@@ -359,6 +362,7 @@ mod tests {
         ];
         let inline = ["config = { secret = \"S\", cluster = 5 }", "config = [{ secret = \"S\" }]"];
         let texts = typos.map(|typo| format!("[config]\n{typo}"));
+
         for text in texts.iter().map(String::as_str).chain(inline) {
             for secret in ["hush hush, not a word", "hush0123456789abcdef=", "hush.1.2.3.4.5.6.7"] {
                 let text = format!("name = 'a'\n{}\n", text.replace('S', secret));
@@ -371,6 +375,7 @@ mod tests {
                 }
             }
         }
+
         let error = read("name = 'a'\n[config]\nsecret = 12345678901234567").unwrap_err();
         assert!(!error.to_string().contains("1234"), "{error}");
         let error = Settings::new("a".parse().unwrap()).secret_file("hush hush, not a word");
@@ -383,12 +388,15 @@ mod tests {
         assert!(error.contains("more than 1 MiB"), "{error}");
         #[cfg(unix)]
         assert!(Settings::new("a".parse().unwrap()).secret_file("/dev/zero").is_err());
+
+        // `L` stands for the long text.
         let long = "x y ".repeat(10_000);
         for line in ["L", "L = 1", "'L' = 1", "name = L", "name = 'L'", "join = ['L']", "http = 'L"]
         {
             let error = read(line.replace('L', &long)).unwrap_err().to_string();
             assert!(error.len() < 1_500, "{line}: {}", error.len());
         }
+
         for key in ["state_dir", "secret_file", "tls.certificate", "discovery.file"] {
             let error = read(format!("name = 'a'\n{key} = '{long}'")).unwrap_err().to_string();
             assert!(error.contains("a path has 40000 bytes"), "{key}: {error}");
@@ -402,10 +410,12 @@ mod tests {
         let file = file.unwrap();
         assert_eq!(file.settings.state_dir, Some(home.join("state")));
         assert_eq!(file.control, Some(home.join("a.sock")));
+
         let error = read("name='a'\nsecret_file='~/no.such'\n").unwrap_err().to_string();
         assert!(error.contains(home.join("no.such").to_str().unwrap()), "{error}");
         let error = read("name='a'\nstate_dir='~nobody/state'\n").unwrap_err().to_string();
         assert!(error.contains("~nobody/state"), "{error}");
+
         assert_eq!(SettingsFile::full_path(Path::new("./~")).unwrap(), Path::new("./~"));
         assert_eq!(SettingsFile::full_path(Path::new("")).unwrap(), Path::new(""));
     }
@@ -424,7 +434,10 @@ mod tests {
                 let of_variable = SettingsFile::read_with_variables(None, name, variable.clone());
                 [SettingsFile::read(&file, None), of_variable]
             };
+
+            // The secret file does not exist yet.
             assert!(both().iter().all(|it| matches!(it, Err(StartError::SettingsFile { .. }))));
+
             fs::write(&path, "0123456789abcdef\n").unwrap();
             for read in both().map(Result::unwrap) {
                 let config = read.settings.config;
@@ -433,9 +446,13 @@ mod tests {
                 assert_eq!(used, secret);
                 assert_eq!(read.secret_file.or(read.previous_secret_file).as_ref(), Some(&path));
             }
+
+            // These two do not load secret files, so they must reject the key.
             for refused in [Settings::from_file(&file), Settings::from_toml(&text)] {
                 assert!(refused.unwrap_err().to_string().contains(key));
             }
+
+            // Only the previous secret may be empty.
             fs::write(&path, "\n").unwrap();
             let is_valid = both().map(|read| read.unwrap().settings.validate().is_ok());
             assert_eq!(is_valid, [key != "secret_file"; 2]);
@@ -451,6 +468,7 @@ mod tests {
         let secret = "0123456789abcdef";
         let utf16: Vec<u8> =
             format!("\u{feff}{secret}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+
         for bytes in [format!("{secret}\n").into_bytes(), format!("\u{feff}{secret}").into(), utf16]
         {
             fs::write(&path, bytes).unwrap();

@@ -120,13 +120,16 @@ impl Layers {
         let mut merged = self.combine::<AppTable<A>>(Variables::default())?;
         merged.retain(|key, _| key == APP);
         app::fit::<AppTable<A>>(&mut variables, &merged);
+
         self.app_warnings = std::mem::take(&mut variables.warnings);
         let is_unknown =
             |name: &OsString| variables.unknown.contains(&excerpt(&name.to_string_lossy()));
         self.variables.retain(|variable| !is_app_variable(variable) || is_unknown(&variable.0));
+
         variables.apply::<AppTable<A>>(&mut merged);
         let app = merged.remove(APP);
         let table = if let Some(Value::Table(table)) = app { table } else { Table::new() };
+
         reject_unknown_keys::<AppTable<A>>(&table, &mut vec![APP.into()])?;
         let app_only = Table::from_iter([(APP.into(), table.clone().into())]);
         Ok((self.convert::<AppTable<A>>(&app_only, "the table [app]")?.app, table))

@@ -65,6 +65,7 @@ impl LeaseKeys {
             names.iter().map(NodeName::id).collect::<OrderedSet<_>>().len() < names.len()
         };
         let mut lengths = self.length.iter().chain(&self.previous_length);
+
         if self.single_node && (self.is_changing() || !self.voters.is_empty()) {
             Err(
                 "`leases.single_node` goes with no other key than `length`; remove it or the others",
@@ -107,6 +108,7 @@ mod tests {
         let one = LeaseOptions::new(&names[..1]);
         let three = LeaseOptions::new(&names);
         let short = |options: &LeaseOptions| options.clone().length(Duration::from_secs(3));
+
         for (table, expected) in [
             ("voters = ['c', 'a', 'b']", three.clone()),
             ("single_node = true\nlength = '3s'", short(&LeaseOptions::single_node(&names[0]))),

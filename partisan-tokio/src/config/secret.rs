@@ -21,6 +21,7 @@ pub(crate) struct SecretVariables {
 }
 
 impl SecretVariables {
+    /// Records which secret variable is empty or holds a placeholder.
     pub(super) fn note(&mut self, variables: &[(OsString, OsString)]) {
         let find = |names: &[&'static str], is_wrong: fn(&str) -> bool| {
             names.iter().copied().find(|wanted| {
@@ -28,6 +29,7 @@ impl SecretVariables {
                 values.any(|(_, value)| is_wrong(value.to_string_lossy().trim()))
             })
         };
+
         self.empty = find(&[SECRET, "PARTISAN_SECRET_FILE"], str::is_empty).or(self.empty);
         self.placeholder = find(&[SECRET, PREVIOUS_SECRET], is_placeholder).or(self.placeholder);
     }

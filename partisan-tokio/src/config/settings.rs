@@ -323,8 +323,11 @@ mod tests {
                     config.previous_secret = 'the previous secret'\n\
                     tls = { certificate = 'c', key = 'k', authority = 'a' }";
         let protected = Settings::from_toml(text).unwrap();
+
         let later = protected.clone().config(Config::default()).driver(DriverConfig::default());
         assert_eq!(later, protected);
+
+        // Explicit values win: a new secret replaces both old ones, but the TLS files stay.
         let text = "name = 'a'\nconfig.secret = 'another long secret'\ntls.encryption = 'required'";
         let other = Settings::from_toml(text).unwrap();
         let later = protected.clone().config(other.config.clone()).driver(other.driver.clone());

@@ -106,6 +106,7 @@ mod tests {
 
     #[test]
     fn insecure_settings_cause_warnings() {
+        // The lines of a file, and a part of each warning that it causes.
         let cases: [(&[&str], &[&str]); 12] = [
             (&[], &[]),
             (&[EXPOSED], &["partisan secret"]),
@@ -120,6 +121,7 @@ mod tests {
             (&[SECRET, CERTIFICATE, AUTHORITY, LIST], &["a revoked one can return"]),
             (&["config.connections.max_pending = 1024"], &["accept_backlog"]),
         ];
+
         for (lines, expected) in cases {
             let warnings = Settings::from_toml(&format!("name = 'a'\n{}", lines.concat()));
             let warnings = warnings.unwrap().warnings();
@@ -137,6 +139,7 @@ mod tests {
         use std::os::unix::fs::PermissionsExt;
         let file = tempfile::NamedTempFile::new().unwrap();
         let set = |mode| std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
+
         for (mode, is_warned) in [(0o600, false), (0o440, false), (0o660, true), (0o444, true)] {
             set(mode);
             assert_eq!(SettingsFile::secret_warning(file.path()).is_some(), is_warned, "{mode:o}");

@@ -257,6 +257,7 @@ mod tests {
             let error = host(wrong).unwrap_err().to_string();
             assert!(error.contains(wrong), "{error}");
         }
+
         assert!(Dns::service("_partisan._tcp.store.example").is_ok());
         for wrong in ["store.example", "_partisan._tcp", "_partisan.store.example", "", "_._.a"] {
             assert!(Dns::service(wrong).is_err(), "{wrong}");

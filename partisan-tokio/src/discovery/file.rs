@@ -54,12 +54,14 @@ impl Discover for ContactFile {
 fn contacts(path: &Path) -> Result<Vec<Contact>, DiscoveryError> {
     let text = read_bounded(path, MAX_MIB).and_then(|bytes| decode(&bytes));
     let text = text.map_err(|error| DiscoveryError::File { path: path.into(), error })?;
+
     let mut contacts = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
         let text = text.split('#').next().unwrap_or_default().trim();
         if text.is_empty() {
             continue;
         }
+
         let address: Address = text.parse().map_err(|error| DiscoveryError::Line {
             path: path.into(),
             line,

@@ -141,12 +141,15 @@ impl DiscoveryConfig {
         let mut host = self.dns.as_ref().map(Dns::host);
         let service = self.srv.as_deref().map(Dns::service);
         let mut providers: Vec<Box<dyn Discover>> = Vec::new();
+
+        // A machine that cannot query DNS gets a `HostName` provider instead.
         if let Some(address) = self.dns.clone()
             && host.take_if(|dns| dns.is_ok() && !machine.can_query_dns()).is_some()
         {
             let machine = machine.clone();
             providers.push(Box::new(HostName { machine, address, every: self.every }));
         }
+
         for dns in host.into_iter().chain(service) {
             let resolvers = self.resolvers.iter().copied();
             providers.push(Box::new(dns?.resolvers(resolvers).every(self.every)));

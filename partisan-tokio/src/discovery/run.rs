@@ -204,11 +204,13 @@ impl Task {
         }
     }
 
+    /// Passes a finding to the readiness check. A failure is also logged and emitted as an event.
     fn report(&mut self, finding: Finding) {
         let Some(id) = self.id else { return };
         let Finding::Failed(error) = finding else {
             return self.driver.readiness.lock().on_finding(id, finding);
         };
+
         let provider = self.name.clone();
         tracing::warn!(provider, error, "discovery failed; trying again");
         let finding = Finding::Failed(format!("{provider}: {error}"));
@@ -234,6 +236,7 @@ fn state_of(published: &Published) -> NodeState<'_> {
     }
 }
 
+/// Runs one lookup, turning a panic or timeout into an error, and hands the provider back.
 async fn look_up(
     mut provider: Box<dyn Discover>,
     limit: Duration,
@@ -283,6 +286,7 @@ mod tests {
                 panic!("a bug of the application")
             }
         }
+
         let limit = Duration::from_secs(30);
         assert!(matches!(look_up(Box::new(Stuck), limit).await.1, Err(DiscoveryError::Slow)));
         assert!(matches!(look_up(Box::new(Broken), limit).await.1, Err(DiscoveryError::Panicked)));

@@ -519,6 +519,7 @@ impl EventLoop {
             connection.flush_and_close();
         }
         self.driver.calls.clear();
+
         let tasks = &mut self.tasks;
         let all = async { while tasks.join_next().await.is_some() {} };
         let grace = self.driver.limits.shutdown_grace;
@@ -527,6 +528,7 @@ impl EventLoop {
         }
         self.tasks.shutdown().await;
         tokio::join!(self.processes.end_tasks(grace), self.driver.functions.end_tasks(grace));
+
         if let Some(store) = self.store.take() {
             report_panic(store.finish().await);
         }
@@ -538,6 +540,7 @@ impl EventLoop {
         }
         self.helpers.shutdown().await;
         self.tasks.shutdown().await;
+
         self.processes.close();
         self.driver.calls.clear();
         let grace = self.driver.limits.shutdown_grace;

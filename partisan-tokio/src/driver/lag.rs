@@ -90,7 +90,9 @@ mod tests {
         for (now, due) in [(1, 2), (2, 2), (5, 3), (8, 6)] {
             monitor.on_turn(Instant::from_secs(now), Instant::from_secs(due), &lags);
         }
+
         assert_eq!(lags.into_inner(), 2);
+        // Only the turn at 5 s warned, and `WARNING_INTERVAL` is 10 s.
         assert_eq!(monitor.next_warning, Instant::from_secs(15));
     }
 }

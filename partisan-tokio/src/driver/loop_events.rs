@@ -130,6 +130,7 @@ impl EventLoop {
         }
     }
 
+    /// Registers a new connection and spawns the task that serves it.
     fn open(
         &mut self,
         id: ConnectionId,
@@ -139,6 +140,7 @@ impl EventLoop {
         let connection = Arc::new(Connection::new(id, &self.driver.limits, backlog_permit));
         self.connections.insert(id, Arc::clone(&connection));
         self.handshaking.insert(id);
+
         let task =
             serve(Arc::clone(&connection), stream, Arc::clone(&self.driver)).in_current_span();
         let is_membership =

@@ -65,8 +65,10 @@ mod tests {
     fn a_ticket_finds_only_its_own_message() {
         let mut open = MessageTickets::new();
         let [first, second] = ["first", "second"].map(|name| open.insert(name));
+
         assert_eq!(open.remove(Ticket(1)), None, "the ticket of another command");
         assert_eq!([open.remove(first), open.remove(first)], [Some("first"), None]);
+
         let third = open.insert("third");
         assert_eq!([open.remove(third), open.remove(second)], [Some("third"), Some("second")]);
         assert!(open.is_empty());

@@ -46,6 +46,7 @@ mod tests {
         }
         let first = name(0).unwrap();
         assert_eq!(names.find(first.id()), Some(first.clone()));
+
         let last = name(MAX_NAMES).unwrap();
         names.learn(&last);
         assert_eq!(names.find(last.id()), Some(last));

@@ -129,6 +129,7 @@ impl Driver {
 }
 
 impl EventLoop {
+    /// Passes the pending requests for on-demand sessions to the core.
     pub(super) fn want_sessions(&mut self) {
         if self.driver.wanted.has_nodes.load(Ordering::Acquire) {
             self.driver.wanted.has_nodes.store(false, Ordering::SeqCst);

@@ -141,6 +141,7 @@ mod tests {
         connection.received.add(30, 1);
         let open = traffic.read().0[&ChannelId::DEFAULT];
         assert_eq!((open.connections, open.sent_bytes, open.received_frames), (1, 100, 1));
+
         drop(counted);
         let ended = traffic.read().0[&ChannelId::DEFAULT];
         assert_eq!(ended, ChannelTraffic { connections: 0, ..open });

@@ -308,6 +308,8 @@ impl EventLoop {
         if let Some(reply) = reply {
             self.state.replies.insert(ticket, reply);
         }
+
+        // One task per mailbox waits for the pause to end, and then wakes the senders.
         if let Some(pause) = self.handle(Event::Command { ticket, command })
             && !pause.mailbox.set_watched(true)
         {

@@ -73,6 +73,7 @@ async fn three_nodes_call_each_other_and_one_leaves() {
             assert_eq!(sum, 5);
         }
     }
+
     let long = Request::Text("x".repeat(3 << 20));
     let calc = RemoteRef::name(c.name().clone(), "calc");
     let text: String = a.call(&calc, &long, DEADLINE).await.unwrap();
@@ -85,6 +86,7 @@ async fn three_nodes_call_each_other_and_one_leaves() {
     wait_for_full_mesh(&[&c]).await;
     let error = a.send(&calc, &1).await.unwrap_err();
     assert_eq!(error, CommandError::NotConnected(c.name().clone()).into());
+
     for node in [a, b, c] {
         node.shutdown().await;
         assert_eq!(node.leave().await, Err(NodeError::Stopped));
@@ -98,6 +100,7 @@ async fn messages_arrive_in_order_under_backpressure() {
     let mut mailbox = b.register("sink").await.unwrap();
     let taken = b.register("sink").await.unwrap_err();
     assert_eq!(taken, CommandError::NameTaken("sink".into()).into());
+
     let sink = RemoteRef::name(b.name().clone(), "sink");
     let sender = a.clone();
     let sending = tokio::spawn(async move {
@@ -105,6 +108,7 @@ async fn messages_arrive_in_order_under_backpressure() {
             sender.send(&sink, &number).await.unwrap();
         }
     });
+
     for expected in 0..5_000 {
         let received = mailbox.recv().await.unwrap();
         assert_eq!(received.from.as_ref(), Some(a.name()));
@@ -115,6 +119,7 @@ async fn messages_arrive_in_order_under_backpressure() {
     let sink = RemoteRef::name(b.name().clone(), "sink");
     a.send_acknowledged(&sink, &"once", DEADLINE).await.unwrap();
     assert!(matches!(mailbox.recv().await.unwrap().content, Content::Info(Term::Binary(_))));
+
     let monitor = a.monitor(&sink, DEADLINE).await.unwrap();
     mailbox.end(Term::atom("done")).await.unwrap();
     assert_eq!(monitor.ended().await.unwrap(), Term::atom("done"));
@@ -127,6 +132,7 @@ async fn broadcasts_are_deduplicated_and_calls_to_missing_servers_fail_fast() {
     let (a, b) = (start("a").await, start("b").await);
     a.sync_join(b.address(), DEADLINE).await.unwrap();
     let mut broadcasts = b.register(BROADCAST_NAME).await.unwrap();
+
     for id in [1, 1, 2] {
         a.broadcast("notes", &id, "hello").await.unwrap();
     }
@@ -140,6 +146,7 @@ async fn broadcasts_are_deduplicated_and_calls_to_missing_servers_fail_fast() {
             ("notes", Term::Integer(expected), Term::text("hello"))
         );
     }
+
     let server = RemoteRef::name(b.name().clone(), "nobody");
     let error = a.call::<Term>(&server, &1, DEADLINE).await.unwrap_err();
     assert_eq!(error, CommandError::Ended { server, reason: Term::atom("noproc") }.into());
@@ -152,6 +159,7 @@ async fn functions_are_called_by_name() {
     let undefined = Term::tuple([Term::atom("badrpc"), Term::atom("undef")]);
     let call = || a.rpc::<Term>(b.name(), ("erlang", "abs"), &[Term::Integer(-7)], DEADLINE);
     assert_eq!(call().await.unwrap(), undefined);
+
     let mut functions = b.register(RPC_NAME).await.unwrap();
     let serving = async {
         let Some(Received { content: Content::Rpc { module, function, call }, .. }) =
@@ -163,6 +171,7 @@ async fn functions_are_called_by_name() {
         assert_eq!(call.request::<Vec<i64>>().unwrap(), [-7]);
         call.reply(&7).await.unwrap();
     };
+
     let (answer, ()) = tokio::join!(call(), serving);
     assert_eq!(answer.unwrap(), Term::Integer(7));
 }
@@ -171,9 +180,11 @@ async fn functions_are_called_by_name() {
 async fn wrong_settings_are_explained() {
     let error = Node::start(Settings::new("rust")).await.unwrap_err();
     assert!(error.to_string().contains('@'), "{error}");
+
     let everywhere = Settings::new("rust@h").listen(([0, 0, 0, 0], 0).into());
     let error = Node::start(everywhere).await.unwrap_err();
     assert!(error.to_string().contains("dial"), "{error}");
+
     let node = start("a").await;
     let nobody = RemoteRef::name(NodeName::new("b@h").unwrap(), "x");
     assert!(matches!(
@@ -188,10 +199,12 @@ async fn oversized_frame_is_skipped_and_reported() {
     settings.config.max_frame = 100_000;
     settings.channels = vec!["data:2".parse().unwrap()];
     let a = Node::start(settings).await.unwrap();
+
     // The longest frame does not count against the queue.
     let mut settings = Settings::new("b@127.0.0.1");
     settings.send_queue = 1 << 20;
     let b = Node::start(settings).await.unwrap();
+
     b.sync_join(a.address(), DEADLINE).await.unwrap();
     wait_for_full_mesh(&[&a, &b]).await;
     assert!(b.members().iter().any(|member| member.channels().len() == 2));
@@ -204,6 +217,7 @@ async fn oversized_frame_is_skipped_and_reported() {
     assert!(error.contains("badarg") && error.contains("more than 100000 bytes"), "{error}");
     let event = events.next().await.unwrap();
     assert!(matches!(event, NodeEvent::Notification(Notification::FrameRefused { .. })));
+
     // A cast waits until the long frame has left the queue.
     b.cast(&calc, &()).await.unwrap();
     let sum = b.call::<i64>(&calc, &Request::Add(2, 3), DEADLINE).await;

@@ -74,6 +74,7 @@ impl Machine {
             let (stream, target) = dialer::dial(addresses, per_address, tcp_timeout).await?;
             return Ok((Stream::Tcp(stream), target));
         };
+
         let history = network.dial_history(node.id());
         let look_up = |address| network.clone().look_up(node.id(), address);
         let connect = |to| network.clone().connect(node.id(), to);

@@ -106,6 +106,7 @@ impl ServiceOptions {
                 layers.base = Some(*settings);
             }
         }
+
         flags.take_from(&mut layers.variables)?;
         self.texts.iter().for_each(|text| layers.add_text(text));
         if let Some(path) = flags.config.as_ref().or(self.file.as_ref()) {
@@ -156,6 +157,7 @@ mod tests {
             plan.unwrap().settings.config.on_demand.enabled
         };
         let voters = ("PARTISAN_LEASES_VOTERS", "a");
+
         assert!(!is_on(&[]));
         assert!(is_on(&[voters]));
         assert!(is_on(&[("PARTISAN_ON_DEMAND_ENABLED", "true")]));
@@ -169,6 +171,7 @@ mod tests {
             let options = options.toml("name = 'a'\nleases.single_node = true").toml(later);
             Plan::read(options).map(|plan| plan.leases)
         };
+
         let variable = ("PARTISAN_LEASES_VOTERS".into(), "a,b,c".into());
         let three = read(vec![variable], "").unwrap();
         assert_ne!(three, read(Vec::new(), "").unwrap());
@@ -182,10 +185,12 @@ mod tests {
         struct App {
             ports: Vec<u16>,
         }
+
         let all =
             [("NAME", "a"), ("APP_PORTS", "1, 2"), ("APP_DB_URI", "tcp://db"), ("APP_PORT", "80")];
         let all = all.map(|(name, value)| (format!("PARTISAN_{name}").into(), value.into()));
         let options = ServiceOptions::of(Origin::Process(all.into()));
+
         let (plan, App { ports }) = Plan::read_with_app(options).unwrap();
         assert_eq!(ports, [1, 2]);
         let warnings = plan.warnings.concat();

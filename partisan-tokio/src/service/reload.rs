@@ -101,6 +101,7 @@ fn changes(old: &Settings, new: &Settings) -> Vec<String> {
     changed
 }
 
+/// Appends the dotted name of each key that was added, removed or changed.
 fn differences(old: &toml::Table, new: &toml::Table, prefix: &str, changed: &mut Vec<String>) {
     let added = new.keys().filter(|key| !old.contains_key(*key));
     for key in old.keys().chain(added) {
@@ -126,6 +127,7 @@ mod tests {
         let mut new = old.clone().state_dir("/x");
         new.driver.read_chunk = 4096;
         new.config.secret = Some(Secret("0123456789abcdef".into()));
+
         let mut changed = changes(&old, &new);
         changed.sort_unstable();
         assert_eq!(changed, ["config.secret", "driver.read_chunk", "state_dir"]);

@@ -223,11 +223,13 @@ mod tests {
         let socket = Socket::new(path.as_os_str()).unwrap();
         let manager =
             Manager { socket, has_started: false.into(), watchdog: Some(3 * POLL_INTERVAL) };
+
         let mut settings = Settings::new("a@one".parse().unwrap());
         settings.driver.network = Some(SimulatedNetwork::new(1));
         let node = Node::start(settings).await.unwrap();
         let starting = node.delay_ready();
         tokio::spawn(ServiceManager(Some(manager.into())).report(node.clone()));
+
         let received_within = async |seconds: u64| {
             let mut received = String::new();
             let mut buffer = [0; 512];
@@ -239,15 +241,18 @@ mod tests {
             }
             received
         };
+
         let received = received_within(MAX_START.as_secs() - 1).await;
         assert!(
             received.contains("STATUS=not ready") && !received.contains("READY=1"),
             "{received}"
         );
+
         let received = received_within(5).await;
         assert_eq!(received.matches("READY=1\nSTATUS=not ready").count(), 1, "{received}");
         assert!(received.contains("WATCHDOG=1"), "{received}");
         assert_eq!(node.ready().await, Err(HealthError::Starting));
+
         drop(starting);
         let received = received_within(2).await;
         assert!(

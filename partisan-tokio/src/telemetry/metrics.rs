@@ -103,6 +103,7 @@ pub(crate) fn histograms(sample: &Sample) -> impl Iterator<Item = Histogram> {
         bounds: &RoundTrips::BOUNDS,
         values: vec![(Labels::new(), trips.counts().to_vec(), trips.total())],
     };
+
     let value = |kind: &KindCounts| (kind_labels(kind), kind.buckets.to_vec(), kind.total);
     let handlers = Histogram {
         name: "partisan_handler_seconds",
@@ -110,6 +111,7 @@ pub(crate) fn histograms(sample: &Sample) -> impl Iterator<Item = Histogram> {
         bounds: &handled::BOUNDS,
         values: sample.handled.iter().map(value).collect(),
     };
+
     let methods = methods::durations(&sample.handled);
     [round_trips, handlers, methods].into_iter().filter(|histogram| !histogram.values.is_empty())
 }

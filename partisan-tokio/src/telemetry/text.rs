@@ -93,6 +93,7 @@ mod tests {
         let name = "x".to_owned();
         let kind = Kind::Gauge;
         let mut text = Text { node: "n".into(), text: String::new() };
+
         text.metric(&Metric { name, help: "H.", kind, values }).unwrap();
         let expected =
             "# HELP x H.\n# TYPE x gauge\nx{node=\"n\",peer=\"a\\\"} 1\\nb\\\\\"} 0.25\n";

@@ -23,6 +23,7 @@ pub(crate) fn excerpt(text: &str) -> String {
         let harmless = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
         shown.extend(piece[word.len()..].chars().map(harmless));
     }
+
     if shown.chars().nth(MAX_LENGTH).is_none() {
         return shown;
     }

@@ -87,6 +87,7 @@ mod tests {
         let receiver = send_gate.guard(receiver);
         let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
+
         drop(receiver);
         assert_eq!(send_gate.pass(request, |request| slot.send(request)), None);
         assert_eq!(reply.try_recv(), Err(TryRecvError::Closed));
@@ -99,6 +100,7 @@ mod tests {
         let receiver = send_gate.guard(receiver);
         let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
+
         let ending = send_gate.pass(request, |request| {
             let ending = std::thread::spawn(|| drop(receiver));
             // Spin until the other thread waits for the write lock, which makes `try_read` fail.
@@ -108,6 +110,7 @@ mod tests {
             slot.send(request);
             ending
         });
+
         ending.unwrap().join().unwrap();
         assert_eq!(reply.try_recv(), Err(TryRecvError::Closed));
     }

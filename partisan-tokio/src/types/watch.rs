@@ -169,6 +169,7 @@ mod tests {
             tokio::spawn(async move { woke.send((number, value.changed().await)) });
         }
         tokio::task::yield_now().await;
+
         value.send_replace(true);
         for number in 0..32 {
             assert_eq!(order.recv().await, Some((number, Ok(()))));
@@ -181,6 +182,7 @@ mod tests {
         let mut receiver = value.subscribe();
         value.send_replace(1);
         drop(value);
+
         assert_eq!(receiver.changed().await, Ok(()));
         assert_eq!(receiver.changed().await, Err(Closed));
     }

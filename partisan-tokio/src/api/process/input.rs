@@ -138,8 +138,11 @@ mod tests {
         let asked = node.send_request::<_, ()>(server.id(), &(), CallOptions::default());
         let asked = asked.await.unwrap();
         let Some(Input::Request(request)) = server.receive().await else { panic!("no request") };
+
+        // The monitor is the signal that the reply must follow.
         server.monitor(server.id()).await;
         assert!(!server.node().order.is_behind());
+
         request.reply(&()).await.unwrap();
         assert!(server.node().order.is_behind());
         asked.answer().await.unwrap();

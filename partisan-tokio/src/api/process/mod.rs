@@ -177,6 +177,7 @@ impl Node {
     ) -> Result<ProcessId, NodeError> {
         let state = self.new_process(self.driver.serial(), &options);
         let task = task_of(Process::new(self.clone(), Arc::clone(&state)));
+
         let (reply, spawned) = oneshot::channel();
         let id = state.id;
         self.submit_spawn(Spawn::new(state, options.begin, Start::Task(task, reply))).await?;

@@ -93,6 +93,7 @@ impl StreamListener {
                     return stream;
                 }
             }
+
             let Input::Request(request) = self.process.receive().await? else { continue };
             let node = self.process.node().clone();
             let opening = request.reply_to;

@@ -166,8 +166,10 @@ impl Connection {
                 socket.display()
             ))
         };
+
         let path = partisan_tokio::program::SocketPath::new(socket).map_err(no_reply)?;
         let mut stream = tokio::net::UnixStream::connect(path.get()).await.map_err(no_reply)?;
+
         let mut line = serde_json::to_string(request)
             .map_err(|error| Failure::failed(format!("cannot write the request: {error}")))?;
         line.push('\n');

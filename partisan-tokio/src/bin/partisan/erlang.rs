@@ -80,12 +80,14 @@ fn settings(arguments: &ErlangArguments) -> Result<Settings, Failure> {
     });
     settings.advertise.clone_from(&arguments.advertise);
     settings.channels.clone_from(&arguments.channels);
+
     let files = arguments.certificate.as_ref().zip(arguments.key.as_ref());
     settings.tls = files.map(|(certificate, key)| {
         let mut files = TlsFiles::new(certificate, key);
         files.authority.clone_from(&arguments.authority);
         files
     });
+
     let config = &mut settings.config;
     config.declined.extend_from_slice(&arguments.decline);
     config.max_frame = arguments.max_frame.map_or(config.max_frame, |bytes| bytes as usize);
@@ -267,6 +269,7 @@ mod tests {
         let settings = read(&options).unwrap();
         assert_eq!((settings.channels.len(), settings.config.max_frame), (2, 70_000));
         assert_eq!(settings.config.declined, ["plum_db_partition_*_hashtree", "x_*"]);
+
         for wrong in [&["--channels", "a:0"][..], &["--max-frame", "1"], &["--allow-anonymous"]] {
             assert!(read(wrong).is_none(), "{wrong:?}");
         }
@@ -283,15 +286,19 @@ mod tests {
         let text = file("text", b"0123456789abcdef\n");
         let binary = file("binary", &bytes);
         let keys = |options: &[&str]| read(options)?.config.authentication;
+
         assert_eq!(
             keys(&["--secret-file", &text]),
             Authentication::secret("0123456789abcdef").ok()
         );
+
         let ring = Authentication::keyring([&bytes[..], b"0123456789abcdef"]).unwrap();
         let options = ["--keyring-file", &binary, "--keyring-file", &text, "--allow-anonymous"];
         assert_eq!(keys(&options), Some(ring.or_anonymous()));
+
         assert!(read(&["--secret-file", &file("short", b"short")]).is_none());
         assert!(read(&["--secret-file", &file("long", &vec![b'k'; (1 << 20) + 1])]).is_none());
+        // A user may pass the key itself in place of its path.
         assert!(!format!("{:?}", read_key(Path::new("hush hush, not a word"))).contains("hush"));
         assert!(read(&["--secret-file", &text, "--keyring-file", &text]).is_none());
     }

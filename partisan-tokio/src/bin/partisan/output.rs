@@ -100,6 +100,7 @@ impl Shared {
         let mut queue = self.lock();
         queue.printing = false;
         self.changed.notify_all();
+
         loop {
             if let Some(text) = queue.texts.pop_front() {
                 queue.bytes -= text.len();
@@ -139,11 +140,14 @@ mod tests {
                 let _ = printed.send(text);
             }
         }));
+
+        // Two of these lines fill the buffer.
         let long = format!("{}\n", "x".repeat(MAX_BYTES / 2 - 1));
         for _ in 0..6 {
             output.print(long.clone());
         }
         output.finish(Duration::from_millis(1));
+
         for _ in 0..16 {
             permit.send(()).unwrap();
         }
@@ -159,7 +163,9 @@ mod tests {
             }
             received += 1;
         }
+        // The printing thread may have taken one line out of the buffer before it blocked.
         assert!((2..=3).contains(&received), "{received}");
+
         output.print("again\n".into());
         output.finish(DEADLINE);
         assert_eq!(texts.recv_timeout(DEADLINE).unwrap(), "again\n");

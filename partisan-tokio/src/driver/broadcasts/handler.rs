@@ -175,6 +175,7 @@ impl QueryHandlers {
         if slot.is_some() {
             return None;
         }
+
         let (sender, jobs) = mpsc::channel(MAX_EXTRA_JOBS);
         *slot = Some(sender);
         let name = "the cost oracle".into();

@@ -455,8 +455,10 @@ mod tests {
 
     #[test]
     fn a_slow_subscriber_misses_the_oldest_messages_and_is_notified() {
+        // Each subscriber has capacity for two messages.
         let all = subscriptions(2);
         let mut slow = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
+
         (1..=5).for_each(|sequence| _ = deliver(&all, sequence));
         assert_eq!(slow.try_recv(), Some(Broadcast::Missed(3)));
         assert_eq!(number(slow.try_recv()), 4);
@@ -466,18 +468,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_lossless_subscriber_applies_backpressure() {
+        // Each subscriber has capacity for two messages.
         let all = subscriptions(2);
         let mut lossless = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
         (1..=3).for_each(|sequence| _ = deliver(&all, sequence));
+
         let waiting = {
             let all = Arc::clone(&all);
             tokio::spawn(async move { all.admit(lane(), handler()).await })
         };
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
+
         assert_eq!(number(lossless.recv().await), 1);
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished(), "the message beyond the limit still waits");
+
         assert_eq!(number(lossless.recv().await), 2);
         waiting.await.unwrap();
         assert_eq!(number(lossless.recv().await), 3);
@@ -490,6 +496,7 @@ mod tests {
         let all = subscriptions(10_000);
         let mut subscriber = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
         (1..=3_000).for_each(|sequence| _ = deliver(&all, sequence));
+
         let mut next = 1;
         while let Some(broadcast) = subscriber.recv().now_or_never() {
             assert_eq!(number(broadcast), next);
@@ -508,6 +515,7 @@ mod tests {
             tokio::spawn(async move { all.admit(lane(), handler()).await })
         };
         tokio::task::yield_now().await;
+
         drop(lossless);
         waiting.await.unwrap();
         assert!(!deliver(&all, 2));
@@ -519,8 +527,10 @@ mod tests {
         let all = subscriptions(10);
         let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
         let mut other = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+
         deliver(&all, 1);
         all.close();
+
         for subscriber in [&mut one, &mut other] {
             assert_eq!(subscriber.next().await.unwrap().id().sequence, 1);
             assert_eq!(subscriber.next().await, None);

@@ -118,6 +118,8 @@ impl CallMetrics {
         self.find_or_add(server, name, MAX_KINDS)
     }
 
+    /// Finds or claims a slot for `name` among the first `max_named`. If those are taken, the name
+    /// shares the `OTHERS` slot of its server kind.
     fn find_or_add(&self, server: ServerKind, name: &str, max_named: usize) -> KindId {
         let find = |name: &str, mut slots: Range<usize>| {
             let new = || Box::new(Kind { server, name: name.into(), ..Kind::default() });
@@ -126,6 +128,7 @@ impl CallMetrics {
                 kind.server == server && kind.name == name
             })
         };
+
         let named = find(name, 0..if name == OTHERS { 0 } else { max_named });
         KindId(named.or_else(|| find(OTHERS, max_named..self.0.len())).unwrap_or_default() as u8)
     }
@@ -183,11 +186,13 @@ impl CallMetrics {
         }
     }
 
+    /// Records the duration of a timed call, for its kind and its method.
     pub(crate) fn end(&self, Timing { kind, method, weight, began }: Timing, now: Instant) {
         let Some(kind) = self.get(kind) else { return };
         if let Some((method, methods)) = method.zip(kind.methods.get()) {
             methods.end(Timing { kind: method, method: None, weight, began }, now);
         }
+
         let took = now.since(began);
         let bucket = BOUNDS.partition_point(|bound| *bound < took);
         kind.buckets[bucket].fetch_add(weight.into(), Relaxed);
@@ -223,6 +228,7 @@ mod tests {
         let metrics = CallMetrics::new();
         let took = Duration::from_micros(2);
         let kind = metrics.kind(ServerKind::Keyed, "rooms");
+
         let mut timed = 0;
         for call in 0..1_000_000 {
             let now = Instant::ZERO + took * call;
@@ -231,6 +237,7 @@ mod tests {
                 timed += 1;
             }
         }
+
         let [counts] = &metrics.read()[..] else { panic!("one kind") };
         assert_eq!(counts.calls, 1_000_000);
         assert!(timed < 20_000, "{timed}");
@@ -245,6 +252,7 @@ mod tests {
         for name in 0..MAX_METHODS + 3 {
             metrics.begin_method(kind, 0, &name.to_string(), None);
         }
+
         let methods = &metrics.read()[0].methods;
         assert_eq!((&*methods[MAX_METHODS].name, methods[MAX_METHODS].calls), (OTHERS, 3));
     }
@@ -257,6 +265,7 @@ mod tests {
                 metrics.begin(metrics.kind(*server, &name.to_string()), 0, || Instant::ZERO);
             }
         }
+
         let all = metrics.read();
         assert_eq!(all.len(), MAX_KINDS + ServerKind::ALL.len());
         assert!(all[MAX_KINDS..].iter().all(|kind| kind.name == OTHERS));

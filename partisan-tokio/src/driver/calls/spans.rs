@@ -259,6 +259,7 @@ impl ActorObserver {
         }
     }
 
+    /// Records the duration of a timed handler, and reports the key of a slow keyed server.
     #[inline]
     fn end_timing(&mut self) {
         if let Some(timing) = self.timing.take() {

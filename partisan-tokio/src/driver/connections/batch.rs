@@ -254,6 +254,7 @@ mod tests {
                     Frame::App { destination: Destination::Inbox, payload: payload.clone() };
                 wire::encode(&frame, &mut expected);
             }
+
             for step in [97, 1000, 16_384, 1 << 20] {
                 let mut batch = Batch::default();
                 for payload in order {
@@ -270,22 +271,28 @@ mod tests {
     #[test]
     fn records_for_one_destination_share_a_frame_until_another_frame_or_the_limit() {
         let [a, b] = ["a", "b"].map(|it| AppHeader { destination: Destination::name(it).unwrap() });
+        // With the kind byte, the header and a record of one byte, this reaches the limit.
         let long = vec![7; MIN_FRAME_LIMIT as usize - 2 - a.encoded_len()];
         let mut joined = Batch::default();
         let mut expected = Batch::default();
         joined.put_app(&a, Payload::Record(b"cleared"));
         joined.clear();
+
+        // The records that should share a frame.
         let frames: [(_, &[&[u8]]); 4] =
             [(&a, &[b"1", b"2", b"3"]), (&b, &[b"4"]), (&a, &[&long, b"5"]), (&a, &[b"6"])];
         for (header, records) in frames {
             records.iter().for_each(|record| joined.put_app(header, Payload::Record(record)));
             expected.put_app(header, Payload::Borrowed(&records.concat()));
         }
+
+        // The plain message is the fifth frame, and the record behind it begins a sixth.
         for batch in [&mut joined, &mut expected] {
             batch.put_app(&a, Payload::Borrowed(b"plain"));
         }
         joined.put_app(&a, Payload::Record(b"7"));
         expected.put_app(&a, Payload::Borrowed(b"7"));
+
         assert_eq!((joined.frames(), written(&mut joined, 97)), (6, written(&mut expected, 97)));
     }
 
@@ -294,9 +301,11 @@ mod tests {
         let long = vec![7; 2 * MAX_IDLE_CAPACITY];
         let mut batch = Batch::default();
         batch.put_app(&AppHeader::default(), Payload::Borrowed(&long));
+
         batch.clear();
         batch.clear();
         assert!(batch.copied.capacity() >= long.len(), "the next burst needs it");
+
         tokio::time::advance(SHRINK_DELAY + Duration::from_millis(1)).await;
         batch.clear();
         assert_eq!(batch.copied.capacity(), 0);

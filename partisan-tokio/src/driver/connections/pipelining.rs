@@ -71,6 +71,7 @@ mod tests {
     #[test]
     fn a_burst_yields_after_each_batch_but_only_once_on_a_busy_runtime() {
         assert_eq!(yields(REQUESTS_PER_YIELD - 1, Duration::ZERO), 0);
+        // Each batch yields twice: for the servers and for the writer.
         assert_eq!(yields(10 * REQUESTS_PER_YIELD, Duration::ZERO), 20);
         assert_eq!(yields(10 * REQUESTS_PER_YIELD, MAX_DELAY), 1);
     }
@@ -82,12 +83,14 @@ mod tests {
         let cluster = LocalCluster::builder(2).unique_name().start().await.unwrap();
         cluster.join_all(timeout).await.unwrap();
         let mut server = cluster.node(1).attach(SpawnOptions::default()).await.unwrap();
+
         let mut calls = Vec::new();
         for number in 0..BURST as u8 {
             let payload = Bytes::from(vec![number]);
             let call = cluster.node(0).send_request_bytes(server.id(), payload, timeout);
             calls.push(call.await.unwrap());
         }
+
         let serving = tokio::spawn(async move {
             let mut inputs = vec![server.receive().await.unwrap()];
             inputs.extend(iter::from_fn(|| server.try_receive()));

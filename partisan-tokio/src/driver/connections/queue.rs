@@ -297,11 +297,13 @@ impl Queue {
             state.idle = true;
             return false;
         }
+
         std::mem::swap(&mut state.control, control);
         std::mem::swap(&mut state.app, app);
         let had_signal_room = state.gauge.has_signal_room();
         state.gauge.on_control_taken();
         drop(state);
+
         if !had_signal_room {
             self.signals_written.notify_waiters();
         }
@@ -472,16 +474,19 @@ mod tests {
     #[test]
     fn a_full_queue_rejects_frames_until_some_are_written() {
         let queue = Queue::new(LIMITS);
+        // With 6 bytes of framing each, four messages fill the 1,024 bytes of the queue.
         let message = Bytes::from(vec![0; 250]);
         for _ in 0..4 {
             enqueue(&queue, &message).unwrap();
         }
         assert_eq!(queue.load(), 1024);
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
+
         let mut control = Batch::default();
         let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app));
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full), "not written yet");
+
         queue.written(512);
         enqueue(&queue, &message).unwrap();
         enqueue(&queue, &message).unwrap();
@@ -491,10 +496,12 @@ mod tests {
     #[test]
     fn a_full_share_is_not_reported_after_the_queue_has_drained() {
         let queue = Queue::new(LIMITS);
+        // With its 6 bytes of framing, the message fills the queue.
         let message = Bytes::from(vec![0; 1018]);
         assert_eq!(enqueue(&queue, &message), Ok(true));
         queue.written(1024);
         assert_eq!(queue.report(), None);
+
         assert_eq!(enqueue(&queue, &message), Ok(true));
         assert!(queue.report().unwrap().is_full(Share::Messages));
     }
@@ -510,16 +517,20 @@ mod tests {
     fn blocked_senders_get_capacity_in_fifo_order_and_can_cancel() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
+
+        // The first and the third sender together need all 1,024 bytes of the queue.
         let sizes = [900, 500, 124, 10];
         let mut waits =
             sizes.map(|bytes| Box::pin(queue.wait_for_capacity(Share::Messages, bytes)));
         assert!(waits.iter_mut().all(|wait| poll(wait.as_mut()).is_pending()));
+
         let [mut first, canceled, mut third, mut last] = waits;
         drop(canceled);
         queue.written(1024);
         assert!(poll(third.as_mut()).is_ready() && poll(first.as_mut()).is_ready());
         assert!(poll(last.as_mut()).is_pending());
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Full));
+
         drop(first);
         assert!(poll(last.as_mut()).is_ready(), "a canceled sender releases its capacity");
     }
@@ -530,10 +541,12 @@ mod tests {
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let mut waiting = pin!(queue.wait_for_capacity(Share::Messages, 10));
         assert!(poll(waiting.as_mut()).is_pending() && queue.is_full(Share::Messages));
+
         queue.close();
         assert!(poll(waiting.as_mut()).is_ready());
         assert!(!queue.is_full(Share::Messages), "a sender would try again without waiting");
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
+
         let mut control = Batch::default();
         let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
@@ -546,10 +559,13 @@ mod tests {
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         let mut encoded = Vec::new();
         wire::encode(&ping, &mut encoded);
+
+        // The limit is in bytes: 4 KiB for each of the 16 `control_frames`.
         for _ in 0..(16_usize << 12).div_ceil(encoded.len()) {
             queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
         }
         assert_eq!(queue.enqueue(Outgoing::Frame(&ping), Admit::Always), Err(EnqueueError::Full));
+
         let mut control = Batch::default();
         let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app));
@@ -563,6 +579,8 @@ mod tests {
         let monitor = MonitorId { owner: Serial(1), number: 1 };
         let seen = ProcessMessage::DownSeen { monitor };
         let seen = Frame::Control(ControlMessage::Process(seen.into()));
+
+        // Each signal takes 9 of the 100 `signal_bytes`.
         let mut count = 0;
         while queue.enqueue(Outgoing::Frame(&seen), Admit::Always).is_ok() {
             count += 1;
@@ -574,8 +592,10 @@ mod tests {
         assert_eq!(count, 12, "of nine bytes each");
         let mut waiting = pin!(queue.wait_for_signal_capacity());
         assert!(poll(waiting.as_mut()).is_pending());
+
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
+
         assert!(queue.take(&mut Batch::default(), &mut Batch::default()));
         assert!(poll(waiting.as_mut()).is_ready());
         queue.enqueue(Outgoing::Frame(&seen), Admit::Always).unwrap();
@@ -612,7 +632,9 @@ mod tests {
     #[test]
     fn compressed_frames_are_shorter_and_read_back_unchanged() {
         let long = vec![Bytes::from(vec![7; 10_000]); 2];
+        // Each of the two frames has 6 bytes of framing.
         assert_eq!(round_trip(false, 10_000), (20_012, long.clone()));
+
         let (load, read) = round_trip(true, 10_000);
         assert!(load < 300, "{load}");
         assert!(read == long);
@@ -621,6 +643,7 @@ mod tests {
     #[test]
     fn short_messages_are_not_compressed() {
         let (load, read) = round_trip(true, 100);
+        // Each of the two frames has 6 bytes of framing.
         assert_eq!((load, read.len()), (212, 2));
     }
 }

@@ -165,10 +165,12 @@ mod tests {
         let first = read(&mut buffer);
         let second = read(&mut buffer);
         let position = first.as_ptr();
+
         drop(first);
         // This allocation would reuse the first buffer's address if that had been freed.
         let other = vec![0_u8; CHUNK];
         let third = read(&mut buffer);
+
         assert_eq!(third.as_ptr(), position);
         assert!(second.iter().all(|byte| *byte == 7) && other.len() == CHUNK);
     }
@@ -196,12 +198,15 @@ mod tests {
     #[test]
     fn the_buffer_is_sized_for_another_frame_as_long_as_the_last() {
         let mut buffer = ReadBuffer::new(true);
+
+        // A frame of `CHUNK + 100` bytes arrives in two reads.
         buffer.reserve_for_read(0, CHUNK, true);
         buffer.bytes.put_bytes(7, CHUNK);
         buffer.reserve_for_read(100, CHUNK, true);
         let position = buffer.bytes.as_ptr();
         buffer.bytes.put_bytes(7, 100);
         let _first = buffer.bytes.split();
+
         buffer.reserve_for_read(0, CHUNK, true);
         assert!(buffer.bytes.capacity() >= CHUNK + 100 && buffer.bytes.as_ptr() != position);
     }
@@ -210,6 +215,8 @@ mod tests {
     fn spares_are_freed_only_after_a_short_read_at_a_frame_boundary() {
         let mut buffer = ReadBuffer::new(true);
         let _messages = (read(&mut buffer), read(&mut buffer));
+
+        // The first short read continues a frame, and the second does not.
         buffer.on_read(10, true);
         assert!(!buffer.spares.is_empty());
         buffer.on_read(10, false);
@@ -220,6 +227,7 @@ mod tests {
     fn the_buffer_of_a_long_frame_is_not_kept() {
         let mut buffer = ReadBuffer::new(true);
         let first = read(&mut buffer);
+
         while buffer.bytes.len() < 64 * CHUNK {
             buffer.reserve_for_read(CHUNK, CHUNK, false);
             buffer.bytes.put_bytes(7, CHUNK);
@@ -227,6 +235,7 @@ mod tests {
         let long = buffer.bytes.split().freeze();
         let next = read(&mut buffer);
         drop((first, long, next));
+
         assert!(!buffer.spares.iter_mut().any(|spare| spare.try_reclaim(8 * CHUNK)));
     }
 
@@ -237,12 +246,14 @@ mod tests {
             let mut buffer = ReadBuffer::new(true);
             let mut frames = Vec::new();
             let mut copies = 0;
+
             while frames.len() < 50 {
                 let buffered = buffer.bytes.len();
                 let position = buffer.bytes.as_ptr();
                 buffer.reserve_for_read(FRAME - buffered, CHUNK, true);
                 copies += usize::from(buffer.bytes.as_ptr() != position && buffered > SLACK);
                 assert!(copies <= 1, "the first incomplete frame tells the length");
+
                 let count = max_read.min(buffer.bytes.capacity() - buffered);
                 buffer.bytes.put_bytes(7, count);
                 buffer.on_read(MIN_BUSY_READ, buffered > 0);

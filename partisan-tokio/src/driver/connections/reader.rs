@@ -477,6 +477,7 @@ impl Reader {
         let Some(deadline) = mailbox.update(|admission, _| patience.begin(now(), admission)) else {
             return;
         };
+
         let deadline = *started + Duration::from_nanos(deadline.as_nanos());
         let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         timer.as_mut().reset(deadline);

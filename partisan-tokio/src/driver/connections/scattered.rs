@@ -50,15 +50,20 @@ mod tests {
             let payload = [&[0x70; 31], mark, &[number]].concat().into();
             Arrived { destination: Destination::Process(at), payload }
         };
+
+        // The receiver's serial, and whether the message is a publication.
         let sent = [(9, true), (8, true), (9, true), (7, false), (6, false), (8, true), (5, true)];
         let mut arrived: VecDeque<_> =
             sent.into_iter().zip(0..).map(|(it, at)| message(it, at)).collect();
         assert!(ends_interleaved(&arrived));
+
         sort_by_forwarder(arrived.make_contiguous());
+        // Byte 39 is the message's index in `sent`.
         assert_eq!(
             arrived.iter().map(|it| it.payload[39]).collect::<Vec<_>>(),
             [1, 0, 2, 3, 4, 6, 5]
         );
+
         arrived.pop_back();
         assert!(!ends_interleaved(&arrived));
     }

@@ -288,10 +288,12 @@ mod tests {
         let mut fixture = served().await;
         let mut inbox = fixture.mailboxes.inbox().unwrap();
         establish(&fixture.connection);
+
         let bytes = encoded(&[message("1"), message("2"), message("3")]);
         fixture.peer.write_all(&bytes).await.unwrap();
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await.unwrap().payload, "2");
+
         // The reader may have delivered the third message by now, or be about to.
         fixture.connection.abort();
         let third = inbox.try_recv();
@@ -307,11 +309,13 @@ mod tests {
         let step = Frame::Control(ControlMessage::Ping { id: 1 });
         let bytes = encoded(&[step.clone(), message("1"), message("2")]);
         fixture.peer.write_all(&bytes).await.unwrap();
+
         let Some(LoopEvent::Frame { frame, connection, .. }) = fixture.events.recv().await else {
             panic!("no frame");
         };
         assert_eq!(frame, step);
         assert!(inbox.try_recv().is_none());
+
         establish(&connection);
         connection.on_handled(1);
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
@@ -354,6 +358,7 @@ mod tests {
         shake_hands(&mut fixture).await;
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
         fixture.peer.write_all(&encoded(&frames)).await.unwrap();
+
         let first = &frames[..2];
         let plain = &frames[2..3];
         let last = &frames[3..];
@@ -372,6 +377,9 @@ mod tests {
             b"late" => Verdict::Delay(std::time::Duration::from_millis(1)),
             _ => Verdict::Pass,
         });
+
+        // The handshake was frame 1, and a delayed frame has the number 0. Frame 2 is never
+        // handled, so the plain message must follow it through the event loop.
         for (sent, expected) in [(reliable(1), 2), (message("late"), 0), (message("plain"), 3)] {
             fixture.peer.write_all(&encoded(std::slice::from_ref(&sent))).await.unwrap();
             let Some(LoopEvent::Frame { frame, number, .. }) = fixture.events.recv().await else {
@@ -390,6 +398,8 @@ mod tests {
         shake_hands(&mut fixture).await;
         let frames: Vec<_> = (1..=MAX_QUEUED_RUN_MESSAGES as u64 + 1).map(reliable).collect();
         fixture.peer.write_all(&encoded(&frames)).await.unwrap();
+
+        // Keep the permits, like an event loop that has not handled the runs yet.
         let mut held = Vec::new();
         let mut count = 0;
         while count < MAX_QUEUED_RUN_MESSAGES {
@@ -401,6 +411,7 @@ mod tests {
         }
         tokio::task::yield_now().await;
         assert!(count == MAX_QUEUED_RUN_MESSAGES && fixture.events.is_empty());
+
         held.clear();
         let last = Decoded::Frame(frames[MAX_QUEUED_RUN_MESSAGES].clone());
         assert_eq!(frames_and_room(fixture.events.recv().await).0, [last]);
@@ -421,14 +432,17 @@ mod tests {
         let mut fixture = served().await;
         let goodbye = Frame::Control(ControlMessage::Ping { id: 9 });
         fixture.connection.queue.enqueue(Outgoing::Frame(&goodbye), Admit::Always).unwrap();
+
         fixture.connection.flush_and_close();
         // Data that the peer still sends must not reset the connection before it has read
         // everything.
         fixture.peer.write_all(&encoded(&[message("late")])).await.unwrap();
+
         let mut read = Vec::new();
         fixture.peer.read_to_end(&mut read).await.unwrap();
         assert_eq!(read, encoded(&[goodbye]));
         assert!(!fixture.task.is_finished());
+
         drop(fixture.peer);
         fixture.task.await.unwrap();
         assert!(fixture.mailboxes.inbox().unwrap().try_recv().is_none());
@@ -437,12 +451,14 @@ mod tests {
     #[tokio::test]
     async fn the_close_reason_is_reported_to_the_event_loop() {
         let mut fixture = served().await;
+        // A frame of length zero.
         fixture.peer.write_all(&[0, 0, 0, 0]).await.unwrap();
         let Some(LoopEvent::Closed { reason, .. }) = fixture.events.recv().await else {
             panic!("not closed");
         };
         let empty = wire::DecodeError::Empty;
         assert_eq!(reason, CloseReason::Malformed(empty));
+
         let mut fixture = served().await;
         drop(fixture.peer);
         let Some(LoopEvent::Closed { reason, .. }) = fixture.events.recv().await else {

@@ -263,6 +263,7 @@ impl MailboxQueue {
         let mut flow = &*self.flow;
         let mut last: Option<Destination> = None;
         let mut is_admitted = true;
+
         while is_admitted
             && let Some(Arrived { destination, .. }) = arrived.front()
             && last.as_ref().is_none_or(|last| last == destination)
@@ -274,6 +275,7 @@ impl MailboxQueue {
                 last = Some(destination);
             }
         }
+
         self.wake(state);
         is_admitted
     }

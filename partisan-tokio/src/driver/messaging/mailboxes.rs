@@ -370,8 +370,11 @@ mod tests {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
         let mut named = all.register("n").unwrap();
+
+        // The empty name is the inbox, and nobody has registered "x".
         let mut batch = arrived(&[("", "1"), ("n", "2"), ("x", "3"), ("n", "4"), ("", "5")]);
         all.deliver(lane(), &mut batch, Instant::default).unwrap();
+
         assert_eq!(received(&mut inbox), ["1", "5"]);
         assert_eq!(received(&mut named), ["2", "4"]);
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
@@ -379,11 +382,13 @@ mod tests {
 
     #[test]
     fn a_full_mailbox_leaves_the_rest_of_the_batch_undelivered() {
+        // A limit of two messages, then one of two bytes.
         for all in [mailboxes(2, 1000), mailboxes(1000, 2)] {
             let mut inbox = all.inbox().unwrap();
             let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
             assert!(all.deliver(lane(), &mut batch, Instant::default).is_err());
             assert_eq!(batch.len(), 1);
+
             assert_eq!(received(&mut inbox), ["1", "2"]);
             all.deliver(lane(), &mut batch, Instant::default).unwrap();
             assert_eq!(received(&mut inbox), ["3"]);
@@ -417,6 +422,7 @@ mod tests {
         drop(one);
         all.register("n").unwrap();
         assert_eq!(all.register("").unwrap_err(), NodeError::BadDestination);
+
         let inbox = all.inbox().unwrap();
         assert_eq!(all.inbox().unwrap_err(), NodeError::InboxTaken);
         drop(inbox);
@@ -429,6 +435,7 @@ mod tests {
         let mut inbox = all.inbox().unwrap();
         all.deliver(lane(), &mut arrived(&[("", "1"), ("", "2")]), Instant::default).unwrap();
         assert_eq!(inbox.try_recv().unwrap().payload, "1");
+
         drop(inbox);
         assert_eq!(received(&mut all.inbox().unwrap()), ["2"]);
     }
@@ -441,8 +448,10 @@ mod tests {
         let full = all.deliver(lane(), &mut batch, Instant::default).unwrap_err();
         let waiting = tokio::spawn(async move { full.room().await });
         tokio::task::yield_now().await;
+
         drop(named);
         waiting.await.unwrap();
+
         all.deliver(lane(), &mut batch, Instant::default).unwrap();
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
     }
@@ -454,6 +463,7 @@ mod tests {
         let queue = Arc::new(MailboxQueue::new(Some(serial), all.limits(), Arc::default()));
         all.directory.write().add(serial, Arc::clone(&queue), None, None).unwrap();
         queue.close();
+
         let process = Destination::Process(ProcessAt { birth: all.birth(), serial });
         all.deliver_local(lane(), &process, Bytes::new()).unwrap();
         assert_eq!(all.undeliverable.load(Ordering::Relaxed), 1);
@@ -464,6 +474,7 @@ mod tests {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
         all.deliver(lane(), &mut arrived(&[("", "1")]), Instant::default).unwrap();
+
         all.close();
         assert_eq!(inbox.recv().await.unwrap().payload, "1");
         assert_eq!(inbox.recv().await, None);

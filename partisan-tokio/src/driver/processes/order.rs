@@ -63,10 +63,12 @@ mod tests {
     fn a_sender_is_behind_while_any_of_its_operations_is_in_flight() {
         let order = Order::default();
         assert!(!order.is_behind());
+
         let one = order.sender().begin();
         let two = order.sender().begin();
         let other = |order: Order| order.is_behind();
         assert!(!other(order.clone()), "a clone is another sender");
+
         drop(one);
         assert!(order.is_behind());
         drop(two);

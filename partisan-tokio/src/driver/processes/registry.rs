@@ -296,12 +296,14 @@ impl EventLoop {
         if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
             stop.on_ended(process);
         }
+
         let ProcessEntry { state, task, held } = entry;
         caught(|| drop(held));
         self.driver.mailboxes.directory.write().remove(process);
         state.end();
         self.driver.machine.observe(NodeActivity::Ended(state.id, reason));
         self.ended.push(Ended::Process(process, reason.clone()));
+
         if let Some(task) = task {
             task.abort();
         }

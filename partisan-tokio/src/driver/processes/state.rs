@@ -172,6 +172,7 @@ impl ProcessState {
         self.close(Gone::Stopped);
     }
 
+    /// Closes the mailbox and drops all waiters. Only the first reason is kept.
     fn close(&self, gone: Gone) {
         self.mailbox.close();
         let mut expected = self.expected.lock();

@@ -117,6 +117,7 @@ impl Reserved<'_> {
         let mut state = self.0;
         let (sender, handle) = state.outcomes.open();
         state.messages.push((send, sender));
+
         let event_loop = state.event_loop.take();
         drop(state);
         if let Some(event_loop) = event_loop {
@@ -160,6 +161,7 @@ mod tests {
         let (intake, _handles) = full();
         let mut waiting = pin!(add(&intake, CAPACITY));
         assert!((&mut waiting).now_or_never().is_none());
+
         assert!(take(&intake).into_iter().eq(0..CAPACITY));
         assert!(waiting.now_or_never().unwrap().is_ok());
         assert_eq!(take(&intake), [CAPACITY]);
@@ -170,9 +172,11 @@ mod tests {
         let (intake, _handles) = full();
         let mut waiting: Vec<_> = (0..20).map(|number| Box::pin(add(&intake, number))).collect();
         waiting.iter_mut().for_each(|sender| assert!(sender.now_or_never().is_none()));
+
         take(&intake);
         drop(waiting.remove(0));
         waiting.into_iter().for_each(|sender| assert!(sender.now_or_never().is_some()));
+
         assert!(take(&intake).into_iter().eq(1..20), "they share one permit");
         assert_eq!(intake.capacity.available_permits(), MAX_PERMITS);
     }
@@ -182,6 +186,7 @@ mod tests {
         let (intake, handles) = full();
         let mut waiting = pin!(add(&intake, CAPACITY));
         assert!((&mut waiting).now_or_never().is_none());
+
         intake.close();
         for handle in handles {
             assert_eq!(handle.now_or_never(), Some(Err(SendError::Stopped)));

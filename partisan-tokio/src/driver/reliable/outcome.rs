@@ -135,6 +135,7 @@ mod tests {
         };
         let mut outcomes = Outcomes::default();
         let opened: Vec<_> = (0..3 * BLOCK).map(|_| outcomes.open()).collect();
+
         for (number, (sender, mut handle)) in opened.into_iter().enumerate().rev() {
             assert_eq!((&mut handle).now_or_never(), None, "message {number}");
             match expected(number) {
@@ -151,6 +152,7 @@ mod tests {
         assert_eq!((&mut handle).now_or_never(), None);
         let waiting = tokio::spawn(handle);
         tokio::task::yield_now().await;
+
         sender.send(Ok(()));
         tokio::task::yield_now().await;
         assert_eq!(waiting.now_or_never().unwrap().unwrap(), Ok(()));

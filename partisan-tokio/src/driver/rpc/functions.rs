@@ -188,11 +188,13 @@ impl Functions {
         drop((functions, factories));
     }
 
+    /// Adds `entry` under a name that is neither reserved nor taken, unless the node has stopped.
     fn offer<T>(&self, to: &Mutex<ByName<T>>, name: &str, entry: T) -> Result<(), NodeError> {
         let key = ProcessName::new(name).map_err(NodeError::BadName)?;
         if key.is_reserved() {
             return Err(NodeError::ReservedName(name.to_owned()));
         }
+
         let mut entries = to.lock();
         if self.permits.is_closed() {
             return Err(NodeError::Stopped);
@@ -258,6 +260,7 @@ mod tests {
         let name = "partisan.store";
         let function = typed(|()| async { Ok::<_, ()>(()) });
         functions.add_reserved(name.parse().unwrap(), Arc::clone(&function));
+
         assert_eq!(functions.add(name, function), Err(NodeError::ReservedName(name.into())));
         assert!(!functions.remove(name));
         assert!(functions.functions.lock().contains_key(name));

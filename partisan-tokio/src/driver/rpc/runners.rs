@@ -95,10 +95,12 @@ impl Runners {
     }
 }
 
+/// Runs `job`, then waits for further jobs unless `MAX_IDLE` workers are idle already.
 async fn run_jobs(mut job: Job, idle: Arc<Idle>) {
     let order = Sender::default();
     loop {
         job.run(&order).await;
+
         let (sender, next) = oneshot::channel();
         {
             let mut idle = idle.lock();
@@ -171,12 +173,14 @@ mod tests {
     async fn a_worker_is_reused_even_after_a_function_panics() {
         let cluster = LocalCluster::builder(1).unique_name().start().await.unwrap();
         let node = cluster.node(0);
+        // The ID of the tokio task identifies the worker.
         let task = async |panics: bool| {
             assert!(!panics, "as it was asked to");
             Ok::<_, ()>(tokio::task::id().to_string())
         };
         node.register_function("task", task).unwrap();
         let call = async |panics| node.rpc::<_, String>(node.id(), "task", &panics, DEADLINE).await;
+
         let first = call(false).await.unwrap();
         call(true).await.unwrap_err();
         assert_eq!(call(false).await.unwrap(), first);
@@ -188,6 +192,8 @@ mod tests {
         let alive = || Handle::current().metrics().num_alive_tasks();
         let cluster = LocalCluster::builder(1).unique_name().start().await.unwrap();
         let node = cluster.node(0);
+
+        // No call returns until all are running, so each needs its own worker.
         let all = Arc::new(Barrier::new(BURST));
         let meet = move |()| {
             let all = Arc::clone(&all);
@@ -196,6 +202,7 @@ mod tests {
         node.register_function("meet", meet).unwrap();
         node.views().await.unwrap();
         let before = alive();
+
         let mut asked = Vec::new();
         for _ in 0..BURST {
             asked.push(node.rpc_async::<_, bool>(node.id(), "meet", &(), DEADLINE).await.unwrap());
@@ -204,6 +211,7 @@ mod tests {
             request.answer().await.unwrap();
         }
         assert_eq!(alive(), before + MAX_IDLE);
+
         node.shutdown().await;
         assert!(alive() < before);
     }

@@ -40,6 +40,7 @@ async fn members_with_certificates_of_one_authority_form_a_cluster() {
     let a = start_with("a", files.clone()).await;
     let b = start_with("b", files.clone()).await;
     b.sync_join(a.address(), DEADLINE).await.unwrap();
+
     tokio::spawn(serve(a.register("calc").await.unwrap()));
     let calc = RemoteRef::name(a.name().clone(), "calc");
     let long = Request::Text("x".repeat(3 << 20));
@@ -61,9 +62,12 @@ async fn untrusted_certificate_is_rejected_with_a_reason() {
     let trusted = folder.path().join("authority.pem");
     let own = files(folder.path(), &authority(&trusted)).authority(&trusted);
     let a = start_with("a", own).await;
+
+    // Another authority signs the stranger's certificate.
     let other = files(foreign.path(), &authority(&foreign.path().join("authority.pem")));
     let untrusted = start_with("stranger", other).await;
     let mut events = untrusted.events();
+
     untrusted.join(a.address()).await.unwrap();
     let event = events.next().await.unwrap();
     let NodeEvent::Notification(Notification::DialFailed { reason, .. }) = event else {
@@ -82,11 +86,14 @@ async fn connections_close_when_their_ca_is_no_longer_trusted() {
     let b = start_with("b", old).await;
     b.sync_join(a.address(), DEADLINE).await.unwrap();
     wait_for_full_mesh(&[&a, &b]).await;
+
+    // Overwrite the files with those of a new authority.
     files(folder.path(), &authority(&trusted));
     // Advance past the certificate reload interval.
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(5)).await;
     tokio::time::resume();
+
     let mut events = a.events();
     let down = NodeEvent::Notification(Notification::NodeDown(b.name().clone()));
     let ended = async { while a.is_connected(b.name()) && events.next().await.unwrap() != down {} };
@@ -112,6 +119,7 @@ async fn shared_key_authentication_works_with_and_without_tls() {
             settings.config.authentication = key.map(|key| Authentication::secret(key).unwrap());
             Node::start(settings).await.unwrap()
         };
+
         let a = start("a", Some([1; 16])).await;
         let b = start("b", Some([1; 16])).await;
         b.sync_join(a.address(), DEADLINE).await.unwrap();

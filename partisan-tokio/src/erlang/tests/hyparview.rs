@@ -16,12 +16,14 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
     for node in &nodes[1..] {
         node.sync_join(nodes[0].address(), DEADLINE).await.unwrap();
     }
+
     let mut broadcasts = Vec::new();
     for node in &nodes {
         let in_bounds = |view: &View| (2..=6).contains(&view.members.len());
         node.wait_until(DEADLINE, in_bounds).await.unwrap();
         broadcasts.push(node.register(BROADCAST_NAME).await.unwrap());
     }
+
     nodes[3].broadcast("notes", &1, "hello").await.unwrap();
     for (number, mailbox) in broadcasts.iter_mut().enumerate().filter(|(number, _)| *number != 3) {
         let received = tokio::time::timeout(DEADLINE, mailbox.recv()).await;
@@ -37,6 +39,7 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
     let calc = RemoteRef::name(nodes[0].name().clone(), "calc");
     let sum: i64 = caller.call(&calc, &Request::Add(2, 3), DEADLINE).await.unwrap();
     assert_eq!(sum, 5);
+
     let mut sink = nodes[0].register("sink").await.unwrap();
     let sink_name = RemoteRef::name(nodes[0].name().clone(), "sink");
     for node in &nodes[1..] {
@@ -48,6 +51,7 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
             }
         }
     }
+
     let unsupported = caller.send_acknowledged(&sink_name, &1, DEADLINE).await;
     assert!(matches!(unsupported, Err(NodeError::Command(CommandError::NotInHyParView(_)))));
 
@@ -66,6 +70,7 @@ async fn manager_mismatch_error_names_the_setting() {
     {
         let mut events = node.events();
         node.join(contact.address()).await.unwrap();
+
         let refused = async {
             while let Some(event) = events.next().await {
                 if let NodeEvent::Notification(Notification::MembershipRefused { error, .. }) =

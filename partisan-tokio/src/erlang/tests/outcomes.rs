@@ -32,6 +32,8 @@ async fn reason_of_call(client: &Node, name: &RemoteRef) -> String {
 #[tokio::test]
 async fn a_call_that_is_dropped_or_whose_reply_cannot_be_encoded_fails_at_once() {
     let (client, _server, name, mut mailbox) = pair(|it| it.config.max_frame = 3 << 20).await;
+
+    // The server drops one call, and fails to encode the replies to the next three.
     let serve = async {
         drop(next_call(&mut mailbox).await);
         assert!(next_call(&mut mailbox).await.reply(&f64::NAN).await.is_err());
@@ -39,6 +41,7 @@ async fn a_call_that_is_dropped_or_whose_reply_cannot_be_encoded_fails_at_once()
         assert!(next_call(&mut mailbox).await.reply(&"x".repeat(4 << 20)).await.is_err());
         next_call(&mut mailbox).await.reply(&vec![0_u8; 1_100_000]).await.unwrap();
     };
+
     let ask = async {
         assert_eq!(reason_of_call(&client, &name).await, "no_reply");
         for _ in 0..3 {
@@ -56,16 +59,19 @@ async fn a_call_that_is_dropped_or_whose_reply_cannot_be_encoded_fails_at_once()
 async fn a_panic_of_the_owner_reaches_its_caller_and_its_monitors() {
     let (client, _server, name, mut mailbox) = pair(|_| ()).await;
     let monitor = client.monitor(&name, DEADLINE).await.unwrap();
+
     tokio::spawn(async move {
         let _call = next_call(&mut mailbox).await;
         std::panic::resume_unwind(Box::new("a bug"))
     });
+
     assert!(reason_of_call(&client, &name).await.starts_with("{panic,"));
     assert!(monitor.ended().await.unwrap().to_string().starts_with("{panic,"));
 }
 
 #[tokio::test]
 async fn a_mailbox_keeps_to_its_bounds_and_fails_the_calls_that_it_drops() {
+    // Either bound admits three of the messages below.
     let bounds: [fn(&mut Settings); 2] = [|it| it.mailbox = 3, |it| it.mailbox_bytes = 25_000];
     for bound in bounds {
         let (client, server, name, mut mailbox) = pair(|settings| {
@@ -73,11 +79,14 @@ async fn a_mailbox_keeps_to_its_bounds_and_fails_the_calls_that_it_drops() {
             bound(settings);
         })
         .await;
+
         for _ in 0..10 {
             client.send(&name, &Term::Binary(vec![0; 10_000])).await.unwrap();
         }
         assert_eq!(reason_of_call(&client, &name).await, "{system_limit,mailbox_full}");
+        // The other seven messages, and the call.
         assert_eq!(server.view().counters.overflowed, 8);
+
         server.shutdown().await;
         let mut received = 0;
         while mailbox.recv().await.is_some() {

@@ -64,6 +64,7 @@ async fn a_server_of_a_native_node_serves_an_erlang_cluster() {
     let server = RemoteRef::name(member.name().clone(), "adder");
     let ask = async |request: AdderCall| other.call::<i64>(&server, &request, DEADLINE).await;
     assert_eq!(ask(AdderCall::Plus(5)).await, Ok(5));
+    // The cast and the two messages add up to 42.
     other.cast(&server, &20).await.unwrap();
     other.send(&server, &21).await.unwrap();
     let same = RemoteRef::name(member.name().clone(), "the same");

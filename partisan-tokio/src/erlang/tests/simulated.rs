@@ -50,6 +50,7 @@ fn cluster_survives_faults_and_each_seed_is_deterministic() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap().block_on(run(seed))
     };
+
     let first = [0, 1, 2].map(run);
     assert_eq!(first, [0, 1, 2].map(run));
     assert_ne!(first[0], first[1]);

@@ -171,11 +171,14 @@ mod tests {
     async fn only_one_of_two_nodes_that_started_without_the_lock_acquires_it() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
+
+        // A directory in place of the lock file keeps both nodes from locking it.
         let obstacle = file.with_extension("lock");
         fs::create_dir(&obstacle).unwrap();
         let first = Claim::new(Disk::default(), &file, None).await.unwrap();
         let second = Claim::new(Disk::default(), &file, None).await.unwrap();
         fs::remove_dir(&obstacle).unwrap();
+
         first.ensure_locked(&file).unwrap();
         assert!(second.ensure_locked(&file).unwrap_err().to_string().contains("another node"));
         first.ensure_locked(&file).unwrap();

@@ -378,6 +378,8 @@ mod tests {
             logs.insert(log);
             created.insert(new.is_some());
         }
+
+        // The log keeps 0 to 3 bytes of the unsynced "two", and the new file may or may not exist.
         assert_eq!((logs.len(), created.len()), (4, 2));
     }
 
@@ -387,6 +389,8 @@ mod tests {
         for seed in 0..50 {
             let machine = SimulatedDisk::new(&[seed; 32]);
             let disk = machine.disk();
+
+            // Only the first rename is made durable, by a sync of the directory.
             for content in ["old", "new"] {
                 disk.write("next", content).await.unwrap();
                 disk.sync("next").await.unwrap();
@@ -395,9 +399,11 @@ mod tests {
                     disk.sync(".").await.unwrap();
                 }
             }
+
             machine.crash();
             seen.insert(machine.disk().read("state").await.unwrap());
         }
+
         assert_eq!(Vec::from_iter(seen), [b"new", b"old"]);
     }
 
@@ -406,6 +412,7 @@ mod tests {
         let machine = SimulatedDisk::new(&[1; 32]);
         let before = machine.disk();
         machine.crash();
+
         let late = tokio::time::timeout(Duration::from_secs(1), before.write("file", "late"));
         assert!(late.await.is_err());
         assert!(before.write_now(Path::new("file"), b"late").is_err());

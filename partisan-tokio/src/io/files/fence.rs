@@ -67,10 +67,13 @@ mod tests {
         let disk = SimulatedNetwork::new(1).disk(node);
         let file = FenceFile::new(disk.clone(), Path::new("state"), node);
         assert_eq!(file.load().await, None);
+
         for token in [7, 3] {
             file.clone().raise(token).await.unwrap();
             assert_eq!(file.load().await, Some(7));
         }
+
+        // The second number is the bitwise complement of the token.
         assert_eq!(disk.read(&file.path).await.unwrap(), b"7 18446744073709551608\n");
         disk.write(&file.path, "6 18446744073709551608\n").await.unwrap();
         assert_eq!(file.load().await, None);

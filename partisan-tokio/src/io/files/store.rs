@@ -99,6 +99,7 @@ fn read(file: &Path, disk: &Disk) -> io::Result<Vec<u8>> {
     disk.read_now(file)
 }
 
+/// Renames `file` to the first free name of the form `file.suffix-N`, and returns that name.
 fn set_aside(file: &Path, disk: &Disk, suffix: &str) -> io::Result<PathBuf> {
     let mut number = 1_u32;
     loop {
@@ -282,6 +283,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("deep/membership.state");
         assert!(load(&file, &Claim::default()).unwrap().recovered.is_none());
+
         for number in 1..=2 {
             fs::write(&file, b"garbage").unwrap();
             let recovered = load(&file, &Claim::default()).unwrap().recovered.unwrap();
@@ -305,10 +307,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
         let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
+
         for text in ["one", "two", "three"] {
             store.write(Bytes::from_static(text.as_bytes()));
         }
         store.finish().await.unwrap();
+
         assert_eq!(fs::read(&file).unwrap(), b"three");
     }
 
@@ -318,10 +322,13 @@ mod tests {
         let file = directory.path().join("membership.state");
         let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
         let new = file.with_extension("new");
+
+        // The value is large, so that the abort is likely to find the write in progress.
         store.write(Bytes::from(vec![1; 32 << 20]));
         while !new.exists() && !file.exists() {
             tokio::task::yield_now().await;
         }
+
         store.abort().await;
         assert!(!new.exists());
         assert_eq!(fs::metadata(&file).unwrap().len(), 32 << 20);
@@ -336,10 +343,13 @@ mod tests {
         let failures = Arc::new(StoreFailures::default());
         let on_failure = move |error| drop(sender.send(error));
         let store = Store::start(file.clone(), Claim::default(), Arc::clone(&failures), on_failure);
+
+        // The write fails until the directory exists.
         store.write(Bytes::from_static(b"x"));
         errors.recv().await.unwrap();
         assert!(failures.count.load(Ordering::Relaxed) >= 1);
         assert!(failures.last.lock().is_some());
+
         fs::create_dir(&parent).unwrap();
         store.finish().await.unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"x");

@@ -264,23 +264,30 @@ mod tests {
         let (result, took) = race_in(&["10.7.0.11:1"], Duration::ZERO, &[]).await;
         assert_eq!(result, Ok("10.7.0.11:1".parse().unwrap()));
         assert!(took < Duration::from_millis(1200), "{took:?}");
+
+        // A latency of 20 s exceeds the timeout.
         let (result, _) = race_in(&["10.7.0.200:1"], Duration::ZERO, &[]).await;
         assert_eq!(result, Err(OpenError::TimedOut));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_unresponsive_target_delays_the_next_only_by_the_attempt_delay() {
+        // The first two targets take about 20 s, and the third connects at once.
         let silent = ["10.7.1.200:1", "10.7.1.201:1", "10.7.1.0:1"];
         let (result, took) = race_in(&silent, Duration::ZERO, &[]).await;
         assert_eq!(result, Ok("10.7.1.0:1".parse().unwrap()));
+        // Two attempt delays of 250 ms.
         assert!(took < Duration::from_millis(600), "{took:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_lookup_neither_shortens_the_dial_timeout_nor_delays_other_addresses() {
         let slow = Duration::from_secs(10);
+        // The name resolves to targets that connect in 20 s and in 0.9 s.
         let (result, _) = race_in(&["store:1"], slow, &["10.7.2.200:1", "10.7.2.9:1"]).await;
         assert_eq!(result, Ok("10.7.2.9:1".parse().unwrap()));
+
+        // The second address connects in 0.1 s, while the lookup is still running.
         let (result, took) = race_in(&["store:1", "10.7.2.1:1"], slow, &[]).await;
         assert_eq!(result, Ok("10.7.2.1:1".parse().unwrap()));
         assert!(took < Duration::from_secs(1), "{took:?}");
@@ -293,6 +300,7 @@ mod tests {
             let records = &["10.7.3.0:1", "10.7.4.0:1", "10.7.5.0:1"];
             reached.push(race_in(&["store:1"], Duration::ZERO, records).await.0.unwrap());
         }
+
         reached.sort_unstable();
         reached.dedup();
         assert_eq!(reached.len(), 3, "{reached:?}");

@@ -40,17 +40,21 @@ pub(super) fn scopes() -> Vec<u32> {
     scopes
 }
 
+/// Picks the first IPv4 and IPv6 address of the `default` interface, or else of the only one.
+/// Link-local addresses do not count.
 fn choose(local: &[LocalAddress], default: Option<&str>) -> Vec<IpAddr> {
     let routable = |local: &&LocalAddress| match local.ip {
         IpAddr::V4(ip) => !ip.is_link_local(),
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
     let all: Vec<&LocalAddress> = local.iter().filter(routable).collect();
+
     let sole_interface =
         all.first().filter(|first| all.iter().all(|local| local.interface == first.interface));
     let Some(chosen) = default.or_else(|| sole_interface.map(|local| &*local.interface)) else {
         return Vec::new();
     };
+
     let chosen_ips = || all.iter().filter(|local| local.interface == chosen).map(|local| local.ip);
     chosen_ips()
         .find(IpAddr::is_ipv4)
@@ -105,11 +109,13 @@ mod tests {
 
     #[test]
     fn the_addresses_of_the_default_route_are_advertised() {
+        // Both interfaces have a default route, and that of eth0 has the lower metric.
         let table = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\n\
                      wlan0\t00000000\t0102A8C0\t0003\t0\t0\t600\t00000000\t0\n\
                      eth0\t00000000\t0102000A\t0003\t0\t0\t100\t00000000\t0\n\
                      eth0\t0002000A\t00000000\t0001\t0\t0\t100\t00FFFFFF\t0\n";
         assert_eq!(default_route(table).as_deref(), Some("eth0"));
+
         let all = [
             local("docker0", "172.17.0.1"),
             local("eth0", "fe80::1"),
@@ -118,6 +124,7 @@ mod tests {
         ];
         let advertised: Vec<IpAddr> =
             ["10.0.2.15", "2001:db8::5"].map(|ip| ip.parse().unwrap()).into();
+
         assert_eq!(choose(&all, Some("eth0")), advertised);
         assert_eq!(choose(&all[1..], None), advertised);
         assert!(

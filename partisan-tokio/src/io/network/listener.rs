@@ -141,6 +141,7 @@ mod tests {
                 listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
             assert_eq!(ports, [ports[0]; 2]);
             drop(listeners);
+
             // The same with a list of addresses that has a fixed port.
             let texts = texts.map(|text| text.replace(":0", &format!(":{}", ports[0])));
             let all: Vec<Address> = texts.iter().map(|text| text.parse().unwrap()).collect();

@@ -87,6 +87,7 @@ mod tests {
         let stream = listener.accept().await.unwrap().0;
         stream.readable().await.unwrap();
         let mut stream = Stream::Tcp(stream);
+
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         assert_eq!(
             timeout(PREFIX_TIMEOUT / 2, speaks_erlang(&mut stream, &permit)).await,

@@ -115,13 +115,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lost_address_is_reported_once_and_so_is_its_return() {
         let own = IpAddr::from([10, 0, 0, 1]);
+        // The machine never has this address, so it cannot lose it.
         let of_gateway = IpAddr::from([192, 0, 2, 1]);
         let began = Instant::now();
         let absence = 2 * CHECK_INTERVAL..6 * CHECK_INTERVAL;
         let has = |ip| Some(ip == own && !absence.contains(&began.elapsed()));
+
         let changes = RefCell::new(Vec::new());
         let watching = watch(vec![of_gateway, own], has, |it| changes.borrow_mut().push(it));
         timeout(10 * CHECK_INTERVAL, watching).await.unwrap_err();
+
         let [Some(warning), None] = &changes.borrow()[..] else { panic!("{changes:?}") };
         assert!(warning.contains("10.0.0.1") && warning.contains("restart"), "{warning}");
     }

@@ -105,6 +105,7 @@ impl SimulatedNetwork {
         if state.node_observers.is_empty() {
             return;
         }
+
         let host = state.hosts.iter().find(|host| host.node == node);
         let from = match host.and_then(|host| host.pauses.lock().running) {
             Some(TaskKind::Process(serial)) => Some(serial),

@@ -502,6 +502,7 @@ impl SimulatedNetwork {
         if let Some(records) = state.addresses.resolve(asker, wanted) {
             return Ok(records.into_iter().map(|ip| SocketAddr::new(ip, address.port)).collect());
         }
+
         let is_wanted =
             |host: &SimulatedHost| host.name.as_ref().and_then(NodeName::host) == Some(&**wanted);
         let hosts = state.hosts.iter().zip(0..).filter(|(host, _)| is_wanted(host));

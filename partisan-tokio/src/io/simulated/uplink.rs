@@ -111,13 +111,16 @@ mod tests {
     async fn busy_connections_share_the_uplink_and_a_quiet_one_waits_only_for_its_turn() {
         let network = SimulatedNetwork::new(7).latency(Duration::ZERO, Duration::ZERO);
         network.limit_uplink(NodeId::from_u64(1), Some(SPEED as u64));
+
         let ping = async {
             sleep_until(Instant::now() + Duration::from_secs(1)).await;
             transfer(&network, 3, 1, 10).await
         };
+        // Each of these would take one second alone.
         let one_write = transfer(&network, 1, 1, SPEED);
         let small_writes = transfer(&network, 2, 1_000, SPEED / 1_000);
         let (one, other, ping) = tokio::join!(one_write, small_writes, ping);
+
         for bulk in [one, other] {
             assert!((1_950..2_050).contains(&bulk.as_millis()), "{bulk:?}");
         }

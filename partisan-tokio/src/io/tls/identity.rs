@@ -188,6 +188,7 @@ fn bounded(mut warnings: Vec<String>) -> Vec<String> {
     warnings
 }
 
+/// Pairs the chain with its private key. An error names the file that is at fault.
 fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     files: &Files,

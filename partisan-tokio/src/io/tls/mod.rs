@@ -45,6 +45,7 @@ pub(crate) async fn prepare(
     if !machine.can_encrypt() || !tls.encrypts(has_secret) {
         return Ok(None);
     }
+
     let required = tls.encryption == EncryptionMode::Required || !has_secret;
     let secrets = config.secret.iter().chain(&config.previous_secret).cloned().collect();
     let keys = secret::stretch_all(secrets, config.cluster.clone()).await;

@@ -233,6 +233,7 @@ mod tests {
         let [(good, _), (pem, _)] = two();
         let position = Position::Line(good.lines().count() + 1);
         let after_good = |text: &str| items(format!("{good}{text}").as_bytes());
+
         for text in [
             format!("#{pem}"),
             pem.lines().map(|line| format!("# {line}\n")).collect(),
@@ -245,6 +246,8 @@ mod tests {
             let unknown = Item { position, kind: Kind::Unknown, der: Vec::new() };
             assert_eq!(after_good(&text).unwrap()[1..], [unknown], "{text}");
         }
+
+        // A damaged block of a known kind fails the whole file.
         for text in [
             pem.replace("END CERTIFICATE", "END X509 CRL"),
             pem.replace("-----END CERTIFICATE-----\n", &good),

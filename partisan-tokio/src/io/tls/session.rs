@@ -54,10 +54,12 @@ impl Tls {
             Some(files) => Identity::new(files, None, name.as_ref(), &provider)?,
             None => Identity::anonymous(&provider)?,
         };
+
         if let Some(files) = files.as_ref().filter(|_| identity.is_revoked) {
             let why = "this node's certificate is revoked; issue a new one";
             return Err(files.certificate.unusable(why));
         }
+
         let identities = watch::Sender::new(Arc::new(identity));
         let files = Mutex::new(files);
         let config = config.clone();

@@ -55,21 +55,25 @@ impl Tls {
         let identity = self.identity();
         let now = UnixTime::now().as_secs();
         let mut all = Vec::from_iter(identity.validity.as_ref().and_then(|it| expiry(it, now)));
+
         if identity.is_revoked {
             let text =
                 "this node's certificate is revoked, so other nodes refuse it; issue a new one";
             all.push((Problem::Revoked, text.into()));
         }
+
         if let Some(error) = self.failure.lock().clone() {
             let text = format!("the old certificates stay in use: {error}");
             all.push((Problem::NotRenewed(error), text));
         }
+
         let mut lists = identity.trust.iter().flat_map(|trust| &trust.lists);
         if lists.any(|list| list.next_update.is_some_and(|next| next < now)) {
             let text = "a list in `tls.revocation_list` is past its next update, and stays in use; \
                         get the current one from the authority";
             all.push((Problem::StaleList, text.into()));
         }
+
         all.extend(
             identity.unused.iter().map(|text| (Problem::Unused(text.clone()), text.clone())),
         );
@@ -113,9 +117,11 @@ mod tests {
 
     #[test]
     fn the_expiry_warning_comes_early_and_repeats_when_the_remaining_time_halves() {
+        // A certificate that is valid for 120 s, checked every second.
         let [first, second, last] = &warnings(120, 1)[..] else { panic!() };
         assert!(first.contains("in 30 s") && second.contains("in 15 s"), "{first}, {second}");
         assert!(last.contains("has expired"));
+
         let of_year = warnings(365 * DAY, 3600);
         assert!(of_year[0].contains("in 30 days") && of_year[1].contains("in 15 days"));
         assert!(of_year.len() < 15, "{of_year:?}");

@@ -193,10 +193,13 @@ mod tests {
         };
         let algorithms = provider.signature_verification_algorithms;
         let trust = Trust::new(Vec::new(), algorithms);
+
         let sender = session(Role::Connector, 1);
         let receiver = session(Role::Acceptor, 1);
         let renewal = sender.sign().unwrap();
         assert_eq!(receiver.verified_chain(&trust, &renewal), Some(sender.own.cert.clone()));
+
+        // Another session, the opposite direction, and another key's certificate.
         assert_eq!(session(Role::Acceptor, 2).verified_chain(&trust, &renewal), None);
         assert_eq!(sender.verified_chain(&trust, &renewal), None);
         let copied = RenewedCertificate { chain: receiver.sign().unwrap().chain, ..renewal };

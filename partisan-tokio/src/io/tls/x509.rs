@@ -286,9 +286,11 @@ mod tests {
         for (year, month, day) in [(1970, 1, 1), (2024, 2, 29), (2049, 12, 31), (2100, 3, 1)] {
             let mut params = CertificateParams::default();
             params.not_before = date_time_ymd(1960, 1, 1);
+            // The time of day is 23:58:07.
             params.not_after =
                 date_time_ymd(year, month, day) + std::time::Duration::from_secs(86_287);
             let end = params.not_after.unix_timestamp() as u64;
+
             let certificate = params.self_signed(&key).unwrap();
             assert_eq!(Certificate::read(certificate.der()).unwrap().validity, 0..=end);
         }
@@ -315,16 +317,20 @@ mod tests {
             let content = parts.concat();
             [&[tag, content.len() as u8], &content[..]].concat()
         };
+
         let empty = value(SEQUENCE, &[]);
         let time = value(UTC_TIME, &[b"700102000000Z"]);
         let entry = |serial| value(SEQUENCE, &[&value(INTEGER, &[&[serial]]), &time]);
         let entries = value(SEQUENCE, &[&entry(9), &entry(3)]);
+        // The algorithm, issuer, this update, next update and revoked serial numbers.
         let signed = value(SEQUENCE, &[&empty, &empty, &time, &time, &entries]);
         let der = value(SEQUENCE, &[&signed, &empty, &value(BIT_STRING, &[&[0, 7]])]);
+
         let list = RevocationList::read(&der).unwrap();
         assert_eq!([3, 4, 9].map(|serial| list.contains(&[serial])), [true, false, true]);
         assert_eq!((list.next_update, list.is_indirect), (Some(86_400), false));
         assert_eq!(list.signed, [signed, vec![], vec![7]]);
+
         let with = |entries: &[u8]| {
             let signed = value(SEQUENCE, &[&empty, &empty, &time, entries]);
             RevocationList::read(&value(SEQUENCE, &[&signed, &empty, &[BIT_STRING, 1, 0]]))
@@ -332,6 +338,7 @@ mod tests {
         let extensions = value(SEQUENCE, &[&value(SEQUENCE, &[CERTIFICATE_ISSUER])]);
         let indirect_entry = value(SEQUENCE, &[&[INTEGER, 1, 3], &time, &extensions]);
         assert!(with(&value(SEQUENCE, &[&indirect_entry])).unwrap().is_indirect);
+        // An unexpected field precedes the entries.
         assert!(with(&[&[INTEGER, 1, 0][..], &entries].concat()).is_none());
     }
 }

@@ -177,10 +177,13 @@ mod tests {
         let cluster = LocalCluster::builder(3).config(config).unique_name().start().await.unwrap();
         let [host, client, observer] = cluster.nodes() else { unreachable!() };
         let deadline = Duration::from_secs(60);
+
+        // The nodes form a line: host, client, observer.
         for end in [0, 2] {
             client.join(cluster.contact(end)).await.unwrap();
             cluster.node(end).sync_join(cluster.contact(1), deadline).await.unwrap();
         }
+
         let options = KeyedOptions::new("rooms").unwrap();
         let leases = host.leases(LeaseOptions::single_node(&host.name())).await.unwrap();
         Keyed::start(&leases, options.clone(), |_| Room).await.unwrap();

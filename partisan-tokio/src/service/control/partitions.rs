@@ -38,6 +38,7 @@ pub(super) fn list(node: &Node, heal_deadlines: &HealDeadlines) -> Vec<Partition
     for (id, blocked) in node.partitions().iter() {
         rows.entry(*id).or_default().push(*blocked);
     }
+
     let heal_deadlines = heal_deadlines.lock();
     let left =
         |id| heal_deadlines.get(&id).map(|end| end.saturating_duration_since(Instant::now()));
@@ -92,6 +93,7 @@ pub(super) async fn resolve(
     let found = partitions.iter().find(|(known, _)| known.to_string() == id);
     let (id, _) = found
         .ok_or_else(|| format!("this node is in no partition called `{id}`; see `partitions`"))?;
+
     node.resolve_partition(*id).await.map_err(|error| error.to_string())?;
     heal_deadlines.lock().remove(id);
     Ok(format!("resolved {id}"))

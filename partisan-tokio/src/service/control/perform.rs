@@ -98,6 +98,7 @@ async fn members(node: &Node) -> Vec<MemberRow> {
         let partitions = view.partitions.iter().filter(|(_, blocked)| *blocked == node);
         partitions.map(|(id, _)| id.to_string()).collect()
     };
+
     let row = |member: &crate::Member| MemberRow {
         name: member.spec.name().to_string(),
         addresses: member.spec.addresses().iter().map(Address::to_string).collect(),
@@ -152,6 +153,7 @@ fn connections(node: &Node) -> Vec<ConnectionRow> {
         .map(|member| (member.spec.id(), member.spec.name().to_string()))
         .collect();
     let channels = &node.config().channels;
+
     let rows = view.connections.iter().map(|info| {
         let peer =
             names.get(&info.peer).cloned().or_else(|| Some(node.name_of(info.peer)?.to_string()));
@@ -175,6 +177,7 @@ async fn peers(node: &Node) -> Vec<PeerRow> {
         if id == node.id() {
             continue;
         }
+
         let peer_info = node.peer(id).await.ok().flatten();
         let round_trip = peer_info.as_ref().and_then(|info| info.round_trip);
         let failure = peer_info.as_ref().and_then(|info| info.last_failure);
@@ -216,11 +219,13 @@ async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String
     let wanted: Address =
         address.parse().map_err(|error| format!("`{address}` is not a valid address: {error}"))?;
     let contact = Contact::at(wanted);
+
     if wait_ms == 0 {
         let joining = node.join(contact).await;
         joining.map_err(|error| error.to_string())?;
         return Ok(format!("joining {address} in the background; `joins` shows the progress"));
     }
+
     let joined = node.sync_join(contact, Duration::from_millis(wait_ms)).await;
     let contact_id = joined.map_err(|error| match error {
         NodeError::Command(CommandError::JoinTimeout { .. }) => format!(
@@ -229,6 +234,7 @@ async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String
         ),
         _ => error.to_string(),
     })?;
+
     let members = node.members();
     let name = members.iter().find(|member| member.spec.id() == contact_id);
     let name = name.map_or_else(|| contact_id.to_string(), |m| m.spec.name().to_string());

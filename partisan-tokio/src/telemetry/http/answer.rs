@@ -24,6 +24,7 @@ pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response
         Ok(()) => serve(site, request.uri().path()).await,
         Err((status, text)) => plain(status, text),
     };
+
     let headers = response.headers_mut();
     let mut set = |name, value| headers.insert(name, HeaderValue::from_static(value));
     set(CACHE_CONTROL, "no-store");

@@ -60,6 +60,7 @@ async fn wait_for_node_down(
     Ok(Detection { by, after, reason })
 }
 
+/// Spawns a task for each other node, which waits until it sees node `gone` go down.
 fn spawn_watchers(
     cluster: &DemoCluster,
     gone: usize,

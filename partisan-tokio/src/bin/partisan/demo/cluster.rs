@@ -90,6 +90,7 @@ impl DemoCluster {
                 member: true,
             });
         }
+
         report.print_plain(&format!(
             "channels: membership (1 connection to each peer), default (1), bulk ({BULK_LANES})"
         ));

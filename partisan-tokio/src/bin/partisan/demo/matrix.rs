@@ -25,6 +25,7 @@ pub(crate) fn draw(report: &DemoReport, cluster: &DemoCluster) {
     ));
 }
 
+/// The number of connections from `row` to `column`, or a dash for an unconnected member.
 fn cell(row: &Participant, column: &Participant) -> String {
     if row.node.id() == column.node.id() {
         return format!("{DIM}    ·{DIM:#}");
@@ -32,6 +33,7 @@ fn cell(row: &Participant, column: &Participant) -> String {
     if !row.is_running {
         return "     ".into();
     }
+
     let connections = row.node.connections();
     let id = column.node.id();
     let open = connections.iter().filter(|info| info.peer == id).count();

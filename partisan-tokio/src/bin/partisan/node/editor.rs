@@ -151,6 +151,8 @@ mod tests {
     #[test]
     fn a_wrapped_line_and_its_cursor_are_restored_below_the_text() {
         let shown = Shown { prompt: "a> ".into(), line: "members".into(), cursor: 3 };
+
+        // In five columns the line fills two rows. `\x1b[A` moves up, and `\x1b[J` erases below.
         let expected = "\x1b[A\r\x1b[Jnews\na> members\n\x1b[A\x1b[A\ra> mem";
         assert_eq!(shown.redraw_below("news\n", 5), expected);
         assert_eq!(Shown::default().redraw_below("news\n", 5), "news\n");

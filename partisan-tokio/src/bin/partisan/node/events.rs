@@ -56,6 +56,7 @@ mod tests {
         };
         let local = spec("127.0.0.1:9000");
         let remote = spec("10.0.0.2:9000");
+
         assert!(loopback_warning(&local, &remote).unwrap().contains("127.0.0.1:9000"));
         assert_eq!(loopback_warning(&local, &local), None);
         assert_eq!(loopback_warning(&remote, &local), None);

@@ -109,6 +109,8 @@ impl Fixture {
 async fn a_store_stays_in_use_after_a_panic_error_or_timeout() {
     let mut fixture = Fixture::new();
     let registration = fixture.register_store().unwrap();
+
+    // The payload tells the scripted store how to behave.
     let expected = [
         ("new", Merged::New),
         ("panic", Merged::Failed),
@@ -118,6 +120,7 @@ async fn a_store_stays_in_use_after_a_panic_error_or_timeout() {
         ("invalid", Merged::Invalid),
         ("new", Merged::New),
     ];
+
     for (text, merged) in expected {
         assert_eq!(fixture.ask(merge(text)).await, Response::Merge(merged), "{text}");
     }
@@ -129,12 +132,15 @@ async fn each_query_calls_the_matching_store_method() {
     let mut fixture = Fixture::new();
     let _registration = fixture.register_store().unwrap();
     let id = MessageId { origin: origin(), sequence: 1 };
+
     let stale = |key: &'static str| Question::IsStale { handler: handler(), id, key: key.into() };
     assert_eq!(fixture.ask(stale("stale")).await, Response::IsStale(true));
     assert_eq!(fixture.ask(stale("")).await, Response::IsStale(false));
+
     let fetch = |key: &'static str| Question::Fetch { handler: handler(), id, key: key.into() };
     assert_eq!(fixture.ask(fetch("here")).await, Response::Fetch(Fetched::Found("here".into())));
     assert_eq!(fixture.ask(fetch("")).await, Response::Fetch(Fetched::Missing));
+
     let done = Response::ExchangeEnded(ExchangeResult::Done);
     assert_eq!(fixture.ask(exchange(1)).await, done);
 }
@@ -143,8 +149,11 @@ async fn each_query_calls_the_matching_store_method() {
 async fn exchanges_run_concurrently_with_other_queries_until_canceled() {
     let mut fixture = Fixture::new();
     let _registration = fixture.register_store().unwrap();
+
+    // In the scripted store, exchange 3 never ends and exchange 2 panics.
     assert!(fixture.query_handlers.ask(QuestionId(8), exchange(3)).is_none());
     assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::New));
+
     fixture.query_handlers.on_exchange_ended(handler(), ExchangeId(3));
     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
     assert_eq!(fixture.ask(exchange(2)).await, failed, "a panic is a failure");
@@ -156,6 +165,7 @@ async fn queries_get_default_responses_without_a_registered_store() {
     assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::Failed));
     let ignored = Response::ExchangeEnded(ExchangeResult::Ignored);
     assert_eq!(fixture.ask(exchange(1)).await, ignored);
+
     let registration = fixture.register_store().unwrap();
     assert!(fixture.register_store().is_none(), "one at a time");
     drop(registration);
@@ -183,7 +193,10 @@ async fn an_oracle_reports_costs_and_stays_in_use_after_a_panic() {
         let spec = NodeSpec::new(name, vec![], &channels, vec![]).unwrap();
         Question::Cost { node: spec.id(), spec: Arc::new(spec) }
     };
+
     assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(None), "no oracle yet");
+
+    // The oracle's cost is the length of the name.
     let _registration = fixture.query_handlers.add_oracle(Oracle, fixture.events.clone()).unwrap();
     assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(Some(3)));
     assert_eq!(fixture.ask(cost("panic@h")).await, Response::Cost(None));

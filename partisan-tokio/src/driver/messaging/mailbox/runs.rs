@@ -89,8 +89,10 @@ mod tests {
     fn a_receiver_is_idle_only_after_polling_an_empty_queue() {
         let queue = MailboxQueue::new(None, (8, 8), Arc::default());
         let take = || queue.take(&mut VecDeque::new(), Load::default(), Some(Waker::noop()));
+
         take();
         assert!(queue.is_idle());
+
         let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
         queue.push_local(lane, Bytes::new()).unwrap();
         assert!(!queue.is_idle());
@@ -98,6 +100,7 @@ mod tests {
         assert!(!queue.is_idle(), "it still handles the message");
         take();
         assert!(queue.is_idle());
+
         queue.close();
         take();
         assert!(!queue.is_idle());

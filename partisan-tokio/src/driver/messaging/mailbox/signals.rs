@@ -90,9 +90,12 @@ mod tests {
         let mut poll =
             || mailbox.poll_urgent(&*actor, &mut prefetched, &mut Context::from_waker(&waker));
         assert_eq!(poll(), Poll::Pending);
+
+        // `actor.0` counts the wake-ups.
         let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
         mailbox.push_local(lane, Bytes::new()).unwrap();
         assert_eq!(actor.0.load(Ordering::Relaxed), 0);
+
         mailbox.push_signal(Signal::Timer { number: 1, payload: Bytes::new() });
         assert_eq!((actor.0.load(Ordering::Relaxed), poll()), (1, Poll::Ready(true)));
     }

@@ -44,6 +44,7 @@ fn an_empty_or_placeholder_secret_is_reported() {
         assert!(settings_error(REQUIRED, variables).contains(cause), "{variables}");
         assert!(read("", variables).warnings[0].contains(cause), "{variables}");
     }
+
     let certificate = "tls = { certificate = 'c', key = 'k' }";
     assert!(settings_error(certificate, "REQUIRE_SECRET=true").contains("has no secret"));
     assert_eq!(
@@ -64,6 +65,7 @@ fn addresses_may_begin_with_ipv6_and_may_be_quoted() {
         assert_eq!(plan.join, expected);
         assert_eq!(plan.warnings, [""; 0]);
     }
+
     assert_eq!(read("", "STOP_GRACE=\"7s\"\nMANAGER='static'").stop_grace.as_secs(), 7);
     assert!(settings_error("", "LISTEN=$(POD_IP):9000").contains("not expanded"));
 }
@@ -99,6 +101,7 @@ fn mistyped_voters_get_a_warning_and_too_many_are_rejected() {
         let warnings = read("", &format!("LEASES_VOTERS={voters}")).warnings;
         assert!(warnings[0].starts_with("the voter") && warnings[0].contains(name), "{warnings:?}");
     }
+
     assert_eq!(read("", "LEASES_VOTERS=adam,bob@ada,ad").warnings, [""; 0]);
     let many: Vec<_> = (0..1_025).map(|number| number.to_string()).collect();
     assert!(settings_error(&format!("leases.voters = {many:?}"), "").contains("1025 voters"));
@@ -141,12 +144,15 @@ fn a_password_stays_a_string_wherever_serde_hides_its_type() {
     enum Untagged {
         Login(Login),
     }
+
     for password in ["123456", "8", "1.50", "true", "2024-01-01", "a,b"] {
         let variables = format!("APP_PASSWORD={password}\nAPP_POOL_SIZE=8");
         assert_eq!(app::<Flat<Login>>("", &variables).inner, login(password));
+
         let variables = variables.replace("APP", "APP_STORE");
         let Untagged::Login(found) = app::<Nested<_>>("", &variables).store;
         assert_eq!(found, login(password));
+
         let variables = variables + "\nAPP_STORE_KIND=Sql";
         let expected = Store::Sql(login(password));
         for file in ["", "app.store.kind = 'Memory'"] {
@@ -182,10 +188,13 @@ fn kubernetes_service_links_are_ignored_unless_the_user_overrides_them() {
         db_port: u16,
         service_host: Option<String>,
     }
+
+    // Kubernetes sets these for services named `partisan-app` and `partisan-app-db`.
     let links = "APP_PORT=tcp://10.0.0.1:80\nAPP_SERVICE_HOST=10.0.0.1\nAPP_SERVICE_PORT=80\n\
                  APP_PORT_80_TCP=tcp://10.0.0.1:80\nAPP_PORT_80_TCP_PROTO=tcp\n";
     let links = links.to_owned() + &links.replace("APP", "APP_DB");
     let file = "app = { port = 1, db_port = 2 }";
+
     let App { port, db_port, service_host } = app(file, &links);
     assert_eq!((port, db_port, service_host), (1, 2, None));
     assert_eq!(app::<App>(file, &links.replacen("tcp://10.0.0.1:80", "80", 1)).port, 80);
