@@ -118,11 +118,13 @@ impl Trial {
         });
     }
 
+    /// Ends one of the group memberships on `node`, chosen by `random`.
     fn leave(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         let id = world.hosts()[node].name().id();
         let ledger = self.0.borrow();
         let here: Vec<_> = ledger.joined.iter().filter(|(_, it)| it.node == id).cloned().collect();
         drop(ledger);
+
         if let Some(entry) = here.get(random as usize % here.len().max(1)) {
             let joins = false;
             self.join_or_leave(world, node, entry.clone(), joins);
@@ -175,6 +177,7 @@ impl Trial {
                     && !ledger.unacknowledged.contains(&(name.clone(), *process))
             });
             drop(ledger);
+
             if let Some(process) = missing {
                 broken(world, node, format!("{process:?} has joined {name} and is not in it"));
             }

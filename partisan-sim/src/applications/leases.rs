@@ -150,10 +150,12 @@ impl Worker {
         self.pending = LeaseServer::on(cx.me().node).call(cx, &acquire, Some(LEASE_DURATION)).ok();
     }
 
+    /// Does one step of work under the lease, or acquires the lease again if it has expired.
     fn work(&mut self, cx: &mut ActorContext<'_>) {
         if cx.now() >= self.until {
             return self.acquire(cx);
         }
+
         self.ledger.work(&self.lease, cx.me());
         if self.steps == 0 {
             return cx.end(ExitReason::Normal);

@@ -97,6 +97,7 @@ pub fn ask_all<P: Protocol>(
             }
         });
     }
+
     let all = answers.clone();
     world.run_until(move |_| all.borrow().len() == nodes.len(), within);
     answers.take()

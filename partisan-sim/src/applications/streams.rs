@@ -135,6 +135,7 @@ impl Trial {
             if !world.is_connected(from, to) || !world.is_connected(to, from) {
                 return;
             }
+
             let id = world.hosts()[to].name().id();
             let length = 50_000;
             let pause = Duration::ZERO;
@@ -305,6 +306,7 @@ struct Receiver {
 }
 
 impl Receiver {
+    /// Compares the next bytes with the expected ones, and records the first wrong offset.
     fn check(&mut self, bytes: &Bytes) {
         for got in bytes {
             if *got != byte(self.params.stream, self.received) {

@@ -111,19 +111,23 @@ mod store {
             panic!("it is stored");
         };
         assert_eq!((dot.writer, holders), (here.me(), vec![here.me()]));
+
         let broadcast_sent = broadcasts(here.take_effects()).remove(0);
         let mut there = start(Kv::new(Limits::default()));
         let key = broadcast_sent.key.to_vec();
         let payload = broadcast_sent.payload.to_vec();
         let mut about = |question| ask(&mut there, &KvCall::Store(question));
         let stale = |key: &[u8]| StoreQuestion::IsStale { key: key.to_vec() };
+
         assert_eq!(about(stale(&key)), KvReply::Store(StoreAnswer::Missing));
         let merge = StoreQuestion::Merge { key: key.clone(), payload };
         assert_eq!(about(merge.clone()), KvReply::Store(StoreAnswer::New));
         assert_eq!(about(merge), KvReply::Store(StoreAnswer::Stale));
         assert_eq!(about(stale(&key)), KvReply::Store(StoreAnswer::Stale));
+
         let fetched = about(StoreQuestion::Fetch { key });
         assert!(matches!(fetched, KvReply::Store(StoreAnswer::Found(_))), "{fetched:?}");
+
         let corrupt = StoreQuestion::Merge { key: b"?".to_vec(), payload: b"?".to_vec() };
         assert_eq!(about(corrupt), KvReply::Store(StoreAnswer::Invalid));
     }
@@ -131,6 +135,7 @@ mod store {
     #[test]
     fn a_write_waits_for_replica_acks_until_it_times_out() {
         let mut kv = start(Kv::new(Limits::default()));
+        // The write needs three copies. A repeated ack of node 2 must count only once.
         let first = request(&mut kv, &put("v", 3));
         let me = kv.me();
         let dot = Dot { writer: me, number: 1 };
@@ -139,11 +144,14 @@ mod store {
             cast(&mut kv, &held(remote_process(holder)));
             assert_eq!(reply(&mut kv, first), None, "two copies");
         }
+
         cast(&mut kv, &held(remote_process(3)));
         let Some(KvReply::Stored { holders, .. }) = reply(&mut kv, first) else {
             panic!("three copies");
         };
         assert_eq!(holders, [me, remote_process(2), remote_process(3)]);
+
+        // Nobody acknowledges this write.
         let second = request(&mut kv, &put("w", 2));
         kv.advance(Duration::from_secs(4));
         let too_few = KvReply::Refused(Refusal::TooFewCopies { holders: vec![me] });
@@ -156,14 +164,18 @@ mod store {
         let exchange = KvCall::Store(StoreQuestion::Exchange { peer: instance(2) });
         let pending = request(&mut kv, &exchange);
         let number = calls(&kv.take_effects())[0];
+
         let mut other = start(Kv::new(Limits::default()));
         ask(&mut other, &put("v", 1));
         let begin = super::super::kv::Replica::default().begin();
         let step = ask(&mut other, &KvCall::Step(begin));
         answer(&mut kv, number, &step);
+
         let number = calls(&kv.take_effects())[0];
         answer(&mut kv, number, &KvReply::Step(Default::default()));
         assert_eq!(reply(&mut kv, pending), Some(KvReply::Store(StoreAnswer::Done)));
+
+        // A second exchange loses its connection.
         let pending = request(&mut kv, &exchange);
         let number = calls(&kv.take_effects())[0];
         let result = Err(no_connection());
@@ -205,13 +217,17 @@ mod router {
         let mut router = router();
         signal(&mut router, up(2));
         announce_topics(&mut router, 1, &["a"]);
+
+        // `publish` opens a new session, publishes twice, and returns the second reply.
         assert_eq!(publish(&mut router, "a"), RouterReply::Published { number: 2, nodes: 1 });
         let first = sends(router.take_effects()).remove(0);
         assert_eq!((first.to, first.key.is_some()), (NodeId::from_u64(2), true));
+
         assert_eq!(publish(&mut router, "b"), RouterReply::Published { number: 2, nodes: 0 });
         publish(&mut router, "a");
         let other = sends(router.take_effects()).remove(0);
         assert_ne!(other.key, first.key, "sessions are spread");
+
         let reason = CloseReason::Broken;
         signal(&mut router, Signal::NodeDown { instance: instance(2), reason });
         assert_eq!(publish(&mut router, "a"), RouterReply::Published { number: 2, nodes: 0 });
@@ -221,9 +237,11 @@ mod router {
     fn a_router_requests_missed_changes_and_ignores_old_ones() {
         let mut router = router();
         signal(&mut router, up(2));
+        // Node 2's second change overtakes its first.
         announce_topics(&mut router, 2, &["a"]);
         announce_topics(&mut router, 1, &[]);
         assert_eq!(ask(&mut router, &RouterCall::Reach("a".into())), RouterReply::Reach(1));
+
         router.take_effects();
         cast(&mut router, &RouterCast::Changes(remote_process(2), 2));
         assert_eq!(sends(router.take_effects()).len(), 0);
@@ -238,16 +256,20 @@ mod router {
         let subscribe = RouterCall::Subscribe("a".into(), subscriber);
         assert_eq!(ask(&mut router, &subscribe), RouterReply::Done);
         assert_eq!(ask(&mut router, &subscribe), RouterReply::Done);
+
         let monitor = |effect: &Effect| match effect {
             Effect::Act(ProcessAct::Monitor { number, .. }) => Some(*number),
             _ => None,
         };
         let effects = router.take_effects();
         let monitors: Vec<u64> = effects.iter().filter_map(monitor).collect();
+
+        // `publish` discards the effects of its first event, and leaves those of the second.
         publish(&mut router, "a");
         let sent = sends(router.take_effects());
         let event: Event = postcard::from_bytes(&sent[0].payload).unwrap();
         assert_eq!((sent.len(), event.number, event.payload), (1, 2, b"y".to_vec()));
+
         let [number] = monitors[..] else { panic!("{monitors:?}") };
         let target = Target::Process(subscriber);
         let reason = ExitReason::Normal;
@@ -263,10 +285,12 @@ mod router {
             RouterReply::Refused(refusal) => refusal,
             other => panic!("{other:?}"),
         };
+
         let remote_subscriber = RouterCall::Subscribe("a".into(), remote_process(9));
         assert_eq!(refused(remote_subscriber), RouterRefusal::NotHere);
         let long = RouterCall::Subscribe("a".repeat(256), remote_process(9));
         assert_eq!(refused(long), RouterRefusal::TopicTooLong);
+
         let session = super::super::router::Session { router: remote_process(9), number: 1 };
         let publish = RouterCall::Publish(session, "a".into(), vec![]);
         assert_eq!(refused(publish), RouterRefusal::NoSession);
@@ -297,9 +321,11 @@ mod silo {
         let pending = request(&mut silo, &call());
         let votes = calls(&silo.take_effects());
         assert_eq!(votes.len(), 2, "the third vote is its own");
+
         answer(&mut silo, votes[1], &SiloReply::Granted);
         let effects = silo.take_effects();
         assert!(effects.iter().any(|effect| matches!(effect, Effect::Spawn { .. })), "{effects:?}");
+
         let task = Task::read(&sends(effects)[0].payload).unwrap();
         assert_eq!((task.id.as_str(), task.caller.reply_to()), ("a", pending));
         assert!(task.is_due(silo.now()));
@@ -323,14 +349,18 @@ mod silo {
     fn a_request_goes_to_the_silo_that_serves_the_slot() {
         let mut silo = silo();
         let pending = request(&mut silo, &call());
+
+        // Both other voters say that node 3 holds the slot.
         for number in calls(&silo.take_effects()) {
             answer(&mut silo, number, &SiloReply::Denied(Some(remote_process(3))));
         }
+
         let sent = sends(silo.take_effects());
         let to: Vec<_> = sent.iter().map(|send| send.to.as_u64()).collect();
         assert_eq!(to, [2, 3, 3], "both get their votes back, and one gets the request");
         assert!(sent[0].payload == sent[1].payload && sent[1].payload != sent[2].payload);
         assert_eq!(reply(&mut silo, pending), None, "the other silo answers");
+
         let mut free = |slot| ask(&mut silo, &SiloCall::Vote(slot, (remote_process(2), 1)));
         assert!(
             (0..SLOTS).all(|slot| free(slot) == SiloReply::Granted),
@@ -345,6 +375,8 @@ mod silo {
         let votes = calls(&silo.take_effects());
         answer(&mut silo, votes[0], &SiloReply::Granted);
         silo.take_effects();
+
+        // The lease lasts 4 s, and no other voter renews it.
         silo.advance(Duration::from_secs(5));
         let ends = |effect: &Effect| {
             matches!(effect, Effect::Act(ProcessAct::Exit { reason: ExitReason::Shutdown, .. }))
@@ -383,11 +415,13 @@ mod room {
         let answer = line(3, 1, &after, "answer");
         after.add(answer.dot);
         let second = line(3, 2, &after, "and another");
+
         for late in [&second, &answer] {
             assert_eq!(merge(&mut room, late), ChatReply::Store(StoreAnswer::New));
             assert_eq!(shown(&mut room), [""; 0]);
         }
         assert_eq!(merge(&mut room, &answer), ChatReply::Store(StoreAnswer::Stale));
+
         merge(&mut room, &question);
         assert_eq!(shown(&mut room), ["question", "answer", "and another"]);
     }
@@ -399,8 +433,10 @@ mod room {
         assert_eq!(ask(&mut room, &ChatCall::Enter(remote_process(9))), ChatReply::Refused);
         assert_eq!(ask(&mut room, &ChatCall::Enter(member)), ChatReply::Lines(vec![]));
         room.take_effects();
+
         let long = ChatCall::Say("x".into(), "y".repeat(2_000));
         assert_eq!(ask(&mut room, &long), ChatReply::Refused);
+
         let said = ask(&mut room, &ChatCall::Say("x".into(), "hello".into()));
         assert_eq!(said, ChatReply::Said(Dot { writer: room.me(), number: 1 }));
         let effects = room.take_effects();
@@ -413,11 +449,13 @@ mod room {
         let mut here = start(Room::default());
         let mut there = start(Room::default());
         ask(&mut here, &ChatCall::Say("x".into(), "hello".into()));
+
         let exchange = ChatCall::Store(StoreQuestion::Exchange { peer: instance(2) });
         let pending = request(&mut here, &exchange);
         let number = calls(&here.take_effects())[0];
         let differs = ask(&mut there, &ChatCall::Compare(Context::default()));
         answer(&mut here, number, &differs);
+
         let effects = here.take_effects();
         let number = calls(&effects)[0];
         answer(&mut here, number, &ChatReply::Done);

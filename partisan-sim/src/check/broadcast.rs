@@ -346,6 +346,8 @@ pub fn leak(world: &World) -> Option<Violation> {
     world.live().find_map(leaked_state)
 }
 
+/// Describes a broadcast timer or per-sender tree that `node` still has. A node with a store may
+/// keep its exchange timer.
 fn leaked_state(world: &World, node: &Node) -> Option<String> {
     let has_store = has_store(world, world.number(node.instance().node)?);
     let timer = node.timers().find(|(_, timer)| match timer {
@@ -356,6 +358,7 @@ fn leaked_state(world: &World, node: &Node) -> Option<String> {
     if let Some((at, timer)) = timer {
         return Some(format!("{timer:?} is still set, for {at}"));
     }
+
     let roots = world.hosts().iter().map(|host| host.name().id());
     let stale_root = roots.into_iter().find(|root| node.broadcast_tree(*root).own);
     stale_root.map(|root| format!("still has a tree for {root}"))

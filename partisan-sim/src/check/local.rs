@@ -18,15 +18,18 @@ impl Checker for Local {
         let mut report = |kind, text| {
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
+
         let node = world.hosts().get(step.node).and_then(NodeHost::node);
         if let Some(node) = node
             && node.member(node.instance().node).is_none()
         {
             report(ViolationKind::NotSelf, "is missing from its own member list".into());
         }
+
         if let Some(timer) = node.and_then(|node| timer_of_closed(node, step.actions)) {
             report(ViolationKind::Leak, format!("closes a connection and keeps {timer:?}"));
         }
+
         if step.happened == Happened::Wake
             && let Some((at, timer)) = step.wake_at
             && at <= step.now

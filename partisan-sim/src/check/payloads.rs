@@ -171,6 +171,7 @@ mod tests {
             let notice = Notice { from: 3, number };
             let bytes = notice.write();
             assert_eq!(Notice::read(&bytes), Some(notice));
+
             let place = number as usize % bytes.len();
             let mut changed = bytes.to_vec();
             changed[place] ^= 1;

@@ -62,6 +62,7 @@ impl Conversation {
         let mut steps = Steps::new(machine, scope.order);
         let mut state = initial_states(scope, &mut steps).0.swap_remove(first as usize);
         let mut builder = TraceBuilder::default();
+
         let is_traced = |state: &State| u128::from(state.now) >= scope.begin.as_nanos();
         if is_traced(&state) {
             (0..machine.nodes()).for_each(|node| builder.record_start(node, &state, &steps));
@@ -74,6 +75,7 @@ impl Conversation {
                 builder.record_step(&state, choice, message, node_and_effect, &steps);
             }
         }
+
         let TraceBuilder { moments, seen, .. } = builder;
         Self { wrong, moments, seen, nodes: machine.nodes() }
     }
@@ -123,6 +125,7 @@ impl fmt::Display for Moment {
             (None, Some(_)) => write!(f, "n{node} starts again (FAULT)")?,
             (None, None) => write!(f, "n{node} starts")?,
         }
+
         let sent = self.sent.iter().map(|(to, message)| format!("n{to}: {message}"));
         let sent: Vec<_> = sent.collect();
         if sent.is_empty() { Ok(()) } else { write!(f, "; tells {}", sent.join(", ")) }

@@ -81,11 +81,13 @@ mod tests {
 
     #[test]
     fn a_stale_read_after_a_newer_read_is_not_linearizable() {
+        // The numbers are the times of the request and the reply; 0 stands for no reply.
         let write = operation(1, 9, Access::Write(5));
         let new = operation(2, 3, Access::Read(5));
         let old = operation(4, 5, Access::Read(0));
         assert!(is_linearizable(&[write, new]) && is_linearizable(&[write, old]));
         assert!(!is_linearizable(&[write, new, old]));
+
         let unanswered = operation(1, 0, Access::Write(5));
         assert!(is_linearizable(&[unanswered, old]) && !is_linearizable(&[unanswered, new, old]));
     }
@@ -125,10 +127,13 @@ mod tests {
                 operation(asked, if lasts == 0 && writes { 0 } else { asked + lasts + 1 }, access)
             });
             let history: Vec<_> = operations.collect();
+
             let expected = brute_force(&history, &mut (0..5).collect(), 0);
             assert_eq!(is_linearizable(&history), expected, "{history:?}");
             good += u32::from(expected);
         }
+
+        // Both verdicts must be common, or the comparison would prove little.
         assert!((200..1_800).contains(&good), "{good} of 2000 are linearizable");
     }
 }

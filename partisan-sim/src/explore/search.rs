@@ -48,6 +48,7 @@ pub fn explore<M: Machine>(machine: &M, scope: &Scope) -> Explored {
     let count = machine.nodes();
     assert!((1..=MAX_NODES).contains(&count), "between 1 and {MAX_NODES} nodes, not {count}");
     assert!(scope.faults <= MAX_FAULTS, "at most {MAX_FAULTS} faults");
+
     let mut search = Search {
         scope,
         steps: Steps::new(machine, scope.order),
@@ -59,6 +60,7 @@ pub fn explore<M: Machine>(machine: &M, scope: &Scope) -> Explored {
         explored: Explored::default(),
     };
     search.run();
+
     let mut explored = search.explored;
     explored.states = search.origins.len() as u64;
     explored.node_steps = search.steps.len() as u64;
@@ -211,6 +213,7 @@ impl<M: Machine> Search<'_, M> {
             at = before;
         };
         path.reverse();
+
         self.explored.covered = Covered::UpToCounterexample;
         self.explored.counterexample =
             Some(Conversation::replay(self.steps.machine, self.scope, (first, &path), wrong));

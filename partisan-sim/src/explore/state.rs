@@ -174,6 +174,7 @@ impl<T: Eq + Hash> Interner<T> {
         if let Some(number) = self.index.find(hash, |number| values[*number as usize] == value) {
             return *number;
         }
+
         let number = values.len() as u32;
         values.push(value);
         self.index.insert_unique(hash, number, |number| hasher.hash_one(&values[*number as usize]));
@@ -207,7 +208,9 @@ mod tests {
 
     #[test]
     fn distributions_cover_every_split_of_the_fault_budget() {
+        // Two faults over three nodes. Each hex digit is a node's budget, with node 0 last.
         assert_eq!(distributions(2, 3), [0x002, 0x011, 0x101, 0x020, 0x110, 0x200]);
+
         let mut state = State { faults: 0x101, ..State::default() };
         assert!(state.allows_fault(0) && !state.allows_fault(1) && state.allows_fault(2));
         state.spend_fault(0);
@@ -225,6 +228,7 @@ mod tests {
         state.set_timer(Timer { at: 9, node: 1, message: 4 });
         state.set_timer(Timer { at: 1 << 33, node: 0, message: 5 });
         state.set_timer(Timer { at: 8, node: 0, message: 6 });
+
         let order: Vec<_> = state.in_flight.iter().map(|(_, message)| *message).collect();
         assert_eq!(order, [11, 10, 12], "by lane, and within it in the order of sending");
         assert_eq!(state.timers[0].at, 8);

@@ -111,6 +111,7 @@ impl Cost {
         let mut cost = Self::default();
         let mut remote_deliveries = 0;
         let mut hops = 0;
+
         for spread in spreads {
             cost.messages += 1;
             cost.missed += (nodes as u64).saturating_sub(spread.deliveries);
@@ -119,6 +120,7 @@ impl Cost {
             remote_deliveries += spread.deliveries.saturating_sub(1);
             hops += spread.hops;
         }
+
         cost.redundancy = redundancy(payloads, remote_deliveries);
         cost.mean_hops = hops as f64 / remote_deliveries.max(1) as f64;
         cost
@@ -185,10 +187,13 @@ mod tests {
     #[test]
     fn a_cost_combines_all_messages() {
         let at = Instant::from_millis;
+        // Of three nodes, one message reaches all and the other two, at 10 ms per hop.
         let mut spreads = [Spread::default(); 2];
         for (spread, deliveries) in spreads.iter_mut().zip([3, 2]) {
             (0..deliveries).for_each(|n| spread.add(at(100 + 10 * n), n as u8));
         }
+
+        // Six payloads were sent for the three remote deliveries, which took four hops in all.
         let cost = Cost::of(&spreads, 3, 6);
         assert_eq!((cost.messages, cost.missed, cost.last_hop), (2, 1, 2));
         assert_eq!(cost.last_arrival, Duration::from_millis(20));
@@ -200,6 +205,7 @@ mod tests {
         let square = [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3), (3, 2), (3, 0), (0, 3)];
         let overlay = Overlay::from_links(4, square);
         let same = Latency::fixed(Duration::from_millis(10));
+        // The corner opposite node 0 is two hops away.
         assert_eq!(flood(&overlay, &same, 1, 0), (2, Duration::from_millis(20)));
     }
 }

@@ -194,6 +194,7 @@ mod tests {
     #[test]
     fn distances_on_a_line_are_known() {
         let distances = line(5).distances(1);
+        // The ordered pairs at 1, 2, 3 and 4 hops.
         assert_eq!(distances.pairs, [8, 6, 4, 2]);
         assert!((distances.mean - 2.0).abs() < 1e-9);
         assert_eq!(distances.diameter, 4);
@@ -207,8 +208,10 @@ mod tests {
             200,
             (0..200).flat_map(|n| [(n, (n + 1) % 200), ((n + 1) % 200, n)]),
         );
+
         let distances = ring.distances(1);
         assert_eq!((distances.sources, distances.diameter), (200, 100));
+        // The distances from a node to the 199 others add up to 2 * (1 + ... + 99) + 100.
         assert!((distances.mean - 10_000.0 / 199.0).abs() < 1e-9);
         assert!((distances.last_hop - 100.0).abs() < 1e-9);
     }
@@ -217,6 +220,7 @@ mod tests {
     fn a_search_agrees_with_floods() {
         let graph = Overlay::from_links(90, (0..90).flat_map(|n| [(n, n * 7 % 90), (n, n / 2)]));
         let distances = graph.distances(0);
+
         let floods: Vec<_> = (0..90).map(|from| graph.flood(from)).collect();
         let reached: u64 = floods.iter().map(|flood| flood.reached as u64 - 1).sum();
         let hops: u32 = floods.iter().flat_map(|flood| &flood.hops).flatten().sum();
@@ -234,6 +238,7 @@ mod tests {
         assert_eq!((flood.reached, flood.last_hop, flood.copies), (3, 1, 2));
         assert!((flood.reliability() - 0.6).abs() < 1e-9);
         assert!(flood.redundancy().abs() < 1e-9);
+        // Of the 20 ordered pairs, those within the components of 3 and 2 nodes are connected.
         assert!((two.distances(1).reach - (3.0 * 2.0 + 2.0) / 20.0).abs() < 1e-9);
     }
 

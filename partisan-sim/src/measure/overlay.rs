@@ -253,9 +253,11 @@ mod tests {
 
     #[test]
     fn one_way_links_lower_the_symmetric_share() {
+        // The self-loop is dropped, and only the link from 1 to 2 has no reverse.
         let overlay = Overlay::from_links(4, [(0, 1), (1, 0), (1, 2), (2, 3), (3, 2), (2, 2)]);
         assert_eq!(overlay.link_count(), 5);
         assert!((overlay.symmetric_share() - 0.8).abs() < 1e-9);
+
         let both = overlay.undirected();
         assert!(both.has_link(2, 1) && both.symmetric_share() >= 1.0);
         assert_eq!(both.neighbors(2), [1, 3]);
@@ -286,8 +288,11 @@ mod tests {
         world.add_nodes(4);
         (1..4).for_each(|node| _ = world.join(node, 0));
         world.run_for(partisan_proto::Duration::from_secs(20));
+
         let overlay = Overlay::of(&world);
         assert_eq!((overlay.len(), overlay.link_count(), overlay.astray()), (4, 12, 0));
+
+        // The three survivors still list node 1, so each has one stale link among its three.
         world.crash(1);
         let overlay = Overlay::of(&world);
         assert_eq!((overlay.len(), overlay.link_count(), overlay.astray()), (3, 6, 3));

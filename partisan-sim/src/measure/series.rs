@@ -169,14 +169,17 @@ mod tests {
         world.add_nodes(5);
         let mut recorder = Recorder::new(Duration::from_secs(1), true);
         recorder.take(&world);
+
         (1..5).for_each(|node| _ = world.join(node, 0));
         let mut progress_times = Vec::new();
         let until = Instant::ZERO + Duration::from_secs(20);
         recorder.run(&mut world, until, &mut |now| progress_times.push(now));
+
         let first = &recorder.samples[0];
         let last = recorder.samples.last().unwrap();
         assert_eq!((first.components, first.cut_off, first.degrees.2), (5, 4, 0));
         assert_eq!((last.components, last.cut_off, last.degrees), (1, 0, (4, 4.0, 4)));
+        // One sample before the joins, and one for each second.
         assert_eq!(
             (recorder.samples.len(), recorder.snapshots.len(), progress_times.len()),
             (21, 21, 20)
@@ -188,11 +191,13 @@ mod tests {
     fn the_links_in_snapshots_are_limited() {
         let mut recorder = Recorder::new(Duration::from_secs(1), true);
         let overlay = Overlay::random(1, 30_000, 5);
+
         for at in 0..10 {
             recorder.links += overlay.link_count();
             recorder.snapshots.push(Snapshot { at: f64::from(at), overlay: overlay.clone() });
             recorder.downsample();
         }
+
         assert!(recorder.links <= MAX_LINKS && recorder.stride > 1);
         assert!(recorder.snapshots.len() >= 2 && recorder.snapshots[0].at < 0.5);
     }

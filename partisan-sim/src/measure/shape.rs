@@ -227,6 +227,7 @@ mod tests {
         let graph = Overlay::from_links(4, links);
         // Two nodes have coefficient 1, the third has 1/3, and the tail has 0.
         assert!((graph.clustering() - (1.0 + 1.0 + 1.0 / 3.0) / 4.0).abs() < 1e-9);
+
         let complete = Overlay::from_links(5, (0..25).map(|n| (n / 5, n % 5)));
         assert!((complete.clustering() - 1.0).abs() < 1e-9);
         assert!(Overlay::from_links(3, [(0, 1)]).clustering().abs() < 1e-9);
@@ -243,6 +244,7 @@ mod tests {
     #[test]
     fn degrees_and_in_degrees_are_counted_separately() {
         let star = Overlay::from_links(5, (1..5).map(|leaf| (leaf, 0)));
+        // `counts[n]` is the number of nodes of degree `n`.
         assert_eq!(star.degrees().counts, [1, 4]);
         assert_eq!(star.in_degrees().counts, [4, 0, 0, 0, 1]);
         let degrees = star.in_degrees();
@@ -250,6 +252,7 @@ mod tests {
         assert!((degrees.mean() - 0.8).abs() < 1e-9);
         assert!((degrees.share_from(1) - 0.2).abs() < 1e-9);
         assert!((Histogram::default().share_from(3) - 1.0).abs() < 1e-9);
+
         let mut both = star.degrees();
         both.merge(&star.in_degrees());
         assert_eq!(both.counts, [5, 4, 0, 0, 1]);
@@ -259,9 +262,11 @@ mod tests {
     fn a_shape_has_all_measures() {
         let two = Overlay::from_links(5, [(0, 1), (1, 0), (1, 2), (2, 1), (3, 4)]);
         let shape = Shape::of(&two, 1);
+
         assert_eq!((shape.nodes, shape.components, shape.diameter), (5, 2, 2));
         assert!((shape.largest - 0.6).abs() < 1e-9);
         assert!((shape.symmetric - 0.8).abs() < 1e-9);
+        // Five ordered pairs are one hop apart, and two pairs are two hops apart.
         assert!((shape.path - (5.0 + 2.0 * 2.0) / 7.0).abs() < 1e-9);
     }
 }

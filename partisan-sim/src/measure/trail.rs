@@ -67,14 +67,17 @@ mod tests {
         world.add_nodes(9);
         (1..9).for_each(|node| _ = world.join(node, 0));
         world.run_for(Duration::from_secs(10));
+
         let trail = Trail::default();
         world.check(trail.clone());
         world.broadcast(4, "hello");
         world.run_for(Duration::from_secs(2));
+
         let mut trails = trail.take();
         assert_eq!(trails.len(), 1);
         let (_, stops) = trails.pop_first().unwrap();
         assert_eq!(stops.len(), 9);
+
         let first = Stop { node: 4, from: None, hops: 0, at: stops[0].at };
         assert_eq!(stops[0], first);
         for stop in &stops[1..] {

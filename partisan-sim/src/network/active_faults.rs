@@ -104,6 +104,7 @@ impl ActiveFaults {
     }
 
     pub(super) fn set_partition(&mut self, groups: &[Vec<usize>], symmetric: bool) {
+        // `u8::MAX` marks a node that is in no group.
         let mut group_of = Vec::new();
         for (number, group) in groups.iter().enumerate() {
             for node in group {
@@ -111,6 +112,7 @@ impl ActiveFaults {
                 group_of[*node] = number as u8;
             }
         }
+
         self.groups = Some((group_of, symmetric));
         self.update_any();
     }

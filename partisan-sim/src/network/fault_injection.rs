@@ -56,6 +56,7 @@ impl Network {
                     _ => None,
                 },
             };
+
             self.drop_in_flight(link, side);
             match notice_delay {
                 Some(after) => self.send_close(now + after, link, side, CloseReason::Broken, queue),

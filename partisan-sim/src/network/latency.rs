@@ -184,6 +184,7 @@ mod tests {
             let far = Latency::regions().sample(1, 0, 4, number);
             assert!((110..=121).contains(&(far.as_millis() as u64)));
         }
+
         let fixed = Latency::parse("5ms").unwrap();
         assert_eq!(fixed.sample(1, 0, 1, u64::MAX), Duration::from_millis(5));
         assert_eq!(Latency::parse("moon"), None);
@@ -196,11 +197,13 @@ mod tests {
         // The arguments are the seed, the two nodes and the packet's random number.
         assert_eq!(links.sample(3, 4, 9, 0), links.sample(3, 9, 4, u64::MAX));
         assert_ne!(links.sample(3, 4, 9, 0), links.sample(4, 4, 9, 0));
+
         let spans: Vec<_> = (0..1_000).map(|to| links.sample(3, 1_000, to, 0)).collect();
         let min = Duration::from_millis(10);
         assert!(spans.iter().all(|span| (min..=min * 5).contains(span)));
         let mean = spans.iter().sum::<Duration>() / 1_000;
         assert!((29..31).contains(&mean.as_millis()));
+
         for bad in ["50..10ms", "1..", "..5ms", "1ms..x"] {
             assert_eq!(Latency::parse(bad), None, "{bad}");
         }
@@ -213,9 +216,11 @@ mod tests {
         let b = plane.position(1, 1).unwrap();
         let distance = ((a.0 - b.0).powi(2) + (a.1 - b.1).powi(2)).sqrt();
         let expected = (distance * 50_000_000.0) as u64 + PLANE_BASE_LATENCY;
+
         let min = plane.sample(1, 0, 1, 0);
         assert_eq!(min, Duration::from_nanos(expected));
         assert!(plane.sample(1, 1, 0, u64::MAX) <= min + min / 100 + Duration::from_nanos(1));
+
         assert_ne!(plane.position(2, 0), plane.position(1, 0));
         assert_eq!((plane.region(3), Latency::LAN.position(1, 0)), (None, None));
         assert_eq!(Latency::zones().region(5), Some(2));

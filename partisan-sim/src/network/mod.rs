@@ -228,6 +228,7 @@ impl Network {
         self.try_address(now, link, queue);
     }
 
+    /// Stores a new link. A reused slot gets the next generation, to expose stale references.
     fn insert(&mut self, key: u64, ends: [End; 2], dial: Dial) -> LinkRef {
         let slot = self.free.pop();
         let generation = slot.map_or(0, |slot| self.links[slot as usize].generation + 1);
@@ -239,6 +240,7 @@ impl Network {
             directions: [Direction::default(), Direction::default()],
             cold: Some(Box::new(ColdState::of(dial))),
         };
+
         let slot = match slot {
             Some(slot) => {
                 self.links[slot as usize] = link;
@@ -281,6 +283,7 @@ impl Network {
         if end.state == EndState::Closed {
             return;
         }
+
         end.state = EndState::Closed;
         let node = end.node as usize;
         let id = end.id;
@@ -382,6 +385,7 @@ impl Network {
         if end.state != EndState::Dialing {
             return None;
         }
+
         end.state = EndState::Open;
         let node = end.node as usize;
         let connection = end.id;
@@ -389,6 +393,7 @@ impl Network {
         Some((node, Event::Opened { connection }))
     }
 
+    /// Tries the next address of the dial, or fails the dial after the last one.
     fn on_address_failed(
         &mut self,
         now: Instant,
@@ -403,6 +408,7 @@ impl Network {
             self.try_address(now, link, queue);
             return None;
         }
+
         let end = entry.end(Side::Dialler);
         let node = end.node as usize;
         let connection = end.id;

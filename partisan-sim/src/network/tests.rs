@@ -104,6 +104,7 @@ fn a_dead_process_refuses_dials_and_a_black_hole_times_out() {
     let mut harness = Harness::new(1);
     harness.network.black_hole(1, true);
     harness.dial();
+    // The dial timeout is one second.
     harness.run(Duration::from_millis(999));
     assert_eq!(harness.take(), []);
     harness.run(Duration::from_millis(2));
@@ -118,6 +119,7 @@ fn the_next_address_is_tried_after_one_that_fails() {
     elsewhere.port += 1;
     let addresses = [elsewhere, harness.network.address(1)].into();
     let timeout = Duration::from_secs(1);
+
     harness.network.dial(harness.now, 0, DIALED, addresses, timeout, &mut harness.queue);
     harness.run(Duration::from_millis(10));
     assert!(harness.take().contains(&(0, Event::Opened { connection: DIALED })));
@@ -137,6 +139,7 @@ fn the_cluster_name_resolves_to_any_node_including_the_dialing_one() {
             reached[node] += u32::from(matches!(event, Event::Accepted { .. }));
         }
     }
+
     assert_eq!(reached.iter().sum::<u32>(), 40);
     assert!(reached.iter().all(|count| *count > 9), "{reached:?}");
 }
@@ -148,9 +151,11 @@ fn nodes_that_swap_addresses_are_reached_at_the_other_address() {
     for node in 0..2 {
         harness.network.stop(harness.now, node, Death::Process, &mut harness.queue);
     }
+
     harness.network.swap_addresses(0, 1);
     (0..2).for_each(|node| harness.network.start(node, false));
     assert_eq!([1, 0].map(|node| harness.network.address(node)), before);
+
     let addresses = [before[0].clone()].into();
     harness.network.dial(
         harness.now,
@@ -173,6 +178,7 @@ fn a_large_frame_on_a_limited_link_causes_head_of_line_blocking() {
     let mut harness = Harness::open(1);
     let bandwidth = Bandwidth { bytes_per_second: 10_000, shared: false };
     harness.network.narrow(0, 1, Some(bandwidth));
+
     // The large frame takes 30 s to transmit, and the small one waits behind it.
     harness.send_bytes(0, vec![0; 300_000]);
     harness.send(0, 7);
@@ -180,6 +186,7 @@ fn a_large_frame_on_a_limited_link_causes_head_of_line_blocking() {
     let heard = harness.take();
     assert_eq!(heard.len(), 58, "the receiver gets a progress event twice a second");
     assert!(heard.iter().all(is_progress_event));
+
     harness.run(Duration::from_secs(2));
     assert_eq!(harness.take().iter().filter(|event| !is_progress_event(event)).count(), 2);
 }
@@ -200,17 +207,20 @@ fn connections_share_a_shared_bandwidth_limit() {
         );
         harness.run(Duration::from_millis(10));
         harness.take();
+
         let bandwidth = Bandwidth { bytes_per_second: 10_000, shared };
         harness.network.narrow(0, 1, Some(bandwidth));
         harness.send_bytes(0, vec![0; 100_000]);
         let payload = vec![0; 50_000].into();
         let frame = Frame::App { destination: Destination::Inbox, payload };
         harness.network.send(harness.now, 0, second, frame, 50_000, &mut harness.queue);
+
         (1..).find(|_| {
             harness.run(Duration::from_secs(1));
             !harness.take().iter().all(is_progress_event)
         })
     };
+
     // The second frame takes 5 s with the full bandwidth and 10 s with half, plus the latency.
     assert_eq!([false, true].map(arrives_after), [Some(6), Some(11)]);
 }
@@ -221,8 +231,10 @@ fn a_flushing_close_arrives_after_all_frames() {
     for number in 0..10 {
         assert!(harness.send(0, number));
     }
+
     harness.network.close(harness.now, 0, DIALED, true, &mut harness.queue);
     assert!(!harness.send(0, 10), "a closed end cannot send");
+
     harness.run(Duration::from_secs(1));
     assert_eq!(harness.arrived(), ((0..10).collect(), Some(CloseReason::ClosedByPeer)));
     assert!(harness.network.links(0).chain(harness.network.links(1)).next().is_none());
@@ -237,6 +249,7 @@ fn a_partition_holds_frames_and_healing_delivers_them_in_order() {
     harness.send(0, 1);
     harness.run(Duration::from_secs(5));
     assert_eq!(harness.take(), []);
+
     harness.network.heal(harness.now, &mut harness.queue);
     harness.send(0, 2);
     harness.run(Duration::from_secs(1));
@@ -258,7 +271,9 @@ fn a_long_partition_breaks_only_the_end_that_sends() {
 #[test]
 fn an_asymmetric_partition_passes_the_reverse_direction() {
     let mut harness = Harness::open(1);
+    // Only frames from node 1 to node 0 are blocked.
     harness.network.partition(&[vec![1], vec![0]], false);
+
     harness.send(0, 7);
     harness.send(1, 8);
     harness.run(Duration::from_secs(1));
@@ -271,6 +286,7 @@ fn a_machine_crash_is_detected_only_by_sending() {
     harness.network.stop(harness.now, 1, Death::Machine, &mut harness.queue);
     harness.run(Duration::from_secs(500));
     assert!(harness.network.is_open(0, DIALED));
+
     harness.network.start(1, false);
     harness.send(0, 1);
     harness.run(Duration::from_secs(1));
@@ -288,6 +304,7 @@ fn a_full_connection_reports_congestion_and_then_drained() {
     }
     harness.run(Duration::from_secs(1));
     assert_eq!(harness.take(), [(0, Event::Congested { connection: DIALED })]);
+
     harness.network.clog(harness.now, 0, 1, false, &mut harness.queue);
     harness.run(Duration::from_secs(1));
     assert!(harness.take().contains(&(0, Event::Drained { connection: DIALED })));

@@ -131,9 +131,11 @@ impl TestBed {
         let joins = JOIN_PAUSE * nodes as u32 + config::CYCLE * CYCLES;
         lab = lab
             .with_progress(findings, joins + Duration::from_secs(60) * minutes + DELIVERY_DEADLINE);
+
         lab.world.check(hyparview::SoundViews::default());
         lab.join(Bootstrap::Contact, JOIN_PAUSE);
         lab.cycles(CYCLES);
+
         let messages = Messages::default();
         lab.world.check(messages.clone());
         Self { lab, messages, outcome: Outcome::default(), sent: 0 }

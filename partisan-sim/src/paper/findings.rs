@@ -302,11 +302,14 @@ mod tests {
 
     #[test]
     fn a_gate_checks_the_mean_of_all_seeds() {
+        // The first row has 6.36 and 6.40 against a maximum of 6.4. The second has no gate.
         let mut findings = findings();
         assert_eq!((findings.rows.len(), findings.missed()), (2, false));
         assert_eq!((findings.rows[0].met(), findings.rows[1].met()), (Some(true), None));
+
         findings.add("killed", "reliability", "1", Some(Gate::AtLeast(0.999)), 0.99);
         assert!(findings.missed());
+
         assert!(!Gate::AtMost(1.0).admits(f64::NAN) && !Gate::AtLeast(1.0).admits(f64::NAN));
         assert!(Gate::AtMost(1.0).admits(1.0) && Gate::AtLeast(1.0).admits(1.0));
         let between = Gate::Between(0.9, 1.1);
@@ -322,11 +325,13 @@ mod tests {
         findings.add("a < b", "x", "–", Some(Gate::AtLeast(2.0)), 1.0);
         findings.note("Measured so.");
         findings.note("Measured so.");
+
         let text = findings.table();
         for part in ["6.38 (6.36 to 6.40)", "≤ 6.40", "ok", "MISSED", "Measured so."] {
             assert!(text.contains(part), "{part} in\n{text}");
         }
         assert_eq!(text.matches("stable").count(), 1);
+
         let html = findings.html("Title", "partisan-sim paper <x>");
         for part in ["a &lt; b", "class=\"missed\"", "paper &lt;x&gt;"] {
             assert!(html.contains(part), "{part}");

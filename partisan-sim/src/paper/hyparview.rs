@@ -348,12 +348,14 @@ pub fn hygiene(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings
     let mut lab = subject.lab(seed, nodes, cycles + after, findings);
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
+
     lab.kill(percent);
     let mut points = vec![(0.0, lab.dead_passive_share())];
     for cycle in 1..=after {
         lab.cycles(1);
         points.push((f64::from(cycle), lab.dead_passive_share()));
     }
+
     let name = &format!("passive views after {percent} % of {nodes} were killed");
     findings.add(name, "dead entries at once, share", "–", None, points[0].1);
     let measure = format!("dead entries after {after} cycles, share");
@@ -361,6 +363,7 @@ pub fn hygiene(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings
     findings.add(name, &measure, "–", Some(Gate::AtMost(gate)), last);
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "–", Some(Gate::AtMost(0.0)), violations);
+
     let curves = vec![Curve { name: "dead".into(), points }];
     let title = "Dead entries of passive views after a failure";
     let chart = Chart { title, axis: "cycles", curves, range: (0.0, 1.0), marks: Vec::new() };

@@ -181,6 +181,7 @@ impl Lab {
             let number = self.world.number(entry);
             number.is_some_and(|number| hosts[number].node().is_some())
         });
+
         let mut dead = 0;
         let mut all = 0;
         is_alive.for_each(|is_alive| {
@@ -210,10 +211,12 @@ mod tests {
         lab.join(Bootstrap::Contact, Duration::from_millis(10));
         lab.cycles(2);
         assert_eq!(lab.shape().components, 1);
+
         lab.kill(50);
         assert_eq!(lab.world.live().count(), 15);
         let (reached, hops) = lab.floods(3);
         assert!(reached >= 1.0 && hops <= 1.0, "a full mesh stays connected");
+
         lab.kill(100);
         assert_eq!(lab.world.live().count(), 0);
     }

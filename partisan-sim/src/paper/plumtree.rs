@@ -123,8 +123,10 @@ impl TestBed {
         let mut lab = Lab::new(seed, nodes, config, latency.clone(), config::CYCLE);
         let joins = JOIN_PAUSE * nodes as u32 + config::CYCLE * CYCLES;
         lab = lab.with_progress(findings, joins + Duration::from_secs(1) * seconds);
+
         lab.join(Bootstrap::Contact, JOIN_PAUSE);
         lab.cycles(CYCLES);
+
         let tally = Tally::default();
         lab.world.check(tally.clone());
         Self { lab, tally, latency }
@@ -262,6 +264,7 @@ pub fn all_send(seed: u64, nodes: usize, findings: &mut Findings) {
     let mut bed = TestBed::new(seed, nodes, config::hyparview(), 5 * count as u32, findings);
     let senders: Vec<usize> = (0..nodes).collect();
     let rounds: Vec<Round> = (0..count).map(|_| bed.round(&senders)).collect();
+
     let name = &format!("{nodes} nodes, all send at once");
     findings.add(name, "redundancy of the first round", "–", None, rounds[0].cost.redundancy);
     let later = &rounds[settled..];
@@ -278,6 +281,7 @@ pub fn all_send(seed: u64, nodes: usize, findings: &mut Findings) {
     let gate = at_most(1_000.0);
     findings.add(name, "last arrival, worst, ms", "774", gate, worst(&rounds, milliseconds));
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&rounds));
+
     bed.check_violations(name, findings);
     redundancies(&rounds, format_args!("all of {nodes}"), findings);
 }
@@ -321,11 +325,13 @@ pub fn exchanging(seed: u64, nodes: usize, findings: &mut Findings) {
     let before = Overlay::of(&bed.lab.world);
     let rounds: Vec<Round> = (0..MANY_SENDER_BROADCASTS).map(|_| bed.round(&[nodes / 2])).collect();
     let after = Overlay::of(&bed.lab.world);
+
     let unchanged = after.links().filter(|(from, to)| before.has_link(*from, *to)).count();
     let exchanged = 1.0 - unchanged as f64 / after.link_count().max(1) as f64;
     let name = &format!("{nodes} nodes, neighbours exchanged");
     let gate = Some(Gate::AtLeast(0.1));
     findings.add(name, "links exchanged meanwhile, share", "–", gate, exchanged);
+
     let settled = &rounds[SETTLED..];
     let redundancy = mean(settled, |round| round.cost.redundancy);
     findings.add(name, "redundancy from the third on, mean", "–", at_most(0.05), redundancy);
@@ -333,6 +339,7 @@ pub fn exchanging(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.add(name, "redundancy from the third on, worst", "–", None, redundancy);
     findings.add(name, "last arrival, worst, ms", "–", None, worst(settled, milliseconds));
     findings.add(name, "deliveries missed", "0", at_most(0.0), missed(&rounds));
+
     bed.check_violations(name, findings);
     redundancies(&rounds, "neighbours exchanged", findings);
 }

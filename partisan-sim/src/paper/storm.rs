@@ -144,6 +144,7 @@ impl TestBed {
         let mut lab = Lab::new(seed, NODES, config, latency, config::CYCLE);
         let span = BATCH_INTERVAL * (messages / BATCH) as u32;
         lab = lab.with_progress(findings, config::CYCLE * 4 + span + SOON + LATE);
+
         lab.world.calm_applications();
         lab.join(Bootstrap::Contact, JOIN_PAUSE);
         lab.cycles(2);
@@ -151,6 +152,7 @@ impl TestBed {
             lab.world.broadcast(SENDER, "a message to all");
             lab.cycles(1);
         }
+
         let mut bed = Self { lab, before: Vec::new(), max_cached: 0 };
         bed.before = (0..NODES).map(|node| bed.counters(node).delivered).collect();
         bed

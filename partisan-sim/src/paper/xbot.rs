@@ -90,10 +90,12 @@ impl Pair {
         let optimized = self.optimized.shape();
         let at_most = |value| Some(Gate::AtMost(value));
         let at_least = |value| Some(Gate::AtLeast(value));
+
         let ratio = optimized.path / plain.path;
         findings.add(name, "shortest paths, of those without", "≈ 1.14", at_most(growth), ratio);
         let components = optimized.components as f64;
         findings.add(name, "components", "1", at_most(1.0), components);
+
         let full_view_share = optimized.degrees.share_from(ACTIVE);
         findings.add(
             name,
@@ -103,6 +105,7 @@ impl Pair {
             full_view_share,
         );
         findings.add(name, "share with 5 without", "–", None, plain.degrees.share_from(ACTIVE));
+
         findings.add(name, "clustering", "≈ 0.08", None, optimized.clustering);
         findings.add(name, "clustering without", "–", None, plain.clustering);
         let violations = self.optimized.world.violations().len() as f64;
@@ -169,6 +172,7 @@ pub fn zones(
 ) {
     let latency = Latency::zones();
     let pair = Pair::run(subjects, seed, nodes, samples, &latency, &findings.watch);
+
     let name = &format!("{nodes} nodes in three zones");
     let inside = |lab: &Lab| {
         let same = |a, b| f64::from(u8::from(latency.region(a) == latency.region(b)));

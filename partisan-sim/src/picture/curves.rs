@@ -146,6 +146,7 @@ impl Chart<'_> {
         let Some(longest) = self.curves.iter().max_by_key(|curve| curve.points.len()) else {
             return;
         };
+
         let stride = longest.points.len().div_ceil(120).max(1);
         let width = (WIDTH - LEFT - RIGHT) / (longest.points.len() / stride).max(1) as f64;
         for (x, _) in longest.points.iter().step_by(stride) {
@@ -156,6 +157,7 @@ impl Chart<'_> {
                     text += &format!("\n{}: {}", curve.name, number(*y));
                 }
             }
+
             let (at, top) = frame.at((*x, frame.y.1));
             let column = Rectangle::new()
                 .set("x", rounded(at - width / 2.0))
@@ -168,9 +170,11 @@ impl Chart<'_> {
     }
 }
 
+/// The SVG path of a curve, downsampled to about `MAX_POINTS`. `number` selects the color.
 fn path(curve: &Curve, number: usize, frame: &Frame) -> Path {
     let stride = curve.points.len().div_ceil(MAX_POINTS).max(1);
     let last = curve.points.len().saturating_sub(1);
+
     let mut data = String::new();
     for (index, point) in curve.points.iter().enumerate() {
         if index.is_multiple_of(stride) || index == last {
@@ -196,6 +200,7 @@ mod tests {
         ];
         let marks = vec![(500.0, "crash".to_owned())];
         let chart = Chart { title: "t", axis: "seconds", curves, range: (0.0, 1.0), marks };
+
         let text = chart.picture().inline();
         assert_eq!(text.matches("<path").count(), 3);
         assert!(text.matches('L').count() < 700, "thinned out");
@@ -212,10 +217,12 @@ mod tests {
             [10.0, 12.0, 14.0, 16.0, 60.0].map(|at| (at, "a long partition".to_owned())).into();
         let text =
             Chart { title: "", axis: "", curves, range: (0.0, 1.0), marks }.picture().inline();
+
         let labels =
             text.split("<text").filter(|it| it.split("</text").next().unwrap().contains("long"));
         let rows: Vec<_> =
             labels.filter_map(|it| it.split("y=\"").nth(1)?.split('"').next()).collect();
+        // The fourth label finds no free row. The fifth fits into the first row again.
         assert_eq!(rows, ["24", "37", "50", "24"]);
     }
 

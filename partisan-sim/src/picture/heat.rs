@@ -57,8 +57,10 @@ mod tests {
         let graph = Overlay::random(1, 4_800, 5);
         let text = heat_map(&graph).inline();
         assert_eq!(text.matches("<rect").count(), CELLS * CELLS);
+
         let counts = text.split(": ").skip(1).filter_map(|part| part.split(" links").next());
         let total: usize = counts.filter_map(|count| count.parse::<usize>().ok()).sum();
+        // 4,800 nodes with five links each.
         assert_eq!(total, 24_000);
         assert!(text.contains("nodes 100–199 to 0–99"));
         assert!(!heat_map(&Overlay::default()).inline().contains("NaN"));

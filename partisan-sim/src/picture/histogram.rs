@@ -115,6 +115,7 @@ mod tests {
             histogram: &histogram,
             compare: Some(&histogram),
         };
+
         let text = bars.picture().inline();
         assert_eq!(text.matches("<rect").count(), 3);
         assert!(text.contains("neighbors 5: 3 nodes"), "{text}");

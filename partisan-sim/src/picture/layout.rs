@@ -179,16 +179,20 @@ struct Grid {
 
 impl Grid {
     fn new(points: &[(f64, f64)]) -> Self {
+        // About four points per cell.
         let side = ((points.len() as f64).sqrt() / 2.0).ceil().max(1.0) as usize;
         let (min, max) = bounds(points.iter().copied());
         let size = (max.0 - min.0).max(max.1 - min.1).max(1e-9) / side as f64;
         let cells = vec![Vec::new(); side * side];
         let centers = vec![(0.0, 0.0); side * side];
         let mut grid = Self { side, corner: min, size, cells, centers };
+
         for (index, point) in points.iter().enumerate() {
             let (column, row) = grid.cell(*point);
             let number = row * side + column;
             grid.cells[number].push(index as u32);
+
+            // The center is the running mean of the cell's points.
             let center = &mut grid.centers[number];
             let count = grid.cells[number].len() as f64;
             *center =
@@ -212,12 +216,14 @@ mod tests {
         let overlay = Overlay::random(1, 60, 3);
         let layout = Layout::of(&overlay, 60, 1);
         let points = layout.fitted(&overlay);
+
         let distance = |a: usize, b: usize| {
             ((points[a].0 - points[b].0).powi(2) + (points[a].1 - points[b].1).powi(2)).sqrt()
         };
         let near = overlay.link_cost(distance);
         let all = (0..60).flat_map(|a| (0..60).map(move |b| (a, b)));
         let far = all.map(|(a, b)| distance(a, b)).sum::<f64>() / 3_600.0;
+
         assert!(near < 0.6 * far, "{near} and {far}");
         assert!(points.iter().all(|(x, y)| (0.0..=1.0).contains(x) && (0.0..=1.0).contains(y)));
         assert_eq!(points, Layout::of(&overlay, 60, 1).fitted(&overlay));
@@ -229,6 +235,7 @@ mod tests {
             let cluster = Overlay::random(seed, nodes, 4);
             let links = cluster.links().map(|(from, to)| (from as u32, to as u32));
             let overlay = Overlay::from_links(nodes + 4, links);
+
             let points = Layout::of(&overlay, nodes + 4, seed).fitted(&overlay);
             let (min, max) = bounds(points[..nodes].iter().copied());
             assert!((max.0 - min.0).max(max.1 - min.1) > 0.5, "{nodes}: {min:?} {max:?}");

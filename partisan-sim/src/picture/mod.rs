@@ -213,6 +213,7 @@ mod tests {
     fn a_standalone_picture_contains_its_style() {
         let mut picture = Picture::new("a < b", 10.0, 10.0);
         picture.text((1.0, 2.0), "label", "5 > 3 & more");
+
         let standalone = picture.standalone();
         let inline = picture.inline();
         assert!(standalone.contains("prefers-color-scheme") && !inline.contains("<style"));

@@ -90,10 +90,12 @@ mod tests {
         let graph = Overlay::from_links(4, [(0, 1), (1, 0), (1, 2), (2, 1), (3, 0)]);
         let layout = Layout::of(&graph, 4, 1);
         let text = overlay(&graph, &layout, &Coloring::Degree(2)).inline();
+
         assert_eq!(text.matches("<circle").count(), 4);
         assert_eq!(text.matches("class=\"link\"").count(), 2);
         assert_eq!(text.matches("class=\"one-way\"").count(), 1);
         assert!(text.contains("node 1: 2 neighbors") && text.contains("node v5"));
+
         let again = overlay(&graph, &layout, &Coloring::Degree(2)).inline();
         assert_eq!(text, again);
         let regions = Coloring::Region(vec![0, 1, 2, 0]);

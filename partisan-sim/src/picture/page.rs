@@ -139,6 +139,7 @@ fn named<V: clap::ValueEnum>(choices: &[V]) -> String {
     if names.is_empty() { "none".into() } else { names.join(", ") }
 }
 
+/// Appends a row with the dotted path and the text of each value that is not an object.
 fn flatten(path: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     match value {
         Value::Object(fields) => {

@@ -114,6 +114,7 @@ impl Recording {
             ("neighbors", self.neighbor_curves()),
             ("frames", self.frame_curves()),
         ];
+
         if let Some(Snapshot { overlay: graph, .. }) = self.recorder.snapshots.last() {
             if graph.len() <= MAX_NODES {
                 let layouts = self.layouts();
@@ -123,6 +124,7 @@ impl Recording {
                 pictures.push(("overlay", heat_map(graph)));
             }
         }
+
         pictures
             .extend(self.seen.iter().map(|seen| ("messages", seen.picture(self.scenario.nodes))));
         pictures.extend(self.tree_picture().map(|picture| ("broadcast", picture)));
@@ -314,6 +316,7 @@ impl Recording {
     }
 
     fn distance_bars(&self) -> Picture {
+        // The distances begin at one hop, and a histogram at zero.
         let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
         let ours = from(&self.shape.distances);
         let ideal = from(&self.ideal.distances);
@@ -397,12 +400,14 @@ impl Recording {
         (0..self.scenario.nodes).map(|node| self.scenario.latency.region(node)).collect()
     }
 
+    /// The legend for the colors of nodes and links, as HTML.
     fn key(&self) -> String {
         let dot = |class: &str| {
             format!(
                 "<svg viewBox=\"0 0 10 10\"><circle cx=\"5\" cy=\"5\" r=\"5\" class=\"{class}\"/></svg>"
             )
         };
+
         let mut items = Vec::new();
         if let Some(regions) = self.regions() {
             let count = regions.iter().max().map_or(0, |most| most + 1);
@@ -415,6 +420,7 @@ impl Recording {
             items.push(dot("v2") + "some");
             items.push(dot("v5") + &format!("{wanted} or more"));
         }
+
         let line = "<svg viewBox=\"0 0 10 10\"><rect y=\"4\" width=\"10\" height=\"2\" class=\"v0\"/></svg>";
         items.push(format!("{line}a link in only one direction"));
         let items: String = items.iter().map(|item| format!("<span>{item}</span>")).collect();
@@ -567,6 +573,7 @@ mod tests {
         let recording = recorded();
         assert_eq!(recording.violations(), []);
         assert_eq!((recording.shape().nodes, recording.shape().components), (12, 1));
+
         let html = recording.html("partisan-sim report <&>");
         for outside in ["http:", "https:", "src=", "@import", "url("] {
             let without_names = html.replace("http://www.w3.org/2000/svg", "");
@@ -575,6 +582,7 @@ mod tests {
         assert!(html.contains("12 nodes, seed 3") && html.contains("report &lt;&amp;&gt;"));
         assert!(!html.contains("{{") && !html.contains("NaN"));
         assert!(html.contains("connections."), "the page has the parameters");
+
         assert_eq!(html, recorded().html("partisan-sim report <&>"));
     }
 
@@ -584,8 +592,10 @@ mod tests {
         let (_, data) = html.split_once("id=\"snapshots\">").unwrap();
         let data: Value = serde_json::from_str(data.split_once("</script>").unwrap().0).unwrap();
         let snapshots = data["snapshots"].as_array().unwrap();
+
         assert_eq!(snapshots.len(), 61);
         let last = snapshots.last().unwrap();
+        // Two coordinates for each of 12 nodes, and two ends for each of the mesh's 66 links.
         assert_eq!(last["points"].as_array().unwrap().len(), 24);
         assert_eq!(last["links"].as_array().unwrap().len(), 2 * 66);
         assert_eq!(last["broken"].as_array().unwrap().len(), 0);
@@ -611,6 +621,7 @@ mod tests {
                 crate::run::fault::Fault::Crash { node, death: Death::Machine, restart: None };
             world.plan_fault(Instant::ZERO + scenario.span / 2, fault);
         }
+
         let recording = Recording::watch(&scenario, world, &mut |_| {});
         let html = recording.html("");
         assert!(

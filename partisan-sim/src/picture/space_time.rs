@@ -334,6 +334,7 @@ mod tests {
 
     #[test]
     fn messages_are_matched_with_their_arrival() {
+        // Node 1 joins node 0, and at most 40 messages are recorded.
         let seen = seen(false);
         assert!(seen.messages.len() > 4 && seen.messages.len() <= 40);
         let hello = &seen.messages[0];
@@ -342,6 +343,7 @@ mod tests {
         assert!(to == 0 && at > hello.sent);
         assert!(seen.messages.iter().all(|message| message.arrived.is_some()));
         assert_eq!(seen.lives, [(0, Instant::ZERO, false), (1, Instant::ZERO, false)]);
+
         let text = seen.picture(2).inline();
         assert!(text.contains("n1 to n0: Hello") && text.contains("n0 to n1: Accept"), "{text}");
         assert_eq!(text.matches("<polygon").count(), seen.messages.len());
@@ -349,6 +351,7 @@ mod tests {
 
     #[test]
     fn lost_messages_and_crashed_nodes_are_marked() {
+        // Node 0 crashes while node 1 joins it.
         let seen = seen(true);
         let text = seen.picture(2).inline();
         assert!(text.contains("n0 crashes") && !text.contains("NaN"));

@@ -139,6 +139,7 @@ impl Tree {
             let (Some((x, y)), Some(hop)) = (points[index], self.hops[index]) else {
                 continue;
             };
+
             let class = match self.parents[index] {
                 None if hop == 0 => "node root".to_owned(),
                 _ => format!("node f{}", branches[index]),
@@ -239,6 +240,8 @@ mod tests {
             Overlay::from_links(5, (0..5).flat_map(|n: u32| [(n, (n + 1) % 5), ((n + 1) % 5, n)]));
         let tree = Tree::from(&ring.flood(0));
         let text = tree.picture(&ring).inline();
+
+        // The flood uses four of the five links, and the picture has a ring for each of two hops.
         assert_eq!(text.matches("class=\"eager s").count(), 4);
         assert_eq!(text.matches("class=\"lazy\"").count(), 1);
         assert_eq!(text.matches("class=\"ring\"").count(), 2);
@@ -253,6 +256,7 @@ mod tests {
             Overlay::from_links(5, (0..5).flat_map(|n: u32| [(n, (n + 1) % 5), ((n + 1) % 5, n)]));
         let at = partisan_proto::Instant::from_millis;
         let stop = |node, from, hops, time| Stop { node, from, hops, at: at(time) };
+
         // The message takes the long way round the ring. The fourth node got it from a store, with
         // a wrong number of hops.
         let stops = [
@@ -262,9 +266,12 @@ mod tests {
             stop(4, Some(3), 1, 130),
             stop(9, Some(4), 4, 135),
         ];
+
+        // Node 9 is not in the overlay, so four nodes count, and the last has it after 30 ms.
         let tree = Tree::of(&stops, &ring);
         assert_eq!(tree.hops, [None, Some(0), Some(1), Some(2), Some(3)]);
         assert_eq!(tree.extent(), (4, 3, Some(Duration::from_millis(30))));
+
         let text = tree.picture(&ring).inline();
         assert!(text.contains("node 3: hop 2, from node 2, after 25 ms"));
         assert_eq!(text.matches("class=\"eager s0\"").count(), 3);

@@ -165,6 +165,7 @@ mod tests {
             let scenario = Scenario { seed, load, ..Scenario::default() };
             let mut expected = Config::clone(&scenario.config());
             assert_eq!(with("\u{feff}name = 'a'\r\n[app]\r\nx = 1", &scenario), expected);
+
             expected.broadcast.graft_timeout = Duration::from_millis(70);
             let text = "[config.broadcast]\ngraft_timeout = '70ms'\n[config.channels.mine]";
             assert_eq!(with(text, &scenario), expected);

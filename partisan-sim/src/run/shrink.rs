@@ -20,18 +20,21 @@ pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario,
         tried();
         run(candidate).violations.first().is_some_and(|violation| violation.kind == kind)
     };
+
     let faults = complement(plan.faults.len(), &scenario.without_faults);
     let kept = minimize(faults, |kept| {
         let without_faults = complement(plan.faults.len(), kept);
         fails(&Scenario { without_faults, ..best.clone() })
     });
     best.without_faults = complement(plan.faults.len(), &kept);
+
     let work = complement(plan.work.len(), &scenario.without_work);
     let kept = minimize(work, |kept| {
         let without_work = complement(plan.work.len(), kept);
         fails(&Scenario { without_work, ..best.clone() })
     });
     best.without_work = complement(plan.work.len(), &kept);
+
     Some((best, kind))
 }
 
@@ -105,6 +108,7 @@ mod tests {
             runs += 1;
             needed.iter().all(|item| kept.contains(item))
         });
+
         assert_eq!(found, needed);
         assert!(runs < 200, "{runs} runs");
     }

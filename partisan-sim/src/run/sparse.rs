@@ -48,8 +48,10 @@ impl Sparse {
             (memory.reset)();
             (memory.in_use)()
         });
+
         let mut world = self.world();
         world.run_for(self.span);
+
         let used = self.memory.map_or(0, |memory| (memory.in_use)().saturating_sub(before));
         let wall_seconds = began.elapsed().as_secs_f64();
         Report {
@@ -82,6 +84,7 @@ impl Sparse {
             config: config.clone(),
             record: false,
         });
+
         let graph: Arc<[Box<[u32]>]> = graph(self.seed, self.nodes).into();
         for node in 0..self.nodes {
             let graph = graph.clone();
@@ -222,10 +225,12 @@ mod tests {
         let sparse = Sparse { seed: 3, nodes: 50, span: Duration::from_secs(10), memory: None };
         let mut world = sparse.world();
         world.run_for(sparse.span);
+
         for (node, peers) in graph(3, 50).iter().enumerate() {
             assert!((4..=DEGREE).contains(&peers.len()));
             assert!(peers.iter().all(|peer| world.is_connected(node, *peer as usize)));
         }
+
         let hello_and_accept = 2 * 4 * world.hosts().len() as u64;
         assert!(world.frames() > hello_and_accept + 9 * 50);
         assert_eq!(sparse.run().hash, sparse.run().hash);

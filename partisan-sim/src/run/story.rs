@@ -192,6 +192,7 @@ mod tests {
                 other => panic!("{other:?} at {at}"),
             })
             .collect();
+
         assert_eq!((nodes.len(), plan.faults.len(), plan.work.len()), (15, 15, 0));
         assert_ne!(plan, Story::MassFailure(30).plan(2, 50, SPAN));
     }

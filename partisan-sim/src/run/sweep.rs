@@ -110,6 +110,7 @@ impl fmt::Display for Swept {
         let Self { seeds, events, wall_seconds, failed, helped } = self;
         let count = failed.len();
         write!(f, "{seeds} seeds, {count} failed; {events} events in {wall_seconds:.1} s")?;
+
         for (seed, report) in failed {
             if let Some(violation) = report.violations.first() {
                 write!(f, "\nseed {seed}: {violation}")?;
@@ -118,6 +119,7 @@ impl fmt::Display for Swept {
         if let Some((seed, _)) = failed.first() {
             write!(f, "\nagain: {}", command(*seed))?;
         }
+
         if let Some((seed, report)) = helped.first() {
             let intervention = report.help().next().unwrap_or_default().split_whitespace();
             let count = helped.len();

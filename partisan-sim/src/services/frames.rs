@@ -58,6 +58,7 @@ mod tests {
 
     #[test]
     fn frame_count_is_independent_of_chunk_boundaries() {
+        // Three frames, of 2, 1 and 3 bytes, each behind a length of four bytes.
         let bytes = [0, 0, 0, 2, 0, 0, 0, 0, 0, 1, 9, 0, 0, 0, 3, 0, 0, 1];
         for length in 1..=bytes.len() {
             let mut position = Position::default();

@@ -94,11 +94,13 @@ impl Simulation {
         let id = name.id();
         let settings =
             Settings::new(name).listen([listen]).state_dir("state").driver(self.driver());
+
         let program = move |settings| -> Running {
             let running = program(settings);
             Box::pin(async { running.await.map_err(|error| error.to_string()) })
         };
         let program = Box::new(program);
+
         self.0.machines.all().push(Machine {
             settings,
             program,

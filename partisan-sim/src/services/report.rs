@@ -184,6 +184,7 @@ impl<'a> ReportBuilder<'a> {
         printable(&self.names.apply(text))
     }
 
+    /// The lines that `filter` selects, each with the number of matching events skipped before it.
     fn select(&self, count: usize, filter: &Filter) -> Vec<Line<'a>> {
         let Recording { events, nodes, .. } = self.recording;
         let matches = |index: &usize| {
@@ -193,8 +194,10 @@ impl<'a> ReportBuilder<'a> {
                 && filter.has_node(nodes.iter().filter(|name| of_event.contains(&name.id())))
                 && filter.has_text(|| table(&[self.line(*index)]))
         };
+
         let matching: Vec<_> = (0..events.len()).filter(matches).collect();
         let kinds: Vec<_> = matching.iter().map(|index| kind_of(&events[*index])).collect();
+
         let mut lines = Vec::new();
         let mut gap = 0;
         let has_excerpts = true;

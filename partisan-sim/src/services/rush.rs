@@ -234,10 +234,12 @@ impl Simulation {
     pub async fn rush(&self, rush: &Rush, times: u32, span: Duration) -> RushReport {
         let text = rush.describe(times);
         self.0.recorder.with(|it| it.add_text(self.elapsed(), None, Category::Fault, text));
+
         let end = Instant::now() + span;
         let frames = self.frames();
         let mut callers = rush.spawn_callers(times, end).await;
         let mut report = RushReport { frames: self.frames() - frames, ..RushReport::default() };
+
         let is_over = || {
             while let Some(caller) = callers.try_join_next() {
                 report.add(&propagate_panic(caller), end);
@@ -245,6 +247,7 @@ impl Simulation {
             callers.is_empty()
         };
         let recovery = rush.recover(is_over).await;
+
         let useful = report.answered as f64 / (span.as_secs_f64() * f64::from(rush.capacity));
         RushReport { useful, recovery, ..report }
     }

@@ -253,6 +253,7 @@ impl Simulation {
         let running = nodes.iter().filter_map(|node| network.node(node.id()));
         let age = running.map(|node| node.config().broadcast.cache.age).max();
         let span = age.unwrap_or_else(|| CacheConfig::default().age).saturating_add(margin);
+
         self.note_fault(
             ServiceFault::Absence,
             &format!("{name} is cut off{}", duration_suffix(span)),
@@ -260,6 +261,7 @@ impl Simulation {
         let others = nodes.iter().filter(|other| *other != name).map(NodeName::id);
         others.clone().for_each(|other| network.cut(name.id(), other));
         sleep(span).await;
+
         for other in others {
             network.heal_one_way(name.id(), other);
             network.heal_one_way(other, name.id());

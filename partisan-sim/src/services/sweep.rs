@@ -224,6 +224,7 @@ impl Sweep {
             sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER_VAR}: {error}"));
         }
         sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
+
         let failure = sweep.search(test)?;
         if let Some(file) = std::env::var_os(PICTURE_VAR) {
             let written = std::fs::write(&file, failure.picture.standalone());
@@ -314,6 +315,7 @@ where
         if !compares {
             return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
+
         let other = self.run_once(seed, Mode::default());
         let since = one.simulation.network().first_difference(other.simulation.network());
         let differs = since.is_some() || one.verdict != other.verdict;

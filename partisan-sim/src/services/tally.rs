@@ -43,6 +43,7 @@ mod tests {
     fn the_summary_counts_each_class_and_the_runs_without_a_fault() {
         let mut tally = Tally::default();
         assert_eq!(tally.summary(), None);
+
         tally.add(["Cut", "Crash", "Cut"].map(String::from).into());
         tally.add(Vec::new());
         let expected = "2 seed(s) passed, 1 without a fault; 3 fault(s): 1 Crash, 2 Cut";

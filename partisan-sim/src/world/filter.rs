@@ -240,11 +240,14 @@ mod tests {
         assert!(filter.has_node([7, 1]) && filter.has_node(["a@b"]) && !filter.has_node([11]));
         assert!(filter.has_node([0; 0]), "a partition concerns no single node");
         assert!(filter.has_text(|| "in two words".into()) && !filter.has_text(|| "two".into()));
+
         assert!(!Filter::new().has_time_and_kind(at(0), Kind::Ping));
         assert_eq!(self::filter("from=28.161s"), self::filter("from=28161ms"));
+
         let names = ["ann@two".to_owned(), "1".to_owned()];
         assert_eq!(self::filter("node=ann,1").unknown_node(&names), None);
         assert!(self::filter("node=an").unknown_node(&names).unwrap().ends_with("ann@two, 1"));
+
         for bad in ["nodes=1", "from=3", "kind=pong", "3"] {
             assert!(bad.parse::<Filter>().unwrap_err().to_string().contains(bad));
         }
@@ -255,9 +258,12 @@ mod tests {
         let mut kinds = [Kind::Message; 1_000];
         kinds[100] = Kind::Fault;
         kinds[500] = Kind::Change;
+
+        // Two events before the fault and six after it, the change, and the last three events.
         let events = |range: std::ops::Range<usize>| range.map(Row::Event).collect::<Vec<_>>();
         let gaps = vec![Row::Gap(393), Row::Event(500), Row::Gap(496)];
         let expected = [events(98..107), gaps, events(997..1_000)].concat();
+
         assert_eq!(Filter::new().select(&kinds, 3, true), expected);
         assert_eq!(Filter::new().select(&kinds, 3, false), events(997..1_000));
         assert_eq!(filter("from=1s").select(&kinds, 3, true), events(0..3));

@@ -143,6 +143,7 @@ impl<T> Queue<T> {
         slot.item.take().map(|item| (Instant::from_nanos(key.at), item))
     }
 
+    /// Puts the item into the first slot of the free list, or into a new slot.
     fn store(&mut self, at: u64, order: u64, item: T) -> Key {
         let filled = Slot { at, order, next: NIL, item: Some(item) };
         let slot = match self.free {
@@ -286,6 +287,7 @@ mod tests {
         for number in 0..100 {
             queue.push(Instant::from_secs(10), number);
         }
+
         let out: Vec<_> = std::iter::from_fn(|| queue.pop_until(Instant::FAR_FUTURE)).collect();
         assert_eq!(out.len(), 100);
         assert!(out.windows(2).all(|pair| pair[0].1 < pair[1].1));
@@ -299,6 +301,7 @@ mod tests {
         let place = queue.reserve_places(2);
         queue.push(at, 3);
         queue.push_in_place(at, place, 1);
+
         assert_eq!(queue.pop_until(at), Some((at, 0)));
         assert_eq!(queue.pop_until(at), Some((at, 1)));
         queue.push_in_place(at, place + 1, 2);

@@ -237,6 +237,8 @@ impl World {
         let actions = &out.actions[..];
         let wake_at = out.wake_at;
         let step = Step { now, node, happened, told: visible_event, actions, wake_at };
+
+        // The checkers are moved out, because each of them borrows the world.
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
         for checker in &mut checkers {
@@ -321,6 +323,7 @@ impl World {
         }
     }
 
+    /// Checks that a frame survives encoding and decoding. Returns it with its size on the wire.
     fn codec_round_trip(
         &mut self,
         number: usize,
@@ -330,12 +333,14 @@ impl World {
         self.buffer.clear();
         wire::encode(&frame, &mut self.buffer);
         let mut bytes = BytesMut::from(&self.buffer[..]);
+
         if frame.payload_frame_len() >= COMPRESS_FROM && self.compresses(number, connection) {
             let mut compressed = Vec::new();
             if wire::compress_frame(&self.buffer, &mut compressed) {
                 bytes = BytesMut::from(&compressed[..]);
             }
         }
+
         let size = bytes.len() as u32;
         match wire::decode(&mut bytes, u32::MAX) {
             Ok(Decoded::Frame(decoded)) if bytes.is_empty() && decoded == frame => {
@@ -366,6 +371,7 @@ impl World {
         lane.is_some_and(is_negotiated)
     }
 
+    /// Queues a wake-up for the node if it is earlier than the pending one, which it supersedes.
     fn reschedule(&mut self, number: usize, wake_at: Option<(Instant, Timer)>) {
         let host = &mut self.hosts[number];
         if let Some((at, _)) = wake_at

@@ -211,9 +211,11 @@ mod tests {
     fn the_newest_entry_of_a_key_wins() {
         let mut store = store(&[(1, 5)]);
         let mut merge = |e: Entry| store.merge(&e.subject(), &e.payload());
+
         assert_eq!(merge(entry(1, 4)), Merged::Stale);
         assert_eq!(merge(entry(1, 6)), Merged::New);
         assert_eq!(merge(entry(1, 6)), Merged::Stale);
+
         let forged = store.merge(&entry(1, 7).subject(), &entry(1, 8).payload());
         assert_eq!(forged, Merged::Invalid);
         assert_eq!(store.entries().collect::<Vec<_>>(), [entry(1, 6)]);
@@ -221,9 +223,11 @@ mod tests {
 
     #[test]
     fn stale_and_fetch_queries_compare_versions() {
+        // Each pair is a key and its version.
         let store = store(&[(1, 5)]);
         let stale = [(1, 4), (1, 5), (1, 6), (2, 1)].map(|(k, v)| entry(k, v).subject());
         assert_eq!(stale.map(|subject| store.is_stale(&subject)), [true, true, false, false]);
+
         assert_eq!(store.fetch(&entry(1, 4).subject()), Fetched::Stale);
         assert_eq!(store.fetch(&entry(1, 5).subject()), Fetched::Found(entry(1, 5).payload()));
         assert_eq!(store.fetch(&entry(1, 6).subject()), Fetched::Missing);
@@ -232,18 +236,23 @@ mod tests {
 
     #[test]
     fn an_anti_entropy_exchange_makes_two_stores_converge() {
+        // Each pair is a key and its version.
         let mut here = store(&[(1, 5), (2, 9), (3, 1)]);
         let mut there = store(&[(1, 6), (2, 8), (4, 2)]);
+
         let message = StoreMessage::read(&here.begin(ExchangeId(7)).write());
         let Some(StoreMessage::Holdings(exchange, theirs)) = message else {
             panic!("{message:?}");
         };
+
         let reply = StoreMessage::Newer(exchange, there.compare(&theirs));
         assert_eq!(reply, StoreMessage::Newer(ExchangeId(7), vec![entry(1, 6), entry(4, 2)]));
         assert_eq!(StoreMessage::read(&reply.write()), Some(reply.clone()));
+
         let StoreMessage::Newer(_, newer) = reply else { unreachable!() };
         here.compare(&newer);
         assert_eq!(here, there);
+
         assert_eq!(StoreMessage::read(b"something else, of whatever kind"), None);
     }
 }

@@ -319,6 +319,7 @@ impl<G: Grain> Silo<G> {
     fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         self.leases.retain(|_, until| now < *until);
+
         let mut used = OrderedSet::new();
         for (id, active) in &mut self.active {
             let slot = slot_of(id);
@@ -331,6 +332,7 @@ impl<G: Grain> Silo<G> {
                 used.insert(slot);
             }
         }
+
         for slot in used {
             if !self.attempts.contains_key(&slot) {
                 self.request_lease(cx, slot, Vec::new());

@@ -137,6 +137,7 @@ impl Trial {
             }
         }
         world.run_for(CALL_TIMEOUT + Duration::from_secs(1));
+
         let replies = self.0.borrow();
         for id in (0..IDS).map(id) {
             let reached = component.iter().map(|node| replies.latest.get(&(id.clone(), *node)));
@@ -200,10 +201,13 @@ impl Checker for SingleActivation {
         let Some(task) = Task::read(payload).filter(|task| task.is_due(world.now())) else {
             return;
         };
+
         let last = self.now.insert(task.id.clone(), process);
         if let Some(last) = last.filter(|last| *last != process) {
             self.superseded.insert((task.id.clone(), last));
         }
+
+        // An activation must not handle requests once another has taken over its identifier.
         if self.superseded.contains(&(task.id.clone(), process)) {
             let text = format!("{process:?} handles requests for {} again after {last:?}", task.id);
             let kind = ViolationKind::Promise;

@@ -97,6 +97,7 @@ mod tests {
 
     #[test]
     fn a_vote_belongs_to_one_holder_until_it_expires() {
+        // A lease lasts 10 s, so the renewal at 25 s holds slot 1 until 35 s.
         let mut votes = Votes::new(LEASE, at(0));
         assert_eq!(votes.ask(at(20), 1, (holder(1), 1)), Ok(()));
         assert_eq!(votes.ask(at(25), 1, (holder(1), 1)), Ok(()), "the holder may renew it");
@@ -109,9 +110,12 @@ mod tests {
     fn a_release_frees_only_the_vote_of_the_same_attempt() {
         let mut votes = Votes::new(LEASE, at(0));
         assert_eq!(votes.ask(at(20), 1, (holder(1), 7)), Ok(()));
+
+        // An earlier attempt of the holder, and the same attempt number of another holder.
         votes.give_back(1, (holder(1), 6));
         votes.give_back(1, (holder(2), 7));
         assert_eq!(votes.ask(at(20), 1, (holder(2), 1)), Err(Denied::Held(holder(1))));
+
         votes.give_back(1, (holder(1), 7));
         assert_eq!(votes.ask(at(20), 1, (holder(2), 1)), Ok(()));
     }

@@ -101,6 +101,7 @@ impl Cache {
         CacheReply::Value(value)
     }
 
+    /// Writes to the database, and invalidates the key here and, by broadcast, on other nodes.
     fn put(&mut self, key: String, value: String, cx: &AsyncContext) -> CacheReply {
         self.database.write(key.clone(), value);
         self.values.remove(&key);

@@ -69,6 +69,7 @@ impl Application for Trial {
             }
         }
         world.run_for(CALL_TIMEOUT);
+
         let end = world.now() + INVALIDATION_TIMEOUT;
         while let Some((node, text)) = find_divergence(world) {
             if world.now() >= end {

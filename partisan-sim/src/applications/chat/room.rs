@@ -124,6 +124,7 @@ impl Room {
         let Some(dot) = self.shown.next(cx.me()).filter(|_| self.lines.len() < MAX_LINES) else {
             return ChatReply::Full;
         };
+
         let line = Line { dot, after: self.shown.clone(), nick, text };
         if let (Ok(key), Ok(payload)) = (postcard::to_allocvec(&dot), postcard::to_allocvec(&line))
         {
@@ -132,17 +133,21 @@ impl Room {
             let payload = payload.into();
             cx.broadcast(Broadcast { handler, key, payload });
         }
+
         self.show(cx, line);
         ChatReply::Said(dot)
     }
 
+    /// Adds a local process to the room, and replies with the newest page of lines.
     fn enter(&mut self, cx: &mut ActorContext<'_>, member: ProcessId) -> ChatReply {
         if member.node != cx.me().node || self.members.len() >= MAX_MEMBERS {
             return ChatReply::Refused;
         }
+
         if self.members.insert(member) {
             self.monitors.insert(cx.monitor(member), member);
         }
+
         let newest = self.lines.len().saturating_sub(PAGE);
         ChatReply::Lines(self.lines[newest..].to_vec())
     }

@@ -147,8 +147,10 @@ mod tests {
         let known = object.context().clone();
         object.write(writer(1), &Context::default(), value("b"));
         assert_eq!(values(&object), [b"a", b"b"], "the second write did not know the first");
+
         object.write(writer(1), &known, value("c"));
         assert_eq!(values(&object), [b"b", b"c"]);
+
         let all = object.context().clone();
         object.write(writer(2), &all, None);
         assert!(object.values().is_empty());
@@ -160,9 +162,11 @@ mod tests {
         let mut there = Object::default();
         here.write(writer(1), &Context::default(), value("a"));
         there.write(writer(2), &Context::default(), value("b"));
+
         assert!(here.merge(there.clone()));
         assert!(!here.merge(there.clone()), "nothing new");
         assert_eq!(values(&here), [b"a", b"b"]);
+
         let known = here.context().clone();
         here.write(writer(1), &known, value("c"));
         assert!(there.merge(here.clone()));
@@ -175,8 +179,10 @@ mod tests {
         let mut here = Object::default();
         here.write(writer(1), &Context::default(), value("a"));
         let old = here.clone();
+
         let known = here.context().clone();
         here.write(writer(1), &known, None);
+
         assert!(!here.merge(old));
         assert!(here.values().is_empty());
     }

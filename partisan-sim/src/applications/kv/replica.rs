@@ -247,6 +247,7 @@ impl Replica {
         of_leaf.map(|((_, key), object)| (key.clone(), digest(key, object)))
     }
 
+    /// Adds the object of `key` to the step, unless the step is full.
     fn add_object(&self, out: &mut Step, key: &[u8]) {
         let size = |object: &Object| object.values().values().map(Vec::len).sum::<usize>();
         let bytes: usize = out.objects.iter().map(|(_, object)| size(object)).sum();
@@ -297,8 +298,11 @@ mod tests {
         let mut here = Replica::default();
         let mut there = Replica::default();
         put(&mut here, 1, 7);
+
+        // The replicas differ at first, so this comparison descends the tree.
         assert_eq!(exchange(&mut here, &mut there), 5);
         assert_eq!(here.root(), there.root());
+
         assert_eq!(exchange(&mut here, &mut there), 1);
     }
 
@@ -307,10 +311,12 @@ mod tests {
         let mut here = Replica::default();
         let mut there = Replica::default();
         (0..3_000).for_each(|key| put(&mut here, 1, key));
+
         let exchanges = (0..).find(|_| {
             exchange(&mut there, &mut here);
             here.root() == there.root()
         });
+
         assert!((1..400).contains(&exchanges.unwrap()), "{exchanges:?}");
         assert_eq!(there.iter().count(), 3_000);
     }
@@ -322,6 +328,7 @@ mod tests {
         let mut write = |by, key: &[u8], value: &[u8]| {
             replica.write(writer(by), key, &Context::default(), Some(value.to_vec()))
         };
+
         assert_eq!(write(1, b"abc", b""), Err(Refusal::KeyTooLong(2)));
         assert_eq!(write(1, b"a", b"abc"), Err(Refusal::ValueTooLong(2)));
         write(1, b"a", b"1").unwrap();

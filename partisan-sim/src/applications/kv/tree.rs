@@ -140,13 +140,16 @@ mod tests {
     fn a_tree_depends_only_on_its_contents() {
         let mut here = Tree::default();
         let mut there = Tree::default();
+        // The numbers are the object's digest before and after; 0 stands for no object.
         here.change(b"a", 0, 1);
         here.change(b"b", 0, 2);
         there.change(b"b", 0, 5);
         there.change(b"a", 0, 1);
         assert_ne!(here.root(), there.root());
+
         there.change(b"b", 5, 2);
         assert_eq!(here, there);
+
         here.change(b"a", 1, 0);
         here.change(b"b", 2, 0);
         assert_eq!(here, Tree::default());
@@ -157,6 +160,7 @@ mod tests {
         let mut here = Tree::default();
         let there = Tree::default();
         here.change(b"a", 0, 1);
+
         let mut branch = there.branch(0, 0).unwrap();
         for _ in 1..LEVELS {
             let [Differs::Branch { level, index }] = here.compare(&branch)[..] else {
@@ -164,6 +168,7 @@ mod tests {
             };
             branch = there.branch(level, index).unwrap();
         }
+
         assert_eq!(here.compare(&branch), [Differs::Leaf(Tree::leaf(b"a"))]);
         assert_eq!(there.compare(&branch), []);
     }

@@ -40,6 +40,7 @@ enum Operation {
 }
 
 impl Operation {
+    /// Derives a key and an operation from a random number.
     fn of(random: u64) -> (Key, Self) {
         let operation = match random / KEYS % 10 {
             0..4 => Self::Read,
@@ -76,6 +77,8 @@ struct Ledger {
 }
 
 impl Ledger {
+    /// Records a write attempt. Returns its index and its causal context, which is that of the
+    /// node's last read if `uses_context`, and otherwise empty.
     fn attempt(
         &mut self,
         node: usize,
@@ -218,12 +221,14 @@ impl Application for Trial {
 }
 
 impl Trial {
+    /// Checks an object that a node has read, and keeps its context for later writes.
     fn read(&self, world: &mut World, incarnation: (usize, u32), key: &Key, object: &Object) {
         let problem = self.0.borrow_mut().check_object(incarnation, key, object);
         if let Some(problem) = problem {
             let key = String::from_utf8_lossy(key);
             broken(world, incarnation.0, format!("{key}: {problem}: {object:?}"));
         }
+
         let mut ledger = self.0.borrow_mut();
         let read = ledger.read.entry((incarnation.0, key.clone())).or_default();
         *read = object.context().clone();

@@ -208,6 +208,7 @@ impl Router {
         if count >= MAX_SUBSCRIPTIONS {
             return RouterReply::Refused(RouterRefusal::TooManySubscriptions);
         }
+
         self.monitors.entry(subscriber).or_insert_with(|| cx.monitor(subscriber));
         let is_new_topic = !self.subscribers.contains_key(&topic);
         self.subscribers.entry(topic).or_default().insert(subscriber);
@@ -252,9 +253,11 @@ impl Router {
         let Some(last) = last.filter(|_| session.router == cx.me()) else {
             return RouterReply::Refused(RouterRefusal::NoSession);
         };
+
         *last += 1;
         let event = Event { session, number: *last, topic, payload };
         self.deliver_locally(cx, &event);
+
         let nodes: Vec<NodeId> = self.subscribed_nodes(&event.topic).collect();
         let number = event.number;
         let forward = RouterCast::Forward(event);

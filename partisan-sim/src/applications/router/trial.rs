@@ -94,10 +94,12 @@ impl Ledger {
         if known != Some(&(event.session, event.topic.clone())) {
             return Some(format!("but {known:?} was published"));
         }
+
         let topics = self.subscriptions.get(&listener_id);
         if !topics.is_some_and(|topics| topics.contains(&event.topic)) {
             return Some("the listener never subscribed to the topic".into());
         }
+
         self.received.entry(listener_id).or_default().insert(publication);
         let previous =
             self.last_event.insert((listener_id, event.session), (event.number, publication));
@@ -334,12 +336,14 @@ impl Trial {
             let expected =
                 ledger.acknowledged.iter().filter(|(_, publisher)| is_reachable(**publisher));
             let expected = expected.map(|(publication, _)| *publication);
+
             let received = ledger.received.get(&listener_id);
             let has_arrived =
                 |publication: &u64| received.is_some_and(|received| received.contains(publication));
             let missing: Vec<u64> =
                 expected.filter(|publication| !has_arrived(publication)).collect();
             drop(ledger);
+
             if let Some(first) = missing.first() {
                 let count = missing.len();
                 let text =

@@ -448,6 +448,7 @@ fn size(text: &str) -> Result<usize, String> {
     }
 }
 
+/// Parses a cluster size, or a range `min..max` that includes both ends.
 fn sizes(text: &str) -> Result<Range<usize>, String> {
     match text.split_once("..") {
         Some((min, max)) => {
@@ -572,16 +573,20 @@ mod tests {
             }
             other => panic!("{other:?}"),
         };
+
         let given = " --faults all --load traffic";
         let whole = parse(&format!("partisan-sim replay --seed 3{given}"));
         let work = whole.plan().work.len();
         assert!(work > 100 && whole.without_work.is_empty());
+
         let without_work = (0..work).filter(|number| ![5, 6, 70].contains(number)).collect();
         let small = Scenario { without_faults: vec![1], without_work, ..whole };
         let command = small.command(given);
         assert!(command.ends_with("--drop-faults 1 --only-work 5-6,70"), "{command}");
+
         let again = parse(&command);
         assert_eq!((again.without_faults, again.without_work), (vec![1], small.without_work));
+
         let released = parse("partisan-sim replay --drop-work 2,0 --drop-work 9");
         assert_eq!(released.without_work, [0, 2, 9]);
         assert!(["9-3", "-1", "x", ""].iter().all(|bad| numbers(bad).is_err()));

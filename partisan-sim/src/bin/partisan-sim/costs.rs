@@ -50,6 +50,7 @@ impl CostArguments {
                 let mut costs = Costs::new(*nodes, config);
                 costs.seed = self.seed;
                 costs.has_topics = !self.no_topics;
+
                 let title = format!("{manager}, n = {nodes}");
                 outln!("{title:44} {:>10} {:>5} {:>10}  kinds of frames", "frames", "aim", "bytes");
                 let rows = costs.measure();
@@ -59,6 +60,7 @@ impl CostArguments {
                     .push(json!({ "manager": manager.to_string(), "nodes": nodes, "rows": rows }));
                 by_size.insert(*nodes, rows);
             }
+
             is_met &= check_growth(&by_size);
         }
         (if is_met { 0 } else { EXIT_MISSED }, json!({ "tables": tables }))
@@ -112,6 +114,7 @@ mod tests {
 
     #[test]
     fn a_tree_repair_counts_as_linear_but_all_to_all_traffic_does_not() {
+        // Frames per node in a small and in a large cluster.
         assert!(is_linear(2.5, 13.0));
         assert!(!is_linear(2.5 + 30.0, 2.5 + 60.0));
     }

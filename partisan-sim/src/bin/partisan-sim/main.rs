@@ -105,10 +105,12 @@ fn bar(length: u64, what: &str) -> ProgressBar {
     }
 }
 
+/// Runs one seed and prints its report. Returns the exit code and the report as JSON.
 fn run(seed: u64, cluster: &Cluster) -> (u8, Value) {
     let scenario = Scenario { memory: Some(memory::PROBE), ..cluster.scenario(seed, &(5..6)) };
     let bar = bar(scenario.span.as_secs(), "simulated seconds");
     let mut progress_log = (scenario.nodes > LARGE).then(|| ProgressLog::new(scenario.span));
+
     let report = scenario.run_watched(&mut |world| {
         bar.set_position(world.now().as_nanos() / 1_000_000_000);
         if let Some(progress_log) = &mut progress_log {
@@ -116,6 +118,7 @@ fn run(seed: u64, cluster: &Cluster) -> (u8, Value) {
         }
     });
     bar.finish_and_clear();
+
     print_report(&scenario, &report, &cluster.as_given());
     (report.exit_code(), to_json(&scenario, &report))
 }
@@ -218,6 +221,7 @@ fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64)
     if each.len() < 2 {
         return sweep(seeds, cluster, jobs, twice);
     }
+
     let mut exit_code = 0;
     let mut objects = Vec::new();
     for (name, cluster) in each.drain(..) {

@@ -48,12 +48,14 @@ impl Watcher for Bars {
             errln!("{} of {of}: {name}", number + 1);
             return;
         }
+
         let template = "{bar:40} {pos} of {len} experiments, {elapsed}";
         self.all.get_or_init(|| {
             let bar = self.styled(of as u64, template);
             bar.enable_steady_tick(Duration::from_secs(1));
             bar
         });
+
         let bar = self.styled(PROGRESS_STEPS as u64, "{bar:40} {percent:>3} % {msg}, {eta} left");
         bar.set_message(name.to_owned());
         self.each().insert(number, bar);
@@ -84,9 +86,11 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
     if let Some(all) = bars.all.get() {
         all.finish_and_clear();
     }
+
     print(format_args!("{}", findings.table()));
     let rows: Vec<Value> = findings.rows.iter().map(to_json).collect();
     let object = json!({ "paper": paper.name(), "rows": rows, "missed": findings.missed() });
+
     if let Some(path) = output {
         let quick = if options.quick { " --quick" } else { "" };
         let name = paper.name().to_lowercase();
@@ -98,6 +102,7 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
         }
         outln!("the page is in {}", path.display());
     }
+
     (if findings.missed() { EXIT_MISSED } else { 0 }, object)
 }
 

@@ -55,6 +55,7 @@ impl Sent {
 }
 
 impl Causality {
+    /// Advances the sender's vector clock for a labeled message, and records it as pending.
     fn on_send(
         &mut self,
         world: &World,
@@ -68,11 +69,13 @@ impl Causality {
         let Some(peer) = sender.routes().peer(to) else {
             return;
         };
+
         let by = sender.instance();
         let to = peer.instance;
         let clock = self.clocks.entry((label, by)).or_default();
         *clock.entry(by).or_default() += 1;
         let clock = clock.clone();
+
         let expires = world.now() + sender.config().delivery.expire_after;
         let sent = Sent { label, by, to, clock, abandoned: false, sender: node, expires };
         self.pending.insert(parcel.number, sent);

@@ -67,6 +67,7 @@ impl Monitors {
         Self { truth, open, spawning, ended, last_sent: OrderedMap::new() }
     }
 
+    /// Records a new monitor, with what is known about its target at this step.
     fn begin(
         &mut self,
         world: &World,
@@ -82,6 +83,7 @@ impl Monitors {
         let since = known.step();
         let road = Road { channel: lane.channel.0, key: lane.key };
         let after = self.last_sent.get(&local(world, node, monitor.owner)).copied().unwrap_or(0);
+
         let watch = Watch { monitored, since, connected, dead, road, after, followed: false };
         self.open.entry((node, monitor)).or_insert(watch);
     }
@@ -127,6 +129,7 @@ impl Monitors {
         if !ordered || !self.truth.known().is_running(*process) {
             return;
         }
+
         let monitored = Monitored::Process((*process).into());
         for ((owner, monitor), watch) in &mut self.open {
             watch.followed |= id(world, *owner) == note.from.node

@@ -339,6 +339,7 @@ impl Host {
         self.replay(setup, me).node
     }
 
+    /// Rebuilds the running node by replaying its history.
     fn replay(&self, setup: &Setup, me: usize) -> Running {
         let mut history = Vec::new();
         let mut latest = self.history.as_ref();
@@ -346,6 +347,7 @@ impl Host {
             history.push(one);
             latest = one.before.as_ref();
         }
+
         let start = history.last().expect("a node that runs has started");
         let mut running = self.create(setup, me, start.now);
         for one in history.into_iter().rev() {
@@ -354,6 +356,7 @@ impl Host {
         running
     }
 
+    /// Starts the node, from its stored snapshot if there is one.
     fn create(&self, setup: &Setup, me: usize, now: Instant) -> Running {
         let snapshot = self.disk[0].as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
@@ -369,6 +372,7 @@ impl Host {
         };
         let manager = setup.overlay.map(|overlay| (overlay.create)(&options));
         options.manager = manager.transpose().expect("the custom manager starts");
+
         let mut outbox = Outbox::default();
         let node = Node::start(now, options, config.clone(), &mut outbox);
         let node = node.expect("the configuration is valid");

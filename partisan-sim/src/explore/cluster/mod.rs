@@ -71,6 +71,8 @@ impl Cluster {
     }
 }
 
+/// The setup of one node. Static nodes list all others. Under client-server, the last of several
+/// nodes is the only client.
 fn setup(node: usize, nodes: usize, manager: &ManagerConfig) -> Setup {
     let (manager, tags) = match manager {
         ManagerConfig::Static(fixed) => {

@@ -36,6 +36,7 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Records the node's views with one bit per node, and checks that it is its own member.
     pub(super) fn update_views(&mut self, node: &Node, nodes: usize, out: &mut Output<Packet>) {
         let ids = (0..nodes).map(|number| (1 << number, node_name(number).id()));
         self.members = 0;
@@ -47,6 +48,7 @@ impl Record {
             self.connected |= if routes.is_some_and(|lanes| lanes.is_full()) { bit } else { 0 };
             self.neighbors |= if node.neighbors().contains(id) { bit } else { 0 };
         }
+
         if self.members >> out.me() & 1 == 0 {
             out.fail(format!("node {} is not among its members", out.me()));
         }

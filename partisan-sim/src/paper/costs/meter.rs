@@ -116,6 +116,7 @@ impl Meter {
         let node = Rc::<Cell<Option<usize>>>::default();
         let counted = traffic.clone();
         let only = node.clone();
+
         world.rule(move |sent| {
             let counts = only.get().is_none_or(|node| sent.from == node || sent.to == node);
             if counts && let Some(kind) = Kind::of(sent.frame) {

@@ -143,6 +143,7 @@ impl Run {
         lab.world.hasten_processes();
         lab.join(Bootstrap::Random, START_INTERVAL);
         lab.cycles(2);
+
         let meter = Meter::attach(&mut lab.world);
         let users = Users::new(*has_topics);
         let mut run = Self {
@@ -230,6 +231,7 @@ impl Run {
         self.add(event, unit, aim.into(), &traffic);
     }
 
+    /// Records the cost of `event`: its traffic divided by `count` units.
     fn add(
         &mut self,
         event: &'static str,
@@ -241,6 +243,7 @@ impl Run {
         let counted = || traffic.kinds().filter(|(kind, ..)| (self.counts)(*kind));
         let mut kinds: Vec<_> = counted().map(|(kind, frames, _)| (kind.name(), frames)).collect();
         kinds.sort_by(|one, other| other.1.total_cmp(&one.1));
+
         self.costs.push(Cost {
             event,
             unit,

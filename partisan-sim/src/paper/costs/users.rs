@@ -38,6 +38,7 @@ impl Users {
             let (actor, options) = service.program();
             world.spawn_with(node, actor, options);
         }
+
         let Some(process) = world.spawn(node, Reader(self.arrived.clone())) else { return };
         self.all.insert(node, (process, value("online")));
         self.set_value(world, node, "online");
@@ -72,6 +73,7 @@ impl Users {
         let values: OrderedMap<_, _> = self.all.values().cloned().collect();
         let values = Rc::new(MemberReply::Values(values.into_iter().collect()));
         let call = MemberRequest::Values(group()).into();
+
         let correct_replies = Rc::new(Cell::new(0));
         for (node, (process, _)) in &self.all {
             let values = values.clone();
@@ -87,6 +89,7 @@ impl Users {
                 },
             );
         }
+
         world.run_for(Duration::from_millis(10));
         let has_publications = self.arrived.swap(0, Relaxed) == std::mem::take(&mut self.expected);
         has_publications && correct_replies.get() == self.all.len()

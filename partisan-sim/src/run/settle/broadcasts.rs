@@ -39,6 +39,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, ledger: &Ledger) {
         return;
     }
     await_delivery(world, ledger, BACKLOG_TIMEOUT);
+
     let live: Vec<usize> = world.live().collect();
     let stride = if live.len() > LARGE { live.len() / SENDERS } else { 1 };
     for node in live.into_iter().step_by(stride) {
@@ -46,6 +47,7 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, ledger: &Ledger) {
         Work::Write { node, key: 0 }.perform(world);
     }
     await_delivery(world, ledger, DELIVERY_TIMEOUT);
+
     check_tree(world, ledger);
     let config = &scenario.config().broadcast;
     check_idle(world, config);
@@ -76,11 +78,13 @@ fn check_tree(world: &mut World, ledger: &Ledger) {
     let root = component[0];
     let exchanges = broadcast::exchanges_neighbors(world);
     let _suspended = exchanges.then(|| suspend_exchanges(world));
+
     let links = neighbors(world);
     for _ in 0..WARM_UP_BROADCASTS {
         Work::Broadcast { node: root, count: 1 }.perform(world);
         world.run_for(BROADCAST_INTERVAL);
     }
+
     let is_slow = component.iter().any(|node| world.network().longest(root, *node) > HIGH_LATENCY);
     let has_changed = neighbors(world) != links;
     let attempts = if exchanges || is_slow || has_changed { MAX_ATTEMPTS } else { 1 };

@@ -127,6 +127,7 @@ impl Cluster {
         );
     }
 
+    /// Reports the current problem, if any, unless the world already has a violation.
     fn report_violations(self, world: &mut World, circumstances: &str) {
         if let Some(mut problem) = self.problem(world).filter(|_| world.violations().is_empty()) {
             problem.explanation.insert_str(0, circumstances);

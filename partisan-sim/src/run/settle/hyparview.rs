@@ -71,6 +71,7 @@ fn rejoin(world: &mut World) {
     let is_converged = |world: &World| {
         !has_half_open_connection(world) && hyparview::problem(world, &departed).is_none()
     };
+
     while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         let components = hyparview::parts(world);
         let is_overdue = world.now() >= begin + UNAIDED_TIMEOUT;
@@ -84,6 +85,7 @@ fn rejoin(world: &mut World) {
         }
         world.run_for(OPERATOR_INTERVAL);
     }
+
     report_violations(world, &departed);
 }
 

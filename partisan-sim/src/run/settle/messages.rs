@@ -208,11 +208,13 @@ mod tests {
                     _ => Verdict::Pass,
                 });
             }
+
             world.command(2, Command::InjectPartition { ttl: 2 });
             world.run_for(PROPAGATION_TIMEOUT);
             end_partitions(&mut world);
             world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
         };
+
         assert_eq!(left(false), []);
         assert_eq!(left(true), [ViolationKind::Parted; 2], "nodes 1 and 2");
     }

@@ -148,6 +148,7 @@ fn rejoin(world: &mut World) {
         }
         world.run_for(OPERATOR_INTERVAL);
     }
+
     if !is_converged && world.violations().is_empty() {
         let sets: Vec<_> = world.live().map(|node| (node, world.members(node))).collect();
         let text =
@@ -286,6 +287,7 @@ fn settle_large(world: &mut World) {
             world.hosts()[*node].node().is_some_and(|node| node.members().len() >= size)
         })
     };
+
     wait_until(world, RECOVERY_TIMEOUT, is_converged);
     if !is_converged(world) && world.now() > Instant::ZERO {
         let text = format!("{size} live nodes have not converged on one member list");

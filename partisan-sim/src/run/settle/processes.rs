@@ -23,12 +23,14 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn settle(world: &mut World, stream: &mut Stream, truth: &Truth) {
     world.run_for(DRAIN_TIME);
     check_reliable_delivery(world);
+
     let survivors = choose_survivors(world, stream);
     world.run_for(PROPAGATION_TIMEOUT);
     report_violations(world);
     if !world.violations().is_empty() {
         return;
     }
+
     let linked = links::all(world);
     let others: Vec<ProcessId> =
         running(world).filter(|other| !survivors.contains(other)).collect();
@@ -38,6 +40,7 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, truth: &Truth) {
     world.run_for(PROPAGATION_TIMEOUT);
     report_violations(world);
     check_exit_signals(world, truth, (&linked, &survivors));
+
     for process in running(world).collect::<Vec<_>>() {
         world.perform_on(process, Deed::End(Ending::Normal));
     }

@@ -157,10 +157,12 @@ mod tests {
         world.add_nodes(2);
         world.join(1, 0);
         world.run_for(Duration::from_secs(10));
+
         world.rule(|frame| match frame.frame {
             Frame::Control(ControlMessage::Flow(FlowMessage::Resume(_))) => Verdict::Drop,
             _ => Verdict::Pass,
         });
+
         settle(&mut world);
         let kinds: Vec<_> = world.violations().iter().map(|violation| violation.kind).collect();
         assert_eq!(kinds, [ViolationKind::Undelivered]);

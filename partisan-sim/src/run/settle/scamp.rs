@@ -93,11 +93,13 @@ fn report_violations(world: &mut World, departed: &[usize]) {
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<usize> {
     let mut departed = Vec::new();
     let live: Vec<_> = world.live().collect();
+
     if live.len() > 3 && stream.one_in(2) {
         let node = live[stream.below(live.len())];
         world.leave(node);
         departed.push(node);
     }
+
     if live.len() > 3 && stream.one_in(2) {
         let by = live[stream.below(live.len())];
         let other = world.members(by).into_iter().find(|other| *other != by);

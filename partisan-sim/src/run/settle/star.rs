@@ -67,6 +67,7 @@ fn rejoin(world: &mut World, config: &ClientServerConfig) {
         }
         world.run_for(OPERATOR_INTERVAL);
     }
+
     let (servers, clients): (Vec<_>, Vec<_>) =
         world.live().partition(|node| star::is_server(world, *node, config));
     for client in clients {
@@ -74,6 +75,7 @@ fn rejoin(world: &mut World, config: &ClientServerConfig) {
             servers.iter().for_each(|server| _ = world.join(client, *server));
         }
     }
+
     if world.violations().is_empty() && !has_agreed_members(world, config) {
         let sets: Vec<_> = world.live().map(|node| (node, world.members(node))).collect();
         let text =

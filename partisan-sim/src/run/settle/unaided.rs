@@ -109,6 +109,7 @@ mod tests {
             world.add_nodes(4);
             (1..4).for_each(|node| _ = world.join(node, 0));
             world.run_for(Duration::from_secs(10));
+
             world.crash(2);
             if shut_out {
                 world.rule(|frame| match frame.frame {
@@ -116,9 +117,11 @@ mod tests {
                     _ => Verdict::Pass,
                 });
             }
+
             rejoin(&scenario, &mut world);
             world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
         };
+
         assert_eq!(violations(false), []);
         assert_eq!(violations(true), [ViolationKind::Membership]);
     }

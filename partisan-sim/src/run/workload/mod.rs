@@ -436,6 +436,7 @@ mod tests {
             let nodes = work.iter().map(|(_, work)| node(work));
             nodes.collect::<std::collections::BTreeSet<_>>().len()
         };
+
         let counts: Vec<_> = (0..60).map(roots).collect();
         let some = |min, max| counts.iter().any(|count| (min..=max).contains(count));
         assert!(some(1, 1) && some(3, 4) && some(8, 9), "{counts:?}");

@@ -84,6 +84,7 @@ mod tests {
     fn lazily_generated_sends_match_eagerly_generated_ones() {
         let sends = Sends::new(7, 40, 3, Duration::from_secs(20), Load::Traffic);
         assert_eq!(sends.len(), 800);
+
         let mut stream = sends.stream.clone();
         let mut in_a_row: Vec<_> = (0..800).map(|_| sends.draw(&mut stream)).collect();
         in_a_row.sort_by_key(|(at, _)| *at);

@@ -62,6 +62,7 @@ impl Worker {
         }
     }
 
+    /// Handles a call in the manner that the call itself asks for.
     fn serve(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, payload: Bytes) {
         let Some(Said::Question { manner, .. }) = Said::read(&payload) else {
             return;
@@ -189,6 +190,7 @@ impl Worker {
             true => Server::Function(whom.node(), function_name()),
             false => Server::Process(target),
         };
+
         self.last_call += 1;
         let by = cx.me();
         let number = self.last_call;

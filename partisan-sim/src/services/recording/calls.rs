@@ -36,6 +36,7 @@ struct PendingCall {
 }
 
 impl PendingCalls {
+    /// Describes a request, and remembers it so that its reply can be described too.
     pub(super) fn on_request(
         &mut self,
         call: ReplyTo,
@@ -45,9 +46,12 @@ impl PendingCalls {
         let contents = server.contents(Payload::Request(request));
         let is_library = contents.iter().all(|content| content.category == Category::Library);
         let request = request[..request.len().min(MAX_REQUEST_BYTES)].to_vec();
+
         self.count += 1;
         self.open
             .insert(call, PendingCall { number: self.count, node, server, request, is_library });
+
+        // Some calls never get a reply, so forget the older ones.
         if self.open.len() > MAX_PENDING {
             self.open.retain(|_, call| self.count - call.number < MAX_PENDING / 2);
         }
@@ -63,6 +67,7 @@ impl PendingCalls {
             Some(call) => (call.server, call.request, call.is_library),
             None => (Receiver::named("an earlier call"), Vec::new(), false),
         };
+
         let content = match reply {
             Ok(reply) => return server.contents(Payload::Reply { request: &request, reply }),
             Err(Failure::Thrown(error)) => Content::refusal(error.as_bytes(), &server.name),

@@ -82,11 +82,13 @@ impl Recording {
         let Receiver { name, description } = self.processes.of_handler(message.handler);
         let mut meaning = Meaning::of_message(&message.payload);
         meaning.kind = MessageKind::Broadcast;
+
         let origin = message.id.origin.node;
         let key = (!message.key.is_empty()).then(|| format!("key {}", show_bytes(&message.key)));
         let forwarded = (origin != from).then(|| format!("passed on from {origin}"));
         let remark =
             key.into_iter().chain(forwarded).reduce(|key, forwarded| format!("{key}, {forwarded}"));
+
         Content::of(&meaning, &name).mark_library_if(description.is_library()).with_remark(remark)
     }
 

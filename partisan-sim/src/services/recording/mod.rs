@@ -319,6 +319,7 @@ impl Recording {
                 first = Some((place, copies));
             }
         }
+
         let (place, copies) = first?;
         copies.push((to, None));
         Some(self.dropped + place)

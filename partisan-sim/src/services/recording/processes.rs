@@ -162,6 +162,7 @@ impl Processes {
         Some(ProcessId { node, birth: *self.incarnations.get(&node)?, serial })
     }
 
+    /// Queues an exited process, and forgets the oldest one beyond `MAX_EXITED`.
     fn schedule_eviction(&mut self, process: ProcessId) {
         self.ended.push_back(process);
         if self.ended.len() > MAX_EXITED
@@ -169,6 +170,7 @@ impl Processes {
             && let Some(Receiver { name, .. }) = self.known.remove(&oldest)
         {
             let key = (oldest.node, name);
+            // Another process may have taken the name since.
             if self.names.get(&key) == Some(&oldest) {
                 self.names.remove(&key);
             }
