@@ -180,6 +180,7 @@ mod tests {
             items.push(number);
             assert!(items.capacity() <= items.len() + GROWTH);
         }
+
         while items.pop().is_some() {
             give_back(&mut items);
             assert!(items.capacity() <= items.len() + 2 * GROWTH);

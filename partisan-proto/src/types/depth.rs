@@ -122,6 +122,7 @@ mod tests {
     fn unbounded_nesting_of_any_kind_is_an_error() {
         for (kind, (wrap, _)) in NESTINGS.into_iter().enumerate() {
             let mut level = postcard::to_allocvec(&wrap(Tree::Leaf)).unwrap();
+            // Without the byte of the leaf, the rest opens a nesting that can be repeated.
             level.pop();
             assert!(is_too_deep::<Tree>(&level.repeat(200_000)), "{kind}");
         }

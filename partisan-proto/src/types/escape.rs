@@ -60,6 +60,7 @@ pub(crate) fn encode(text: &str) -> ProcessName {
             name.push(character);
         }
     }
+
     if name.len() > NAME_LIMIT {
         let digest: String = Sha256::digest(text).iter().map(|it| format!("{it:02x}")).collect();
         while name.len() + TRUNCATION_MARK.len() + digest.len() > NAME_LIMIT {
@@ -105,6 +106,7 @@ mod tests {
         ] {
             assert_eq!(escape(text).as_str(), name);
         }
+
         let shortened = format!(
             "partisan~{}%%4412d201c2beb390e4a3e011f67192627e34a1a0c06e19443911e5358d393059",
             "%20".repeat(60)
@@ -117,6 +119,7 @@ mod tests {
         let parts = ["", " ", "%", "20", "%20", "_", "\n", "\u{20ac}", PREFIX];
         let pairs = parts.iter().flat_map(|one| parts.map(|two| [one, two].concat()));
         let texts: BTreeSet<_> = pairs.flat_map(|it| parts.map(|end| it.clone() + end)).collect();
+
         for text in &texts {
             assert_eq!(escape(text).unescape().as_ref(), Some(text));
         }
@@ -125,11 +128,13 @@ mod tests {
 
     #[test]
     fn long_texts_differ_by_their_digests() {
+        // 252 bytes, so that three more just fit `NAME_LIMIT`.
         let start = "\u{20ac} ".repeat(63);
         let [one, two] = ["one", "two"].map(|end| escape(&(start.clone() + end)));
         assert_ne!(one, two);
         assert_ne!(escape(one.as_str()), one);
         assert_eq!(one.unescape(), None);
+
         let too_long = NameError::TooLong { bytes: NAME_LIMIT + 1, limit: NAME_LIMIT };
         assert_eq!(ProcessName::escape(&(start + "four")), Err(too_long));
     }

@@ -228,6 +228,7 @@ mod tests {
         assert_eq!(shown(b"two\nlines"), "two\nlines");
         assert_eq!(shown(b"\x01\xff"), r#"b"\x01\xff""#);
         assert_eq!(shown(b"a\x1b[31m"), r#"b"a\x1b[31m""#);
+
         let shutdown = ExitReason::shutdown_with(b"upgrade").unwrap();
         assert_eq!(shutdown.to_string(), "shutdown: upgrade");
         let bytes = ReasonBytes::new(b"he said \"no\"").unwrap();

@@ -136,6 +136,7 @@ mod tests {
     fn draws_respect_their_bounds() {
         let mut random = Random::fork(&[1; 32], "bounds");
         assert_eq!(random.below(0), 0);
+
         let max = Duration::from_millis(10);
         let mut seen = [false; 5];
         for _ in 0..1_000 {
@@ -143,6 +144,7 @@ mod tests {
             assert!(random.up_to(max) <= max);
         }
         assert_eq!(seen, [true; 5]);
+
         assert!(!random.chance(0.0));
         assert!(random.chance(1.0));
     }
@@ -162,6 +164,8 @@ mod tests {
         let mut nonces = Nonces::new(&[3; 32]);
         assert_ne!(nonces.draw(), nonces.draw());
         assert_ne!(Nonces::new(&[4; 32]).draw(), Nonces::new(&[3; 32]).draw());
+
+        // A clone stands for a machine that was restored from a snapshot.
         let mut set_back = nonces.clone();
         set_back.mix(&[5; 32]);
         assert_ne!(set_back.draw(), nonces.draw());

@@ -209,6 +209,7 @@ mod tests {
 
     #[test]
     fn consecutive_numbers_form_one_range() {
+        // `len` counts ranges, not numbers.
         assert_eq!(set(1..=1_000).len(), 1);
         assert_eq!(set((1..=1_000).rev()).len(), 1);
         assert_eq!(set((1..=999).step_by(2)).len(), 500);

@@ -247,6 +247,7 @@ impl fmt::Display for ReferenceText<'_> {
     }
 }
 
+/// Percent-encodes `%`, the separator `:`, and a leading `#`, which would mark a node ID.
 fn escape(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for (index, character) in text.chars().enumerate() {
         match character {
@@ -439,6 +440,7 @@ mod tests {
         let pid = ProcessId { node: alice.id(), birth: Incarnation(3), serial: Serial(17) };
         assert_eq!(Reference::from(pid).to_text(&alice), "partisan:pid:alice@host:3:17");
         assert_eq!(pid.to_string(), alloc::format!("partisan:pid:#{}:3:17", alice.id()));
+
         let name = ProcessName::new("a:b").unwrap();
         let named = Reference::Name { node: alice.id(), name };
         assert_eq!(named.to_text(&alice), "partisan:name:alice@host:a%3ab");
@@ -468,11 +470,13 @@ mod tests {
         let bob = node("bob").id();
         let birth = Incarnation(5);
         let pid = |node, birth| Reference::from(ProcessId { node, birth, serial: Serial(1) });
+
         assert_eq!(pid(alice, birth).check_local(alice, birth), Ok(()));
         let elsewhere = pid(bob, birth).check_local(alice, birth);
         assert_eq!(elsewhere, Err(ReferenceError::NotLocal(bob)));
         let old = pid(alice, Incarnation(4)).check_local(alice, birth);
         assert_eq!(old, Err(ReferenceError::Stale { birth: Incarnation(4) }));
+
         let name = Reference::Name { node: alice, name: ProcessName::new("x").unwrap() };
         assert_eq!(name.check_local(alice, birth), Ok(()));
         assert!(name.process().is_err() && name.request().is_err() && name.name().is_ok());

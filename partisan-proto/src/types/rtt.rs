@@ -96,14 +96,17 @@ mod tests {
 
     #[test]
     fn timeouts_follow_the_first_sample_between_floor_and_ceiling() {
+        // The results are the exchange, overlay, dial and scaled timeouts, in milliseconds.
         assert_eq!(timeouts_after(&[]), [100; 4]);
         assert_eq!(timeouts_after(&[2]), [100; 4]);
         assert_eq!(timeouts_after(&[200]), [400, 1_600, 2_400, 800]);
+        // A sample counts as at most `MAX_RTT`.
         assert_eq!(timeouts_after(&[60_000]), [1_000, 4_000, 6_000, 2_000]);
     }
 
     #[test]
     fn the_exchange_timeout_covers_the_slower_of_two_regions() {
+        // The round trips alternate between 200 ms and 1 ms.
         assert!(timeouts_after(&[200, 1].repeat(20))[0] > 200);
     }
 }

@@ -230,6 +230,7 @@ mod tests {
             let behind = write_behind(b"prefix", &value).unwrap();
             assert_eq!(behind.strip_prefix(b"prefix"), Some(&expected[..]), "{length}");
         }
+
         assert_eq!(write_whole(&()).unwrap(), "");
         let long = "y".repeat(MAX_INLINE_LEN + 1);
         assert_eq!(write_behind(long.as_bytes(), &()).unwrap(), long);

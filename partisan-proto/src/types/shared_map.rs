@@ -174,6 +174,7 @@ mod tests {
         for round in 0..60 {
             let before = (shared.clone(), model.clone());
             for step in 50 * round..50 * (round + 1) {
+                // A multiplicative hash scatters the keys.
                 let key = (u64::wrapping_mul(step, 0x9e37_79b9_7f4a_7c15) >> 32) % 500;
                 if round < 25 && step % 8 != 0 {
                     shared.insert(key, step);
@@ -184,6 +185,7 @@ mod tests {
                 }
                 assert_eq!(shared.get(key + 1), model.get(&(key + 1)));
             }
+
             for (shared, model) in [(&shared, &model), (&before.0, &before.1)] {
                 assert!(shared.iter().map(|(key, value)| (key, value)).eq(model));
             }
@@ -198,6 +200,8 @@ mod tests {
         let before: SharedMap<_, _> = (0..10_000).map(|key| (2 * key, ())).collect();
         let mut after = before.clone();
         after.insert(5_001, ());
+
+        // The entries of one full chunk, and the new one.
         assert_eq!(after.unshared(&before).count(), MAX_CHUNK + 1);
     }
 }

@@ -117,7 +117,9 @@ mod tests {
     #[test]
     fn only_a_valid_header_is_read() {
         let (trace, span) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
+        // Only a version after 00 may have more fields.
         assert!(TraceParent::parse(&format!("01-{trace}-{span}-01-later")).is_some());
+
         for header in [
             format!("00-{trace}-{span}-01-later"),
             format!("ff-{trace}-{span}-01"),

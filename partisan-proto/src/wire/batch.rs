@@ -233,6 +233,9 @@ mod tests {
     fn a_batch_has_these_golden_bytes() {
         let mut bytes = Vec::new();
         encode(&Frame::Broadcast(batch(&[("k", "ab"), ("", "c")]).into()), &mut bytes);
+
+        // By row: prefix, flags and hops; the origin; its incarnation; the sequence number; the
+        // batch handler; key length and target handler; the count; the two records.
         let expected: [&[u8]; 9] = [
             b"\0\0\0\x38\x04\x01\0",
             b"\0\0\0\0\0\0\0\x01",
@@ -255,6 +258,7 @@ mod tests {
             ..valid.clone()
         };
         assert_eq!(with_key(HANDLER, 2), valid);
+
         let malformed = [
             with_key(HANDLER, 0),
             with_key(HANDLER, 1),
@@ -267,6 +271,7 @@ mod tests {
             BroadcastMessage { stored: true, ..valid.clone() },
             BroadcastMessage { id: MessageId { sequence: u64::MAX, ..FIRST }, ..valid.clone() },
         ];
+
         for message in malformed {
             assert!(!message.is_valid_batch(), "{message:?}");
             assert_eq!(Vec::from_iter(message.unbatch()), [message]);

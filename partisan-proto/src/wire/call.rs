@@ -167,6 +167,7 @@ mod tests {
     #[test]
     fn a_timeout_is_rounded_up_and_the_request_id_is_restored() {
         let micros = |it| Some(Duration::from_micros(it));
+        // The largest owner and number that leave space for a timeout.
         let plain = header((1 << 40) - 1, (1 << 48) - 1);
         for (sent, read) in
             [(None, None), (micros(0), micros(0)), (micros(1_000_001), micros(1_001_000))]

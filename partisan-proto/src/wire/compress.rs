@@ -69,6 +69,7 @@ pub(super) fn decompress(body: &Bytes, limit: u32) -> Result<(u8, Bytes), Decode
     if length == 0 || length > block.len().saturating_mul(MAX_RATIO) {
         return Err(DecodeError::BadCompression);
     }
+
     let mut inner = vec![0; length];
     match decompress_into(block, &mut inner) {
         Ok(written) if written == length => {
@@ -144,8 +145,10 @@ mod tests {
 
     #[test]
     fn short_and_incompressible_frames_are_not_compressed() {
+        // With its 6 bytes of framing, this frame is one byte below the threshold.
         assert_eq!(compressed(&app(vec![7; COMPRESS_FROM - 7])), None);
         assert!(compressed(&app(vec![7; COMPRESS_FROM])).is_some());
+
         let mut number = 1_u64;
         let random = (0..1_000).map(|_| {
             number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -158,6 +161,8 @@ mod tests {
     fn the_limit_applies_to_the_decompressed_length() {
         let bytes = compressed(&app(vec![0; 2 * LIMIT as usize])).unwrap();
         assert!(bytes.len() < 2_000);
+
+        // The kind and the header take one byte each.
         let length = 2 * LIMIT + 2;
         assert_eq!(read(&bytes), Err(DecodeError::Oversize { length, limit: LIMIT }));
     }
@@ -168,6 +173,8 @@ mod tests {
             assert_eq!(read(&forged(length, &[0; 4])), Err(DecodeError::BadCompression));
         }
         assert_eq!(read(&forged(100, b"no block at all")), Err(DecodeError::BadCompression));
+
+        // A compressed frame (kind 11) that ends within its inner length.
         let cut = [0, 0, 0, 3, 11, 0, 0];
         assert_eq!(read(&cut), Err(DecodeError::Truncated));
     }
@@ -181,7 +188,10 @@ mod tests {
             let written = compress_into(&inner, &mut block).unwrap();
             read(&forged(600, &block[..written]))
         };
+
+        // Kind 1 is an application frame.
         assert!(matches!(inside(1), Ok(Decoded::Frame(Frame::App { .. }))));
+        // Hello, control, refusal, signal, compressed, an unknown kind and a skippable one.
         for kind in [0, 2, 3, 6, 11, 12, 0x80] {
             assert_eq!(inside(kind), Err(DecodeError::BadCompression), "kind {kind}");
         }

@@ -174,10 +174,12 @@ mod tests {
         // The length of the list takes three bytes.
         let message = |len: usize| ControlMessage::custom(&List(vec![7; len - 3]));
         let max = MAX_CUSTOM_MESSAGE;
+
         let mut body = Vec::new();
         message(max).unwrap().encode(&mut body);
         assert!(body.len() + MAX_CUSTOM_NAME < MAX_CONTROL_FRAME as usize);
         assert_eq!(ControlMessage::decode(&body).ok(), message(max).ok());
+
         assert_eq!(message(max + 1), Err(CustomError::TooLarge { len: max + 1, max }));
     }
 }

@@ -91,6 +91,8 @@ impl Terms {
             Some(InOrder { after: None, .. }) => 8,
             Some(InOrder { after: Some(_), .. }) => 16,
         };
+
+        // One byte of flags precedes the fields, if there are any. The ID has 16 bytes.
         match (order, self.id) {
             (0, None) => 0,
             (order, None) => 1 + order,
@@ -102,10 +104,12 @@ impl Terms {
         if self.are_none() {
             return;
         }
+
         let after = self.order.and_then(|order| order.after);
         let flag = |is_some: bool, flag: u8| if is_some { flag } else { 0 };
         let order = flag(self.order.is_some(), ORDER) | flag(after.is_some(), AFTER);
         out.push(order | flag(self.id.is_some(), ID));
+
         self.order.into_iter().for_each(|order| out.extend_from_slice(&order.order.to_be_bytes()));
         after.into_iter().for_each(|after| out.extend_from_slice(&after.to_be_bytes()));
         self.id.into_iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
@@ -115,11 +119,13 @@ impl Terms {
     pub(super) fn decode(rest: &mut impl Buf, sequence: u64) -> Result<Self, DecodeError> {
         let truncated = |_| DecodeError::Truncated;
         let flags = rest.try_get_u8().map_err(truncated)?;
+        // The flags must be known and not empty, and `AFTER` requires `ORDER`.
         let bad =
             flags == 0 || flags & !(ORDER | AFTER | ID) != 0 || flags & (ORDER | AFTER) == AFTER;
         if bad {
             return Err(DecodeError::BadHeader);
         }
+
         let mut number = |flag| (flags & flag != 0).then(|| rest.try_get_u64()).transpose();
         let order = number(ORDER).map_err(truncated)?;
         let after = number(AFTER).map_err(truncated)?;

@@ -285,14 +285,18 @@ mod tests {
     fn a_run_ends_at_another_destination_or_kind() {
         let to = |names: [&str; 5]| names.map(|name| message(name, 1));
         assert_eq!(runs(&to(["a", "a", "ab", "", ""])), [2, 1, 2]);
+
         let plain = Frame::App { destination: Destination::Inbox, payload: Bytes::new() };
         assert_eq!(runs(&[message("", 0), plain, message("", 0)]), [1, 0, 1]);
+
+        // Each of these frames has 14 bytes.
         let run = read(&to(["a"; 5])).take_reliable(2, 100).unwrap();
         assert_eq!((run.destination.as_name(), run.bytes), (Some("a"), 2 * 14));
     }
 
     #[test]
     fn a_run_ends_at_its_limits_and_a_large_message_forms_its_own_run() {
+        // A run has at most three frames and 100 bytes, and each frame adds 11 to its payload.
         assert_eq!(runs(&[1; 7].map(|bytes| message("", bytes))), [3, 3, 1]);
         assert_eq!(runs(&[1, 100, 1, 77, 0].map(|bytes| message("", bytes))), [1, 1, 2, 1]);
     }
@@ -306,11 +310,14 @@ mod tests {
         };
         let frames = [to(1), to(1), to(1), to(1), to(2), to(2), to(2), message("", 0)];
         let mut rest = read(&frames);
+
+        // The runs end at the frame limit, another handler, the byte limit and another kind.
         let limits = [(3, 1_000), (9, 1_000), (9, 100), (9, 1), (9, 1_000)];
         let runs = limits.map(|(frames, bytes)| rest.take_broadcasts(frames, bytes));
         let found =
             runs.each_ref().map(|run| run.as_ref().map(|run| (run.handler.as_u64(), run.count)));
         assert_eq!(found, [Some((1, 3)), Some((1, 1)), Some((2, 2)), Some((2, 1)), None]);
+
         let decoded = runs.into_iter().flatten().flat_map(|run| run.frames).chain(rest);
         assert!(decoded.eq(read(&frames)));
     }
@@ -323,6 +330,8 @@ mod tests {
         let batch = builder.finish(single.id, single.handler, single.own);
         let mut frames =
             read(&[&single, &batch, &batch].map(|it| Frame::Broadcast(it.clone().into())));
+
+        // A second batch of five would exceed ten messages. A run always takes its first frame.
         let runs = [10, 1].map(|max_messages| frames.take_broadcasts(max_messages, 1_000).unwrap());
         assert_eq!(
             runs.map(|run| (run.handler, run.count, run.messages)),
@@ -340,6 +349,7 @@ mod tests {
             Destination::Process(ProcessAt { birth: Incarnation(300), serial: Serial(serial) })
         };
         let named = |name| Destination::name(name).unwrap();
+
         for (busy, quiet) in [
             (Destination::Inbox, named("a")),
             (named("a"), named("ab")),
@@ -351,6 +361,7 @@ mod tests {
             sent.iter().for_each(|frame| encode(frame, &mut bytes));
             let mut buffer = BytesMut::from(&bytes[..]);
             let memory = buffer.as_ptr_range();
+
             let frames = Frames::take_detached(&mut buffer, 1 << 20, 1000);
             let pins_buffer = frames.zip(&sent).map(|(decoded, sent)| {
                 let Ok(Decoded::Frame(frame)) = decoded else { panic!("{decoded:?}") };

@@ -133,6 +133,7 @@ mod tests {
         let spec =
             Arc::new(NodeSpec::new(name, vec![address], &Channels::default(), vec![]).unwrap());
         let sought = Bounded::from_first([NodeId::from_u64(5)]);
+
         let bytes = write_whole(&AddressAnnouncement { spec, sought }).unwrap();
         assert_eq!(
             &bytes[..],

@@ -134,6 +134,8 @@ mod tests {
         use StatusKind::{
             Hole, Missing, NotFound, Poll, Reply, Request, Shutdown, Update, Warning,
         };
+
+        // The tag and fields of the kind, three byte counts of 7, and the number of origins.
         for (tag, kind) in (0..).zip([Update, Poll, Warning, Reply, Shutdown]) {
             assert_eq!(write_whole(&status(kind, 7, 0)).unwrap()[..], [tag, 7, 7, 7, 0]);
         }
@@ -143,14 +145,17 @@ mod tests {
         );
         let hole = status(Hole { first: 8, last: 9 }, 7, 0);
         assert_eq!(write_whole(&hole).unwrap()[..], [6, 8, 9, 7, 7, 7, 0]);
+
         for (tag, kind) in (7..).zip([Request, NotFound]) {
             let status = status(kind(Bounded::of_one((8, 9))), 7, 0);
             assert_eq!(write_whole(&status).unwrap()[..], [tag, 1, 8, 9, 7, 7, 7, 0]);
         }
+
         let summary = write_whole(&status(StatusKind::Summary([3; 16]), 7, 0)).unwrap();
         assert_eq!(summary, [&[9][..], &[3; 16], &[7, 7, 7, 0]].concat());
         let recall = status(StatusKind::Recall { buckets: 5, max_age: Some(6) }, 7, 0);
         assert_eq!(write_whole(&recall).unwrap()[..], [10, 5, 1, 6, 7, 7, 7, 0]);
+
         let header = [1, 7, 7, 7, 1];
         let progress = [7, 7, 7, 1, 7, 7, 1, 7, 1, 1, 0];
         let traffic = [1, 7, 7, 1, 7, 7];

@@ -188,6 +188,7 @@ fn the_length_may_arrive_byte_by_byte() {
     let bytes = encoded(&app(3));
     let mut buffer = BytesMut::new();
     for (arrived, byte) in bytes.iter().enumerate() {
+        // Until the prefix of five bytes is complete, the decoder asks only for its rest.
         let missing = match arrived {
             0..5 => 5 - arrived,
             _ => bytes.len() - arrived,
@@ -196,6 +197,7 @@ fn the_length_may_arrive_byte_by_byte() {
         assert_eq!(buffer.len(), arrived, "an incomplete frame stays in the buffer");
         buffer.put_u8(*byte);
     }
+
     assert_eq!(decode(&mut buffer, LIMIT), Ok(Decoded::Frame(app(3))));
 }
 
@@ -213,9 +215,11 @@ fn an_empty_payload_is_legal() {
 #[test]
 fn the_frame_limit_is_inclusive() {
     let limit = MIN_FRAME_LIMIT;
+    // The kind and the header take one byte each.
     let longest = app(limit as usize - 2);
     let decoded = decode_one(&encoded(&longest), limit);
     assert_eq!(decoded, Ok(Decoded::Frame(longest)));
+
     let length = limit + 1;
     let oversize = Err(DecodeError::Oversize { length, limit });
     assert_eq!(decode_one(&encoded(&app(limit as usize - 1)), limit), oversize);
@@ -226,6 +230,7 @@ fn an_oversize_frame_is_rejected_as_soon_as_its_prefix_arrives() {
     let oversize = |length, limit| Err(DecodeError::Oversize { length, limit });
     let mut prefix = u32::MAX.to_be_bytes().to_vec();
     assert_eq!(decode_one(&prefix, LIMIT), Ok(Decoded::Incomplete(1)), "the kind sets the limit");
+
     prefix.push(1);
     let mut buffer = BytesMut::from(&prefix[..]);
     let capacity = buffer.capacity();
@@ -235,6 +240,7 @@ fn an_oversize_frame_is_rejected_as_soon_as_its_prefix_arrives() {
 
 #[test]
 fn control_frames_hellos_and_refusals_have_fixed_limits() {
+    // Kind 2 is a control frame, 0 a hello and 3 a refusal.
     for (kind, limit) in [(2, MAX_CONTROL_FRAME), (0, MAX_HELLO_FRAME), (3, MAX_HELLO_FRAME)] {
         for payload_limit in [MIN_FRAME_LIMIT, LIMIT] {
             let mut bytes = (limit + 1).to_be_bytes().to_vec();
@@ -242,6 +248,7 @@ fn control_frames_hellos_and_refusals_have_fixed_limits() {
             let length = limit + 1;
             let oversize = Err(DecodeError::Oversize { length, limit });
             assert_eq!(decode_one(&bytes, payload_limit), oversize);
+
             bytes[..4].copy_from_slice(&limit.to_be_bytes());
             let missing = limit as usize - 1;
             assert_eq!(decode_one(&bytes, payload_limit), Ok(Decoded::Incomplete(missing)));
@@ -255,6 +262,7 @@ fn an_unknown_kind_is_an_error_unless_it_may_be_skipped() {
         let prefix = [0, 0, 1, 0, kind];
         assert_eq!(decode_one(&prefix, LIMIT), Err(DecodeError::UnknownKind(kind)));
     }
+
     for kind in 0x80..=u8::MAX {
         let mut buffer = BytesMut::from(&raw(kind, b"of a later version")[..]);
         encode_into(&app(1), &mut buffer);
@@ -272,6 +280,7 @@ fn trailing_bytes_after_a_control_message_are_an_error() {
     let mut body = Vec::new();
     ControlMessage::Ping { id: 1 }.encode(&mut body);
     assert!(decode_frame(&raw(2, &body)).is_ok());
+
     body.push(0);
     assert_eq!(decode_frame(&raw(2, &body)), Err(DecodeError::BadControl));
     assert_eq!(decode_frame(&raw(2, &[])), Err(DecodeError::BadControl));
@@ -284,10 +293,12 @@ fn a_control_message_of_a_later_version_is_an_error() {
 
 #[test]
 fn a_list_longer_than_its_type_allows_is_an_error() {
+    // The tags of a gossip request, which a list of nodes follows.
     let mut body = vec![5, 2];
     let nodes = vec![0u64; MAX_SUMMARY + 1];
     body.extend(postcard::to_allocvec(&nodes).unwrap());
     assert_eq!(decode_frame(&raw(2, &body)), Err(DecodeError::BadControl));
+
     let mut body = vec![5, 2];
     body.extend(postcard::to_allocvec(&nodes[1..]).unwrap());
     assert!(decode_frame(&raw(2, &body)).is_ok());
@@ -333,6 +344,7 @@ fn a_hello_with_invalid_fields_is_an_error() {
     assert_eq!(patched(offset::CLUSTER + 1, b"*"), bad, "a reserved name");
     assert_eq!(patched(offset::CLUSTER + 1, &[0xff]), bad, "a name that is not UTF-8");
     assert!(patched(offset::CLUSTER + 1, b"d").is_ok());
+
     let mut unnamed = hello_body();
     unnamed.splice(offset::CLUSTER..offset::CLUSTER + 2, [0]);
     assert_eq!(decode_frame(&raw(0, &unnamed)), bad, "an empty name");
@@ -344,6 +356,7 @@ fn version_negotiation_picks_the_highest_common_version() {
         panic!("a range of versions is legal");
     };
     assert_eq!(VersionRange::OURS.common(later.versions), Some(1));
+
     let range = |least, most| VersionRange { least, most };
     assert_eq!(range(1, 3).common(range(2, 5)), Some(3));
     assert_eq!(range(1, 3).common(range(3, 3)), Some(3));
@@ -360,12 +373,15 @@ fn an_unknown_refusal_code_decodes_as_other() {
 
 #[test]
 fn incarnations_above_the_maximum_are_clamped_or_rejected() {
+    // A refusal: the code of `Removed`, and `u64::MAX` as the incarnation.
     let body = [0, 9, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     let refuse = Refuse::from(Refusal::Removed(Incarnation::MAX));
     assert_eq!(decode_frame(&raw(3, &body)), Ok(Frame::Refuse(refuse)));
     assert_eq!(Incarnation::MAX.next(), Incarnation::MAX);
+
     let bad = Err(DecodeError::BadHello);
     assert_eq!(patched(offset::INCARNATION, &[0xff; 8]), bad);
+
     let entry = Gossip::Delta(Delta {
         entries: Bounded::from_first([Entry {
             node: crate::types::NodeId::from_u64(1),
@@ -383,6 +399,7 @@ fn epochs_above_the_maximum_are_rejected() {
     assert!(matches!(patched(offset::EPOCH, &last), Ok(Frame::Hello(h)) if h.epoch == Epoch::MAX));
     let beyond = (Epoch::MAX.0 + 1).to_be_bytes();
     assert_eq!(patched(offset::EPOCH, &beyond), Err(DecodeError::BadHello));
+
     let epoch = Epoch(Epoch::MAX.0 + 1);
     let accept = ControlMessage::Accept(Accept { proof: None, spec: None, epoch }.into());
     let bytes = encoded(&Frame::Control(accept));
@@ -404,6 +421,7 @@ fn the_error_does_not_depend_on_where_a_frame_is_split() {
 
 #[test]
 fn application_headers_are_checked() {
+    // The first byte is 1 for a name (length and text), or 2 for a process (two varints).
     let error = |body: &[u8]| decode_frame(&raw(1, body)).unwrap_err();
     assert_eq!(error(&[]), DecodeError::Truncated);
     assert_eq!(error(&[1]), DecodeError::Truncated);
@@ -413,10 +431,12 @@ fn application_headers_are_checked() {
     assert_eq!(error(&[2, 1]), DecodeError::Truncated);
     assert_eq!(error(&[2, 1, 0x80]), DecodeError::Truncated);
     assert_eq!(error(&[2, 1, 0x80, 0]), DecodeError::BadHeader, "a non-canonical varint");
+
     let mut beyond = [0xff; 12];
     (beyond[0], beyond[1], beyond[11]) = (2, 1, 2);
     assert_eq!(error(&beyond), DecodeError::BadHeader, "more than 64 bits");
     assert_eq!(error(&[3, b'a']), DecodeError::BadHeader, "an unknown flag");
+
     let named = decode_frame(&raw(1, &[1, 1, b'a', b'x'])).unwrap();
     let destination = Destination::name("a").unwrap();
     let payload = Bytes::from_static(b"x");
@@ -449,6 +469,7 @@ fn payloads_and_names_are_decoded_without_copying() {
     };
     let mut buffer = BytesMut::from(&encoded(&frame)[..]);
     let read = buffer.as_ptr_range();
+
     let Ok(Decoded::Frame(Frame::App { destination, payload })) = decode(&mut buffer, LIMIT) else {
         panic!("no application frame");
     };
@@ -509,6 +530,7 @@ fn the_longest_spec_fits_into_a_control_frame() {
         text.push(char::from(b'a' + i / 26));
         text + &"x".repeat(NAME_LIMIT - 2)
     };
+
     let address =
         |i: u8| crate::types::Address { host: Host::Name(text(i)[..253].into()), port: u16::MAX };
     let options = crate::types::ChannelOptions::lanes(64);
@@ -519,10 +541,12 @@ fn the_longest_spec_fits_into_a_control_frame() {
         &Channels::new(channels).unwrap(),
         (0..8).map(|i| crate::types::Tag::new(&text(i)).unwrap()).collect(),
     );
+
     let spec = Some(Arc::new(spec.unwrap()));
     let proof = Some([0xff; 32]);
     let epoch = Epoch::MAX;
     let frame = Frame::Control(ControlMessage::Accept(Accept { proof, spec, epoch }.into()));
+
     let bytes = encoded(&frame);
     assert!(bytes.len() < MAX_CONTROL_FRAME as usize);
     assert_eq!(decode_frame(&bytes), Ok(frame));
@@ -535,6 +559,7 @@ fn the_longest_hello_leaves_room_for_later_versions() {
     hello.cluster = ClusterName::new(&text).unwrap();
     hello.name = NodeName::new(&text).unwrap();
     hello.channel = ChannelName::new(&text).unwrap();
+
     let bytes = encoded(&Frame::Hello(hello.into()));
     assert!(bytes.len() * 4 < MAX_HELLO_FRAME as usize);
 }
@@ -550,6 +575,7 @@ fn the_longest_summary_and_request_fit_into_a_control_frame() {
         entries: Bounded::from_first(vec![entry; MAX_SUMMARY]),
     });
     let request = Gossip::Request(Request { nodes: Bounded::from_first(vec![node; MAX_SUMMARY]) });
+
     for gossip in [summary, request] {
         let bytes = encoded(&Frame::Control(ControlMessage::Gossip(gossip)));
         assert!(decode_frame(&bytes).is_ok(), "{} bytes", bytes.len());
@@ -576,6 +602,7 @@ fn the_stable_hash_is_platform_independent() {
         feed(&mut hasher);
         hasher.finish()
     };
+
     assert_eq!(hash(&|h| h.write_u16(0x0102)), hash(&|h| h.write(&[2, 1])));
     assert_eq!(hash(&|h| h.write_usize(5)), hash(&|h| h.write_u64(5)));
     assert_eq!(hash(&|h| h.write_isize(-5)), hash(&|h| h.write_i64(-5)));

@@ -77,10 +77,13 @@ mod tests {
         let a = hello("a");
         let b = hello("b");
         let later = |hello: &Hello| Hello { incarnation: Incarnation(2), ..hello.clone() };
+
         let name = tls_protocol(&a, &b);
         for (first, second) in [(&b, &a), (&later(&a), &b), (&a, &later(&b))] {
             assert_ne!(tls_protocol(first, second), name);
         }
+
+        // The prefix has 11 bytes and the digest 32, of which the first four are compared.
         assert_eq!((name.len(), &name[..15]), (43, &b"partisan/1 \xf5\xbe\x8d\xbd"[..]));
     }
 
@@ -89,6 +92,7 @@ mod tests {
         let chain = Bounded::from_first(repeat(Bounded::from_first(repeat(0xff))));
         let signature = Bounded::from_first(repeat(0xff));
         let renewal = RenewedCertificate { chain, scheme: u16::MAX, signature };
+
         let mut body = Vec::new();
         ControlMessage::Certificate(renewal.into()).encode(&mut body);
         assert!(body.len() < MAX_CONTROL_FRAME as usize);

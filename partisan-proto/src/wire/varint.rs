@@ -84,6 +84,7 @@ mod tests {
             put_varint(number, &mut bytes);
             assert_eq!(bytes, postcard::to_allocvec(&number).unwrap());
             assert_eq!(varint_len(number), bytes.len());
+
             let mut rest = Bytes::from(bytes);
             assert_eq!(read_varint(&mut rest.slice(..rest.len() - 1)), Err(DecodeError::Truncated));
             assert_eq!((read_varint(&mut rest), rest.len()), (Ok(number), 0));

@@ -140,9 +140,11 @@ fn ascending_keys_fill_their_chunks() {
 #[test]
 fn a_map_that_shrinks_has_few_chunks() {
     let mut map: OrderedMap<usize, ()> = (0..100 * MAX_CHUNK).map(|key| (key, ())).collect();
+    // One key of each chunk remains.
     for key in (0..100 * MAX_CHUNK).filter(|key| key % MAX_CHUNK > 0) {
         map.remove(&key);
     }
+
     assert_eq!(map.len(), 100);
     assert!(map.chunks.len() <= 2 * 100 / (MAX_CHUNK / 2) + 2, "{}", map.chunks.len());
 }

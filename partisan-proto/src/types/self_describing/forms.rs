@@ -65,6 +65,8 @@ impl<'a> Form<'a> {
         }
     }
 
+    /// Reads the lists in the leading tags. Returns the compact form, and the human-readable one if
+    /// the tags have valid replacements.
     fn with_lists(mut cbor: &'a [u8]) -> Option<(Self, Option<Self>)> {
         let mut lists = Vec::new();
         while let Some(tag) = cbor.strip_prefix(&TAG) {
@@ -72,9 +74,11 @@ impl<'a> Form<'a> {
             lists.extend_from_slice(data);
             cbor = rest;
         }
+
         let (replacements, rest): (Vec<_>, _) = postcard::take_from_bytes(&lists).ok()?;
         let lists: [Vec<usize>; 2] = postcard::from_bytes(rest).unwrap_or_default();
         let [somes, readable_somes] = lists.map(decode);
+
         let readable = (!replacements.is_empty()).then(|| replace(cbor, &replacements)).flatten();
         Some((
             Self { cbor: cbor.into(), somes, is_readable: false },

@@ -291,6 +291,7 @@ mod tests {
             Red(u8),
             Gray,
         }
+
         let reasons = [
             reason::<f64>(1),
             reason::<u8>(1.0),
@@ -305,6 +306,7 @@ mod tests {
             reason::<Order<u8>>((1, 2)),
             reason::<u64>(u128::MAX),
         ];
+
         assert!(reasons.iter().all(|it| it.starts_with("`Order.item")), "{reasons:#?}");
     }
 

@@ -392,6 +392,7 @@ struct Items<'a, 'de> {
 }
 
 impl Items<'_, '_> {
+    /// Counts off one item, or returns `false` at the end. An indefinite length ends at `BREAK`.
     fn advance(&mut self) -> bool {
         match (self.left, self.reader.input.rest) {
             (Some(0), _) => return false,

@@ -76,6 +76,7 @@ impl<'a> Token<'a> {
     #[inline]
     fn parse(rest: &mut &'a [u8]) -> Option<Self> {
         let item = *rest;
+        // The head is CBOR's major type and its argument.
         Some(match head(rest)? {
             (0, Some(number)) => Self::Unsigned(number.into()),
             (1, Some(number)) => Self::Negative(!i128::from(number)),
@@ -95,12 +96,14 @@ impl<'a> Token<'a> {
         })
     }
 
+    /// Reads the byte string behind a bignum tag. Consumes nothing unless the number fits 128 bits.
     #[cold]
     fn bignum(tag: u64, rest: &mut &'a [u8]) -> Option<Self> {
         let mut lookahead = *rest;
         let (2, Some(length @ ..=16)) = head(&mut lookahead)? else { return None };
         let bytes = take(&mut lookahead, length)?;
         let number = bytes.iter().fold(0, |number, byte| (number << 8) | u128::from(*byte));
+
         let token = match tag {
             BIG_UNSIGNED => Self::Unsigned(number),
             BIG_NEGATIVE => Self::Negative(!i128::try_from(number).ok()?),

@@ -246,10 +246,12 @@ fn a_message_with_a_nested_message_is_not_retried_without_its_some_marks() {
     let mut message = [&MARK[..], b"\x82\xf6\x82\xf6\xf6"].concat();
     for _ in 0..12 {
         let length = u16::try_from(message.len()).unwrap().to_be_bytes();
+        // The CBOR for `[null, [message as bytes, null]]`.
         let cbor = [&b"\x82\xf6\x82\x59"[..], &length, &message, b"\xf6"].concat();
         let some = forms::SomeMark { offset: cbor.len() - 1, holds_option: false };
         message = [&MARK[..], &forms::tags(&[], &[some]).unwrap(), &cbor].concat();
     }
+
     let read = SelfDescribing::<Onion>::read(&write_whole(&message).unwrap());
     assert!(matches!(read, Err(SelfDescribingError::Content(_))), "{read:?}");
 }

@@ -162,11 +162,13 @@ fn bad_payloads_are_errors() {
     for cut in 0..whole.len() {
         assert!(SelfDescribing::<old::Order>::read(&whole[..cut]).is_err(), "{cut}");
     }
+
     // Postcard encodes a sequence of `u8` like a byte string.
     let read = |content: &[u8]| SelfDescribing::<Value>::read(&write_whole(content).unwrap());
     assert_eq!(read(b"\xd9\xd9\xf7\x82\xf6\x07"), Ok(SelfDescribing(Value::from(7))));
     let longer = read(b"\xd9\xd9\xf7\x82\xf6\x07\x07").unwrap_err();
     assert!(longer.to_string().ends_with("bytes follow it"), "{longer}");
+    // An array that claims 2^60 - 1 items.
     let huge = read(b"\xd9\xd9\xf7\x82\xf6\x9b\x0f\xff\xff\xff\xff\xff\xff\xff").unwrap_err();
     assert!(huge.to_string().ends_with("it is cut or damaged"), "{huge}");
 
@@ -291,6 +293,7 @@ fn the_human_readable_forms_precede_the_value_in_tags() {
     let payload = write_whole(&SelfDescribing(Ipv4Addr::new(10, 0, 0, 1))).unwrap();
     let tags = b"\xdbP\x01\x02\x07\x09\x6810\xdbP.0.0.1\x00";
     assert_eq!(payload, [b"\x1c\xd9\xd9\xf7", &tags[..], b"\x82\xf6\x84\x0a\0\0\x01"].concat());
+
     for (at, byte) in (4..payload.len()).flat_map(|at| [0, 1, 0x7f, 0xff].map(|byte| (at, byte))) {
         let mut damaged = payload.to_vec();
         damaged[at] = byte;
@@ -319,8 +322,10 @@ fn recursion_without_arrays_or_maps_is_bounded() {
     let mut message = Vec::new();
     for _ in 0..2_000 {
         let len = u16::try_from(message.len()).unwrap().to_be_bytes();
+        // The CBOR for `[null, message as bytes]`.
         message = [&MARK[..], b"\x82\xf6\x59", &len, &message].concat();
     }
+
     let read = SelfDescribing::<Onion>::read(&write_whole(&message).unwrap());
     assert_eq!(read, Err(SelfDescribingError::TooDeep));
 }
@@ -395,9 +400,11 @@ fn a_declared_type_may_use_the_attributes_of_serde() {
 fn a_recursive_declared_type_is_a_single_message_with_a_depth_limit() {
     let link = |next| declared::Chain { next: Some(Box::new(next)) };
     let chain = |links| (0..links).fold(declared::Chain { next: None }, |next, _| link(next));
+
     let payload = write_whole(&chain(100)).unwrap();
     assert!(payload.len() < 700 && read_whole(&payload) == Ok(chain(100)));
     assert!(write_whole(&chain(MAX_DEPTH)).is_err());
+
     let deep = [&MARK[..], b"\x82\xf6", &b"\xa1\x64next".repeat(5_000), b"\xf6"].concat();
     assert!(read_whole::<declared::Chain>(&write_whole(&deep).unwrap()).is_err());
 }
