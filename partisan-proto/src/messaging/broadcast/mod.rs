@@ -63,7 +63,8 @@
 //! a large burst, they get half of that or less. They can pause for as long as the slow subscriber
 //! needs for a few dozen messages, or for a whole window if the overlay moves them behind it. Its
 //! backlog is kept by the nodes that were its neighbors when it built up, so it loses that backlog,
-//! and is told so, if all of them crash.
+//! and is told so, if all of them crash. A link that HyParView drops lasts until other neighbors
+//! cover its backlog. A node keeps at most eight such links, and none to a node before 0.1.7.
 //!
 //! A sender's own backlog can delay its other handlers. They overtake it only until their messages
 //! add up to a sixteenth of it, and then they wait too. That is about 1 MiB, where each message

@@ -199,7 +199,8 @@ impl Engine {
         let Some(decision) = decision else { return };
         match decision {
             Decision::Graft { node, tree, named } => {
-                if let Some(tree) = tree.filter(|_| !is_draining(cx, node)) {
+                let tree = tree.filter(|_| !is_draining(cx, node));
+                if let Some(tree) = tree {
                     debug!(
                         cx,
                         "link grafted",

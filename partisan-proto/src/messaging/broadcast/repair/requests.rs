@@ -263,7 +263,7 @@ impl Repair {
         if let Some(request) = &mut gap.request {
             // After a quarter of the cache's age limit, other neighbors still have the message.
             request.in_transit_until = cx.now + cx.config.broadcast.cache.age / 4;
-            request.in_transit = Some(id.sequence);
+            request.in_transit = request.in_transit.into_iter().chain([id.sequence]).min();
             request.node = from;
         }
         true
@@ -288,7 +288,9 @@ impl Repair {
 
         // The warning is about live messages, so history that only others have does not matter.
         let first_live = seen.received(path.origin).saturating_add(1);
-        let first = gap.first_offered(seen.numbers(path.origin))?.max(first_live);
+        gap.first_offered(seen.numbers(path.origin))?;
+        let first =
+            gap.offers.iter().filter_map(|offer| offer.numbers.first_from(first_live)).min()?;
         gap.offer(from).filter(|offer| offer.numbers.contains(first))?;
         self.request(cx, seen, path, from, Extent::All)
     }
@@ -315,11 +317,13 @@ impl Repair {
             return None;
         }
 
-        // A notice holds only while its message is the first to wait for. An earlier one may be offered at any time.
+        // A notice holds only for the rest of its request. Other messages may be offered at any time.
         if let Some(request) =
             gap.request.as_mut().filter(|request| cx.now < request.in_transit_until)
         {
-            if request.in_transit == first {
+            if request.in_transit <= first
+                && first.is_some_and(|first| request.numbers.contains(first))
+            {
                 let due = request.in_transit_until.min(cx.now + cx.config.broadcast.graft_timeout);
                 self.missing.set_due_by(path.origin, due);
                 return None;

@@ -150,3 +150,35 @@ fn a_message_in_transit_does_not_block_an_earlier_one() {
     assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == other));
     assert!(receiver.solo.cx().now <= deadline);
 }
+
+#[test]
+fn a_notice_covers_the_rest_of_its_request() {
+    let (mut receiver, [slow, other, _]) = Receiver::new();
+    (1..=3).for_each(|sequence| receiver.announce(slow, sequence));
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == slow));
+    for sequence in [1, 3] {
+        receiver.repair.on_in_transit(&receiver.solo.cx(), slow, message(7, sequence).id);
+    }
+
+    let expiry = receiver.solo.cx().now + BroadcastConfig::default().cache.age / 4;
+    receiver.arrive(other, 1);
+    receiver.announce(other, 2);
+    assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == other));
+    assert_eq!(receiver.solo.cx().now, expiry);
+}
+
+#[test]
+fn a_node_depends_on_a_former_neighbor_until_a_current_one_offers_as_much() {
+    let (mut receiver, [former, current, _]) = Receiver::new();
+    receiver.solo.cx().neighbor_down(former);
+    (1..=2).for_each(|sequence| receiver.announce(former, sequence));
+    receiver.repair.missing.get_mut(origin()).unwrap().offer(former).unwrap().received = 2;
+
+    for (offered, is_dependent) in [(2, true), (1, false)] {
+        receiver.announce(current, offered);
+        assert_eq!(
+            receiver.repair.depends_on(&receiver.solo.cx(), &receiver.seen, former),
+            is_dependent
+        );
+    }
+}
