@@ -179,12 +179,13 @@ mod unix {
 
             let mut response = serde_json::to_vec(&reply)?;
             response.push(b'\n');
-            tokio::time::timeout(CLIENT_TIMEOUT, writer.write_all(&response)).await??;
+            let written = tokio::time::timeout(CLIENT_TIMEOUT, writer.write_all(&response)).await;
 
+            // Stop after the reply, even if the client has not waited for it.
             if should_stop {
-                // Stop only after the reply has been sent.
                 host.stop.cancel();
             }
+            written??;
             if !is_complete {
                 // Close the connection, because the rest of the line would look like a request.
                 return Ok(());

@@ -132,6 +132,17 @@ fn commands_from_a_pipe_are_executed_and_messages_are_printed() {
 }
 
 #[test]
+fn a_node_retires_although_its_client_does_not_wait_for_the_reply() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Process::start(directory.path(), "a", &[]);
+
+    let mut stream = std::os::unix::net::UnixStream::connect(&node.socket).unwrap();
+    stream.shutdown(std::net::Shutdown::Read).unwrap();
+    writeln!(stream, r#"{{"do":"retire"}}"#).unwrap();
+    assert_eq!(node.await_exit(), Some(0));
+}
+
+#[test]
 fn sigterm_causes_a_graceful_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let mut node = Process::start(directory.path(), "a", &[]);
