@@ -95,7 +95,7 @@ pub(super) struct Request {
     /// Until when the neighbor's word holds that they are in transit. Without its word, the time of the
     /// request or of its last reply.
     pub(super) in_transit_until: Instant,
-    /// The first message that its notices have named. They stand for the later ones too.
+    /// The lowest number that its notices have named. They stand for the later ones too.
     pub(super) in_transit: Option<u64>,
 }
 

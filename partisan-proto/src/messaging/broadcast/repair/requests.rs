@@ -288,6 +288,7 @@ impl Repair {
 
         // The warning is about live messages, so history that only others have does not matter.
         let first_live = seen.received(path.origin).saturating_add(1);
+        // This also removes what has arrived from the offers.
         gap.first_offered(seen.numbers(path.origin))?;
         let first =
             gap.offers.iter().filter_map(|offer| offer.numbers.first_from(first_live)).min()?;
@@ -321,9 +322,12 @@ impl Repair {
         if let Some(request) =
             gap.request.as_mut().filter(|request| cx.now < request.in_transit_until)
         {
-            if request.in_transit <= first
-                && first.is_some_and(|first| request.numbers.contains(first))
-            {
+            // After a late notice, the request may be for more than that neighbor has.
+            let offer = gap.offers.iter().find(|offer| offer.node == request.node);
+            let is_covered = |(first, offer): (u64, &Offer)| {
+                request.numbers.contains(first) && offer.numbers.contains(first)
+            };
+            if request.in_transit <= first && first.zip(offer).is_some_and(is_covered) {
                 let due = request.in_transit_until.min(cx.now + cx.config.broadcast.graft_timeout);
                 self.missing.set_due_by(path.origin, due);
                 return None;
