@@ -359,10 +359,12 @@ impl Routes {
         routes: &'a PeerRoutes,
         channel: ChannelId,
     ) -> Result<&'a [Option<ConnectionId>], CommandError> {
+        // A decoded reference numbers its channel as another node does.
         let channel = match channel.foreign_number() {
             Some(_) => channel.resolve(self.common_channels(routes.instance.node).unwrap_or(0)),
             None => channel,
         };
+
         let wanted = routes.channels.get(usize::from(channel.0));
         match wanted.ok_or(CommandError::UnknownChannel(channel.0))? {
             lanes if !lanes.is_empty() => Ok(lanes),

@@ -57,19 +57,24 @@ impl SettingsFile {
         self.manager.as_ref()
     }
 
+    /// Overrides a scenario's configuration with the settings of the file.
     pub(super) fn apply(&self, mut config: Config) -> Config {
         config.on_demand.enabled |= config.manager.needs_sessions_on_demand();
         // Keep the manager out of the TOML round trip, because a custom one cannot be serialized.
         let manager = std::mem::take(&mut config.manager);
         let mut table = Table::try_from(config).expect("every configuration can be written");
-        let mut with = |keys| -> Config {
+        let mut merge_in = |keys| -> Config {
             merge(&mut table, keys);
             table.clone().try_into().expect("each key has been read before")
         };
+
         // A setting from the file may conflict with one that the scenario has changed. In that case
         // the rest of its table is reset to the defaults.
-        let config = Some(with(&self.written)).filter(|it| it.validate().is_ok());
-        Config { manager, ..config.unwrap_or_else(|| with(&self.complete)) }
+        let mut config = merge_in(&self.written);
+        if config.validate().is_err() {
+            config = merge_in(&self.complete);
+        }
+        Config { manager, ..config }
     }
 }
 

@@ -196,8 +196,9 @@ impl Node {
         }
     }
 
-    /// Handles an oversized frame, of which only `front` was kept. The connection is closed unless
-    /// authentication is complete and the frame begins like a term.
+    /// Handles an oversized frame, of which only `front` was kept. Closes the connection if
+    /// authentication is incomplete or the frame does not begin like a term. Otherwise
+    /// `on_unreadable` decides.
     pub(super) fn on_skipped(&mut self, connection: ConnectionId, length: u32, front: &[u8]) {
         let limit = self.max_frame(connection);
         let Some(conn) = self.connections.get_mut(&connection) else {

@@ -302,7 +302,8 @@ impl HyParView {
         self.on_declined(cx, node, purpose, decline.why);
     }
 
-    /// Handles a declined request: the peer goes to the passive view, unless a join waits for it.
+    /// Handles a declined request: the peer goes to the passive view. If a join was waiting
+    /// behind this request, it is sent instead.
     fn on_declined(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose, why: Declined) {
         debug!(cx, "declined by the peer", peer = node, reason = Variant(&why));
         self.stats.counters.declined_by_peer += 1;

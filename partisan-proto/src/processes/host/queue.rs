@@ -178,6 +178,7 @@ impl EffectQueues {
         self.loads.get(&queue).copied().unwrap_or_default()
     }
 
+    /// Appends a blocked effect to its queue.
     pub(super) fn push(&mut self, now: Instant, queue: QueueId, mut effect: Effect) {
         // Copy a small payload, so that it does not keep a larger shared buffer alive.
         if let Some(payload) = payload_of(&mut effect)
@@ -191,6 +192,7 @@ impl EffectQueues {
 
         self.last_position += 1;
         let place = Place { queue, position: self.last_position };
+        // Calls and monitors are indexed, because they can be canceled while they wait.
         if let Some(number) = number_of(&effect) {
             let deadline = match &effect {
                 Effect::Act(ProcessAct::Call { timeout, .. }) => timeout.map(|span| now + span),
@@ -206,7 +208,7 @@ impl EffectQueues {
         let bytes = bytes_of(&effect);
         load.add(bytes);
         self.total.add(bytes);
-        // An `All` queue has no head until the node's other queues are empty: see `remove`.
+        // An `All` queue has no head until the node's other queues are empty.
         let QueueId(_, receiver) = queue;
         if load.count == 1 && receiver != Receiver::All {
             self.heads.push_back(place);

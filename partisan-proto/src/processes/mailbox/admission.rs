@@ -170,7 +170,7 @@ impl Admission {
         }
 
         // Only a peer with flow control can be paused. A plain message blocks its connection
-        // instead, until the mailbox is paused.
+        // instead, until a connection has timed out waiting for this mailbox.
         let waits_for_receiver = matches!(arrival, Arrival::Plain(_)) && !self.is_paused;
         sender.session.is_some()
             && !waits_for_receiver

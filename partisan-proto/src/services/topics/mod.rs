@@ -156,9 +156,8 @@
 //! acknowledgments. It may therefore skip a healthy node whose lane is congested with other
 //! traffic.
 //!
-//! A node has one estimate of the round-trip time for all its peers,
-//! so its timeouts can be too short for a single peer
-//! that is much farther away than the rest.
+//! A node has one estimate of the round-trip time for all its peers, so its timeouts can be too
+//! short for a single peer that is much farther away than the rest.
 //!
 //! # More subscribers than sessions
 //!

@@ -107,7 +107,7 @@ enum Step {
 /// whether they are neighbors.
 #[test]
 fn both_sides_agree_after_any_crossing_messages() {
-    // Each bit selects one of the four actions.
+    // Each bit decides whether one of the four steps asks or drops.
     for code in 0..16_u32 {
         let step = |index: u32| if code >> index & 1 == 0 { Step::Ask } else { Step::Drop };
         for neighbors_before in [false, true] {

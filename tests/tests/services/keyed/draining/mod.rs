@@ -61,7 +61,7 @@ fn a_node_that_leaves_stops_its_holders_and_releases_their_leases_immediately() 
         let began = Instant::now();
         let heir = other.spawn(idle).await?;
         // While the node leaves, `plain` is free already, `stubborn` is still held, and the node
-        // grants no new lease.
+        // can acquire no new lease.
         let early = async {
             pass(SECOND / 10).await;
             service.leases[1].hold("plain", heir).await?;
