@@ -472,6 +472,8 @@ fn shutdown_completes_at_the_flush_deadline_if_the_peer_does_not_read() {
     net[0].stop(now);
     while net[0].poll_io(now).is_some() {}
     assert!(!net[0].is_stopped());
+    while net[0].poll_io(now + Duration::from_millis(4_999)).is_some() {}
+    assert!(!net[0].is_stopped());
     while net[0].poll_io(now + 5 * SECOND).is_some() {}
     assert!(net[0].is_stopped());
 }

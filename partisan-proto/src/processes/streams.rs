@@ -689,7 +689,9 @@ mod tests {
 
     #[test]
     fn a_sender_that_exits_early_is_reported_to_the_receiver() {
-        let (_, mut receiver) = run_stream(&[7; 100], StreamWindow::default(), || false);
+        // Every piece is refused, so the stream stays open.
+        let (_, mut receiver) = run_stream(&[7; 100], StreamWindow::default(), || true);
+        assert_eq!(receiver.actor().end, None);
         let monitor = receiver.actor().stream.as_ref().unwrap().monitor;
         let target = receiver.me().into();
         let reason = ExitReason::Killed;

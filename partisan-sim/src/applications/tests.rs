@@ -220,12 +220,12 @@ mod router {
 
         // `publish` opens a new session, publishes twice, and returns the second reply.
         assert_eq!(publish(&mut router, "a"), RouterReply::Published { number: 2, nodes: 1 });
-        let first = sends(router.take_effects()).remove(0);
+        let [first] = <[_; 1]>::try_from(sends(router.take_effects())).unwrap();
         assert_eq!((first.to, first.key.is_some()), (NodeId::from_u64(2), true));
 
         assert_eq!(publish(&mut router, "b"), RouterReply::Published { number: 2, nodes: 0 });
         publish(&mut router, "a");
-        let other = sends(router.take_effects()).remove(0);
+        let [other] = <[_; 1]>::try_from(sends(router.take_effects())).unwrap();
         assert_ne!(other.key, first.key, "sessions are spread");
 
         let reason = CloseReason::Broken;
@@ -458,7 +458,18 @@ mod room {
 
         let effects = here.take_effects();
         let number = calls(&effects)[0];
+        for effect in effects {
+            if let Effect::Act(ProcessAct::Call { payload, .. }) = effect {
+                let take = there.request(payload);
+                there.run();
+                assert_eq!(reply(&mut there, take), Some(ChatReply::Done));
+            }
+        }
         answer(&mut here, number, &ChatReply::Done);
         assert_eq!(reply(&mut here, pending), Some(ChatReply::Store(StoreAnswer::Done)));
+
+        let lines = ask(&mut there, &ChatCall::Read(0));
+        assert!(matches!(&lines, ChatReply::Lines(lines) if lines.len() == 1), "{lines:?}");
+        assert_eq!(lines, ask(&mut here, &ChatCall::Read(0)));
     }
 }

@@ -207,5 +207,13 @@ mod tests {
         let same = Latency::fixed(Duration::from_millis(10));
         // The corner opposite node 0 is two hops away.
         assert_eq!(flood(&overlay, &same, 1, 0), (2, Duration::from_millis(20)));
+
+        // Three fast hops reach node 3 before its slow link to node 0 does.
+        let mut millis = vec![vec![10; 4]; 4];
+        millis[0][3] = 100;
+        assert_eq!(
+            flood(&overlay, &Latency::Regions(millis), 1, 0),
+            (3, Duration::from_millis(30))
+        );
     }
 }

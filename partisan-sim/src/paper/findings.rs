@@ -307,6 +307,13 @@ mod tests {
         assert_eq!((findings.rows.len(), findings.missed()), (2, false));
         assert_eq!((findings.rows[0].met(), findings.rows[1].met()), (Some(true), None));
 
+        // The first value misses the gate alone, and the last one meets it alone.
+        for (value, is_met) in [(6.42, true), (6.6, false), (6.39, false)] {
+            findings.add("stable", "shortest path", "6.385", Some(Gate::AtMost(6.4)), value);
+            assert_eq!(findings.rows[0].met(), Some(is_met), "{value}");
+        }
+
+        let mut findings = self::findings();
         findings.add("killed", "reliability", "1", Some(Gate::AtLeast(0.999)), 0.99);
         assert!(findings.missed());
 

@@ -94,7 +94,7 @@ async fn three_nodes_call_each_other_and_one_leaves() {
 }
 
 #[tokio::test]
-async fn messages_arrive_in_order_under_backpressure() {
+async fn a_registered_mailbox_receives_in_order_and_can_be_monitored() {
     let (a, b) = (start("a").await, start("b").await);
     a.sync_join(b.address(), DEADLINE).await.unwrap();
     let mut mailbox = b.register("sink").await.unwrap();

@@ -93,6 +93,11 @@ fn deferred_reply(cluster: &mut impl Cluster) {
     reply(cluster, &other, request, "third");
     cluster.rest();
     assert_eq!(client.signals().len(), 1);
+
+    let number = call(cluster, &client, server.id, None);
+    let delegated = self::request(cluster, &server, 2);
+    reply(cluster, &other, delegated, "fourth");
+    assert_eq!(outcome(cluster, &client, 1), (number, Ok(Bytes::from_static(b"fourth"))));
 }
 
 fn timeout(cluster: &mut impl Cluster) {

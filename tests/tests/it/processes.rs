@@ -150,13 +150,13 @@ fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
     let probes = [0, 1, 2].map(|node| Probe::spawn(cluster, node, NO_TRAP_EXIT));
     let text = Reference::Process(probes[0].id).to_string();
 
+    let mut read = Bytes::from(text);
     for to in [1, 2] {
         let target = Target::from(probes[to].id);
-        let payload = Bytes::from(text.clone());
-        probes[to - 1].order(cluster, move |cx| cx.send(&target, payload));
+        probes[to - 1].order(cluster, move |cx| cx.send(&target, read));
+        read = messages(&probes[to], cluster, 1).remove(0);
     }
 
-    let read = messages(&probes[2], cluster, 1).remove(0);
     let back: Reference = std::str::from_utf8(&read).expect("text").parse().expect("as written");
     assert_eq!(back, Reference::Process(probes[0].id));
 

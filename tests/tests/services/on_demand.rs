@@ -229,7 +229,7 @@ fn sessions_with_a_voter_never_count_against_the_session_limit() {
 
 #[test]
 #[ignore = "long tier"]
-fn keyed_servers_spread_over_all_hosts_and_fail_over_after_a_crash() {
+fn keyed_servers_spread_over_most_hosts_and_fail_over_after_a_crash() {
     Sweep::new(tier::pick(0..1, 0..3)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, 10 * IDLE).await?;
         let voters: Vec<_> = cluster.nodes()[..3].iter().map(Node::name).collect();
@@ -287,7 +287,7 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
 /// Some node always lacks a neighbor here, so it keeps connecting to others that decline.
 #[test]
 #[ignore = "long tier"]
-fn an_idle_cluster_with_topics_and_keys_holds_no_sessions_on_demand() {
+fn an_idle_cluster_with_topics_and_keys_rarely_has_a_session_on_demand() {
     Sweep::new(0..tier::pick(1, 3)).once().run(async |simulation: Simulation| -> Outcome {
         const IDLE_NODES: usize = 15;
         let idle = Duration::from_secs(60);

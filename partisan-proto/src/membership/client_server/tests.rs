@@ -61,9 +61,15 @@ fn joined(mut mesh: Mesh<Pluggable>, count: u16) -> Mesh<Pluggable> {
 #[test]
 fn a_node_without_exactly_one_role_does_not_start() {
     let config = ClientServerConfig::default();
-    let me = me(&spec_of("", "m", 1), 1);
-    let error = ClientServer::manager(&me, &config, &[1; 32], None).unwrap_err();
-    assert!(matches!(error, ConfigError::NoRole { .. }));
+    let neither = spec_of("", "m", 1);
+    let tags = vec![config.server_tag.clone(), config.client_tag.clone()];
+    let addresses = neither.addresses().to_vec();
+    let both = NodeSpec::new(neither.name().clone(), addresses, &Channels::default(), tags);
+
+    for spec in [neither, Arc::new(both.unwrap())] {
+        let error = ClientServer::manager(&me(&spec, 1), &config, &[1; 32], None).unwrap_err();
+        assert!(matches!(error, ConfigError::NoRole { .. }));
+    }
 }
 
 #[test]

@@ -307,9 +307,11 @@ fn no_copy_returns_to_its_sender_or_origin() {
 
     let sent = world.sent();
     assert!(sent.iter().all(|(_, to, _)| *to != 0), "{sent:?}");
-    assert!(sent.iter().all(|(from, to, id)| !sent.contains(&(*to, *from, *id))
-        || !sent.contains(&(*from, *to, *id))
-        || (*from, *to) != (1, 0)));
+    for node in 1..5 {
+        // A node forwards only its first copy. Later ones may cross with what it has sent.
+        let (sender, _, id) = *sent.iter().find(|(_, to, _)| *to == node).unwrap();
+        assert!(!sent.contains(&(node, sender, id)), "{sent:?}");
+    }
     world.assert_no_duplicate_sends();
     assert!(world.delivered.is_empty());
 }

@@ -319,6 +319,11 @@ mod tests {
             batch.put_app(&AppHeader::default(), Payload::Shared(&long));
         }
         let bytes = batch.bytes();
+
+        let mut slices = [IoSlice::new(&[]); MAX_SLICES];
+        let used = batch.slices(&mut slices);
+        let first_write: usize = slices[..used].iter().map(|slice| slice.len()).sum();
+        assert!(first_write < bytes, "{first_write} of {bytes} bytes");
         assert_eq!(written(&mut batch, usize::MAX).len(), bytes);
     }
 }

@@ -158,10 +158,13 @@ mod tests {
         let id = list(node, &heal_deadlines).remove(0).id;
         resolve(node, &heal_deadlines, &id).await.unwrap();
 
+        let injected = Instant::now();
         inject(node, &heal_deadlines, local_only, Some(Duration::from_millis(200))).await.unwrap();
         let none = |view: &crate::View| view.partitions.is_empty();
         node.wait_until(DEADLINE, |view| !none(view)).await.unwrap();
         node.wait_until(DEADLINE, none).await.unwrap();
+        let lasted = injected.elapsed();
+        assert!((200..210).contains(&lasted.as_millis()), "{lasted:?} of virtual time");
         assert!(heal_deadlines.lock().is_empty());
 
         let one_hop = 1;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::support::{
     DEADLINE, driver, eventually, next_broadcast, pair_of, settings, simulated_pair_of, soon,
 };
+use futures_util::FutureExt;
 use partisan_proto::wire::Destination;
 use partisan_tokio::{DriverConfig, Mailbox, Node, SendOptions, SendReliable, Settings};
 
@@ -104,9 +105,10 @@ async fn senders_continue_when_a_full_mailbox_is_dropped() {
     eventually(|| a.try_send(b.id(), "more", &to("gone")).is_err_and(|error| error.is_full()))
         .await;
 
-    let sending = tokio::spawn(async move { a.send(b.id(), "late", &to("gone")).await });
+    let mut sending = Box::pin(async move { a.send(b.id(), "late", &to("gone")).await });
+    assert!(sending.as_mut().now_or_never().is_none(), "the sender waits");
     drop(mailbox);
-    soon(sending).await.unwrap().unwrap();
+    soon(sending).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

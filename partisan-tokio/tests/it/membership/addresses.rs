@@ -2,9 +2,9 @@
 
 use crate::support::{
     DEADLINE, LONG_TIMEOUT, address, eventually, fully_connected, notified, reserved_address,
-    settings, skip, start,
+    settings, skip, soon, start,
 };
-use partisan_tokio::{Address, Contact, Node, Notification, StartError};
+use partisan_tokio::{Address, Contact, Node, Notification, SendOptions, StartError};
 
 #[tokio::test]
 async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {
@@ -79,6 +79,10 @@ async fn a_peer_that_advertises_a_wrong_address_can_be_sent_to() {
     let b = start("b@127.0.0.1").await;
     b.sync_join(Contact::at(real), DEADLINE).await.unwrap();
     fully_connected(&a, &b).await;
+
+    let mut inbox = a.inbox().unwrap();
+    b.send(a.id(), "hello", &SendOptions::default()).await.unwrap();
+    assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "hello");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod interposers;
 
 use crate::support::{DEADLINE, driver, joined, pair, pair_of, pair_with, settings, soon, start};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use partisan_tokio::{
     CommandError, DriverConfig, Message, Node, NodeError, SendError, SendOptions,
 };
@@ -107,12 +108,18 @@ async fn a_stalled_receiver_makes_try_send_fail_and_send_block() {
     a.send_bytes(b.id(), Bytes::from_static(b"other"), &to_other).await.unwrap();
     assert_eq!(next(&mut other).await.payload, "other");
 
-    let waiting = tokio::spawn({
+    // Nothing else runs between the last refusal and the first poll.
+    while a.try_send_bytes(b.id(), &payload, &options()).is_ok() {
+        sent += 1;
+    }
+    let mut waiting = Box::pin({
         let a = a.clone();
         let to = b.id();
         let payload = payload.clone();
         async move { a.send_bytes(to, payload, &options()).await }
     });
+    assert!(waiting.as_mut().now_or_never().is_none(), "the sender waits");
+    let waiting = tokio::spawn(waiting);
     for _ in 0..sent + 1 {
         next(&mut inbox).await;
     }
@@ -170,7 +177,7 @@ async fn each_reason_why_a_message_cannot_be_sent_has_its_own_error() {
 async fn a_waiting_sender_fails_when_the_session_ends() {
     let tight = DriverConfig { lane_queue_bytes: 1 << 10, mailbox_messages: 1, ..driver() };
     let (a, b) = pair_with(tight).await;
-    let waiting = tokio::spawn({
+    let mut waiting = Box::pin({
         let a = a.clone();
         let to = b.id();
         async move {
@@ -182,6 +189,8 @@ async fn a_waiting_sender_fails_when_the_session_ends() {
             }
         }
     });
+    assert!(waiting.as_mut().now_or_never().is_none(), "the sender waits");
+    let waiting = tokio::spawn(waiting);
 
     soon(b.abort()).await;
     let error = soon(waiting).await.unwrap();

@@ -33,6 +33,16 @@ async fn linked_processes_exit_together_unless_they_trap_exits() {
     // A normal exit does not terminate linked processes.
     let quiet = b.spawn_with(SpawnOptions::default().linked_to(&parent), |_| async {}).await;
     assert_eq!(exit_of(&mut parent).await, (quiet.unwrap(), ExitReason::Normal));
+
+    // That also holds for one that does not trap exits: it ends later, for its own reason.
+    let survivor = parent.spawn_link(exit_on_message).await.unwrap();
+    let quiet = parent.spawn_link(move |process: Process| async move {
+        process.link(survivor).await;
+    });
+    let quiet = quiet.await.unwrap();
+    assert_eq!(exit_of(&mut parent).await, (quiet, ExitReason::Normal));
+    parent.send(survivor, "survived").await.unwrap();
+    assert_eq!(exit_of(&mut parent).await, (survivor, exit_reason("survived")));
 }
 
 #[tokio::test]

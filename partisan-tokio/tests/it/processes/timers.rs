@@ -7,6 +7,7 @@ async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
     let (a, b) = simulated_pair().await;
     let mut process = me(&a).await;
     let soon_after = Duration::from_millis(20);
+    let started = tokio::time::Instant::now();
     let to_itself = process.send_after(soon_after, process.id(), "tick").await.unwrap();
     match signal(&mut process).await {
         Signal::Timer { number, payload } => {
@@ -15,10 +16,13 @@ async fn timers_fire_once_at_their_time_unless_they_are_canceled() {
         }
         other => panic!("{other:?}"),
     }
+    assert!((soon_after..2 * soon_after).contains(&started.elapsed()), "{:?}", started.elapsed());
 
     let mut far = b.attach(SpawnOptions::default().name(named("far"))).await.unwrap();
+    let started = tokio::time::Instant::now();
     process.send_after(soon_after, (b.id(), named("far")), "far").await.unwrap();
     assert_eq!(text(&mut far).await, "far");
+    assert!(started.elapsed() >= soon_after, "{:?}", started.elapsed());
 
     let hour = Duration::from_secs(3600);
     let number = process.send_after(hour, process.id(), "late").await.unwrap();

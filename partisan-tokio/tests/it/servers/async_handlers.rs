@@ -161,8 +161,11 @@ async fn handlers_await_the_timers_of_tokio_one_after_the_other() {
     let node = start_simulated("a@127.0.0.1").await;
     let doubler = node.start_async_server(Doubler).await.unwrap().reference().clone();
     let server = node.start_async_server(Awaiter { doubler, handled: 0 }).await.unwrap();
+
+    let started = tokio::time::Instant::now();
     for _ in 0..3 {
         server.cast(&TIMER).await;
     }
     assert_eq!(server.call(&()).await, Ok(3));
+    assert!(started.elapsed() >= 3 * PAUSE, "{:?}", started.elapsed());
 }

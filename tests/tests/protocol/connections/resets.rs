@@ -35,7 +35,7 @@ fn under_the_other_managers() {
 }
 
 #[test]
-fn a_lane_that_is_reset_whenever_it_opens_is_redialed_ten_times_a_second() {
+fn a_lane_that_is_reset_whenever_it_opens_is_redialed_at_most_ten_times_a_second() {
     let mut world = formed(0, &ManagerConfig::default(), 2);
     let dials = |world: &World| -> u64 {
         world.hosts().iter().filter_map(|host| host.node()).map(|it| it.counters().dialled).sum()

@@ -439,7 +439,7 @@ fn a_node_with_on_demand_disabled_forwards_address_lookups_but_accepts_no_sessio
 }
 
 #[test]
-fn causal_messages_keep_their_order_while_one_waits_for_a_session() {
+fn a_causal_message_waits_for_the_session_of_an_earlier_one() {
     let mut config = config();
     let label = "orders".parse().unwrap();
     let id_of_label = partisan_proto::types::LabelId::of(&label);

@@ -94,7 +94,7 @@ fn a_crash_kills_all_processes_and_a_restart_starts_new_ones() {
 }
 
 #[test]
-fn a_full_mailbox_applies_backpressure_rejects_requests_and_accepts_signals() {
+fn a_full_mailbox_applies_backpressure_and_accepts_an_exit_signal() {
     let mut world = cluster();
     let (busy, inputs) = Probe::spawn(&mut world, 1, |_| {});
     run_one_second(&mut world);

@@ -394,7 +394,7 @@ mod the_leases {
 
     /// With this seed, one voter leaves and another restarts without its stored fencing token.
     #[test]
-    fn a_voter_that_cannot_recover_its_fencing_token_retries_rarely() {
+    fn a_voter_that_cannot_recover_its_fencing_token_causes_no_violation() {
         let faults = <FaultClass as clap::ValueEnum>::value_variants().to_vec();
         let seed = 45;
         let nodes = 3;

@@ -146,7 +146,7 @@ fn any_two_kinds_of_traffic_share_a_saturated_lane_fairly() {
 }
 
 #[test]
-fn consecutive_publications_are_batched_into_one_frame() {
+fn consecutive_publications_are_batched_into_few_frames() {
     let Pair { mut net, receivers: [subscriber, ..], caller, .. } = Pair::new();
     let topic = TopicName::new("news").unwrap();
     let ask = |net: &mut Network, index: usize, me: ProcessId, call: &TopicCall| {

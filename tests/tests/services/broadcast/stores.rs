@@ -211,11 +211,11 @@ fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
     }
 }
 
-/// The fast store keeps the sender running, so the burst is evicted from the caches before the slow
-/// store has merged it.
+/// The fast store keeps the sender running, so the burst may be evicted from the caches before the
+/// slow store has merged it.
 #[test]
 #[ignore = "long tier"]
-fn a_slow_store_next_to_a_fast_one_reports_the_missed_tail_of_a_burst() {
+fn a_slow_store_next_to_a_fast_one_merges_or_reports_all_of_a_burst() {
     const COUNT: usize = 600;
     for max_missing in [40, 8_192] {
         sweep().run(async |simulation: Simulation| -> Outcome {

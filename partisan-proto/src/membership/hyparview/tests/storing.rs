@@ -86,6 +86,7 @@ fn a_node_that_left_is_not_brought_back_after_a_restart() {
         (manager.period.ended(), manager.contacts.iter().count()),
         (Incarnation(INCARNATION), 0)
     );
+    assert_eq!(dialed(&Machine::new(me, manager).start()), []);
 }
 
 #[test]

@@ -278,6 +278,7 @@ fn a_node_behind_a_stalled_one_gets_everything_by_another_path() {
     let mut net = cluster(&[(0, 1), (0, 2), (1, 3), (2, 3), (3, 4)], |_| {});
     // The nodes 3 and 4 can be reached through node 1 or node 2.
     let stalled = if net.eager(0).contains(&(1, 0)) { 1 } else { 2 };
+    assert!(net.eager(0).is_superset(&[(0, stalled), (stalled, 3)].into()), "it is on the path");
     net.filter = Box::new(move |from, to, _| from != stalled && to != stalled);
 
     let ids = send_for(&mut net, 0, 300, 20 * SECOND);
@@ -285,6 +286,7 @@ fn a_node_behind_a_stalled_one_gets_everything_by_another_path() {
 
     assert_eq!((ids.len(), lacking(&net, 4, &ids)), (300, 0));
     assert_eq!(skipped_by(&net, 3), [stalled]);
+    assert_eq!(lacking(&net, stalled, &ids), 300);
 }
 
 #[test]

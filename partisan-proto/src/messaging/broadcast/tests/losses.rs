@@ -76,9 +76,10 @@ fn a_message_that_reached_one_node_reaches_all_after_its_origin_dies() {
     net.connect_all(&[(0, 1), (0, 2), (1, 3), (3, 4), (4, 5), (5, 2), (1, 4)]);
 
     let id = net.broadcast(0);
+    net.disconnect(0, 2);
     net.advance(ms(10));
     net.disconnect(0, 1);
-    net.disconnect(0, 2);
+    assert_eq!(net.receivers(id), [0, 1]);
     net.advance(Duration::from_secs(30));
 
     assert_eq!(net.receivers(id), net.all());

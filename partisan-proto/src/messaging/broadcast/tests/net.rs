@@ -416,6 +416,8 @@ impl Net {
             sum.not_found += counters.not_found;
             sum.given_up += counters.given_up;
             sum.delivered += counters.delivered;
+            sum.skipped += counters.skipped;
+            sum.forged += counters.forged;
         }
         sum
     }

@@ -148,11 +148,26 @@ fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
     // At most one list for each direction of the three lazy links.
     assert!((1..=6).contains(&lists.len()), "{lists:?}");
 
-    net.take_log();
-    net.broadcast(0);
+    // Node 2 announces the next message before it reaches node 1.
+    let earlier = plumtree(&net.take_log()).into_iter().find_map(|(_, _, message)| match message {
+        PlumtreeMessage::IHave(list) => list.first().cloned(),
+        _ => None,
+    });
+    let mut announcement = earlier.unwrap();
+    announcement.id = net.broadcast(0);
+    net.forge(2, 1, PlumtreeMessage::IHave(crate::types::Bounded::of_one(announcement)));
+    net.advance(ms(1_000));
+    let told = plumtree(&net.log).into_iter().filter_map(|(from, to, message)| {
+        (from == 1 && matches!(message, PlumtreeMessage::IHave(_))).then_some(to)
+    });
+    assert_eq!(told.collect::<Vec<_>>(), [3]);
+
+    // Node 3 loses its copy with the session, so it depends on an announcement.
+    let id = net.broadcast(0);
     net.disconnect(1, 2);
     net.disconnect(0, 3);
     net.advance(ms(1_000));
+    assert_eq!(net.receivers(id), net.all());
 }
 
 /// The GRAFT timeout adapts to the latency, so nodes rarely request a message that is in flight.

@@ -411,6 +411,16 @@ fn the_number_of_remembered_senders_is_limited() {
 
     assert_eq!(delivered(&mut net, 2), [0, 1, 0, 1]);
     assert_clean(&net);
+
+    // Without acknowledgements both retransmit, and a forgotten sender's copy looks new.
+    for from in [0, 1] {
+        let connection = net.node(from).routes().membership_connection(net.id(2)).unwrap();
+        net.late.push((from, connection));
+        send(&mut net, from, message(2, from as u8));
+    }
+    net.run_for(10 * SECOND);
+    let copies = delivered(&mut net, 2);
+    assert!(copies.len() > 2, "{copies:?}");
 }
 
 #[test]

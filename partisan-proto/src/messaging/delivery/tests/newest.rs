@@ -173,7 +173,7 @@ const fn is_retransmit(timer: &Timer) -> bool {
 }
 
 #[test]
-fn places_are_bounded_on_both_sides() {
+fn a_sender_limits_its_unacknowledged_places() {
     let mut config = monotonic();
     config.delivery.max_places = 2;
     let mut net = Net::mesh(2, &config);

@@ -240,7 +240,7 @@ fn a_server_can_reply_later() {
 }
 
 #[test]
-fn a_reply_with_stop_is_sent_after_terminate_even_if_that_panics() {
+fn a_reply_with_stop_is_sent_even_if_terminate_panics() {
     for panics in [false, true] {
         let server = Script { panics_in_terminate: panics, ..Script::default() };
         let mut solo = Solo::start(ServerProcess::new(server));

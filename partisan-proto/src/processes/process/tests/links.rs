@@ -115,13 +115,14 @@ fn concurrent_link_and_unlink_leave_both_ends_in_the_same_state() {
     net.settle();
 
     let links = |index: usize| net.node(index).process(Serial(1)).unwrap().links.len();
-    assert_eq!(links(0), links(1));
+    let linked = links(0);
+    assert_eq!(linked, links(1));
 
     end(&mut net, 1, 1, why("x"));
     net.settle();
     assert_eq!(
-        ended(&mut net).len(),
-        1 - running_count(&net),
+        (ended(&mut net).len(), running_count(&net)),
+        (linked, 1 - linked),
         "the process has ended if and only if it was linked"
     );
 }

@@ -74,7 +74,7 @@ fn a_canceled_wait_gets_no_notification() {
 }
 
 #[test]
-fn the_number_of_waiting_processes_is_limited() {
+fn a_process_ends_when_its_waits_exceed_the_monitor_limit() {
     let processes = ProcessConfig { max_monitors: 2, ..ProcessConfig::default() };
     let (mut net, _) = node(&Config { processes, ..Config::default() });
     for number in 1..=2 {

@@ -104,6 +104,12 @@ fn process_info_lists_names_links_monitors_and_timers() {
     assert_eq!((info.links, info.monitors), (vec![other], vec![(4, other.into())]));
     assert_eq!((info.watched_by, info.timers), (1, vec![]));
     assert_eq!(net.node(0).processes().collect::<Vec<_>>(), [local, pid(0, 2)]);
+
+    let after = Duration::from_secs(1);
+    let payload = Default::default();
+    act(&mut net, 0, 1, ProcessAct::SendAfter { number: 5, after, target: local.into(), payload });
+    let timers = net.node(0).process(Serial(1)).unwrap().timers;
+    assert_eq!(timers.iter().map(|timer| timer.number).collect::<Vec<_>>(), [5]);
 }
 
 #[test]

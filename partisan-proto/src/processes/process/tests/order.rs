@@ -64,7 +64,7 @@ fn signals_that_are_lost_with_their_lane_arrive_once_and_in_order() {
 }
 
 #[test]
-fn a_message_on_a_new_lane_does_not_overtake_the_signals_that_its_sender_sent_before() {
+fn a_new_lane_repeats_pending_signals_in_order_and_each_is_handled_once() {
     let mut net = trapping();
     exits(&mut net, &["1"]);
 

@@ -241,7 +241,7 @@ fn a_node_that_announces_no_values_is_not_queried() {
 }
 
 #[test]
-fn a_neighbor_forwards_values_but_never_a_stale_one() {
+fn a_neighbor_forwards_values_and_a_stale_one_never_overwrites_a_newer_one() {
     let [mut owner, mut behind, mut other] = [1, 2, 3].map(Replica::new);
     owner.set(7, "old");
     owner.set(8, "stays");

@@ -628,6 +628,9 @@ fn a_queue_is_lifo_from_an_expiry_until_it_is_empty() {
     queue.push(place(Priority::High, 0), WAITER);
     assert_eq!([(); 3].map(|()| queue.pop().unwrap().0.id), [0, 3, 2]);
     assert!(!queue.is_hopeless(GRACE));
+
+    (4..7).for_each(|id| queue.push(place(Priority::Normal, id), WAITER));
+    assert_eq!([(); 3].map(|()| queue.pop().unwrap().0.id), [4, 5, 6]);
 }
 
 #[test]

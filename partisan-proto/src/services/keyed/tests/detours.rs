@@ -106,7 +106,7 @@ fn another_relay_replaces_one_that_is_lost_and_a_direct_link_replaces_both() {
 }
 
 #[test]
-fn a_dead_host_costs_three_probes_unless_requests_need_it() {
+fn a_dead_host_that_no_request_needs_costs_three_probes() {
     let mut solo = connected();
     disconnect(&mut solo, HOST);
     for relay in [RELAYS[0], RELAYS[1], RELAYS[0]] {

@@ -46,7 +46,7 @@ fn find(solo: &mut Solo<KeyRouter>, shard: ShardId) -> Found {
 }
 
 #[test]
-fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
+fn shares_are_even_and_the_mean_join_moves_less_than_twice_its_share() {
     let mut before = owners((1..=3).map(|it| current_host(mix(it))));
     let mut ratios = 0.0;
     for hosts in 4..=100 {

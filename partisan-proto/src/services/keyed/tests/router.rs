@@ -12,12 +12,18 @@ pub(super) fn call(solo: &mut Solo<KeyRouter>, key: &str) -> ReplyTo {
     solo.request(ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap())
 }
 
-/// A router that has probed node 2 and received this reply.
-fn probed(answer: Result<Presence, CallError>) -> Solo<KeyRouter> {
+/// A router that has just been told of node 2.
+fn probing() -> Solo<KeyRouter> {
     let mut solo = Solo::start(KeyRouter::client(options()));
     let spec = NodeSpec::new(NodeName::new("b").unwrap(), vec![], &Channels::default(), vec![]);
     let instance = Instance { node: NodeId::from_u64(2), incarnation: Incarnation(1) };
     solo.signal(Signal::NodeUp { instance, spec: spec.unwrap().into() });
+    solo
+}
+
+/// A router that has probed node 2 and received this reply.
+fn probed(answer: Result<Presence, CallError>) -> Solo<KeyRouter> {
+    let mut solo = probing();
     answer_call(&mut solo, answer);
     solo
 }
@@ -38,7 +44,12 @@ fn located<const N: usize>() -> (Solo<KeyRouter>, [ReplyTo; N]) {
 
 #[test]
 fn a_node_without_a_router_gets_one_empty_request() {
-    let mut solo = probed(Err(CallError::Failed(Failure::NoProcess)));
+    let mut solo = probing();
+    let [(number, _, payload)] = <[_; 1]>::try_from(calls(&mut solo)).unwrap();
+    assert_eq!(payload, "");
+    solo.signal(Signal::Answer { number, result: Err(CallError::Failed(Failure::NoProcess)) });
+    solo.run();
+
     let request = call(&mut solo, "a");
     solo.advance(SECOND);
     assert_eq!(reply(&mut solo, request), Some(Outcome::Err(KeyedError::NoHost)));

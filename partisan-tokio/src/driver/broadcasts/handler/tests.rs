@@ -149,14 +149,18 @@ async fn each_query_calls_the_matching_store_method() {
 async fn exchanges_run_concurrently_with_other_queries_until_canceled() {
     let mut fixture = Fixture::new();
     let _registration = fixture.register_store().unwrap();
+    let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+    let idle_tasks = tasks();
 
     // In the scripted store, exchange 3 never ends and exchange 2 panics.
     assert!(fixture.query_handlers.ask(QuestionId(8), exchange(3)).is_none());
     assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::New));
+    assert_eq!(tasks(), idle_tasks + 1);
 
     fixture.query_handlers.on_exchange_ended(handler(), ExchangeId(3));
     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
     assert_eq!(fixture.ask(exchange(2)).await, failed, "a panic is a failure");
+    assert_eq!(tasks(), idle_tasks, "exchange 3 is canceled");
 }
 
 #[tokio::test]
@@ -201,4 +205,5 @@ async fn an_oracle_reports_costs_and_stays_in_use_after_a_panic() {
     assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(Some(3)));
     assert_eq!(fixture.ask(cost("panic@h")).await, Response::Cost(None));
     assert_eq!(fixture.ask(cost("unknown@h")).await, Response::Cost(None));
+    assert_eq!(fixture.ask(cost("ab@h")).await, Response::Cost(Some(4)));
 }

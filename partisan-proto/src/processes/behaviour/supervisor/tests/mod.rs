@@ -440,6 +440,23 @@ fn after_a_failed_one_for_all_restart_all_children_are_restarted() {
     let log = tree.log();
     assert_eq!(log[..4], ["b ends", "a ends", "a starts", "b fails"]);
     assert_eq!(log[4..6], ["a ends", "a starts"], "all children are restarted");
+
+    // This time `b` fails only once, so the second attempt reaches every child.
+    let mut tree = Tree::new(three(Strategy::OneForAll).intensity(3, Duration::from_secs(5)));
+    tree.log();
+    tree.fails_to_start.insert("b");
+    tree.exit_child("c", boom());
+    let mut spawned = BTreeMap::new();
+    while !tree.log().iter().any(|line| line == "b fails") {
+        tree.solo.run();
+        let effects = tree.solo.take_effects();
+        assert!(!effects.is_empty(), "the restart has stalled");
+        effects.into_iter().for_each(|effect| tree.perform(effect, &mut spawned));
+    }
+
+    tree.fails_to_start.clear();
+    tree.settle();
+    assert_eq!(tree.log(), ["a ends", "a starts", "b starts", "c starts"]);
 }
 
 #[test]

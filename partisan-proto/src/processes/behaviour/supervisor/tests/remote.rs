@@ -163,6 +163,13 @@ fn the_first_place_that_replies_starts_the_child() {
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2, 3, 4])]));
     let (number, ..) = owner.call();
     owner.answer(number, Err(CallError::NoConnection));
+    owner.starts(process_on(3, 7));
+    assert_eq!(owner.children()[0].process, Some(process_on(3, 7)));
+
+    // The first reply is invalid.
+    let mut owner = RemoteOwner::begin(one_for_one([remote(&[2, 3, 4])]));
+    let (number, ..) = owner.call();
+    owner.answer(number, Err(CallError::NoConnection));
 
     let (number, on, _) = owner.call();
     assert_eq!(on, node(3));

@@ -178,7 +178,7 @@ fn a_service_recovers_from_a_stall_of_its_database() {
 
 #[test]
 #[ignore = "long tier"]
-fn by_default_nothing_is_shed_and_the_log_advises_a_limit() {
+fn by_default_an_overload_sheds_nothing_and_causes_a_warning() {
     let shape = Shape { options: default_options(), ..slow_database() };
     run(&shape, async |service| {
         deposit(service).await?;
@@ -218,7 +218,7 @@ fn nested_calls_and_starts_do_not_deadlock_on_a_limit_of_one() {
 
 #[test]
 #[ignore = "long tier"]
-fn nested_calls_beyond_a_stated_limit_cause_one_warning() {
+fn nested_calls_beyond_a_stated_limit_warn_no_more_often_than_there_are_hosts() {
     let options = default_options().max_concurrency(2);
     run(&Shape { options, ..Shape::new(200, Store::unlimited(ms(100))) }, async |service| {
         PATIENT.call_each(service, 0..200, Request::Read, 4).await.check()?;
