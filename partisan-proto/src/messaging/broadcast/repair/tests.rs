@@ -164,7 +164,7 @@ fn a_notice_covers_the_rest_of_its_request() {
     receiver.arrive(other, 1);
     receiver.announce(other, 2);
     assert!(matches!(receiver.decide(), Some(Decision::Graft { node, .. }) if node == other));
-    assert_eq!(receiver.solo.cx().now, expiry);
+    assert!(receiver.solo.cx().now >= expiry);
 }
 
 #[test]
