@@ -84,7 +84,7 @@ impl Engine {
         }
     }
 
-    /// Handles the peer's admission of this session into the overlay.
+    /// Handles the peer's admission of a session into the overlay.
     pub(crate) fn on_admitted(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let contact = self.contacts.waiting_at(node).pop();
         let is_wanted = contact.is_some() || self.peers.get(node).is_some_and(Peer::is_wanted);
