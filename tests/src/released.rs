@@ -38,3 +38,8 @@ pub struct Sixth;
 /// The examples in all documentation of 0.1.6, if they differ from those above.
 #[doc = include_str!("../released/programs/0.1.6/snippets.md")]
 pub struct Seventh;
+
+/// The examples in all documentation of 0.1.7, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.7/snippets.md")]
+pub struct Eighth;
