@@ -49,3 +49,23 @@ fn the_table_of_releases_has_every_folder_and_the_present_version() {
         assert!(row.starts_with(&format!("| {version} | `{folder}")), "{row}");
     }
 }
+
+/// The crates use each other's hidden items, so an update of only one could break a user's build.
+#[test]
+fn our_crates_require_exactly_the_present_version_of_each_other() {
+    let manifests = [
+        include_str!("../../../../Cargo.toml"),
+        include_str!("../../../../partisan-proto/Cargo.toml"),
+        include_str!("../../../../partisan-sim/Cargo.toml"),
+        include_str!("../../../../partisan-tokio/Cargo.toml"),
+    ];
+    let lines = manifests.iter().flat_map(|manifest| manifest.lines());
+    let requirements =
+        Vec::from_iter(lines.filter(|it| it.starts_with("partisan-") && it.contains("version =")));
+
+    assert!(!requirements.is_empty());
+    for requirement in requirements {
+        let exact = concat!("version = \"=", env!("CARGO_PKG_VERSION"), "\"");
+        assert!(requirement.contains(exact), "{requirement}");
+    }
+}

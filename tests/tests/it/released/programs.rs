@@ -193,6 +193,26 @@ mod sixth {
     mod tick;
 }
 
+/// The examples of 0.1.7 whose code no earlier release has. The new one, `turnstile`, runs.
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.7"]
+mod eighth {
+    #[path = "partisan-tokio/examples/fifty.rs"]
+    mod fifty;
+    #[path = "partisan-proto/examples/gossip.rs"]
+    mod gossip;
+    #[path = "partisan-tokio/examples/monitors.rs"]
+    mod monitors;
+    #[path = "partisan-sim/examples/ring/main.rs"]
+    mod ring;
+    #[path = "partisan-proto/examples/std_net.rs"]
+    mod std_net;
+    #[path = "partisan-tokio/examples/tick/main.rs"]
+    mod tick;
+    #[path = "partisan-proto/examples/turnstile.rs"]
+    mod turnstile;
+}
+
 use std::path::Path;
 
 use partisan_sim::services::Sweep;
