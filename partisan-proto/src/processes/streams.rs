@@ -26,6 +26,10 @@
 //! number of pieces in flight, and adds one for each accepted piece. Otherwise each refusal would
 //! waste a whole window.
 //!
+//! **Boundaries.** Each piece arrives as it was sent. The tokio driver also *merges* the chunks that
+//! wait for the window, for a receiver that offers to split them again. That offer is the byte 1 in
+//! each acknowledgment, which older senders ignore. A merged piece has the top bit of its offset set.
+//!
 //! **Sharing a lane.** On a congested lane, openings, acknowledgments and other traffic overtake the
 //! queued pieces, with up to half of the bandwidth. What a process sends to the receiver of its
 //! stream still follows its pieces.
@@ -41,12 +45,18 @@
 //! Streams need no frame types of their own, because each call has exactly one outcome and stays on
 //! its lane.
 
+mod merging;
+
+#[doc(hidden)]
+pub use self::merging::{ChunkQueue, MalformedPiece, Splitter};
+
 use alloc::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::merging::Content;
 use super::envelope::STREAM_OPENING as OPENING;
 use super::retry::Retry;
 use super::{ActorContext, Input};
@@ -55,6 +65,7 @@ use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, ProcessId, ReplyTo, Target, read_whole,
     write_whole,
 };
+use crate::wire::MIN_FRAME_LIMIT;
 
 /// The maximum number of bytes in a piece.
 pub const MAX_PIECE: usize = 64 << 10;
@@ -64,6 +75,12 @@ pub const WINDOW: usize = 16;
 
 /// The length of the offset in front of each piece.
 const OFFSET_LEN: usize = size_of::<u64>();
+
+/// The bit of the offset that marks a merged piece.
+const MERGED: u64 = 1 << 63;
+
+/// The acknowledgment of a receiver that can split merged pieces.
+const CAN_SPLIT: &[u8] = &[1];
 
 /// The receive window: how much of a stream may be in flight or unread. The default is 1 MiB.
 ///
@@ -150,6 +167,14 @@ impl Piece {
         self.0.is_empty()
     }
 
+    /// A piece that allocates only what this chunk needs.
+    fn of(chunk: &[u8]) -> Self {
+        let mut bytes = BytesMut::with_capacity(OFFSET_LEN + chunk.len());
+        bytes.put_bytes(0, OFFSET_LEN);
+        bytes.put_slice(chunk);
+        Self(bytes)
+    }
+
     fn at(mut self, offset: u64) -> Bytes {
         match self.0.first_chunk_mut::<OFFSET_LEN>() {
             Some(place) => *place = offset.to_le_bytes(),
@@ -227,6 +252,9 @@ pub struct OutgoingStream {
     /// How many bytes were sent.
     sent: u64,
     has_ended: bool,
+    /// Whether the receiver has offered to split merged pieces. `None` before its first
+    /// acknowledgment, which decides.
+    can_merge: Option<bool>,
     /// The pieces in flight, each with the number of its call.
     in_flight: VecDeque<(u64, Bytes)>,
     /// The pieces to retransmit, ordered by offset.
@@ -271,6 +299,7 @@ impl OutgoingStream {
             limit: 0,
             sent: 0,
             has_ended: false,
+            can_merge: None,
             in_flight: VecDeque::new(),
             refused: VecDeque::new(),
             is_paused: false,
@@ -296,11 +325,15 @@ impl OutgoingStream {
         if self.room() == 0 {
             return Err(piece);
         }
-        let offset = self.sent;
+        self.send_unchecked(cx, piece, Content::Chunk);
+        Ok(())
+    }
+
+    fn send_unchecked(&mut self, cx: &mut ActorContext<'_>, piece: Piece, content: Content) {
+        let offset = self.sent | if content == Content::Merged { MERGED } else { 0 };
         self.sent += piece.len() as u64;
         self.has_ended = piece.is_empty();
         self.call(cx, piece.at(offset));
-        Ok(())
     }
 
     fn call(&mut self, cx: &mut ActorContext<'_>, piece: Bytes) {
@@ -368,7 +401,8 @@ impl OutgoingStream {
         match result {
             // An empty piece marks the end of the stream.
             Ok(_) if piece.len() == OFFSET_LEN => return Progress::Confirmed,
-            Ok(_) => {
+            Ok(answer) => {
+                self.can_merge.get_or_insert(answer == CAN_SPLIT);
                 self.limit = self.window.min(self.limit + 1);
                 self.retry.on_progress();
             }
@@ -404,7 +438,11 @@ const fn is_retryable(error: &CallError) -> bool {
 }
 
 fn offset_of(mut piece: &[u8]) -> Option<u64> {
-    piece.try_get_u64_le().ok()
+    piece.try_get_u64_le().ok().map(|offset| offset & !MERGED)
+}
+
+fn is_merged(mut piece: &[u8]) -> bool {
+    piece.try_get_u64_le().is_ok_and(|offset| offset & MERGED != 0)
 }
 
 /// The header of a stream that this request opens. `None` if it is another request.
@@ -420,6 +458,7 @@ pub struct IncomingStream {
     monitor: u64,
     /// How many bytes have arrived.
     received: u64,
+    can_split: bool,
 }
 
 /// What an input means for a stream that is being received.
@@ -440,13 +479,25 @@ pub enum Arrival {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the sender waits for it"]
 #[doc(alias = "ack")]
-pub struct Receipt(ReplyTo);
+pub struct Receipt {
+    reply_to: ReplyTo,
+    can_split: bool,
+    is_merged: bool,
+}
 
 impl Receipt {
     /// Sends the receipt.
     #[doc(alias = "acknowledge")]
     pub fn give(self, cx: &mut ActorContext<'_>) {
-        cx.reply(self.0, Ok(Bytes::new()));
+        let answer = if self.can_split { CAN_SPLIT } else { &[] };
+        cx.reply(self.reply_to, Ok(Bytes::from_static(answer)));
+    }
+
+    /// Whether the piece is for a [`Splitter`]. See [`IncomingStream::offer_splitting`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_merged(&self) -> bool {
+        self.is_merged
     }
 }
 
@@ -464,7 +515,15 @@ impl IncomingStream {
         let sender = opening.caller();
         let acceptance = Acceptance { receiver: cx.me(), window: window.pieces as u32 };
         cx.reply(opening, write_whole(&acceptance).map_err(|_| Failure::NotUnderstood));
-        Self { sender, monitor: cx.monitor(sender), received: 0 }
+        Self { sender, monitor: cx.monitor(sender), received: 0, can_split: false }
+    }
+
+    /// Lets the sender merge short chunks, unless a full piece would exceed this node's `max_frame`.
+    /// Call it before the first piece arrives.
+    #[doc(hidden)]
+    pub const fn offer_splitting(&mut self, max_frame: u32) {
+        // The smallest limit suffices for the headers.
+        self.can_split = max_frame >= MAX_PIECE as u32 + MIN_FRAME_LIMIT;
     }
 
     /// Handles an input. Returns `None` if it does not concern the stream.
@@ -472,12 +531,13 @@ impl IncomingStream {
         match input {
             Input::Request { reply_to, payload } if reply_to.caller() == self.sender => {
                 // Refuse a piece that is out of order. The sender retries after `Overloaded`.
-                if offset_of(payload) != Some(self.received) {
+                let is_merged = is_merged(payload);
+                if offset_of(payload) != Some(self.received) || (is_merged && !self.can_split) {
                     cx.reply(*reply_to, Err(Failure::Overloaded));
                     return Some(Arrival::Refused);
                 }
                 let bytes = payload.slice(OFFSET_LEN..);
-                let receipt = Receipt(*reply_to);
+                let receipt = Receipt { reply_to: *reply_to, can_split: self.can_split, is_merged };
                 self.received += bytes.len() as u64;
                 Some(match bytes.is_empty() {
                     true => Arrival::End(receipt),

@@ -18,6 +18,8 @@ use crate::support::{
     tcp_config,
 };
 
+const ROUND_TRIP: Duration = Duration::from_millis(50);
+
 fn depot() -> ProcessName {
     ProcessName::new("depot").unwrap()
 }
@@ -266,9 +268,9 @@ async fn a_sender_that_ignores_the_window_is_refused() {
     panic!("the receiver took ten pieces beyond its window");
 }
 
-/// Two nodes with a round trip of 50 ms, which discard all streams to their depots.
+/// Two nodes that are a [`ROUND_TRIP`] apart, and discard all streams to their depots.
 async fn distant_depots() -> (SimulatedNetwork, Node, Node) {
-    let latency = Duration::from_millis(25);
+    let latency = ROUND_TRIP / 2;
     let network = SimulatedNetwork::new(1).latency(latency, latency);
     let [a, b] = ["a@127.0.0.1", "b@127.0.0.1"].map(|name| in_network(&network, settings(name)));
     let (a, b) = pair_of(a, b).await;
@@ -324,6 +326,51 @@ async fn frequent_flushes_keep_two_thirds_of_the_throughput() {
     let whole = upload(a.clone(), b.clone(), usize::MAX).await;
     let flushed = upload(a, b, 3_000).await;
     assert!(2 * flushed < 3 * whole, "{flushed:?} instead of {whole:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn flushes_of_half_a_piece_keep_the_throughput() {
+    let (_network, a, b) = distant_depots().await;
+    let whole = upload(a.clone(), b.clone(), usize::MAX).await;
+    // A piece holds only one whole chunk of this size. The first window is not merged.
+    let flushed = upload(a, b, 33_000).await;
+    assert!(flushed <= whole + ROUND_TRIP, "{flushed:?} instead of {whole:?}");
+}
+
+/// Flushes records of many sizes, and checks that each is one chunk for the reader.
+async fn send_records(a: &Node, b: &Node, largest: usize) {
+    let lengths = [1, 2, 127, 128, 1_000].repeat(20).into_iter().chain([largest]);
+    let records = Vec::from_iter(lengths.cycle().take(1_000).map(data));
+    let (mut writer, mut reader) = open(a, b).await;
+
+    // The reader begins only when all records wait in the writer.
+    for record in &records {
+        writer.write_all(record).await.unwrap();
+        soon(writer.flush()).await.unwrap();
+    }
+    let read = async {
+        for record in &records {
+            assert!(reader.recv().await.unwrap().unwrap() == record);
+        }
+        assert_eq!(reader.recv().await, Ok(None));
+        reader.confirm()
+    };
+    assert_eq!(soon(async { tokio::join!(writer.finish(), read) }).await, (Ok(()), Ok(())));
+}
+
+#[tokio::test]
+async fn each_flush_ends_a_chunk() {
+    let (a, b) = pair().await;
+    send_records(&a, &b, 64 << 10).await;
+    send_records(&a, &a, 64 << 10).await;
+}
+
+#[tokio::test]
+async fn flushed_records_reach_a_node_whose_frames_are_smaller_than_a_piece() {
+    let (a, mut b) = (settings("a@127.0.0.1"), settings("b@127.0.0.1"));
+    b.config.connections.max_frame = 16 << 10;
+    let (a, b) = pair_of(a, b).await;
+    send_records(&a, &b, 8 << 10).await;
 }
 
 #[tokio::test]

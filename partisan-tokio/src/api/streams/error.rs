@@ -33,6 +33,9 @@ pub enum StreamError {
     /// Something was written after the end.
     #[error("the stream has ended; open another one")]
     Ended,
+    /// The sender has violated the protocol of streams.
+    #[error("the stream is malformed; check the program that sends it, and open another one")]
+    Malformed,
     /// The header cannot be serialized.
     #[error("the header cannot be sent: {}", NotWritten(.0))]
     Header(postcard::Error),

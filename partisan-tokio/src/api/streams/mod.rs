@@ -4,7 +4,6 @@
 
 mod error;
 mod reader;
-mod unsent;
 mod writer;
 
 pub use error::StreamError;

@@ -1,8 +1,8 @@
 //! The receiving end of a stream, and the listener that accepts streams.
 //!
-//! An actor receives the stream's chunks and passes them to the [`StreamReader`]. It acknowledges
-//! a chunk only after the reader has consumed it, so a slow reader applies backpressure to the
-//! sender. The core's API calls a chunk a *piece*, and its acknowledgment a [`Receipt`].
+//! An actor receives the stream's pieces and passes them to the [`StreamReader`]. A piece is one
+//! chunk, or several merged ones. The actor acknowledges it (with a [`Receipt`]) only after the
+//! reader has taken it, so a slow reader applies backpressure to the sender.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,7 +15,7 @@ use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::streams::{
-    Arrival, IncomingStream, Receipt, StreamWindow, opening_header,
+    Arrival, IncomingStream, MalformedPiece, Receipt, Splitter, StreamWindow, opening_header,
 };
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::{Failure, ReplyTo, read_whole};
@@ -124,6 +124,7 @@ async fn receive(
     let receiver = Receiver {
         opening,
         window,
+        max_frame: node.driver.config.connections.max_frame,
         stream: None,
         to_reader,
         consumed_counts,
@@ -131,9 +132,9 @@ async fn receive(
         has_ended: false,
     };
 
-    let max_chunks = window.pieces();
-    // No byte limit is needed, because each chunk has a maximum size.
-    let options = SpawnOptions::default().mailbox(max_chunks, usize::MAX);
+    let max_pieces = window.pieces();
+    // No byte limit is needed, because each piece has a maximum size.
+    let options = SpawnOptions::default().mailbox(max_pieces, usize::MAX);
     let Ok(process) = node.spawn_actor_with(options, receiver).await else {
         return refuse(node, opening, Failure::Overloaded).await;
     };
@@ -144,7 +145,8 @@ async fn receive(
         header,
         sender: opening.caller(),
         chunk: Bytes::new(),
-        consumed: Consumed { to_receiver, unreported: 0, batch_size: max_chunks.div_ceil(4) },
+        splitter: Splitter::default(),
+        consumed: Consumed { to_receiver, unreported: 0, batch_size: max_pieces.div_ceil(4) },
         has_ended: false,
         failure: None,
         process,
@@ -162,6 +164,7 @@ pub struct StreamReader {
     sender: ProcessId,
     /// The unread rest of the current chunk.
     chunk: Bytes,
+    splitter: Splitter,
     consumed: Consumed,
     has_ended: bool,
     failure: Option<StreamError>,
@@ -173,22 +176,23 @@ pub struct StreamReader {
 #[derive(Debug)]
 enum Delivery {
     Chunk(Bytes),
+    Merged(Bytes),
     End,
     Failed(StreamError),
 }
 
-/// Counts the chunks that the reader has consumed but not yet reported to the receiving process.
+/// Counts the pieces that the reader has consumed but not yet reported to the receiving process.
 #[derive(Debug)]
 struct Consumed {
     to_receiver: mpsc::UnboundedSender<usize>,
     unreported: usize,
-    /// The batch size for reports while more chunks are queued: a quarter of the window. Batching
+    /// The batch size for reports while more pieces are queued: a quarter of the window. Batching
     /// lets their acknowledgments go out in one write.
     batch_size: usize,
 }
 
 impl Consumed {
-    fn on_chunk(&mut self, has_more: bool) {
+    fn on_piece(&mut self, has_more: bool) {
         self.unreported += 1;
         if !has_more || self.unreported == self.batch_size {
             // This fails when the stream has failed. The reader learns that after the last chunk.
@@ -213,6 +217,9 @@ impl StreamReader {
     }
 
     /// Receives the next chunk of bytes, or `None` at the end of the stream. Cancel safe.
+    ///
+    /// Chunks arrive [as they were written](Node::open_stream#chunks): one ends at each flush of the
+    /// writer, and otherwise after 64 KiB.
     ///
     /// # Errors
     /// [`StreamError::Dropped`], [`StreamError::ConnectionLost`].
@@ -272,20 +279,41 @@ impl StreamReader {
         if self.has_ended || self.failure.is_some() {
             // Spend coop budget, so that a loop that reads past the end still yields.
             ready!(coop::poll_proceed(cx)).made_progress();
-        } else if self.chunk.is_empty() {
-            match ready!(self.deliveries.poll_recv(cx)) {
-                Some(Delivery::Chunk(chunk)) => {
-                    self.chunk = chunk;
-                    // Count the chunk as consumed, so that the sender gets an acknowledgment.
-                    let has_more = !self.deliveries.is_empty();
-                    self.consumed.on_chunk(has_more);
-                }
-                Some(Delivery::End) => self.has_ended = true,
-                Some(Delivery::Failed(error)) => self.failure = Some(error),
-                None => self.failure = Some(StreamError::Node(NodeError::Stopped)),
-            }
+        }
+        while self.chunk.is_empty() && !self.has_ended && self.failure.is_none() {
+            self.failure = ready!(self.poll_step(cx)).err();
         }
         Poll::Ready(self.failure.clone().map_or(Ok(()), Err))
+    }
+
+    /// Takes the next chunk of a merged piece, or else the next delivery.
+    fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
+        if !self.splitter.is_empty() {
+            // A piece can hold thousands of chunks, so each one spends coop budget.
+            let budget = ready!(coop::poll_proceed(cx));
+            if let Some(chunk) =
+                self.splitter.pop().map_err(|MalformedPiece| StreamError::Malformed)?
+            {
+                budget.made_progress();
+                self.chunk = chunk;
+                return Poll::Ready(Ok(()));
+            }
+        }
+
+        match ready!(self.deliveries.poll_recv(cx)).ok_or(NodeError::Stopped)? {
+            Delivery::Failed(error) => return Poll::Ready(Err(error)),
+            Delivery::Merged(piece) => self.splitter.push(&piece),
+            // Only a merged piece can continue a chunk.
+            _ if !self.splitter.is_empty() => return Poll::Ready(Err(StreamError::Malformed)),
+            Delivery::Chunk(chunk) => self.chunk = chunk,
+            Delivery::End => self.has_ended = true,
+        }
+        if !self.has_ended {
+            // Count the piece as consumed, so that the sender gets an acknowledgment.
+            let has_more = !self.deliveries.is_empty();
+            self.consumed.on_piece(has_more);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -320,11 +348,12 @@ impl AsyncRead for StreamReader {
 struct Receiver {
     opening: ReplyTo,
     window: StreamWindow,
+    max_frame: u32,
     stream: Option<IncomingStream>,
     to_reader: mpsc::UnboundedSender<Delivery>,
-    /// The reader's reports of how many more chunks it has consumed.
+    /// The reader's reports of how many more pieces it has consumed.
     consumed_counts: mpsc::UnboundedReceiver<usize>,
-    /// The acknowledgments for the chunks that the reader has not consumed yet, in order.
+    /// The acknowledgments for the pieces that the reader has not consumed yet, in order.
     pending_acks: VecDeque<Receipt>,
     /// Whether the end of the stream has arrived. If so, the last acknowledgment is for it.
     has_ended: bool,
@@ -332,7 +361,8 @@ struct Receiver {
 
 impl Actor for Receiver {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.stream = Some(IncomingStream::accept_with(cx, self.opening, self.window));
+        let stream = IncomingStream::accept_with(cx, self.opening, self.window);
+        self.stream.insert(stream).offer_splitting(self.max_frame);
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: processes::Input) {
@@ -340,7 +370,7 @@ impl Actor for Receiver {
         let delivery = match arrival {
             Some(Arrival::Piece(bytes, ack)) => {
                 self.pending_acks.push_back(ack);
-                Delivery::Chunk(bytes)
+                if ack.is_merged() { Delivery::Merged(bytes) } else { Delivery::Chunk(bytes) }
             }
             Some(Arrival::End(ack)) => {
                 self.pending_acks.push_back(ack);
@@ -364,7 +394,7 @@ impl Actor for Receiver {
         Description::library()
     }
 
-    /// Only a sender that ignores the window can reach this limit. The end counts as a chunk.
+    /// Only a sender that ignores the window can reach this limit. The end counts as a piece.
     fn is_full(&self) -> bool {
         self.pending_acks.len() > self.window.pieces()
     }
@@ -373,7 +403,7 @@ impl Actor for Receiver {
         !self.pending_acks.is_empty()
     }
 
-    /// Acknowledges the chunks that the reader has consumed, and exits after the last one.
+    /// Acknowledges the pieces that the reader has consumed, and exits after the last one.
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         while self.is_waiting()
             && let Poll::Ready(report) = self.consumed_counts.poll_recv(task)

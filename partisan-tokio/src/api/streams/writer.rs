@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::description::Description;
-use partisan_proto::processes::streams::{OutgoingStream, Piece, PiecePool, Progress};
+use partisan_proto::processes::streams::{ChunkQueue, OutgoingStream, Piece, PiecePool, Progress};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::types::write_whole;
 use partisan_proto::{ExitReason, Target};
@@ -23,7 +23,6 @@ use tokio::task::coop;
 use tokio_util::sync::PollSender;
 
 use super::StreamError;
-use super::unsent::Unsent;
 use crate::api::Node;
 use crate::api::calls::CallOptions;
 use crate::driver::processes::KillOnDrop;
@@ -99,10 +98,20 @@ impl Node {
     /// Dropping this future cancels the request. If a reader has already accepted the stream, it
     /// gets [`StreamError::Dropped`].
     ///
+    /// # Chunks
+    ///
+    /// A chunk ends at each `flush`, and otherwise after 64 KiB. The reader gets the same chunks, so
+    /// a record of up to 64 KiB that you flush by itself is one result of
+    /// [`StreamReader::recv`](super::StreamReader::recv).
+    ///
     /// # Throughput and ordering
     ///
-    /// The window counts chunks of up to 64 KiB. While it is full, a `StreamWriter` coalesces
-    /// flushed writes, and buffers up to one more window of them.
+    /// The window counts pieces of up to 64 KiB. While it is full, flushed chunks wait in the writer,
+    /// up to two windows of unacknowledged data. They then share pieces, so that frequent flushes,
+    /// such as those of `tokio::io::copy`, do not lower the throughput. Each chunk needs a piece of
+    /// its own if the receiver is an `IncomingStream`, runs a release before 0.1.8, or has a
+    /// `connections.max_frame` below 65 KiB. For such a receiver, copy with a loop of `read` and
+    /// `write_all`, which does not flush.
     ///
     /// Openings, acknowledgments and other traffic overtake the chunks that wait for a congested
     /// lane, but not those in its send queue and socket. Socket buffers can hold megabytes, so over
@@ -131,8 +140,7 @@ impl Node {
             opened: None,
             stream: None,
             source,
-            unsent: Unsent::default(),
-            has_ended: false,
+            queue: ChunkQueue::default(),
             outcome_sender: Some(outcome_sender),
         };
 
@@ -224,8 +232,7 @@ impl AsyncWrite for StreamWriter {
         Poll::Ready(Ok(self.chunk.add(data)))
     }
 
-    /// Sends the buffered bytes, without waiting for them to arrive. While the window is full, they
-    /// are coalesced with later writes.
+    /// Ends the current chunk and sends it, without waiting for it to arrive.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.chunk.is_empty() {
             true => ready!(coop::poll_proceed(cx)).made_progress(),
@@ -258,21 +265,11 @@ struct Sender {
     opened: Option<oneshot::Sender<usize>>,
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
-    unsent: Unsent,
-    has_ended: bool,
+    queue: ChunkQueue,
     outcome_sender: Option<oneshot::Sender<Outcome>>,
 }
 
 impl Sender {
-    fn fill_window(&mut self, cx: &mut ActorContext<'_>) {
-        while let Some(stream) = self.stream.as_mut().filter(|stream| stream.room() > 0)
-            && let Some(chunk) = self.unsent.pop()
-        {
-            // This cannot fail, because the window has capacity.
-            let _ = stream.send(cx, chunk);
-        }
-    }
-
     fn end(&mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
         if let Some(outcome_sender) = self.outcome_sender.take() {
             // This fails when the writer was dropped.
@@ -304,10 +301,9 @@ impl Actor for Sender {
             Some(Progress::Continues) => {
                 // The first progress means that the receiver has accepted the stream.
                 if let Some(opened) = self.opened.take() {
-                    self.unsent = Unsent::new(stream.room());
                     let _ = opened.send(stream.room());
                 }
-                self.fill_window(cx);
+                self.queue.fill_window(cx, stream);
             }
             Some(Progress::Confirmed) => self.end(cx, Ok(())),
             Some(Progress::Failed(error)) => {
@@ -327,19 +323,16 @@ impl Actor for Sender {
     }
 
     fn is_waiting(&self) -> bool {
-        let has_capacity = self.stream.as_ref().is_some_and(|stream| stream.room() > 0);
-        !self.has_ended && (has_capacity || self.unsent.wants_more())
+        self.stream.as_ref().is_some_and(|stream| self.queue.has_capacity(stream))
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
-        while self.is_waiting()
+        while let Some(stream) = self.stream.as_mut().filter(|it| self.queue.has_capacity(it))
             && let Poll::Ready(chunk) = self.source.poll_recv(task)
         {
             // The writer was dropped without finishing the stream.
             let Some(chunk) = chunk else { return cx.end(ExitReason::Killed) };
-            self.has_ended = chunk.is_empty();
-            self.unsent.push(chunk);
-            self.fill_window(cx);
+            self.queue.push(cx, stream, chunk);
         }
     }
 }
