@@ -198,6 +198,14 @@ impl Connections {
     pub(crate) fn set_seeds(&mut self, joins: Vec<JoinInfo>) {
         self.identity.departure.set_seeds(joins);
     }
+
+    pub(crate) const fn has_discovery(&self) -> bool {
+        self.identity.discovery.is_set()
+    }
+
+    pub(crate) fn announce_discovery(&mut self, cx: &mut Context<'_>) {
+        self.identity.discovery.set(cx);
+    }
 }
 
 /// Backpressure, as `table/room.rs` describes it.

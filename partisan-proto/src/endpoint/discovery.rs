@@ -54,6 +54,8 @@ impl Endpoint {
         let manager = &self.node.config().manager;
         let discovery = with_state(&self.node, |state| Discovery::new(manager, state));
         self.discoveries.running.insert(id, discovery);
+        self.node.announce_discovery(self.now, &mut self.out);
+        self.run_to_completion();
         id
     }
 

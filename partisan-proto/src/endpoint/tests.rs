@@ -560,6 +560,22 @@ fn discovery_joins_what_a_lookup_finds_and_makes_the_node_ready() {
 }
 
 #[test]
+fn discovery_joins_each_listed_node_that_has_none_under_a_partial_view() {
+    let mut net = Network::default();
+    let manager = crate::config::HyParViewConfig::default;
+    (0..4)
+        .for_each(|_| _ = net.start(|options| options.config.manager = manager().into()).unwrap());
+    let discovery = net[0].discover();
+    net.run_for(SECOND);
+
+    let now = net.now();
+    let found = [0, 1, 2, 3].map(|index| Contact::at(Network::address(index)));
+    net[0].on_lookup(now, discovery, Ok((found.into(), 60 * SECOND)));
+    net.run_for(2 * SECOND);
+    assert_eq!(net[0].node().members().len(), 4);
+}
+
+#[test]
 fn a_drained_subscription_is_notified_of_the_next_broadcast() {
     let mut net = cluster(2, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());

@@ -303,6 +303,13 @@ pub enum Notification {
     /// HyParView has an [`active_size`](crate::config::HyParViewConfig::active_size) of 2 or 3, with
     /// which the overlay can stay split for hours. This is reported at each start.
     SmallActiveView,
+    /// A peer runs no discovery, so this node's discovery also joins the contact after it. This
+    /// follows [`NodeUp`](Self::NodeUp), only under HyParView and SCAMP and only on a node with discovery.
+    #[non_exhaustive]
+    PeerWithoutDiscovery {
+        /// The peer.
+        node: NodeId,
+    },
 }
 
 /// A lane that does not work, although its session does. `Display` adds the likely causes.

@@ -22,6 +22,11 @@ impl Node {
     /// wait for lanes, does not affect readiness, ends early when a node is removed, and does not
     /// bring back a node that has left.
     pub fn join_seed(&mut self, now: Instant, ticket: Ticket, command: Command, out: &mut Outbox) {
+        // Only discovery sends this command, so this covers a driver that does not announce it.
+        if matches!(command, Command::TryJoin { .. }) && !self.connections.has_discovery() {
+            self.announce_discovery(now, out);
+        }
+
         self.now = self.now.max(now);
         let is_join = matches!(
             command,
@@ -38,6 +43,19 @@ impl Node {
                 parts.dispatch(cx, Event::Command { ticket, command });
             }
         });
+        out.wake_at = self.timers.next();
+    }
+
+    /// Tells the node that a [discovery](crate::driver::discovery) begins. Call it as early as you know
+    /// that, and again for each new `Discovery`, which needs the notifications that follow.
+    ///
+    /// Under HyParView and SCAMP, peers then rely on this node to join its successor. Until then, their
+    /// discoveries also join the contact after it. See [`Notification::PeerWithoutDiscovery`].
+    ///
+    /// [`Notification::PeerWithoutDiscovery`]: crate::Notification::PeerWithoutDiscovery
+    pub fn announce_discovery(&mut self, now: Instant, out: &mut Outbox) {
+        self.now = self.now.max(now);
+        self.run(out, None, |parts, cx| parts.transport.connections.announce_discovery(cx));
         out.wake_at = self.timers.next();
     }
 

@@ -30,7 +30,8 @@ impl Node {
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
     pub async fn start_with_events(settings: Settings) -> Result<(Self, EventStream), StartError> {
-        Self::start_built_in(settings).await
+        let will_discover = false;
+        Self::start_built_in(settings, will_discover).await
     }
 
     /// Like [`Node::start`], with a custom membership manager instead of the configured one.
@@ -61,23 +62,30 @@ impl Node {
         manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
         let built_in = false;
-        Ok(Self::start_as(settings, built_in, |options| manager(options).map(Some)).await?.0)
+        let will_discover = false;
+        let manager = |options: &NodeOptions| manager(options).map(Some);
+        Ok(Self::start_as(settings, built_in, will_discover, manager).await?.0)
     }
 
-    fn start_built_in(
+    /// `will_discover` says that the caller begins a discovery that the settings do not name.
+    pub(crate) fn start_built_in(
         settings: Settings,
+        will_discover: bool,
     ) -> Boxed<'static, Result<(Self, EventStream), StartError>> {
         let built_in = true;
-        Boxed::new(Self::start_as(settings, built_in, |_| Ok(None)))
+        Boxed::new(Self::start_as(settings, built_in, will_discover, |_| Ok(None)))
     }
 
     async fn start_as(
         settings: Settings,
         built_in: bool,
+        will_discover: bool,
         manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
     ) -> Result<(Self, EventStream), StartError> {
         let discovery = settings.driver.discovery.clone();
-        let Started { driver, requests, events } = start(settings, built_in, manager).await?;
+        let has_discovery = will_discover || discovery.has_provider();
+        let Started { driver, requests, events } =
+            start(settings, built_in, has_discovery, manager).await?;
         let node = Self::new(driver, requests);
         node.driver.machine.on_start(WeakNode(Arc::downgrade(&node.driver)));
 

@@ -62,6 +62,10 @@ impl DiscoveryConfig {
         Ok(())
     }
 
+    pub(crate) const fn has_provider(&self) -> bool {
+        self.dns.is_some() || self.srv.is_some() || self.file.is_some()
+    }
+
     /// Replaces a leading `~` in the path with the home directory.
     pub(crate) fn with_full_path(mut self) -> Result<Self, StartError> {
         self.file = self.file.as_deref().map(SettingsFile::full_path).transpose()?;

@@ -122,6 +122,7 @@ impl Task {
 
     /// Runs until the node has left its cluster or stopped.
     async fn run(mut self) {
+        self.driver.ask_loop(LoopRequest::AnnounceDiscovery).await;
         while let Some(wake_at) = self.policy.wake_at() {
             tokio::select! {
                 biased;

@@ -124,6 +124,7 @@ pub(crate) enum LoopRequest {
     Command(Command, Reply),
     /// A join command for a contact from the settings or from discovery.
     JoinSeed(Command, Reply),
+    AnnounceDiscovery(oneshot::Sender<()>),
     /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
@@ -400,6 +401,10 @@ impl EventLoop {
                 let ticket = self.ticket();
                 self.tickets.insert(ticket, reply);
                 self.core.join_seed(self.now, ticket, command, &mut self.out);
+            }
+            LoopRequest::AnnounceDiscovery(reply) => {
+                self.core.announce_discovery(self.now, &mut self.out);
+                _ = reply.send(());
             }
             LoopRequest::CancelJoin(address, reply) => {
                 _ = reply.send(self.core.cancel_join(self.now, &address, &mut self.out));

@@ -37,10 +37,12 @@ pub(crate) struct Started {
 }
 
 /// Binds the listeners, reads the stored membership and spawns the event loop. `manager` may return
-/// a replacement for the configured manager; `built_in` is true if it does not.
+/// a replacement for the configured manager; `built_in` is true if it does not. `has_discovery` says
+/// that the caller is about to begin one.
 pub(crate) async fn start(
     settings: Settings,
     built_in: bool,
+    has_discovery: bool,
     manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
 ) -> Result<Started, StartError> {
     settings.validate()?;
@@ -86,6 +88,10 @@ pub(crate) async fn start(
     if let Some(encryption) = encryption {
         core.encrypt(encryption);
     }
+    // Race: the node may greet its stored members before the discovery's task runs.
+    if has_discovery {
+        core.announce_discovery(Instant::ZERO, &mut out);
+    }
 
     let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir };
     let (driver, requests, queues) = Driver::new(&core, prepared);
@@ -106,15 +112,19 @@ pub(crate) async fn start(
     drop(span);
 
     tracing::info!(node = %spec, "started");
+    log_warnings(&warnings, secret_error.as_ref());
+    *driver.overviews.secret_error.lock() = secret_error;
+    Ok(Started { driver, requests, events })
+}
+
+fn log_warnings(warnings: &[String], secret_error: Option<&String>) {
     for warning in warnings {
-        if secret_error.as_ref() == Some(&warning) {
+        if secret_error == Some(warning) {
             tracing::error!("{warning}");
         } else {
             tracing::warn!("{warning}");
         }
     }
-    *driver.overviews.secret_error.lock() = secret_error;
-    Ok(Started { driver, requests, events })
 }
 
 /// Returns the addresses to advertise, and those of them that come from the machine's interfaces.

@@ -44,6 +44,13 @@ impl Components {
         Ok(components)
     }
 
+    /// Whether [`Components::open`] or [`Components::join`] begins a discovery for this plan.
+    pub(crate) fn will_discover(plan: &Plan) -> bool {
+        plan.settings.driver.discovery.has_provider()
+            || Policy::is_needed_for(&plan.settings.config.manager, plan.join.len())
+            || plan.join.iter().any(is_host_name)
+    }
+
     /// Joins one entry of the `join` setting, unless the discovery of the whole list decides that. A
     /// host name may stand for several nodes, so it gets a discovery of its own.
     pub(crate) async fn join(&mut self, node: &Node, address: &Address) -> Result<(), NodeError> {
@@ -52,7 +59,7 @@ impl Components {
             let reply = node.driver.ask_loop(|reply| LoopRequest::JoinSeed(command, reply)).await;
             reply.ok_or(NodeError::Stopped)??;
         }
-        if matches!(address.host, partisan_proto::Host::Name(_)) {
+        if is_host_name(address) {
             self.names.push((address.clone(), Task::once(&node.driver, address.clone()).spawn()));
         }
         Ok(())
@@ -141,6 +148,10 @@ impl Components {
             None => "no HTTP".into(),
         }
     }
+}
+
+const fn is_host_name(address: &Address) -> bool {
+    matches!(address.host, partisan_proto::Host::Name(_))
 }
 
 async fn serve(node: &Node, options: &HttpOptions) -> Result<HttpServer, ServiceError> {

@@ -263,7 +263,7 @@ impl Service {
         settings.driver.discovery = DiscoveryConfig::default();
         let (node, events) = tokio::select! {
             biased;
-            started = Node::start_with_events(settings) => started?,
+            started = Node::start_built_in(settings, Components::will_discover(&plan)) => started?,
             () = stop_signal(&mut signals) => return Err(ServiceError::Interrupted),
         };
         let starting = Some(node.delay_ready());

@@ -4,6 +4,7 @@ use alloc::sync::Arc;
 
 use super::Abort;
 use super::departure::Departure;
+use super::discovery_flag::DiscoveryFlag;
 use crate::config::{Config, Encryption};
 use crate::connections::Slot;
 use crate::connections::peers::Peers;
@@ -26,6 +27,7 @@ pub(crate) struct Identity {
     /// The TLS settings, or `None` if the driver does not support TLS.
     encryption: Option<Arc<Encryption>>,
     pub(crate) departure: Departure,
+    pub(crate) discovery: DiscoveryFlag,
 }
 
 /// The fields of this node's hello that depend on the connection.
@@ -56,7 +58,12 @@ impl HelloOptions {
 
 impl Identity {
     pub(crate) fn new(seed: &Seed) -> Self {
-        Self { nonces: Nonces::new(seed), encryption: None, departure: Departure::default() }
+        Self {
+            nonces: Nonces::new(seed),
+            encryption: None,
+            departure: Departure::default(),
+            discovery: DiscoveryFlag::default(),
+        }
     }
 
     pub(crate) fn encrypt(&mut self, encryption: Encryption) {
@@ -100,6 +107,7 @@ impl Identity {
                 | FEATURE_TIMEOUTS
                 | FEATURE_TRACES
                 | u64::from(of.dial_kind)
+                | self.discovery.features(cx)
                 | if config.on_demand.enabled { FEATURE_ON_DEMAND } else { 0 }
                 | if cx.routes.has_broadcast_batches { FEATURE_BROADCAST_BATCHES } else { 0 }
                 | if of.tls { FEATURE_TLS } else { 0 },

@@ -31,6 +31,7 @@ mod acceptor;
 pub(super) mod claims;
 mod connector;
 mod departure;
+mod discovery_flag;
 mod hello;
 
 pub(super) use self::hello::{Identity, check_hello};

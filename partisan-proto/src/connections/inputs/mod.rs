@@ -42,6 +42,9 @@ impl Connections {
             }
 
             Change::Measure { node } => liveness::measure(cx, &mut engine.table, *node),
+            Change::PeerUp { instance, .. } => {
+                self.identity.discovery.on_peer_up(cx, instance.node)
+            }
             Change::PeerDown { .. } => {
                 liveness::watch_next_peers(cx, &mut engine.table, &engine.peers);
             }
@@ -52,7 +55,6 @@ impl Connections {
 
             // These changes concern other components.
             Change::Knock { .. }
-            | Change::PeerUp { .. }
             | Change::WrongPeer { .. }
             | Change::Identified { .. }
             | Change::HeardOf { .. }

@@ -3,6 +3,7 @@
 //! A provider is any source of contacts, such as DNS or a file. The driver runs one [`Discovery`]
 //! per provider alongside the node. A `Discovery` does no I/O, so the driver must:
 //!
+//! - call [`Node::announce_discovery`](crate::Node::announce_discovery) when it creates one;
 //! - call [`Discovery::poll`] at the time given by [`Discovery::wake_at`], and perform the returned
 //!   [`Step`]s;
 //! - complete each lookup with [`Discovery::on_found`] or [`Discovery::on_failure`];
@@ -20,9 +21,10 @@
 //! a hot spot. If members advertise different addresses than the provider returns, each node has to
 //! dial each discovered address once to learn who is there.
 //!
-//! Under HyParView and SCAMP, a node joins only the first contact in that ring that it reaches,
-//! its *successor*. It joins again when its successor changes or fails, or has not been a member for
-//! an hour, which merges a split overlay.
+//! Under HyParView and SCAMP, a node joins the contacts in that ring only up to its *successor*: the
+//! first one that it reaches and that runs a discovery too. A node before 0.1.8 counts as running one.
+//! A node joins again when its successor changes or fails. It also rejoins each of these contacts that
+//! has not been a member for an hour, which merges a split overlay.
 //!
 //! Discovery stops when the node leaves its cluster, or is removed from it while it runs. A node
 //! that was removed while it was down starts over.
@@ -65,6 +67,7 @@ use alloc::vec::Vec;
 use self::contacts::{Contacts, JoinOutcome, Mode, Source};
 use crate::config::ManagerConfig;
 use crate::interface::{Answer, Command, Contact, DialError, Notification};
+use crate::types::ordered::OrderedSet;
 use crate::types::{
     CloseReason, CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeId, NodeSpec,
     Refusal,
@@ -176,6 +179,9 @@ pub struct Discovery {
     /// Whether `MemberLeft` means that the node has left the cluster. With a partial view, it may
     /// only have been evicted from the view.
     sees_all_members: bool,
+    /// The nodes that said in their last session that they run no discovery. At most twice
+    /// [`MAX_FOUND`].
+    without_discovery: OrderedSet<NodeId>,
     mode: Mode,
     source: Source,
     node: NodeId,
@@ -235,6 +241,7 @@ impl Discovery {
             next_join: 0,
             check_at: Instant::ZERO,
             sees_all_members: manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_)),
+            without_discovery: OrderedSet::new(),
             mode,
             source: Source::Provider,
             node: node.spec.id(),
@@ -427,7 +434,11 @@ impl Discovery {
     /// Notes which nodes cannot be the successor. One that a view has merely evicted still can.
     fn track_successor(&mut self, notification: &Notification) {
         let (node, is_gone) = match notification {
-            Notification::NodeUp { instance, .. } => (instance.node, false),
+            Notification::NodeUp { instance, .. } => {
+                self.without_discovery.remove(&instance.node);
+                (instance.node, false)
+            }
+            Notification::PeerWithoutDiscovery { node } => return self.on_without_discovery(*node),
             Notification::NodeDown { reason: CloseReason::NotWanted, .. } => return,
             Notification::NodeDown { instance, .. } => (instance.node, true),
             Notification::DialFailed { node: Some(node), failures: 2.., .. } => (*node, true),
@@ -435,6 +446,17 @@ impl Discovery {
         };
         // The next regular poll acts on it, so that a brief outage seldom causes a join.
         self.contacts.iter_mut().for_each(|contacts| contacts.set_gone(node, is_gone));
+    }
+
+    /// Notes any such peer, because only the next lookup or join may reveal that it is a contact.
+    fn on_without_discovery(&mut self, node: NodeId) {
+        if self.without_discovery.len() >= 2 * MAX_FOUND {
+            let listed: OrderedSet<NodeId> =
+                self.contacts.iter().flat_map(Contacts::nodes).collect();
+            self.without_discovery.retain(|node| listed.contains(node));
+        }
+        self.without_discovery.insert(node);
+        self.check_at = Instant::ZERO;
     }
 
     /// Handles another node's answer at a member's address, which outdates the last lookup.
@@ -481,7 +503,7 @@ impl Discovery {
 
     fn begin_join(&mut self, now: Instant, node: &NodeState<'_>, steps: &mut Vec<Step>) {
         let Some(contacts) = &mut self.contacts else { return };
-        contacts.compare(now, node);
+        contacts.compare(now, node, &self.without_discovery);
 
         let is_fresh = self.fresh_until.is_none_or(|until| now < until);
         if self.joins.len() < MAX_JOINS

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::process::Command;
 
+use partisan_proto::config::HyParViewConfig;
 use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Dns};
 use partisan_tokio::{
     Contact, DiscoveryConfig, HealthError, Node, NodeEvent, Notification, Settings,
@@ -60,6 +61,19 @@ async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
     for node in nodes {
         node.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn a_worker_joins_each_seed_that_joins_nobody() {
+    let mut nodes = Vec::new();
+    for name in ["worker", "a", "b", "c"] {
+        let mut settings = settings(&format!("{name}@127.0.0.1"));
+        settings.config.manager = HyParViewConfig::default().into();
+        nodes.push(Node::start(settings).await.unwrap());
+    }
+
+    let _discovery = nodes[0].discover(Vec::from_iter(nodes[1..].iter().map(contact)));
+    nodes[0].wait_until(DEADLINE, connects(4)).await.unwrap();
 }
 
 #[tokio::test]

@@ -21,6 +21,8 @@ pub(super) struct Entry {
     pub(super) is_member: bool,
     /// Whether its node has failed, stopped or left since their last session began.
     pub(super) is_gone: bool,
+    /// False if its node had said, by the last comparison, that it runs no discovery.
+    pub(super) has_discovery: bool,
 }
 
 impl Entry {
@@ -34,6 +36,7 @@ impl Entry {
             was_known: false,
             is_member: false,
             is_gone: false,
+            has_discovery: true,
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) struct Contacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     FullMesh,
-    /// Only the successor in the [`ring`] of contacts.
+    /// Only up to the successor in the [`ring`] of contacts.
     Ring,
     OtherOverlay,
 }
@@ -132,7 +132,12 @@ impl Contacts {
     }
 
     /// Updates which contacts are this node itself or one of its members, and schedules rechecks.
-    pub(super) fn compare(&mut self, now: Instant, node: &NodeState<'_>) {
+    pub(super) fn compare(
+        &mut self,
+        now: Instant,
+        node: &NodeState<'_>,
+        without_discovery: &OrderedSet<NodeId>,
+    ) {
         let specs = node.members.iter().map(|member| &*member.spec);
         let members: OrderedMap<NodeId, &NodeSpec> =
             specs.clone().map(|spec| (spec.id(), spec)).collect();
@@ -178,6 +183,7 @@ impl Contacts {
             entry.was_known |= entry.is_known();
             entry.is_member = entry.node().is_some_and(|id| members.contains_key(&id));
             entry.is_gone &= entry.node().is_some();
+            entry.has_discovery = entry.node().is_none_or(|id| !without_discovery.contains(&id));
 
             let owner = match entry.state {
                 State::ThisNode => Some(node.spec),

@@ -1,8 +1,9 @@
 //! Which contacts a node joins under HyParView and SCAMP.
 //!
 //! Each join changes the views of several nodes there, and most of the cluster is never a member.
-//! So a node walks the ring of contacts only up to the first one that it reaches, its *successor*.
-//! If all nodes do so, the joins connect them.
+//! So a node walks the ring of contacts only up to its *successor*: the first one that it reaches and
+//! that walks the ring too. It joins the contacts on the way, which have no discovery. Together, these
+//! joins connect all contacts.
 //!
 //! A node that does not find its own address among the contacts has no place in the ring. Nodes
 //! that each began at another contact could form separate cycles, so they all begin at the same one.
@@ -11,7 +12,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::{Contacts, JOIN_INTERVAL_ISOLATED, Source, State};
+use super::{Contacts, Entry, JOIN_INTERVAL_ISOLATED, Source, State};
 use crate::types::{Duration, Instant, NodeId};
 use crate::wire::StableHasher;
 
@@ -28,6 +29,11 @@ impl Contacts {
         for entry in self.all.iter_mut().filter(|entry| entry.node() == Some(node)) {
             entry.is_gone = is_gone;
         }
+    }
+
+    /// The nodes that the contacts are known to lead to.
+    pub(in super::super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.all.iter().filter_map(Entry::node)
     }
 
     /// The index at which nodes without a place begin. The lowest hash seldom changes when nodes
@@ -62,7 +68,9 @@ impl Contacts {
             let is_reached = !entry.is_gone && (entry.is_member || self.is_connected);
             match entry.state {
                 State::Unknown { failures: 0, .. } => return walk.truncate(step + 1),
-                State::Node { .. } if is_reached => return walk.truncate(step + 1),
+                State::Node { .. } if is_reached && entry.has_discovery => {
+                    return walk.truncate(step + 1);
+                }
                 // The other new nodes begin here, and older nodes no longer look the name up. Only
                 // this node can connect the two groups.
                 State::ThisNode if self.source == Source::Name => return,

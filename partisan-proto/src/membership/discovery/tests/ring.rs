@@ -29,6 +29,49 @@ fn a_node_joins_only_its_successor_and_again_after_an_hour_without_it() {
     assert_eq!(driver.next_join(3 * HOUR), None);
 }
 
+fn without_discovery(number: u16) -> Notification {
+    Notification::PeerWithoutDiscovery { node: member(number).spec.id() }
+}
+
+#[test]
+fn contacts_without_discovery_are_joined_up_to_the_first_one_that_has_it() {
+    let mut driver = connected(1..=9);
+    for number in [3, 4] {
+        driver.discovery.on_notification(&without_discovery(number));
+        assert_eq!(driver.join_reaches(number, SECOND), Some(number));
+    }
+
+    assert_eq!(driver.join_reaches(5, SECOND), Some(5));
+    assert_eq!(driver.next_join(HOUR / 2), None);
+}
+
+#[test]
+fn a_member_without_discovery_is_the_successor_only_once_it_returns_with_one() {
+    let mut driver = connected([1, 2, 3, 5]);
+    driver.set_members(&[3]);
+    assert_eq!(driver.next_join(MINUTE), None);
+
+    driver.discovery.on_notification(&without_discovery(3));
+    assert_eq!(driver.join_reaches(5, SECOND), Some(5));
+
+    driver.discovery.on_notification(&node_up());
+    driver.find([1, 2, 3, 4, 5]);
+    assert_eq!(driver.next_join(3 * HOUR), None);
+}
+
+#[test]
+fn unlisted_peers_without_discovery_are_forgotten_at_the_bound() {
+    let mut driver = connected(1..=9);
+    driver.discovery.on_notification(&without_discovery(3));
+    driver.join_reaches(3, SECOND).unwrap();
+    for number in 100..5_000 {
+        driver.discovery.on_notification(&without_discovery(number));
+        assert!(driver.discovery.without_discovery.len() <= 2 * MAX_FOUND);
+    }
+
+    assert_eq!(driver.join_reaches(4, SECOND), Some(4));
+}
+
 #[test]
 fn an_unreachable_successor_is_skipped_and_retried() {
     let mut driver = connected(1..=9);

@@ -86,6 +86,7 @@ impl Network {
             _ => self.addresses[number].to_string(),
         };
         let source = match self.plan.source {
+            _ if !self.plan.has_source(number) => String::new(),
             Source::JoinName => format!("join = ['{CLUSTER_NAME}:9000']"),
             Source::JoinList => {
                 let listed = self.listed.iter().map(|it| format!("{}:9000", self.addresses[*it]));

@@ -13,6 +13,7 @@ mod deployment;
 mod foreign_contacts;
 mod partial_views;
 mod plan;
+mod without_discovery;
 
 use std::time::Duration;
 

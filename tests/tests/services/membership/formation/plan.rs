@@ -16,6 +16,8 @@ pub(super) struct Plan {
     /// The nodes start at random times within this span.
     pub(super) spread: Duration,
     pub(super) source: Source,
+    /// Which nodes have that source. The others wait to be joined.
+    pub(super) seekers: Seekers,
     pub(super) order: Order,
     /// Whether DNS lists a node only while it runs.
     pub(super) lists_running: bool,
@@ -39,6 +41,15 @@ pub(super) enum Source {
     /// `join` has the address of each contact.
     JoinList,
     Discovery,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Seekers {
+    All,
+    /// The workers, which look up seeds that join nobody.
+    Unlisted,
+    /// The first node, as a coordinator, and every so many after it.
+    Every(usize),
 }
 
 /// The order of the records in a DNS answer.
@@ -131,7 +142,19 @@ impl Plan {
         }
         let incident = pick(random, &incidents);
         let lists_running = manager.has_partial_view() && random.one_in(2);
-        Self { manager, nodes, listed, spread, source, order, lists_running, addressing, incident }
+        let seekers = Seekers::All;
+        Self {
+            manager,
+            nodes,
+            listed,
+            spread,
+            source,
+            seekers,
+            order,
+            lists_running,
+            addressing,
+            incident,
+        }
     }
 
     /// A plain deployment, whose nodes start half a second apart on average.
@@ -142,10 +165,19 @@ impl Plan {
             listed: nodes,
             spread: SECOND * nodes as u32 / 2,
             source,
+            seekers: Seekers::All,
             order: Order::Shuffled,
             lists_running: true,
             addressing: Addressing::Plain,
             incident: Incident::None,
+        }
+    }
+
+    pub(super) const fn has_source(&self, number: usize) -> bool {
+        match self.seekers {
+            Seekers::All => true,
+            Seekers::Unlisted => number >= self.listed,
+            Seekers::Every(step) => number.is_multiple_of(step),
         }
     }
 }
