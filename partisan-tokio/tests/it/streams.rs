@@ -270,12 +270,17 @@ async fn a_sender_that_ignores_the_window_is_refused() {
 
 /// Two nodes that are a [`ROUND_TRIP`] apart, and discard all streams to their depots.
 async fn distant_depots() -> (SimulatedNetwork, Node, Node) {
+    distant_depots_with(StreamWindow::default()).await
+}
+
+async fn distant_depots_with(window: StreamWindow) -> (SimulatedNetwork, Node, Node) {
     let latency = ROUND_TRIP / 2;
     let network = SimulatedNetwork::new(1).latency(latency, latency);
     let [a, b] = ["a@127.0.0.1", "b@127.0.0.1"].map(|name| in_network(&network, settings(name)));
     let (a, b) = pair_of(a, b).await;
     for node in [&a, &b] {
         let mut listener = listen(node).await;
+        listener.set_window(window);
         tokio::spawn(async move {
             while let Some(mut reader) = listener.accept().await {
                 tokio::spawn(async move {
@@ -330,7 +335,8 @@ async fn frequent_flushes_keep_two_thirds_of_the_throughput() {
 
 #[tokio::test(start_paused = true)]
 async fn flushes_of_half_a_piece_keep_the_throughput() {
-    let (_network, a, b) = distant_depots().await;
+    // This window limits the rate, whereas a larger one exceeds what a simulated socket holds.
+    let (_network, a, b) = distant_depots_with(StreamWindow::new(256 << 10).unwrap()).await;
     let whole = upload(a.clone(), b.clone(), usize::MAX).await;
     // A piece holds only one whole chunk of this size. The first window is not merged.
     let flushed = upload(a, b, 33_000).await;
