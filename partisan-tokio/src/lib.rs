@@ -62,6 +62,7 @@
 //! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
 //! | call a server by its methods | [`interface`](behaviour::interface) |
 //! | publish to subscribers anywhere | [`Topic`] |
+//! | list all live nodes | [`Node::roster`] |
 //! | track presence | [`Group`] |
 //! | take a distributed lock or elect a leader | [`leases`] |
 //! | evolve message types across versions | [`self_describing!`] |

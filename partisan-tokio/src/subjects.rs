@@ -46,17 +46,19 @@ pub mod membership {
     //!
     //! [`Node::view`](crate::Node::view) returns the current state, and
     //! [`Node::events`](crate::Node::events) the changes. [`discovery`](crate::discovery)
-    //! finds the nodes to join.
+    //! finds the nodes to join. [`Node::roster`](crate::Node::roster) lists all live nodes.
 
     pub use partisan_proto::connections::{ConnectionInfo, PeerInfo};
     pub use partisan_proto::interface::{LaneFault, Notification};
     pub use partisan_proto::membership::{JoinInfo, Views};
+    pub use partisan_proto::processes::groups::{RosterEntry, RosterEvent};
     pub use partisan_proto::types::{
         Address, CloseReason, CommandError, Incarnation, Instance, JoinError, Member, NodeSpec, Tag,
     };
 
     pub use crate::api::broadcasts::CostOracle;
     pub use crate::api::events::{EventStream, Subscription};
+    pub use crate::api::roster::RosterEvents;
     pub use crate::driver::view::View;
     pub use crate::io::files::store::Recovered;
 

@@ -60,6 +60,9 @@ pub struct Config {
     /// node at a time. Requires `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_secret: Option<Secret>,
+    /// Whether this node is in the *roster*, the list of all live nodes, and keeps a copy of it. Off
+    /// by default. See [`Endpoint::roster`](crate::Endpoint::roster).
+    pub roster: bool,
     /// The channels. `membership` and `default` always exist, even if they are not listed.
     pub channels: Channels,
     /// How the node opens and monitors connections, and how many it allows.
@@ -88,6 +91,7 @@ impl Default for Config {
             cluster: ClusterName::new("partisan").expect("the constant name is valid"),
             secret: None,
             previous_secret: None,
+            roster: false,
             channels: Channels::default(),
             connections: ConnectionsConfig::default(),
             manager: ManagerConfig::default(),

@@ -100,6 +100,7 @@ mod output;
 mod processes;
 mod queue;
 mod requests;
+mod roster;
 mod services;
 mod sockets;
 mod store;
@@ -315,6 +316,7 @@ impl Endpoint {
         };
 
         endpoint.use_secrets();
+        endpoint.start_roster();
         endpoint.run_to_completion();
         Ok(endpoint)
     }

@@ -124,9 +124,10 @@ impl Endpoint {
         self.host.unregister_spawnable(name)
     }
 
-    /// Sets the tags that the node returns when it is queried for them.
+    /// Sets the tags that the node returns when it is queried for them, and has in each roster.
     pub fn set_tags(&mut self, tags: Tags) {
         self.host.set_tags(tags);
+        self.refresh_roster_tags();
     }
 
     /// The process host, for inspecting mailbox sizes and counters of dropped messages.

@@ -24,9 +24,9 @@ impl Endpoint {
         now: Instant,
         service: Service,
     ) -> Result<ProcessId, CommandError> {
-        // Keyed servers may have started this one already.
+        // Keyed servers or the roster may have started this one already.
         if matches!(service, Service::Groups)
-            && KeyRouter::needs_groups(self.node.config())
+            && (KeyRouter::needs_groups(self.node.config()) || self.node.config().roster)
             && let Some(server) = self.node.whereis(&service.name())
         {
             return Ok(server);

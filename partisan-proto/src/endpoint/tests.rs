@@ -576,6 +576,28 @@ fn discovery_joins_each_listed_node_that_has_none_under_a_partial_view() {
 }
 
 #[test]
+fn the_roster_reports_a_join_new_tags_and_a_graceful_shutdown() {
+    use crate::services::groups::RosterEvent::{Joined, Left, Updated};
+
+    let mut net = cluster(2, |_, options| options.config.roster = true);
+    let now = net.now();
+    let mut listener = net[0].roster_events(now).unwrap();
+    net.run_for(SECOND);
+
+    let tags = crate::node::built_in::tags(["db".parse().unwrap()]).unwrap();
+    net[1].set_tags(tags.clone());
+    net.run_for(SECOND);
+    let now = net.now();
+    let other = net[1].id();
+    net[1].stop(now);
+    net.run_for(SECOND);
+
+    let events = core::iter::from_fn(|| net[0].take_event(&mut listener)).map(Result::unwrap);
+    let events = Vec::from_iter(events.filter(|event| event.entry().id() == other));
+    assert!(matches!(&events[..], [Joined(_), Updated(_), Left(it)] if it.tags() == &tags[..]));
+}
+
+#[test]
 fn a_drained_subscription_is_notified_of_the_next_broadcast() {
     let mut net = cluster(2, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());

@@ -311,6 +311,8 @@ pub enum ReachNews {
     OnDemand,
     /// The overlay is not a full mesh. Sent once, like `NeighborsChange`.
     NoMesh,
+    /// The roster is on. Sent once, like `NeighborsChange`.
+    Roster,
     /// This node has a session on demand with that node. Sent to keyed-server routers during a
     /// handoff.
     Session(NodeId),

@@ -5,8 +5,8 @@
 //!    [`Command::HandOver`] completes here, and [`Stop`](crate::processes::host::Stop) performs the
 //!    rest of a graceful shutdown.
 //! 2. Lease holders are asked to exit, and are killed after the process grace period. The lease
-//!    server grants no new leases. The routers wait until their peers know that the node is
-//!    leaving.
+//!    server grants no new leases. The node withdraws from the roster. The routers wait until their
+//!    peers know that the node is leaving.
 //! 3. The lease server returns the votes, and queued replies are flushed.
 //! 4. The node leaves the cluster, and its routers may acquire shards again.
 //!
@@ -91,7 +91,7 @@ impl Parts<'_> {
         let has_peers = cx.routes.peers().next().is_some();
         let has_servers = || {
             let with_leases = true;
-            !self.servers(with_leases).is_empty()
+            !self.servers(cx, with_leases).is_empty()
         };
         // A handover is needed only if there are servers to hand over and peers to take them.
         // Its last phase also sends the casts that wait for a session.
@@ -219,7 +219,7 @@ impl Parts<'_> {
         let birth = self.optional.birth();
         let with_leases = notice != Notice::HandOver;
 
-        for process in self.servers(with_leases) {
+        for process in self.servers(cx, with_leases) {
             // Before a handover, report the open sessions on demand to the server.
             if notice == Notice::HandOver {
                 let sessions = cx.routes.on_demand().map(|it| ReachNews::Session(it.instance.node));
@@ -232,18 +232,21 @@ impl Parts<'_> {
         // The routers must confirm every notice except the last one.
         if notice != Notice::Left {
             let with_leases = false;
-            let routers = self.servers(with_leases).into_iter().collect();
+            let routers = self.servers(cx, with_leases).into_iter().collect();
             self.optional.get_or_create(cx).departure.unconfirmed = routers;
         }
     }
 
-    /// Returns the servers that hand over shards, and also the lease server if `with_leases` is
-    /// set.
-    fn servers(&self, with_leases: bool) -> Vec<Serial> {
+    /// Returns the servers that hand over shards, and if `with_leases` is set also the lease
+    /// server and the one that keeps the roster.
+    fn servers(&self, cx: &Context<'_>, with_leases: bool) -> Vec<Serial> {
         let names = self.optional.get().into_iter().flat_map(|parts| parts.processes.names());
         let is_selected = |name: &str| {
-            Declaration::of_server(name)
-                .is_some_and(|service| service.hands_over || with_leases && service.receives_votes)
+            Declaration::of_server(name).is_some_and(|service| {
+                let follows_leave =
+                    service.receives_votes || service.keeps_roster && cx.config.roster;
+                service.hands_over || with_leases && follows_leave
+            })
         };
         names.filter(|(name, _)| is_selected(name.as_str())).map(|(_, process)| process).collect()
     }

@@ -108,6 +108,9 @@ pub enum GroupError {
     /// The total size of the local members' values exceeds the limit.
     #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
     ValuesFull,
+    /// The node has the setting `config.roster` off.
+    #[error("{}", ServiceError::RosterOff)]
+    RosterOff,
 }
 
 /// # Groups, and names for the whole cluster
@@ -238,7 +241,7 @@ impl Node {
         }
     }
 
-    async fn call_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
+    pub(super) async fn call_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
         self.ask(request).await?.map_err(to_group_error)
     }
 }
@@ -465,12 +468,13 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
     }
 }
 
-fn to_group_error(error: ServiceError) -> GroupError {
+pub(super) fn to_group_error(error: ServiceError) -> GroupError {
     match error {
         ServiceError::NotHere(process) => GroupError::NotHere(process),
         ServiceError::Taken(holder) => GroupError::Taken(holder),
         ServiceError::Full => GroupError::Full,
         ServiceError::Value(error) => error.into(),
+        ServiceError::RosterOff => GroupError::RosterOff,
         ServiceError::ValuesFull => GroupError::ValuesFull,
         error => of_call(error).into(),
     }

@@ -14,6 +14,7 @@ pub(crate) mod leases;
 
 pub(crate) mod groups;
 pub(crate) mod pubsub;
+pub(crate) mod roster;
 
 pub mod behaviour;
 

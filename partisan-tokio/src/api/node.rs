@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// A handle that does not keep the node running.
-    pub(super) fn for_service(&self) -> Self {
+    pub(crate) fn for_service(&self) -> Self {
         Self { requests: Requests::of_service((**self.requests).clone()), ..self.clone() }
     }
 

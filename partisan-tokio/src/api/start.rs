@@ -88,6 +88,8 @@ impl Node {
             start(settings, built_in, has_discovery, manager).await?;
         let node = Self::new(driver, requests);
         node.driver.machine.on_start(WeakNode(Arc::downgrade(&node.driver)));
+        // If this fails, the first use of the roster tries again and reports the error.
+        _ = node.start_roster().await;
 
         for discovery in node.discover_all(&discovery)? {
             discovery.detach();

@@ -168,6 +168,10 @@ fn node(sample: &Sample) -> Vec<Metric> {
         ),
     ];
 
+    if let Some(nodes) = sample.roster_nodes {
+        all.push(Metric::gauge("roster_nodes", "Live nodes in the roster.", nodes as f64));
+    }
+
     // These values are missing if the event loop did not respond.
     if let Some(status) = &sample.status {
         let (outgoing, incoming) = status.calls;

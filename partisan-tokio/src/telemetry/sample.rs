@@ -47,6 +47,8 @@ pub(crate) struct Sample {
     /// Whether a [`ReadyGuard`](crate::ReadyGuard) exists.
     pub(crate) is_starting: bool,
     pub(crate) certificate: Option<CertificateStatus>,
+    /// `None` if the roster is off.
+    pub(crate) roster_nodes: Option<usize>,
 }
 
 /// Another node, as this one sees it.
@@ -121,6 +123,7 @@ impl Sample {
             not_stored: driver.counters.persist_failures.last.lock().clone(),
             is_starting,
             certificate: node.certificate(),
+            roster_nodes: driver.services.groups.get().and_then(|it| it.read().roster_len()),
             view,
             config,
         }

@@ -51,6 +51,8 @@ pub(crate) struct Declaration {
     pub(crate) eviction_reason: Option<&'static str>,
     /// Whether the server must hand its work over to other nodes before this one leaves or stops.
     pub(crate) hands_over: bool,
+    /// Whether the server keeps the roster, if that is on. It must then learn of a leave in time.
+    pub(crate) keeps_roster: bool,
     /// Whether the node delivers the votes of its peers to this server.
     pub(crate) receives_votes: bool,
     /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions
@@ -75,6 +77,7 @@ impl Declaration {
             is_internal_timer: |_| false,
             eviction_reason: None,
             hands_over: false,
+            keeps_roster: false,
             receives_votes: false,
             needs_sessions_on_demand: false,
         }

@@ -77,6 +77,7 @@ pub(crate) mod groups {
         control_handlers: HANDLERS,
         is_application_message: is_offer,
         eviction_reason: Some(NAME_LOST),
+        keeps_roster: true,
         ..Declaration::new(ServerName::Exact(GROUP_SERVER))
     };
 

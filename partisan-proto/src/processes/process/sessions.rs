@@ -181,6 +181,7 @@ impl Processes {
             (has_changing_neighbors, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
+            (cx.config.roster, ReachNews::Roster),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
         ] {
             if applies && self.is_of_library(serial) {

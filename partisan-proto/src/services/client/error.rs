@@ -39,6 +39,9 @@ pub enum ServiceError {
     /// The values of the local members would exceed their total size limit.
     #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
     ValuesFull,
+    /// The node has [`Config::roster`](crate::Config::roster) off.
+    #[error("the roster is off; set `config.roster = true` on each node that it should list")]
+    RosterOff,
     /// A request about a topic was refused.
     #[error(transparent)]
     Topic(#[from] TopicRefusal),

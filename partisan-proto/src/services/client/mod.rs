@@ -29,6 +29,7 @@ mod groups;
 mod keyed;
 mod leases;
 mod request;
+mod roster;
 mod source;
 mod topics;
 #[cfg(all(feature = "cbor", feature = "std"))]

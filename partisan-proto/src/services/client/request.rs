@@ -1,5 +1,6 @@
 //! A sans-IO request to a local service: it encodes the calls to make, and decodes their answers.
 
+use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
@@ -8,7 +9,8 @@ use super::groups::pick_among;
 use super::{Lease, ServiceError};
 use crate::processes::behaviour::{Protocol, ServerRef};
 use crate::services::groups::{
-    GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest,
+    GroupCall, GroupReply, GroupServer, MemberProtocol, MemberReply, MemberRequest, RosterCall,
+    RosterEntry,
 };
 use crate::services::keyed::KeyedError;
 use crate::services::leases::{HolderCall, LeaseCall, LeaseReply, LeaseServer};
@@ -52,6 +54,7 @@ pub(super) enum Call {
     /// Looks up a name before registering it, for cancel safety. A server that is still syncing with its
     /// peers defers calls. If the request is canceled meanwhile, only this harmless lookup runs later.
     BeforeRegister(ProcessName, ProcessId),
+    Roster(RosterCall),
     Topic(TopicCall, ChannelId),
     Lease(LeaseCall),
     /// Acquires or refreshes this lease.
@@ -67,6 +70,7 @@ pub(super) enum Call {
 pub(super) enum Reply {
     Group(GroupReply),
     Member(MemberReply),
+    Roster(Vec<RosterEntry>),
     Topic(TopicReply),
     Lease(LeaseReply),
     /// The fencing token, or `None` if none could be obtained.
@@ -155,7 +159,9 @@ impl<T> Request<T> {
     /// they need options.
     pub(crate) const fn services(&self) -> &'static [Service] {
         match self.call {
-            Ok(Call::Group(_) | Call::Member(_) | Call::BeforeRegister(..)) => &[Service::Groups],
+            Ok(Call::Group(_) | Call::Member(_) | Call::BeforeRegister(..) | Call::Roster(_)) => {
+                &[Service::Groups]
+            }
             Ok(Call::Topic(..)) => &[Service::Groups, Service::Topics],
             _ => &[],
         }
@@ -232,6 +238,7 @@ impl Call {
             }
             Self::PickAmong(group, _) => groups(&GroupCall::Processes(group.clone())),
             Self::BeforeRegister(name, _) => groups(&GroupCall::Whereis(name.clone())),
+            Self::Roster(call) => (GroupServer::on(me).target().clone(), call.write()),
             Self::Topic(call, _) => to(&TopicServer::on(me), call),
             Self::Lease(call) => to(&LeaseServer::on(me), call),
             Self::Hold(lease) => HolderCall::Hold(lease.bid.clone()).write(me),
@@ -253,6 +260,7 @@ impl Call {
                 read_whole(&answer).map(Reply::Group)
             }
             Self::Member(_) => read_whole(&answer).map(Reply::Member),
+            Self::Roster(_) => read_whole(&answer).map(Reply::Roster),
             Self::Topic(..) => read_whole(&answer).map(Reply::Topic),
             Self::Lease(_) | Self::Hold(_) => read_whole(&answer).map(Reply::Lease),
             Self::Fence(..) => read_whole(&answer).map(Reply::Fence),

@@ -3,7 +3,7 @@
 use core::fmt;
 
 use super::request::{Call, done};
-use super::{Group, Request, ServiceError};
+use super::{Group, Request, ServiceError, roster};
 use crate::services::topics::{REQUEST_PATIENCE, TopicCall, TopicName, WhenFull};
 use crate::types::{ChannelId, ProcessId};
 
@@ -24,6 +24,7 @@ pub(super) enum Origin {
     Topic(TopicName, WhenFull),
     Changes(Group),
     Messages(Group),
+    Roster { with_entries: bool },
 }
 
 impl<E> Source<E> {
@@ -36,6 +37,7 @@ impl<E> Source<E> {
             }
             Origin::Changes(group) => group.follow(process),
             Origin::Messages(group) => group.join(process),
+            Origin::Roster { with_entries } => roster::follow(process, *with_entries),
         }
     }
 

@@ -75,6 +75,7 @@ impl GroupServer {
         self.refresh_heartbeats(cx);
         self.connected.insert(node, cx.now() + cx.rtt().scale(SETTLE_TIME));
         self.probes.on_heard(node);
+        self.on_peer_for_roster();
 
         match self.records.state(node) {
             // The scheduled greeting will reach this peer too.
@@ -235,6 +236,11 @@ impl GroupServer {
             if !is_solicited && self.connected.contains_key(&from) {
                 self.schedule(cx, GREET_DELAY, Task::Greet);
             }
+        }
+        // A peer invites only once, and cannot know whether it was heard. A heartbeat makes it fetch
+        // this node's record, which it would otherwise lack until the next anti-entropy round.
+        if self.connected.contains_key(&from) && !self.is_scheduled(Task::Greet) {
+            self.send_heartbeat(cx, from);
         }
 
         if let [state] = known {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::messages::{MemberMessage, NodeValues};
 use super::records::Outcome;
+use super::roster::ROSTER_GROUP;
 use super::suspicion::Cause;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
 use crate::interface::{Broadcast, Dissemination};
@@ -40,6 +41,10 @@ pub(super) enum Task {
     CatchUp,
     /// Stop holding back reads for the initial synchronization.
     EndFetching,
+    /// Stop holding back the first reads of the roster.
+    EndRosterWait,
+    /// Stop waiting for the farewell of a restarted node's earlier run.
+    ListRestart(NodeId),
     /// Request the changes and values that broadcasts have missed.
     Repair,
     /// Broadcast this node's whole record.
@@ -97,6 +102,12 @@ impl GroupServer {
             Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Dissemination::Thorough),
             Task::CatchUp => self.poll_peers(cx),
             Task::EndFetching => self.first_reads.on_timeout(),
+            Task::EndRosterWait => self.end_roster_wait(cx),
+            Task::ListRestart(node) => {
+                if let Some(roster) = &mut self.roster {
+                    roster.on_restart_timeout(node);
+                }
+            }
             Task::Repair => self.repair(cx, None),
             Task::Greet => self.greet(cx),
             Task::RepeatSearch => self.repeat_search(cx),
@@ -236,6 +247,9 @@ impl GroupServer {
             return false;
         }
 
+        let left = self.records.end_if_left(cx.now(), &state);
+        self.propagate(cx, left);
+
         let version = |known: Option<RecordState>| known.map(|it| (it.server, it.version));
         let before = version(self.records.state(state.node));
         let Outcome { changes, is_behind } = self.records.apply(cx.now(), part);
@@ -266,7 +280,12 @@ impl GroupServer {
     pub(super) fn apply_values(&mut self, values: NodeValues) -> bool {
         let is_remote = Some(values.node) != self.node;
         let changed = is_remote.then(|| self.values.apply(&self.records, values)).flatten();
-        changed.iter().flatten().for_each(|member| self.followers.on_new_value(member));
+        for member @ (group, process) in changed.iter().flatten() {
+            match &mut self.roster {
+                Some(roster) if group.as_str() == ROSTER_GROUP => roster.on_change(process.node),
+                _ => self.followers.on_new_value(member),
+            }
+        }
         changed.is_some()
     }
 
@@ -285,6 +304,7 @@ impl GroupServer {
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
+        self.fetch_tags(cx);
         self.raise_heartbeat(cx);
         let left = self.records.expire(cx.now(), me);
         self.propagate(cx, left);

@@ -180,6 +180,10 @@ impl Value {
         read_whole(&self.0)
     }
 
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

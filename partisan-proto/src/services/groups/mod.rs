@@ -83,6 +83,9 @@
 //! [`MemberChange`]. Presence, cheap reads and group messages use a [`MemberRequest`] to
 //! [`GroupServer::members_on`].
 //!
+//! **The roster.** With [`Config::roster`](crate::Config::roster), the server also lists all live nodes
+//! that have it on: see [`RosterEntry`] and [`Endpoint::roster`](crate::Endpoint::roster).
+//!
 //! **Mixed clusters.** Nodes of 0.1.1 share members and names, but no values, and each of their
 //! members needs its own copy of a group message. Nodes before 0.1.3 do not keep the library's
 //! names apart. They also broadcast whenever a session begins or ends, and fetch missing changes
@@ -125,6 +128,7 @@ mod probes;
 mod reading;
 mod records;
 mod repair;
+mod roster;
 mod sending;
 mod server;
 mod suspicion;
@@ -138,6 +142,8 @@ pub use members::{
     MemberRequest, Value, ValueError,
 };
 pub(super) use messages::meaning;
+pub(super) use roster::RosterCall;
+pub use roster::{RosterEntry, RosterEvent};
 pub use sending::{MAX_COURIERS, SendOutcome};
 pub use server::GroupServer;
 
@@ -164,7 +170,8 @@ use crate::types::{Incarnation, NodeId, ProcessId, ProcessName, Serial};
 const TOPIC_GROUP: &str = "partisan.topics";
 
 /// Keeps the application's groups apart from the library's.
-const GROUP_NAMES: Namespace = Namespace::reserving(|name| name == TOPIC_GROUP);
+const GROUP_NAMES: Namespace =
+    Namespace::reserving(|name| name == TOPIC_GROUP || name == roster::ROSTER_GROUP);
 /// Keeps the application's cluster names apart from the library's.
 const CLUSTER_NAMES: Namespace = Namespace::reserving(messages::is_announcement);
 

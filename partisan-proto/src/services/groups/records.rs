@@ -49,6 +49,9 @@ struct Record {
     is_dead: bool,
     /// Whether other servers must verify that death before they believe it.
     is_unconfirmed: bool,
+    /// Whether the node has stopped or left on purpose since its last heartbeat. This is known only
+    /// for nodes in the roster.
+    has_left: bool,
 }
 
 /// A process joined or left.
@@ -77,6 +80,7 @@ impl Record {
             heartbeat_at: now,
             is_dead: false,
             is_unconfirmed: false,
+            has_left: false,
         }
     }
 
@@ -190,6 +194,7 @@ impl Records {
             record.state.beat = state.beat;
             record.heartbeat_at = now;
             record.is_dead = false;
+            record.has_left = false;
         }
         // Without a higher heartbeat, this part was still in flight when the node was declared
         // dead.
@@ -258,6 +263,7 @@ impl Records {
                 record.heartbeat_at = now;
             }
             record.is_unconfirmed = false;
+            record.has_left |= is_farewell(lost);
         }
         left
     }
@@ -276,6 +282,37 @@ impl Records {
         }
     }
 
+    /// Makes the death of the server in this state a [farewell], unless it proves to be alive.
+    pub(super) fn mark_left(&mut self, state: &RecordState) {
+        if let Some(record) = self.by_node.get_mut(&state.node) {
+            record.has_left |=
+                record.state.server == state.server && record.state.beat <= state.beat;
+        }
+    }
+
+    /// Ends a run that has said farewell, if `next` is from a later one. Returns the resulting leaves.
+    pub(super) fn end_if_left(&mut self, now: Instant, next: &RecordState) -> Vec<Change> {
+        let record = self.by_node.get(&next.node).filter(|it| it.has_left);
+        match record.map(|it| it.state).filter(|state| state.server < next.server) {
+            Some(state) => self.mark_dead(now, &state),
+            None => Vec::new(),
+        }
+    }
+
+    /// The notice of a node's death at this state.
+    pub(super) fn notice(&self, state: RecordState) -> RecordState {
+        let has_left = self.by_node.get(&state.node).is_some_and(|record| record.has_left);
+        if has_left { farewell(state) } else { state }
+    }
+
+    /// Whether a group server that has just lost a membership has given it up itself.
+    pub(super) fn has_ended_gracefully(&self, server: ProcessId) -> bool {
+        self.by_node.get(&server.node).is_some_and(|record| {
+            let ServerRun { birth, serial, .. } = record.state.server;
+            (birth, serial) == (server.birth, server.serial) && (!record.is_dead || record.has_left)
+        })
+    }
+
     /// The live nodes whose heartbeats have stood still for a third of [`MAX_SILENCE`].
     pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = NodeId> {
         let live = self.by_node.values().filter(|record| !record.is_dead);
@@ -287,8 +324,11 @@ impl Records {
     pub(super) fn dead_among(&self, theirs: &[RecordState]) -> Vec<RecordState> {
         let lost = theirs.iter().filter_map(|known| {
             let record = self.by_node.get(&known.node).filter(|record| record.is_dead)?;
-            let notice =
-                if record.is_unconfirmed { unconfirmed(record.state) } else { record.state };
+            let notice = if record.is_unconfirmed {
+                unconfirmed(record.state)
+            } else {
+                self.notice(record.state)
+            };
             is_no_fresher(known, &record.state).then_some(notice)
         });
         lost.collect()
@@ -496,6 +536,16 @@ impl Records {
 /// A death notice that only raises a suspicion. Heartbeats begin at one, so no release believes it.
 pub(super) const fn unconfirmed(state: RecordState) -> RecordState {
     RecordState { beat: 0, ..state }
+}
+
+/// A death notice that says that the node has stopped or left on purpose. Earlier releases ignore the
+/// version in a notice about another node.
+pub(super) const fn farewell(state: RecordState) -> RecordState {
+    RecordState { version: u64::MAX, ..state }
+}
+
+pub(super) const fn is_farewell(notice: &RecordState) -> bool {
+    notice.version == u64::MAX
 }
 
 /// Whether `state` has neither a newer server nor a higher heartbeat than `than`.

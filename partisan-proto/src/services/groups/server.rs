@@ -5,6 +5,7 @@
 //! updates with the members' values. A *forwarder* fans a group's messages out to the members on
 //! its node.
 
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -22,8 +23,9 @@ use super::messages::{
 };
 use super::probes::Probes;
 use super::reading::Sizes;
-use super::records::{Change, Records};
+use super::records::{Change, Records, farewell};
 use super::repair::Gaps;
+use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
 use super::suspicion::Suspicions;
 use super::values::{Member, Values};
@@ -87,6 +89,8 @@ pub struct GroupServer {
     pub(super) gaps: Gaps,
     pub(super) first_reads: FirstReads,
     enlisted: Enlisted,
+    /// `None` unless the roster is on.
+    pub(super) roster: Option<Box<Roster>>,
 }
 
 /// A process of this node that uses groups.
@@ -96,6 +100,7 @@ struct Local {
     joined: OrderedSet<Place>,
     watches: OrderedSet<ProcessName>,
     follows: OrderedSet<ProcessName>,
+    follows_roster: bool,
 }
 
 impl GroupServer {
@@ -313,6 +318,9 @@ impl GroupServer {
             self.enlisted.on_change(&change);
             let Change { place, process, joined } = change;
             match &place {
+                Place::Group(group) if group.as_str() == ROSTER_GROUP => {
+                    self.on_roster_member(cx, process, joined);
+                }
                 Place::Group(group) => self.on_member(cx, group, process, joined),
                 Place::Name(name) => {
                     self.sizes.on_name(name, process, joined);
@@ -389,10 +397,17 @@ impl GroupServer {
         })
     }
 
+    pub(super) fn add_roster_follower(&mut self, cx: &mut ActorContext<'_>, process: ProcessId) {
+        self.local(cx, process).follows_roster = true;
+    }
+
     /// Forgets a process that no longer uses groups.
     fn release(&mut self, cx: &mut ActorContext<'_>, serial: Serial) {
         let idle = |local: &&Local| {
-            local.joined.is_empty() && local.watches.is_empty() && local.follows.is_empty()
+            local.joined.is_empty()
+                && local.watches.is_empty()
+                && local.follows.is_empty()
+                && !local.follows_roster
         };
         if let Some(monitor) = self.local.get(&serial).filter(idle).map(|local| local.monitor) {
             cx.demonitor(monitor);
@@ -504,6 +519,9 @@ impl GroupServer {
         for group in local.follows {
             self.followers.remove(&(group, serial));
         }
+        if let Some(roster) = &mut self.roster {
+            roster.unfollow(serial);
+        }
 
         self.entries -= local.joined.len();
         let process = ProcessId { serial, ..cx.me() };
@@ -519,6 +537,18 @@ impl GroupServer {
         self.resume_senders(cx);
         self.enlisted.flush(cx);
         self.followers.flush(cx, &self.records, &self.values);
+        self.flush_roster(cx);
+    }
+
+    fn on_reach(&mut self, cx: &mut ActorContext<'_>, news: ReachNews) {
+        match news {
+            ReachNews::NeighborsChange => self.has_neighbor_churn = true,
+            ReachNews::NoMesh => self.is_partial = true,
+            ReachNews::Roster => self.begin_roster(cx),
+            ReachNews::StarServer(node) => self.on_star_server(cx, node),
+            ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
+            _ => {}
+        }
     }
 }
 
@@ -588,6 +618,9 @@ impl GenServer for GroupServer {
             self.on_member_request(cx, request.into_wire(), Caller::new(from));
             return true;
         }
+        if self.on_roster_call(cx, call, from) {
+            return true;
+        }
 
         ReceiverPoll::answer(cx, call, from, |group, process| {
             let joined = self.local.get(&process).map(|local| &local.joined);
@@ -619,7 +652,8 @@ impl GenServer for GroupServer {
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.forwarders.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
-            self.broadcast(cx, &GroupNews::Lost(state), Dissemination::Usual);
+            let notice = if self.roster.is_some() { farewell(state) } else { state };
+            self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);
         }
     }
 
@@ -627,6 +661,9 @@ impl GenServer for GroupServer {
         match info {
             Info::Signal(Signal::Timer { number, .. }) => {
                 self.followers.on_timer(number);
+                if let Some(roster) = &mut self.roster {
+                    roster.on_timer(number);
+                }
                 if let Some(task) = self.timers.remove(&number) {
                     self.on_timer(cx, task);
                 }
@@ -645,19 +682,12 @@ impl GenServer for GroupServer {
                     catch_up.on_members(members.len());
                 }
                 self.discovery.members = members;
+                self.on_members_for_roster(cx);
                 cx.await_members(Some(version));
             }
 
-            Info::Signal(Signal::Reach(ReachNews::NeighborsChange)) => {
-                self.has_neighbor_churn = true
-            }
-            Info::Signal(Signal::Reach(ReachNews::NoMesh)) => self.is_partial = true,
-            Info::Signal(Signal::Reach(ReachNews::StarServer(node))) => {
-                self.on_star_server(cx, node)
-            }
-            Info::Signal(Signal::Reach(ReachNews::Unreachable(node))) => {
-                self.on_unreachable(cx, node)
-            }
+            Info::Signal(Signal::Answer { number, result }) => self.on_tags(cx, number, result),
+            Info::Signal(Signal::Reach(news)) => self.on_reach(cx, news),
             Info::Signal(Signal::NodeUp { instance, .. }) => self.on_node_up(cx, instance.node),
             Info::Signal(Signal::NodeDown { instance, reason }) => {
                 self.on_node_down(cx, instance.node, reason);
@@ -666,10 +696,11 @@ impl GenServer for GroupServer {
             Info::Message { from, channel, payload } => {
                 if let Some(news) = MemberMessage::read(&payload) {
                     self.on_member_message(cx, from, channel, news);
-                } else if from == cx.me().node
-                    && let Some((server, place)) = read_enlistment(cx.me(), &payload)
-                {
-                    self.add_member(cx, place, server);
+                } else if from == cx.me().node {
+                    match read_enlistment(cx.me(), &payload) {
+                        Some((server, place)) => self.add_member(cx, place, server),
+                        None => self.on_roster_message(cx, &payload),
+                    }
                 }
             }
             Info::Signal(_) => {}

@@ -33,7 +33,7 @@ use alloc::vec::Vec;
 
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
-use super::records::{is_no_fresher, unconfirmed};
+use super::records::{is_farewell, is_no_fresher, unconfirmed};
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Dissemination;
 use crate::processes::ActorContext;
@@ -134,6 +134,14 @@ impl GroupServer {
         self.digests.servers.remove(&node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
+        }
+
+        let is_deliberate =
+            matches!(reason, CloseReason::Left | CloseReason::Removed | CloseReason::Stopped);
+        if let Some(state) = self.records.state(node).filter(|_| is_deliberate)
+            && self.is_in_roster(node)
+        {
+            self.records.mark_left(&state);
         }
 
         // Another server's death notice may have arrived just before the session ended. It was
@@ -325,15 +333,25 @@ impl GroupServer {
         } else {
             // If another server has declared the death, its broadcast has just repaired the tree.
             let spread = if is_first { Dissemination::Usual } else { Dissemination::Unannounced };
-            self.broadcast(cx, &GroupNews::Lost(state), spread);
+            self.broadcast(cx, &GroupNews::Lost(self.records.notice(state)), spread);
         }
     }
 
     /// Handles another server's declaration that a node is dead.
     pub(super) fn on_death_notice(&mut self, cx: &mut ActorContext<'_>, lost: RecordState) {
         let node = lost.node;
+        // The notice may be deferred, and the node may restart before it takes effect.
+        if is_farewell(&lost) && node != cx.me().node {
+            self.records.mark_left(&lost);
+            if let Some(roster) = &mut self.roster {
+                roster.on_farewell(lost);
+            }
+        }
+
         if node == cx.me().node {
-            self.on_own_state(cx, &lost);
+            // The version in a farewell is none that this server has to supersede.
+            let version = if is_farewell(&lost) { 0 } else { lost.version };
+            self.on_own_state(cx, &RecordState { version, ..lost });
             if self.records.state(node).is_some_and(|own| own.server == lost.server) {
                 // The notice is about this very run, so others have dropped its record. Send it
                 // again.
@@ -418,7 +436,7 @@ fn stagger(cx: &ActorContext<'_>, node: NodeId, servers: usize) -> Duration {
 }
 
 /// How long a former neighbor has to refute a suspicion.
-fn suspicion_timeout(cx: &ActorContext<'_>) -> Duration {
+pub(super) fn suspicion_timeout(cx: &ActorContext<'_>) -> Duration {
     cx.rtt().overlay(LAST_CHALLENGE_DELAY) + cx.rtt().overlay(CHALLENGE_TIMEOUT)
 }
 

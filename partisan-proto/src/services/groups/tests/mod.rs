@@ -276,6 +276,30 @@ fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
 }
 
 #[test]
+fn a_peer_whose_invitation_causes_no_greeting_gets_a_heartbeat() {
+    let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
+    connect(&mut server, 8);
+    connect(&mut server, 9);
+    let mut invite = |node, after| {
+        (0..after).for_each(|_| server.advance(Duration::from_millis(100)));
+        server.take_effects();
+        let from = NodeId::from_u64(node);
+        let known = known(&records(node));
+        server.message(GroupNews::Compare { from, known, all: false, mutual: true }.write());
+        server.run();
+
+        let own = server.actor().engine().server().records.state(server.me().node).unwrap();
+        let heartbeat = GroupNews::Record(RecordPart::empty(own)).write();
+        let is_heartbeat = |it: &Effect| matches!(it, Effect::Send(it) if it.payload == heartbeat);
+        server.take_effects().iter().any(is_heartbeat)
+    };
+
+    // The first invitation counts as the answer to a search, and the second comes too soon after it.
+    assert!(invite(8, 70) && invite(9, 3));
+    assert!(!invite(9, 10), "the greeting reaches this peer");
+}
+
+#[test]
 fn changes_at_the_same_time_are_broadcast_together() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();

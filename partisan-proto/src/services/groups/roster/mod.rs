@@ -1,0 +1,366 @@
+//! The roster: all live nodes that have [`Config::roster`](crate::Config::roster) on, with their tags.
+//!
+//! It has no protocol or failure detector of its own. Each such node's group server joins a hidden
+//! group, with the node's name, addresses and tags as its presence value. So servers of all releases
+//! since 0.1.3 replicate the entries, and [suspicion](super::suspicion) removes those of dead nodes.
+//!
+//! A node has *left* if its server has left that group, which it does before the node leaves its
+//! cluster, or if the notice of its death is a [farewell](super::records::farewell). Otherwise it has
+//! *failed*. After a quick restart, the new run's record can overtake that farewell, so the old entry
+//! then stays for as long as a suspicion lasts.
+
+mod entry;
+mod list;
+#[cfg(test)]
+mod tests;
+
+pub use self::entry::{RosterEntry, RosterEvent};
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use self::list::{Departure, List, Listed};
+use super::catch_up::catch_up_timeout;
+use super::exchange::{BATCH_DELAY, Task};
+use super::records::Change;
+use super::suspicion::suspicion_timeout;
+use super::{GroupServer, MAX_WAITING, Place, RecordState};
+use crate::interface::Server;
+use crate::interface::marked::Mark;
+use crate::node::built_in::{TAGS, Tags};
+use crate::processes::behaviour::{Caller, Never, Protocol, ServerRef};
+use crate::processes::host::Notice;
+use crate::processes::retry::Retry;
+use crate::processes::{ActorContext, Offer};
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{
+    CallError, ChannelId, NodeId, NodeSpec, ProcessId, ProcessName, ReplyTo, Serial, read_whole,
+};
+
+/// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
+pub(super) const ROSTER_GROUP: &str = "partisan.roster.9dc4e7b1";
+/// The first byte of a [`RosterCall`]. No other call to a group server begins with it.
+const CALL_MARK: u8 = 0x48;
+/// Marks the message that says that the node's tags have changed. It never leaves its node.
+const TAGS_MARK: Mark = Mark::new(*b"rt");
+
+/// A request to the group server of the same node. The reply is a list of entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::services) enum RosterCall {
+    /// Get the entries. `is_seeking` says that the node has contacts, and has not reached one yet.
+    Read { is_seeking: bool },
+    /// Send each change to a process, until that ends. The reply is empty.
+    Follow { process: Serial, with_entries: bool },
+}
+
+/// The group server's part of the roster.
+#[derive(Debug, Default)]
+pub(super) struct Roster {
+    list: List,
+    /// The nodes whose member or value has changed during this input, and why each would be gone.
+    changed: OrderedMap<NodeId, Departure>,
+    /// The restarted nodes whose old entries wait for a farewell.
+    restarted: OrderedSet<NodeId>,
+    standing: Standing,
+    spec: Option<Arc<NodeSpec>>,
+    tags: Option<Tags>,
+    /// The latest call that asks this node for its tags.
+    tags_call: Option<u64>,
+    /// The reads that wait for the cluster, or `None` once that wait is over.
+    first_reads: Option<Vec<Caller<Vec<RosterEntry>>>>,
+    /// Whether one of them was made while the node was looking for its cluster.
+    is_seeking: bool,
+    /// The timer for followers whose mailboxes were full.
+    retry: Retry,
+}
+
+/// This node's place in its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Standing {
+    #[default]
+    Member,
+    Leaving,
+    /// It has left and has had no peer since, so it lists only itself.
+    Alone,
+}
+
+impl Protocol for RosterCall {
+    type Call = (u8, Self);
+    type Reply = Vec<RosterEntry>;
+    type Cast = Never;
+}
+
+impl RosterCall {
+    pub(in crate::services) fn write(self) -> Result<Bytes, postcard::Error> {
+        ServerRef::<Self>::write_call(&(CALL_MARK, self))
+    }
+
+    fn read(call: &[u8]) -> Option<Self> {
+        let (mark, call): (u8, Self) = read_whole(call).ok()?;
+        (mark == CALL_MARK).then_some(call)
+    }
+}
+
+impl Roster {
+    /// Notes that a node's member has joined, or has a new value.
+    pub(super) fn on_change(&mut self, node: NodeId) {
+        self.changed.entry(node).or_insert(Departure::Left);
+    }
+
+    /// Handles a farewell, which may be that of a listed run that has been replaced.
+    pub(super) fn on_farewell(&mut self, RecordState { node, server, .. }: RecordState) {
+        let run = ProcessId { node, birth: server.birth, serial: server.serial };
+        if self.is_listed(run) {
+            self.end_restart(node, Departure::Left);
+        }
+    }
+
+    pub(super) fn on_restart_timeout(&mut self, node: NodeId) {
+        self.end_restart(node, Departure::Failed);
+    }
+
+    pub(super) fn on_timer(&mut self, number: u64) {
+        self.retry.on_timer(number);
+    }
+
+    pub(super) fn unfollow(&mut self, process: Serial) {
+        self.list.unfollow(process);
+    }
+
+    fn end_restart(&mut self, node: NodeId, departure: Departure) {
+        if self.restarted.remove(&node) {
+            self.changed.insert(node, departure);
+        }
+    }
+
+    fn is_listed(&self, server: ProcessId) -> bool {
+        self.list.get(server.node).is_some_and(|listed| listed.server() == server)
+    }
+
+    fn has_waiting_reads(&self) -> bool {
+        self.first_reads.as_ref().is_some_and(|reads| !reads.is_empty())
+    }
+}
+
+impl GroupServer {
+    /// The message to a node's group server with which a driver says that the node's tags have
+    /// changed. If it is lost, the roster gets them at the next anti-entropy round.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tags_changed() -> Bytes {
+        TAGS_MARK.write(&())
+    }
+
+    /// The number of nodes in the roster, or `None` if that is off.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn roster_len(&self) -> Option<usize> {
+        self.roster.as_ref().map(|roster| roster.list.len())
+    }
+
+    pub(super) fn begin_roster(&mut self, cx: &mut ActorContext<'_>) {
+        if self.roster.is_none() {
+            self.roster =
+                Some(Roster { first_reads: Some(Vec::new()), ..Roster::default() }.into());
+            self.set_standing(Standing::Member);
+            self.fetch_tags(cx);
+        }
+    }
+
+    /// Asks for this node's tags, which its driver keeps.
+    pub(super) fn fetch_tags(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(roster) = &mut self.roster else { return };
+        let function = ProcessName::new(TAGS).expect("the constant name is valid");
+        let server = Server::Function(cx.me().node, function);
+        roster.tags_call = Some(cx.call(server, Bytes::new(), None));
+    }
+
+    pub(super) fn on_tags(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        call: u64,
+        answer: Result<Bytes, CallError>,
+    ) {
+        if let Some(roster) = self.roster.as_mut().filter(|it| it.tags_call == Some(call))
+            && let Some(tags) = answer.ok().and_then(|tags| read_whole(&tags).ok())
+        {
+            roster.tags = Some(tags);
+            self.publish_entry(cx);
+        }
+    }
+
+    /// Takes this node's name and addresses from the first list of members.
+    pub(super) fn on_members_for_roster(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(roster) = self.roster.as_mut().filter(|it| it.spec.is_none()) else { return };
+        let mut specs = self.discovery.members.iter().map(|member| &member.spec);
+        roster.spec = specs.find(|spec| spec.id() == cx.me().node).cloned();
+        self.publish_entry(cx);
+    }
+
+    /// Handles a message from this node, if it is about its tags or its leave.
+    pub(super) fn on_roster_message(&mut self, cx: &mut ActorContext<'_>, payload: &[u8]) {
+        let standing = match Notice::read(cx, cx.me().node, payload) {
+            Some(Notice::Leaving) => Standing::Leaving,
+            Some(Notice::Left) => Standing::Alone,
+            _ if TAGS_MARK.is_prefix_of(payload) => return self.fetch_tags(cx),
+            _ => return,
+        };
+        self.set_standing(standing);
+        self.publish_entry(cx);
+    }
+
+    pub(super) fn on_peer_for_roster(&mut self) {
+        if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
+            self.set_standing(Standing::Member);
+        }
+    }
+
+    /// Notes that a member has joined or left the hidden group.
+    pub(super) fn on_roster_member(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        server: ProcessId,
+        joined: bool,
+    ) {
+        let Some(roster) = &mut self.roster else { return };
+        let node = server.node;
+        roster.on_change(node);
+        if joined || !roster.is_listed(server) || self.records.has_ended_gracefully(server) {
+            return;
+        }
+
+        if self.records.state(node).is_some() {
+            roster.restarted.insert(node);
+            self.schedule(cx, suspicion_timeout(cx), Task::ListRestart(node));
+        } else {
+            roster.changed.insert(node, Departure::Failed);
+        }
+    }
+
+    /// Whether a node is in the hidden group. Any server knows that, also if its own roster is off.
+    pub(super) fn is_in_roster(&self, node: NodeId) -> bool {
+        self.records.on_node(&Place::Group(group()), node).next().is_some()
+    }
+
+    /// Serves a [`RosterCall`] from this node. Returns `false` for any other call.
+    pub(super) fn on_roster_call(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        call: &[u8],
+        from: ReplyTo,
+    ) -> bool {
+        let Some(call) = RosterCall::read(call).filter(|_| from.node == cx.me().node) else {
+            return false;
+        };
+        // The call can overtake the signal that says that the roster is on.
+        self.begin_roster(cx);
+        let Some(roster) = &mut self.roster else { return false };
+        let caller = Caller::new(from);
+
+        match (call, &mut roster.first_reads) {
+            (RosterCall::Read { is_seeking }, Some(reads)) if reads.len() < MAX_WAITING => {
+                reads.push(caller);
+                roster.is_seeking |= is_seeking;
+            }
+            (RosterCall::Read { .. }, _) => caller.reply(cx, &roster.list.entries()),
+            (RosterCall::Follow { process, with_entries }, _) => {
+                roster.list.follow(process, with_entries);
+                self.add_roster_follower(cx, ProcessId { serial: process, ..cx.me() });
+                caller.reply(cx, &Vec::new());
+            }
+        }
+        self.flush_roster(cx);
+        true
+    }
+
+    /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
+    pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(roster) = &mut self.roster else { return };
+        let me = cx.me();
+
+        for (node, departure) in mem::take(&mut roster.changed) {
+            let place = Place::Group(group());
+            let server = self.records.on_node(&place, node).next();
+            let new = server.filter(|_| roster.standing != Standing::Alone).and_then(|server| {
+                // A snapshot of a record drops its values, which then arrive again.
+                let old = || roster.list.get(node).filter(|old| old.server() == server).cloned();
+                let value = self.values.get(&(group(), server));
+                value.map_or_else(old, |value| Listed::new(server, value.clone()))
+            });
+            if node != me.node && !roster.restarted.contains(&node) {
+                roster.list.set(node, new, departure);
+            }
+        }
+
+        let mut has_progress = false;
+        let are_events_left = roster.list.flush(|follower, event| {
+            let is_taken =
+                cx.offer(Offer::new(follower, me.node, ChannelId::DEFAULT, event.write()));
+            has_progress |= is_taken;
+            is_taken
+        });
+        if has_progress {
+            roster.retry.on_progress();
+        }
+        if are_events_left {
+            roster.retry.set(cx);
+        }
+
+        self.resume_roster_reads(cx);
+    }
+
+    /// Answers the first reads if there is nothing to wait for, and otherwise starts their timeout.
+    fn resume_roster_reads(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(roster) = self.roster.as_ref().filter(|it| it.has_waiting_reads()) else { return };
+        let is_alone = self.connected.is_empty();
+        let lacks_own_entry = roster.list.get(cx.me().node).is_none();
+        if lacks_own_entry || (roster.is_seeking && is_alone) || self.is_fetching() {
+            return self.schedule(cx, catch_up_timeout(cx), Task::EndRosterWait);
+        }
+
+        self.end_roster_wait(cx);
+        // A node that is alone may still be told to join a cluster.
+        if let Some(roster) = self.roster.as_mut().filter(|_| is_alone) {
+            roster.first_reads = Some(Vec::new());
+        }
+    }
+
+    /// Answers the waiting reads with what has arrived. No later read waits.
+    pub(super) fn end_roster_wait(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(roster) = self.roster.as_mut().filter(|it| it.has_waiting_reads()) else { return };
+        let entries = roster.list.entries();
+        roster.first_reads.take().into_iter().flatten().for_each(|it| it.reply(cx, &entries));
+    }
+
+    fn set_standing(&mut self, standing: Standing) {
+        let Some(roster) = &mut self.roster else { return };
+        roster.standing = standing;
+        self.records.at(&Place::Group(group())).for_each(|server| roster.on_change(server.node));
+    }
+
+    /// Lists this node, and replicates its entry unless it is leaving.
+    fn publish_entry(&mut self, cx: &mut ActorContext<'_>) {
+        let me = cx.me();
+        let Some(roster) = &mut self.roster else { return };
+        let parts = roster.spec.as_ref().zip(roster.tags.as_ref());
+        let Some(value) = parts.and_then(|(spec, tags)| RosterEntry::write(spec, tags)) else {
+            return;
+        };
+        roster.list.set(me.node, Listed::new(me, value.clone()), Departure::Left);
+
+        let joined = roster.standing != Standing::Leaving;
+        self.change(cx, Change { place: Place::Group(group()), process: me, joined });
+        if joined && self.values.get(&(group(), me)) != Some(&value) {
+            self.values.set(&mut self.records, cx.now(), me, (group(), me), value);
+            self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
+        }
+    }
+}
+
+fn group() -> ProcessName {
+    ProcessName::new(ROSTER_GROUP).expect("the constant name is valid")
+}

@@ -1,0 +1,113 @@
+//! The roster: all live nodes of the cluster.
+
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use futures_util::{Stream, StreamExt};
+use partisan_proto::processes::client::{Request, Source};
+use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, RosterEntry, RosterEvent};
+use partisan_proto::wire::Destination;
+
+use super::groups::to_group_error;
+use crate::{GroupError, Node, Process, SendOptions, ServerStartError, SpawnOptions};
+
+/// How many events wait for a reader. Further changes are merged into their net difference.
+const MAX_QUEUED_EVENTS: usize = 16;
+
+/// The events of the roster: see [`Node::roster_events`]. It is also a [`Stream`].
+#[derive(Debug)]
+pub struct RosterEvents(Process);
+
+/// # The roster
+impl Node {
+    /// Lists all live nodes that have the setting `config.roster` on, this one included, sorted by
+    /// name. It works under every overlay, and causes no network traffic.
+    ///
+    /// The list is eventually consistent. The first read of a node that is still joining waits for
+    /// its cluster, for at most 3 s (4.5 s on slow links).
+    ///
+    /// ```
+    /// use partisan_tokio::{Node, Settings};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let settings = |name| Settings::from_toml(&format!("name = '{name}'\nconfig.roster = true"));
+    /// let alice = Node::start(settings("alice@localhost")?).await?;
+    /// let bob = Node::start(settings("bob@localhost")?).await?;
+    /// bob.join(alice.spec().as_ref()).await?;
+    ///
+    /// for node in bob.roster().await? {
+    ///     println!("{} has the tags {:?}", node.name(), node.tags());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`GroupError::RosterOff`], or another [`GroupError`] if the node is stopping.
+    #[doc(alias("live nodes", "all members", "memberlist"))]
+    pub async fn roster(&self) -> Result<Vec<RosterEntry>, GroupError> {
+        self.start_roster().await?;
+        let is_seeking = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
+        self.call_groups(Request::roster(self.config(), is_seeking)).await
+    }
+
+    /// Follows the [roster](Node::roster): first a [`RosterEvent::Joined`] for each current entry,
+    /// then each change. A reader that falls more than 16 events behind gets the net difference, in
+    /// which a restart is still a departure and a join.
+    ///
+    /// # Errors
+    /// As [`Node::roster`].
+    pub async fn roster_events(&self) -> Result<RosterEvents, GroupError> {
+        let with_entries = true;
+        self.follow_roster(with_entries).await
+    }
+
+    pub(crate) async fn follow_roster(
+        &self,
+        with_entries: bool,
+    ) -> Result<RosterEvents, GroupError> {
+        let source = Source::roster(self.config(), with_entries).map_err(to_group_error)?;
+        self.start_roster().await?;
+
+        let options = SpawnOptions::default().mailbox(MAX_QUEUED_EVENTS, usize::MAX);
+        let process = self.attach(options).await.map_err(ServerStartError::from)?;
+        self.call_groups(source.feed(process.id())).await?;
+        Ok(RosterEvents(process))
+    }
+
+    /// Starts the group server, if the roster is on.
+    pub(super) async fn start_roster(&self) -> Result<(), ServerStartError> {
+        if self.config().roster { self.start_groups().await } else { Ok(()) }
+    }
+
+    pub(super) fn refresh_roster_tags(&self) {
+        if self.config().roster
+            && let Some(destination) = Destination::name(GROUP_SERVER)
+        {
+            let options = SendOptions::default().with_destination(destination);
+            // The server also asks for the tags periodically.
+            _ = self.try_send_bytes(self.id(), &GroupServer::tags_changed(), &options);
+        }
+    }
+}
+
+impl RosterEvents {
+    /// The next event, or `None` once the node has stopped. Cancel safe.
+    pub async fn recv(&mut self) -> Option<RosterEvent> {
+        self.next().await
+    }
+}
+
+impl Stream for RosterEvents {
+    type Item = RosterEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RosterEvent>> {
+        while let Some(input) = ready!(pin!(self.0.receive()).poll(cx)) {
+            if let Some(event) = input.payload().and_then(|it| RosterEvent::read(it)) {
+                return Poll::Ready(Some(event));
+            }
+        }
+        Poll::Ready(None)
+    }
+}

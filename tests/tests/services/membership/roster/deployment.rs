@@ -1,0 +1,226 @@
+//! Services that follow their rosters, and the check that all of them are right.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use partisan_sim::services::Simulation;
+use partisan_tokio::membership::{RosterEntry, RosterEvent};
+use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings, Tag};
+use tokio::time::Instant;
+
+use crate::support::{Outcome, ms, name, pass};
+
+/// The first machines are the contacts, and the servers of a star.
+pub(super) const SERVERS: usize = 2;
+pub(super) const MANAGERS: [Manager; 5] =
+    [Manager::Mesh, Manager::HyParView, Manager::Scamp, Manager::Star, Manager::Static];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Manager {
+    Mesh,
+    HyParView,
+    Scamp,
+    Star,
+    Static,
+}
+
+impl Manager {
+    /// With static lists, the other nodes keep dialing one that has left or was removed.
+    pub(super) fn can_leave(self) -> bool {
+        self != Self::Static
+    }
+}
+
+pub(super) struct Deployment {
+    simulation: Simulation,
+    manager: Manager,
+    has_roster: Box<dyn Fn(usize) -> bool>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// For each machine, the entries to which the events of its current run have led.
+    followed: Vec<BTreeMap<String, RosterEntry>>,
+    /// The machines that run outside the cluster.
+    outside: BTreeSet<usize>,
+    /// Who has seen whom depart, and how.
+    departures: Vec<(usize, usize, &'static str)>,
+    last_tag: usize,
+}
+
+impl Deployment {
+    /// Starts all nodes at once.
+    pub(super) async fn start(
+        simulation: &Simulation,
+        manager: Manager,
+        size: usize,
+        has_roster: impl Fn(usize) -> bool + 'static,
+    ) -> Self {
+        let has_roster = Box::new(has_roster);
+        let nodes =
+            Self { simulation: simulation.clone(), manager, has_roster, state: Arc::default() };
+        for _ in 0..size {
+            nodes.add().await;
+        }
+        nodes
+    }
+
+    pub(super) async fn add(&self) {
+        let number = self.len();
+        self.state().followed.push(BTreeMap::new());
+        let text = self.settings(number);
+        let state = self.state.clone();
+        let program = move |settings| serve(settings, text.clone(), number, state.clone());
+        self.simulation.start(name(number).as_str(), program);
+        pass(ms(2)).await;
+    }
+
+    pub(super) const fn manager(&self) -> Manager {
+        self.manager
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.state().followed.len()
+    }
+
+    pub(super) fn node(&self, number: usize) -> Node {
+        self.simulation.network().node(id(number)).expect("the node runs")
+    }
+
+    /// The machines that run in the cluster.
+    pub(super) fn live(&self) -> Vec<usize> {
+        let is_running = |number: &usize| self.simulation.is_running(id(*number));
+        (0..self.len()).filter(is_running).filter(|it| !self.state().outside.contains(it)).collect()
+    }
+
+    pub(super) async fn leave(&self, number: usize) {
+        self.forget(number);
+        self.node(number).leave().await.unwrap();
+    }
+
+    /// Stops expecting a machine in the cluster.
+    pub(super) fn forget(&self, number: usize) {
+        self.state().outside.insert(number);
+    }
+
+    pub(super) fn change_tags(&self, number: usize) {
+        self.state().last_tag += 1;
+        let tag = Tag::new(&format!("v={}", self.state().last_tag)).unwrap();
+        self.node(number).set_tags([tag]).unwrap();
+    }
+
+    /// The departures that the nodes in the cluster have seen since the last call.
+    pub(super) fn take_departures(&self) -> Vec<(usize, usize, &'static str)> {
+        std::mem::take(&mut self.state().departures)
+    }
+
+    /// As [`Deployment::take_departures`], of one observer and sorted.
+    pub(super) fn take_departures_at(&self, observer: usize) -> Vec<(usize, &'static str)> {
+        let seen = self.take_departures().into_iter().filter(|(by, ..)| *by == observer);
+        BTreeSet::from_iter(seen.map(|(_, number, how)| (number, how))).into_iter().collect()
+    }
+
+    /// Waits until each roster is right, and returns how long that took.
+    pub(super) async fn settle(&self, timeout: Duration) -> Result<Duration, String> {
+        let began = Instant::now();
+        loop {
+            pass(ms(100).max(began.elapsed() / 10)).await;
+            match self.check().await {
+                Ok(()) => return Ok(began.elapsed()),
+                Err(problem) if began.elapsed() >= timeout => return Err(problem),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Compares each roster, and the result of its events, with the live nodes.
+    async fn check(&self) -> Result<(), String> {
+        let mut listed = self.live();
+        listed.retain(|number| (self.has_roster)(*number));
+        let describe =
+            |node: Node| (node.name().to_string(), node.spec().addresses().to_vec(), node.tags());
+        let expected = BTreeSet::from_iter(listed.iter().map(|it| describe(self.node(*it))));
+
+        for &number in &listed {
+            let followed = Vec::from_iter(self.state().followed[number].values().cloned());
+            let describe = |it: &RosterEntry| {
+                (it.name().to_string(), it.addresses().to_vec(), it.tags().to_vec())
+            };
+            let found = BTreeSet::from_iter(followed.iter().map(describe));
+            if let Some(difference) = found.symmetric_difference(&expected).next() {
+                let verb = if found.contains(difference) { "lists" } else { "lacks" };
+                return Err(format!("{:?}: node {number} {verb} {difference:?}", self.manager));
+            }
+            if self.node(number).roster().await != Ok(followed) {
+                return Err(format!("the roster of node {number} differs from its events"));
+            }
+        }
+        Ok(())
+    }
+
+    fn settings(&self, number: usize) -> String {
+        let (table, contacts) = match self.manager {
+            Manager::Mesh => ("pluggable", SERVERS),
+            Manager::HyParView => ("hyparview", SERVERS),
+            Manager::Scamp => ("pluggable.strategy.scamp-v2", SERVERS),
+            Manager::Star => ("client-server", SERVERS),
+            Manager::Static => ("static", number),
+        };
+        let join = Vec::from_iter((0..contacts).map(|it| format!("10.0.0.{}:9000", it + 1)));
+        let role = if number < SERVERS { "server" } else { "client" };
+        let roster = (self.has_roster)(number);
+        format!(
+            "tags = ['{role}']\njoin = {join:?}\nconfig.roster = {roster}\n[config.manager.{table}]"
+        )
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+impl State {
+    /// Applies an event, which must fit those before it.
+    fn on_event(&mut self, observer: usize, event: RosterEvent) {
+        let entry = event.entry().clone();
+        let name = entry.name().to_string();
+        let before = self.followed[observer].remove(&name).map(|it| it.incarnation());
+        let is_new = matches!(event, RosterEvent::Joined(_));
+        assert_eq!(before, (!is_new).then_some(entry.incarnation()), "{event:?} at {observer}");
+
+        let how = match event {
+            RosterEvent::Left(_) => "left",
+            RosterEvent::Failed(_) => "failed",
+            _ => return drop(self.followed[observer].insert(name, entry)),
+        };
+        let number = (0..self.followed.len()).find(|it| id(*it) == entry.id()).unwrap();
+        if !self.outside.contains(&observer) {
+            self.departures.push((observer, number, how));
+        }
+    }
+}
+
+pub(super) fn id(number: usize) -> NodeId {
+    name(number).id()
+}
+
+async fn serve(
+    settings: Settings,
+    text: String,
+    number: usize,
+    state: Arc<Mutex<State>>,
+) -> Outcome {
+    state.lock().unwrap().followed[number].clear();
+    let service = Service::start(ServiceOptions::from(settings).toml(text)).await?;
+    let events = service.node().roster_events().await;
+    let follow = async {
+        let Ok(mut events) = events else { return };
+        while let Some(event) = events.recv().await {
+            state.lock().unwrap().on_event(number, event);
+        }
+    };
+    tokio::join!(follow, service.run());
+    Ok(())
+}
