@@ -35,6 +35,7 @@ pub struct Flags {
     pub state_dir: Option<PathBuf>,
     pub manager: Option<ManagerName>,
     pub tags: Vec<Tag>,
+    pub roster: bool,
     pub cluster: Option<ClusterName>,
     pub secret_file: Option<PathBuf>,
     pub previous_secret_file: Option<PathBuf>,
@@ -97,6 +98,7 @@ impl Flags {
             discover(&mut settings.driver.discovery, &self.discover)?;
         }
 
+        settings.config.roster |= self.roster;
         if let Some(cluster) = self.cluster {
             settings.config.cluster = cluster;
         }

@@ -324,6 +324,7 @@ async fn open(host: &Host, plan: &Plan) -> Result<(Option<Leases>, Components), 
         Some(options) => Some(host.node.leases(options).await.map_err(ServiceError::Leases)?),
         None => None,
     };
+    host.last_tags.follow_roster(&host.node).await;
     let mut components = Components::open(host, plan).await?;
     if let Some(deadline) = plan.options.exit_deadline.filter(|_| plan.options.owns_process()) {
         watchdog::spawn(host.stop.clone(), deadline).await?;

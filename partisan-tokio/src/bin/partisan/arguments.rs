@@ -161,6 +161,9 @@ pub(crate) struct NodeArguments {
     /// `--manager client-server`, and can reserve a slot in HyParView's views.
     #[arg(long = "tag", value_delimiter = ',', value_name = "TAG")]
     pub(crate) tags: Vec<Tag>,
+    /// Keep the roster, the list of all live nodes with their tags, and be in it.
+    #[arg(long)]
+    pub(crate) roster: bool,
     /// The name of the cluster. Nodes of other clusters are refused.
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<ClusterName>,
@@ -243,6 +246,12 @@ pub(crate) struct CtlArguments {
 pub(crate) enum CtlCommand {
     /// List the members, their addresses, whether they are connected, and their tags.
     Members(MemberFilter),
+    /// List all live nodes that have the roster on, with their addresses and tags.
+    Roster {
+        /// Only nodes with this tag, as in role=db or 'zone=eu-*'; may be repeated.
+        #[arg(long = "tag", value_name = "TAG")]
+        tags: Vec<String>,
+    },
     /// List every open connection.
     Connections,
     /// List the round-trip time and failed dials of each other member.

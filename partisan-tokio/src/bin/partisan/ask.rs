@@ -10,7 +10,7 @@ use partisan_tokio::program::requests::{Reply, Request};
 use crate::arguments::{CtlArguments, CtlCommand};
 use crate::failure::Failure;
 use crate::output::print;
-use crate::table::render;
+use crate::table::{caveat, render};
 
 /// How long to wait for a reply, in addition to the `--wait` time of a join.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +43,10 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     })??;
     let (mut raw_reply, mut reply) = raw_reply
         .ok_or_else(|| Failure::no_reply("the node closed the connection without replying"))?;
+
+    if let Some(caveat) = caveat(&reply) {
+        let _ = writeln!(std::io::stderr(), "{caveat}");
+    }
 
     // `--json` prints the raw line, so encode it again if the reply was changed here.
     if command.filter(&mut reply) || explain_unknown_command(&mut reply) {
@@ -107,6 +111,7 @@ impl CtlCommand {
     pub(crate) fn request(&self) -> Request {
         match self.clone() {
             Self::Members(_) => Request::Members,
+            Self::Roster { .. } => Request::Roster,
             Self::Connections => Request::Connections,
             Self::Peers => Request::Peers,
             Self::Counters => Request::Counters,

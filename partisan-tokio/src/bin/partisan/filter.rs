@@ -1,16 +1,21 @@
-//! Chooses the members that `partisan ctl members` lists.
+//! Chooses the nodes that `partisan ctl members` and `roster` list.
 
 use partisan_tokio::program::requests::{MemberRow, Reply};
 
 use crate::arguments::{CtlCommand, MemberFilter};
 
 impl CtlCommand {
-    /// Removes the members that do not match the filter. Returns whether the reply changed.
+    /// Removes the nodes that do not match the filter. Returns whether the reply changed.
     pub(crate) fn filter(&self, reply: &mut Reply) -> bool {
-        let (Self::Members(filter), Reply::Members(members)) = (self, reply) else { return false };
-        let all = members.len();
-        members.retain(|member| filter.accepts(member));
-        members.len() < all
+        match (self, reply) {
+            (Self::Members(filter), Reply::Members(members)) => {
+                members.extract_if(.., |member| !filter.accepts(member)).count() > 0
+            }
+            (Self::Roster { tags }, Reply::Roster(nodes)) => {
+                nodes.extract_if(.., |node| !has_tags(&node.tags, tags)).count() > 0
+            }
+            _ => false,
+        }
     }
 }
 
@@ -22,11 +27,12 @@ impl MemberFilter {
             |name: &String| matches_glob(name, &member.name) || matches_glob(name, short);
         self.name.as_ref().is_none_or(has_name)
             && self.state.is_none_or(|state| state == member.state)
-            && self
-                .tags
-                .iter()
-                .all(|wanted| member.tags.iter().any(|tag| matches_glob(wanted, tag)))
+            && has_tags(&member.tags, &self.tags)
     }
+}
+
+fn has_tags(tags: &[String], patterns: &[String]) -> bool {
+    patterns.iter().all(|pattern| tags.iter().any(|tag| matches_glob(pattern, tag)))
 }
 
 /// Whether `text` matches a glob pattern, in which `*` matches any substring.

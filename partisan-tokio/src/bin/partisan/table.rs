@@ -6,7 +6,8 @@ use std::fmt::Write;
 
 use partisan_tokio::program::harmless;
 use partisan_tokio::program::requests::{
-    CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, PeerRow, ProcessRow, Reply, TreeRow,
+    CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, PeerRow, ProcessRow, Reply, RosterRow,
+    TreeRow,
 };
 
 /// Formats a table. Each column is as wide as its widest cell; the last one is not padded. Control
@@ -49,9 +50,23 @@ fn members(members: &[MemberRow]) -> String {
             let partition_note = if member.partitions.is_empty() { "" } else { ", partitioned" };
             let state = format!("{}{partition_note}", member.state.as_str());
             let incarnation = member.incarnation.to_string();
-            [member.name.clone(), addresses, incarnation, state, joined(&member.tags)]
+            let tags_note = if member.tags_unconfirmed { " (unconfirmed)" } else { "" };
+            [member.name.clone(), addresses, incarnation, state, joined(&member.tags) + tags_note]
         }),
     )
+}
+
+fn roster(nodes: &[RosterRow]) -> String {
+    let row = |node: &RosterRow| {
+        [node.name.clone(), or_dash(Some(node.addresses.join(","))), joined(&node.tags)]
+    };
+    table(["NAME", "ADDRESSES", "TAGS"], nodes.iter().map(row))
+}
+
+/// What a reader of this reply should know besides. Call it before the reply is filtered.
+pub(crate) fn caveat(reply: &Reply) -> Option<&'static str> {
+    let is_partial = matches!(reply, Reply::Members(rows) if rows.iter().any(|it| it.partial_view));
+    is_partial.then_some("this node has only a partial view; `roster` lists all live nodes")
 }
 
 fn or_dash(text: Option<String>) -> String {
@@ -148,6 +163,7 @@ fn peers(peers: &[PeerRow]) -> String {
 pub(crate) fn render(reply: &Reply) -> String {
     match reply {
         Reply::Members(rows) => members(rows),
+        Reply::Roster(rows) => roster(rows),
         Reply::Connections(connections) if connections.is_empty() => "no connections\n".into(),
         Reply::Connections(rows) => connections(rows),
         Reply::Peers(peers) if peers.is_empty() => "no peers\n".into(),

@@ -1,5 +1,8 @@
 //! Formats a node's events for its console and for `partisan ctl monitor`.
 
+use partisan_proto::CloseReason;
+use partisan_proto::processes::groups::RosterEvent;
+
 use crate::{Node, NodeEvent, NodeId, NodeName, Notification};
 
 /// A human-readable description of an event.
@@ -55,6 +58,42 @@ pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
         NodeEvent::Missed(count) => {
             warning("events-missed", format!("{count} events were missed: the reader was too slow"))
         }
+    })
+}
+
+/// Describes an event of the roster.
+pub fn describe_roster(event: &RosterEvent) -> Option<Described> {
+    let entry = event.entry();
+    let name = entry.name();
+    let tags = Vec::from_iter(entry.tags().iter().map(ToString::to_string)).join(", ");
+    let tags = if tags.is_empty() { "no tags".into() } else { format!("the tags {tags}") };
+
+    let (mark, kind, text) = match event {
+        RosterEvent::Joined(_) => ('+', "roster-joined", format!("{name} joined with {tags}")),
+        RosterEvent::Updated(_) => ('=', "roster-updated", format!("{name} now has {tags}")),
+        RosterEvent::Left(_) => ('-', "roster-left", format!("{name} left")),
+        RosterEvent::Failed(_) => ('-', "roster-failed", format!("{name} failed")),
+        _ => return None,
+    };
+    Some(Described { mark, kind, node: Some(entry.id()), text: format!("roster: {text}") })
+}
+
+/// Why a session has ended, for scripts. `None` for any other event.
+pub fn reason(event: &NodeEvent) -> Option<&'static str> {
+    let NodeEvent::Notification(Notification::NodeDown { reason, .. }) = event else { return None };
+    Some(match reason {
+        CloseReason::Left => "left",
+        CloseReason::Removed => "removed",
+        CloseReason::Stopped => "stopped",
+        CloseReason::Requested => "requested",
+        CloseReason::NotWanted | CloseReason::Surplus => "not-needed",
+        CloseReason::Replaced => "replaced",
+        CloseReason::ClosedByPeer => "closed-by-peer",
+        CloseReason::Broken => "broken",
+        CloseReason::PingTimeout => "ping-timeout",
+        CloseReason::Stalled => "stalled",
+        CloseReason::Malformed(_) | CloseReason::Misbehaved(_) => "misbehaved",
+        _ => "other",
     })
 }
 

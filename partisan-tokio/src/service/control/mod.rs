@@ -3,6 +3,7 @@
 mod application;
 #[doc(hidden)]
 pub mod events;
+mod member_tags;
 #[cfg(unix)]
 mod monitor;
 pub(super) mod overlay;
@@ -32,6 +33,7 @@ pub struct Host {
     /// Whether the node leaves its cluster when it stops.
     pub(super) is_retiring: Arc<AtomicBool>,
     pub(super) heal_deadlines: partitions::HealDeadlines,
+    pub(super) last_tags: member_tags::LastTags,
     pub(super) operator: Arc<dyn Operator>,
 }
 
@@ -40,6 +42,7 @@ impl Host {
         let stop = CancellationToken::default();
         let is_retiring = Arc::default();
         let heal_deadlines = partitions::HealDeadlines::default();
-        Self { node, stop, is_retiring, heal_deadlines, operator }
+        let last_tags = member_tags::LastTags::default();
+        Self { node, stop, is_retiring, heal_deadlines, last_tags, operator }
     }
 }

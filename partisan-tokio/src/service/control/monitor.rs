@@ -3,12 +3,13 @@
 use std::io;
 use std::time::SystemTime;
 
+use futures_util::{StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::events::describe;
+use super::events::{Described, describe, describe_roster, reason};
 use super::requests::{EventRow, Reply};
-use crate::Node;
 use crate::service::text::time;
+use crate::{Node, NodeEvent, NodeName};
 
 /// Streams events until the client disconnects or the node stops. A slow client loses the oldest
 /// events, and receives a count of them instead.
@@ -18,18 +19,24 @@ pub(crate) async fn monitor(
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     let mut events = node.events();
+    let with_entries = false;
+    let mut roster = stream::iter(node.follow_roster(with_entries).await.ok()).flatten().fuse();
     let watching = async {
         send(writer, &Reply::Done(format!("watching {}", node.name()))).await?;
-        while let Some(event) = events.next().await {
-            let Some(event) = describe(node, &event) else { continue };
-            let about = event.node.and_then(|about| node.name_of(about));
-            let row = EventRow {
-                at: time(SystemTime::now()),
-                kind: event.kind.into(),
-                node: about.map(|name| name.to_string()),
-                text: event.text,
+        loop {
+            let row = tokio::select! {
+                biased;
+                event = events.next() => match event {
+                    Some(event) => node_row(node, &event),
+                    None => break,
+                },
+                Some(event) = roster.next() => {
+                    describe_roster(&event).map(|it| row(it, Some(event.entry().name()), None))
+                }
             };
-            send(writer, &Reply::Event(row)).await?;
+            if let Some(row) = row {
+                send(writer, &Reply::Event(row)).await?;
+            }
         }
         Ok(())
     };
@@ -39,6 +46,22 @@ pub(crate) async fn monitor(
         ended = watching => ended,
         // The client sends nothing after its request, so this read completes when it disconnects.
         _ = reader.read_u8() => Ok(()),
+    }
+}
+
+fn node_row(node: &Node, event: &NodeEvent) -> Option<EventRow> {
+    let described = describe(node, event)?;
+    let about = described.node.and_then(|about| node.name_of(about));
+    Some(row(described, about.as_ref(), reason(event)))
+}
+
+fn row(event: Described, about: Option<&NodeName>, reason: Option<&str>) -> EventRow {
+    EventRow {
+        at: time(SystemTime::now()),
+        kind: event.kind.into(),
+        node: about.map(ToString::to_string),
+        reason: reason.map(Into::into),
+        text: event.text,
     }
 }
 

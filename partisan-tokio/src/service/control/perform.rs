@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use partisan_proto::config::ManagerConfig;
+
+use super::member_tags::{LastTags, MemberTags};
 use super::requests::{
-    ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, State,
-    TreeRow,
+    ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, RosterRow,
+    State, TreeRow,
 };
 use super::{Host, application, overlay, partitions, processes};
 use crate::service::text::time;
 use crate::{
-    Address, ChannelId, CommandError, Contact, Node, NodeError, NodeName, SendOptions,
+    Address, ChannelId, CommandError, Contact, GroupError, Node, NodeError, NodeName, SendOptions,
     SendReliable, Tag,
 };
+use partisan_proto::processes::groups::RosterEntry;
 
-/// How long to wait for the members to report their tags.
-const TAGS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the receiver of a message may take to acknowledge it.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +27,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn perform(host: &Host, request: Request) -> Reply {
     let node = &host.node;
     let result = match request {
-        Request::Members => return Reply::Members(members(node).await),
+        Request::Members => return Reply::Members(members(host).await),
+        Request::Roster => roster(node).await.map(Reply::Roster),
         Request::Connections => return Reply::Connections(connections(node)),
         Request::Peers => return Reply::Peers(peers(node).await),
         Request::Counters => return Reply::Counters(counters(node)),
@@ -91,15 +94,16 @@ async fn health(node: &Node) -> HealthRow {
     }
 }
 
-async fn members(node: &Node) -> Vec<MemberRow> {
-    let tags = node.member_tags(TAGS_TIMEOUT).await;
+async fn members(Host { node, last_tags, .. }: &Host) -> Vec<MemberRow> {
+    let answers = LastTags::ask(node).await;
     let view = node.view();
+    let tags = last_tags.of(&view.members, answers);
     let partitions_to = |node| {
         let partitions = view.partitions.iter().filter(|(_, blocked)| *blocked == node);
         partitions.map(|(id, _)| id.to_string()).collect()
     };
 
-    let row = |member: &crate::Member| MemberRow {
+    let row = |(member, tags): (&crate::Member, MemberTags)| MemberRow {
         name: member.spec.name().to_string(),
         addresses: member.spec.addresses().iter().map(Address::to_string).collect(),
         incarnation: member.incarnation.0,
@@ -111,9 +115,32 @@ async fn members(node: &Node) -> Vec<MemberRow> {
             State::Disconnected
         },
         partitions: partitions_to(member.spec.id()),
-        tags: tags.get(&member.spec.id()).map(|tags| tag_strings(tags)).unwrap_or_default(),
+        tags: tag_strings(&tags.tags),
+        tags_unconfirmed: !tags.is_confirmed,
+        partial_view: member.spec.id() == node.id() && has_partial_view(node),
     };
-    view.members.iter().map(row).collect()
+    view.members.iter().zip(tags).map(row).collect()
+}
+
+/// Whether the overlay leaves most nodes out of this node's members.
+fn has_partial_view(node: &Node) -> bool {
+    match &node.config().manager {
+        ManagerConfig::ClientServer(star) => !node.spec().tags().contains(&star.server_tag),
+        manager => manager.has_partial_view(),
+    }
+}
+
+async fn roster(node: &Node) -> Result<Vec<RosterRow>, String> {
+    let entries = node.roster().await.map_err(|error| match error {
+        GroupError::RosterOff => format!("{error}, or start `partisan node` with `--roster`"),
+        _ => error.to_string(),
+    })?;
+    let row = |entry: &RosterEntry| RosterRow {
+        name: entry.name().to_string(),
+        addresses: entry.addresses().iter().map(Address::to_string).collect(),
+        tags: tag_strings(entry.tags()),
+    };
+    Ok(entries.iter().map(row).collect())
 }
 
 fn tag_strings(tags: &[Tag]) -> Vec<String> {

@@ -14,6 +14,7 @@ pub(super) const MAX_REQUEST_SIZE: usize = 64 << 10;
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
     Members,
+    Roster,
     Connections,
     Peers,
     Counters,
@@ -133,6 +134,8 @@ impl LogLevel {
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
     Members(Vec<MemberRow>),
+    #[serde(rename = "nodes")]
+    Roster(Vec<RosterRow>),
     Connections(Vec<ConnectionRow>),
     Peers(Vec<PeerRow>),
     Counters(BTreeMap<String, u64>),
@@ -162,6 +165,19 @@ pub struct MemberRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<String>,
     #[serde(default)]
+    pub tags: Vec<String>,
+    /// Whether the member did not report its tags just now, so that they may be out of date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tags_unconfirmed: bool,
+    /// Set in the row of the local node if its members are only a part of the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial_view: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RosterRow {
+    pub name: String,
+    pub addresses: Vec<String>,
     pub tags: Vec<String>,
 }
 
@@ -351,6 +367,9 @@ pub struct EventRow {
     /// The name of the node that the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// For `node-down`, why the session ended: `ping-timeout`, `stopped` and so on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// What happened, as human-readable text.
     pub text: String,
 }

@@ -60,7 +60,8 @@ fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
 #[test]
 fn a_monitor_prints_events_until_the_node_stops() {
     let directory = tempfile::tempdir().unwrap();
-    let mut a = Process::start(directory.path(), "a", &[]);
+    let mut a = Process::start(directory.path(), "a", &["--roster"]);
+    a.await_line("roster: a@127.0.0.1 joined");
     let mut monitor = partisan(&["ctl", "monitor", "--json", "--control"])
         .arg(&a.socket)
         .stdout(Stdio::piped())
@@ -70,7 +71,7 @@ fn a_monitor_prints_events_until_the_node_stops() {
     let mut messages = BufReader::new(monitor.stderr.take().unwrap()).lines();
     assert_eq!(messages.next().unwrap().unwrap(), "watching a@127.0.0.1");
 
-    let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
+    let b = Process::start(directory.path(), "b", &["--roster", "--join", &a.address()]);
     let mut lines = BufReader::new(monitor.stdout.take().unwrap()).lines();
     let mut until = |kind: &str| loop {
         let line = lines.next().expect("the monitor goes on").unwrap();
@@ -83,8 +84,13 @@ fn a_monitor_prints_events_until_the_node_stops() {
     assert_eq!((&up["node"], &up["text"]), (&"b@127.0.0.1".into(), &"b@127.0.0.1 is up".into()));
     assert!(up["at"].as_str().unwrap().ends_with('Z'));
 
+    assert_eq!(until("roster-joined")["node"], "b@127.0.0.1");
+    assert!(b.ctl(&["tags", "--set", "new"]).status.success());
+    assert_eq!(until("roster-updated")["node"], "b@127.0.0.1");
+
     assert!(b.ctl(&["leave"]).status.success());
     assert_eq!(until("member-left")["node"], "b@127.0.0.1");
+    assert_eq!(until("node-down")["reason"], "left");
 
     a.type_line("quit");
     assert_eq!(a.await_exit(), Some(0));

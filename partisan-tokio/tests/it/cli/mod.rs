@@ -8,6 +8,7 @@ mod health;
 mod log;
 mod members;
 mod reload;
+mod roster;
 mod security;
 #[cfg(target_os = "linux")]
 mod service;

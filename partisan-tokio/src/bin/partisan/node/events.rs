@@ -1,6 +1,6 @@
 //! Prints a node's events and the service's notices on the console.
 
-use partisan_tokio::program::events::describe;
+use partisan_tokio::program::events::{describe, describe_roster};
 use partisan_tokio::{Address, EventStream, Node, NodeEvent, NodeSpec, Notification};
 use tokio::sync::mpsc;
 
@@ -20,6 +20,16 @@ pub(crate) async fn print_events(node: Node, mut events: EventStream, console: C
         {
             warned = true;
             console.print_timed(&text);
+        }
+    }
+}
+
+/// Prints the events of the roster, if that is on.
+pub(crate) async fn print_roster(node: Node, console: Console) {
+    let Ok(mut events) = node.roster_events().await else { return };
+    while let Some(event) = events.recv().await {
+        if let Some(event) = describe_roster(&event) {
+            console.print_event(&format!("{} {}", event.mark, event.text));
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::arguments::{CtlCommand, NodeArguments};
 use crate::failure::Failure;
-use crate::table::render;
+use crate::table::{caveat, render};
 use console::{Console, Line};
 use log::Log;
 use prompt::Entered;
@@ -102,11 +102,12 @@ fn banner(service: &Service) -> Vec<String> {
     [first].into_iter().chain(pages).chain(warnings).collect()
 }
 
-/// Prints messages and broadcasts.
+/// Prints messages, broadcasts and the events of the roster.
 fn print_all(node: &Node, console: &Console, broadcasts: Option<Broadcasts>) {
     if let Ok(inbox) = node.inbox() {
         tokio::spawn(print_messages(node.clone(), inbox, console.clone()));
     }
+    tokio::spawn(events::print_roster(node.clone(), console.clone()));
     if let Some(broadcasts) = broadcasts {
         tokio::spawn(print_broadcasts(node.clone(), broadcasts, console.clone()));
     }
@@ -135,6 +136,9 @@ async fn run_commands(host: &Host, console: &Console, mut lines: mpsc::Receiver<
 
 async fn run_command(host: &Host, console: &Console, command: &CtlCommand) {
     let mut reply = perform(host, command.request()).await;
+    if let Some(caveat) = caveat(&reply) {
+        console.print(caveat);
+    }
     command.filter(&mut reply);
     match reply {
         Reply::Done(text) if text.is_empty() => {}

@@ -26,6 +26,7 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
         state_dir: arguments.state_dir,
         manager: arguments.manager,
         tags: arguments.tags,
+        roster: arguments.roster,
         cluster: arguments.cluster,
         secret_file: arguments.secret_file,
         previous_secret_file: arguments.previous_secret_file,
