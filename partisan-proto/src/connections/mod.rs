@@ -27,6 +27,7 @@
 //! | `contacts.rs` | The dials of nodes to join | The table; reads the peers |
 //! | `handshake/` | One connection's hellos and proofs | Its contact; reads the peers |
 //! | `liveness.rs` | Pings and suspicions | The table; reads the peers |
+//! | `awaited.rs` | The deadlines of the sessions and lanes for which senders wait | |
 //! | `on_demand/` | Demands, the session limit, and the close of an idle session | Reads the peers |
 //!
 //! `Connections` passes each of the node's inputs to the machine that it concerns (`inputs/`).
@@ -46,6 +47,7 @@
 //! and calls never have to resynchronize within a session. The tradeoff is that a reset of that
 //! connection also closes the other lanes.
 
+mod awaited;
 mod contacts;
 mod dial;
 mod engine;

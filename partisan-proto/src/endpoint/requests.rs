@@ -283,7 +283,9 @@ impl Endpoint {
         let keyed = match server {
             Target::Process(router) if !self.is_down(router) => {
                 let calls = self.requests.keyed.get_mut(&router);
-                calls.and_then(|calls| Some((router, calls.begin(self.now, &payload)?)))
+                calls.and_then(|calls| {
+                    Some((router, calls.begin(self.now, self.node.routes(), &payload)?))
+                })
             }
             _ => None,
         };

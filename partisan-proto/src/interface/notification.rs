@@ -266,7 +266,8 @@ pub enum Notification {
         /// The reason.
         reason: ReachError,
     },
-    /// This node dropped queued messages, because their session on demand failed to open.
+    /// This node dropped queued messages, because their session on demand failed to open, or casts
+    /// to a member that did not connect.
     MessagesDropped {
         /// The target of the messages.
         node: NodeId,

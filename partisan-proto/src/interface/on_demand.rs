@@ -1,9 +1,12 @@
-//! Messages between a node's components about sessions on demand.
+//! Messages between a node's components about sessions on demand, and about the traffic that waits
+//! for a session or a lane.
 
 use alloc::sync::Arc;
 
 use super::{Change, Context, Lane};
-use crate::types::{CloseReason, ConnectionId, Epoch, Instance, NodeId, NodeSpec, ReachError};
+use crate::types::{
+    ChannelId, CloseReason, ConnectionId, Epoch, Instance, NodeId, NodeSpec, ReachError,
+};
 use crate::wire::ProcessMessage;
 
 /// The content of [`Change::OnDemand`]. No manager gets it.
@@ -11,7 +14,7 @@ use crate::wire::ProcessMessage;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnDemandChange(pub(crate) Step);
 
-/// Something that the node must do for a session on demand.
+/// Something that the node must do for a session on demand, or for the traffic that waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     // From `connections`.
@@ -32,19 +35,24 @@ pub(crate) enum Step {
     /// The session that senders were waiting for is open.
     Opened(NodeId),
     Failed(NodeId, ReachError),
+    /// A lane of this channel has opened, or is no longer awaited. The membership channel stands
+    /// for the session.
+    WaitEnded(NodeId, ChannelId),
 
     // From the manager.
     /// The manager found a better peer, and drops this one unless something else needs the session.
     Replaced(NodeId),
+    /// The manager has just probed this member, and means to stay connected to it.
+    Connecting(NodeId),
 
     // From the components that send.
     /// A component needs a session, and queues its messages until one opens.
     Wanted(NodeId),
     /// A session that is preferred but not required was refused, because of the session limit.
     AtCapacity(NodeId),
-    /// Like `Wanted`, but for a request or reply, which must stay in order with messages.
-    Call(NodeId),
-    /// A signal must wait for a session.
+    /// A request or reply was parked under this number, and must stay in order with messages.
+    Call(NodeId, u64, Option<Lane>),
+    /// A signal must wait for a session or a lane.
     Signal(NodeId, Lane, ProcessMessage),
     /// An acknowledged message came from an old incarnation of a peer. This is the later
     /// incarnation, from which messages have already arrived.

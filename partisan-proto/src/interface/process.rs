@@ -25,6 +25,14 @@ pub struct Lane {
     pub key: Option<u64>,
 }
 
+impl Lane {
+    /// The lane of signals. Messages without an ordering key are unordered across lanes. Signals
+    /// must stay ordered, so they default to key 0.
+    pub(crate) fn of_signals(self) -> Self {
+        Self { key: self.key.or(Some(0)), ..self }
+    }
+}
+
 impl Default for Lane {
     fn default() -> Self {
         Self { channel: ChannelId::DEFAULT, key: None }

@@ -8,6 +8,7 @@
 //! message waits instead of failing over, because on another lane or channel it could overtake
 //! messages that the receiver is still reading from the lost one.
 
+mod awaited;
 mod gates;
 
 pub(crate) use self::gates::Gate;
@@ -18,13 +19,14 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 use core::ops::Index;
 
+use self::awaited::LaneId;
 use self::gates::Gates;
 use super::held::HeldReceivers;
 use crate::types::planted::Bug;
 use crate::types::shared_map::SharedMap;
 use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
-    NodeId,
+    Instant, NodeId,
 };
 use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Frame, ReceiverId};
 
@@ -40,6 +42,8 @@ pub struct Routes {
     held: HeldReceivers,
     /// `None` if sessions on demand are disabled.
     gates: Option<Box<Gates>>,
+    /// The lanes that are about to open, each with the time until which senders wait for it.
+    awaited: SharedMap<LaneId, Instant>,
     /// Whether this node's driver handles batches of broadcasts.
     pub(crate) has_broadcast_batches: bool,
 }
@@ -214,6 +218,7 @@ impl Routes {
             partitioned: Vec::new(),
             held: HeldReceivers::new(),
             gates: None,
+            awaited: SharedMap::new(),
         }
     }
 
@@ -256,12 +261,13 @@ impl Routes {
         })
     }
 
-    /// The nodes whose routes or [`Routes::awaits_session`] state may differ from `before`, sorted
-    /// by identifier. For drivers.
+    /// The nodes whose routes, awaited lanes or [`Routes::awaits_session`] state may differ from
+    /// `before`, sorted by identifier. For drivers.
     #[doc(hidden)]
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> Vec<NodeId> {
         let mut nodes: Vec<_> = self.peers.changed_keys(&before.peers).collect();
+        nodes.extend(self.awaited.changed_keys(&before.awaited).map(|(node, ..)| node));
         if let (Some(gates), Some(before)) = (&self.gates, &before.gates) {
             nodes.extend(gates.nodes.changed_keys(&before.nodes));
         }
@@ -359,6 +365,16 @@ impl Routes {
         routes: &'a PeerRoutes,
         channel: ChannelId,
     ) -> Result<&'a [Option<ConnectionId>], CommandError> {
+        self.negotiated(routes, channel).map(|(_, lanes)| lanes)
+    }
+
+    /// Like [`Routes::lanes`], and also returns the channel that those lanes belong to.
+    #[inline]
+    fn negotiated<'a>(
+        &self,
+        routes: &'a PeerRoutes,
+        channel: ChannelId,
+    ) -> Result<(ChannelId, &'a [Option<ConnectionId>]), CommandError> {
         // A decoded reference numbers its channel as another node does.
         let channel = match channel.foreign_number() {
             Some(_) => channel.resolve(self.common_channels(routes.instance.node).unwrap_or(0)),
@@ -367,12 +383,14 @@ impl Routes {
 
         let wanted = routes.channels.get(usize::from(channel.0));
         match wanted.ok_or(CommandError::UnknownChannel(channel.0))? {
-            lanes if !lanes.is_empty() => Ok(lanes),
+            lanes if !lanes.is_empty() => Ok((channel, lanes)),
             // A peer may lack even the default channel.
             _ => self
                 .fallback
-                .and_then(|fallback| routes.channels.get(usize::from(fallback.0)))
-                .filter(|lanes| !lanes.is_empty())
+                .and_then(|fallback| {
+                    Some((fallback, routes.channels.get(usize::from(fallback.0))?))
+                })
+                .filter(|(_, lanes)| !lanes.is_empty())
                 .ok_or(CommandError::NoSuchChannel(routes.instance.node)),
         }
     }
@@ -444,10 +462,13 @@ impl Routes {
         }
     }
 
-    pub(crate) fn await_peer(&mut self, node: NodeId) {
-        if !self.peers.contains(node) {
+    /// Returns `false` if the node has a route already.
+    pub(crate) fn await_peer(&mut self, node: NodeId) -> bool {
+        let is_new = !self.peers.contains(node);
+        if is_new {
             self.set(node, Route::Awaited);
         }
+        is_new
     }
 
     /// Adds the routes of a new session. `features` are those of the peer's hello.

@@ -77,6 +77,8 @@ pub enum Timer {
     /// Open the sessions on demand that leases and acknowledged messages need, or warn if they are
     /// disabled.
     WantSessions,
+    /// Stop waiting for the sessions and lanes that have not opened in time.
+    EndWait,
 }
 
 /// The timers for broadcasts.
@@ -115,7 +117,8 @@ impl Timer {
             Self::Optimize => 1 << 7,
             Self::EndRound => 1 << 8,
             Self::Causal => 1 << 9,
-            Self::Broadcast(timer) => 1 << (10 + timer as u32),
+            Self::EndWait => 1 << 10,
+            Self::Broadcast(timer) => 1 << (11 + timer as u32),
             _ => return None,
         })
     }

@@ -56,7 +56,8 @@ impl Node {
         let Some(parts) = self.optional.get() else { return true };
         let table = &parts.calls.table;
         let has_room = |route: CallRoute| table.can_queue_follower(route, Share::Signals);
-        parts.waiting.has_room(peer)
+        // Only the queue of a session on demand applies backpressure.
+        (parts.waiting.has_room(peer) || !self.routes.is_paused(peer))
             && table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
     }
 
@@ -217,8 +218,14 @@ impl CallDriver for Step<'_, '_> {
         self.cx.routes.awaits_session(peer)
     }
 
+    fn awaits_lane(&self, peer: NodeId, lane: Lane) -> bool {
+        self.cx.routes.awaits_lane(peer, lane)
+    }
+
     fn on_parked(&mut self, peer: NodeId) {
-        self.cx.on_demand(crate::interface::Step::Call(peer));
+        if let Some((number, lane)) = self.calls.table.last_parked() {
+            self.cx.on_demand(crate::interface::Step::Call(peer, number, lane));
+        }
     }
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {

@@ -270,7 +270,7 @@ impl Parts<'_> {
     /// connection counts too, because a multithreaded driver queues its own calls outside the node.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
         let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
-        self.optional.has_unsent()
+        self.optional.has_unsent(cx.routes)
             || connections.any(|it| self.transport.connections.is_congested(it))
     }
 }

@@ -466,10 +466,10 @@ impl Node {
     }
 
     /// Whether requests or replies are queued under backpressure, or anything is waiting for a
-    /// session on demand.
+    /// session on demand or for a lane of a session.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
-        self.optional.has_unsent()
+        self.optional.has_unsent(&self.routes)
     }
 
     /// All timers that are set, in the order in which they will fire.
@@ -490,6 +490,9 @@ impl Node {
         self.me.instance.hash(&mut hasher);
         for routes in self.routes.sessions() {
             routes.hash(&mut hasher);
+        }
+        for lane in self.routes.awaited() {
+            lane.hash(&mut hasher);
         }
         for timer in self.timers.iter() {
             timer.hash(&mut hasher);

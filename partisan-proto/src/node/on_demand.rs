@@ -3,7 +3,9 @@
 //!
 //! Messages, signals and calls for one node share one FIFO queue. The node flushes that queue in
 //! the same step in which it opens the session to other senders, so nothing can overtake it.
+//! `connecting.rs` uses the same queue for the overlay's own sessions and lanes.
 
+mod connecting;
 mod unresolved;
 
 use alloc::collections::VecDeque;
@@ -49,16 +51,20 @@ pub(super) struct Waiting {
     /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
     causal_bytes: usize,
+    /// See [`Node::take_lost_casts`].
+    lost_casts: u64,
 }
 
 #[derive(Debug)]
 enum Entry {
     Message(Send),
+    /// A cast to a member that is about to connect.
+    Cast(Send),
     Signal(Lane, ProcessMessage),
-    /// A placeholder for the next request or reply that the call table has queued for this node.
-    Call,
+    /// A placeholder for the request or reply that the call table has parked under this number.
+    Call(u64, Option<Lane>),
     /// The same for the call table of a driver: see [`Node::hold_place`].
-    Place(Ticket),
+    Place(Ticket, Option<Lane>),
     /// How many messages newer ones have replaced. They are lost unless the channel is monotonic.
     Superseded(ChannelId, u64),
 }
@@ -72,13 +78,17 @@ impl Node {
         self.optional.has_waiting_casts(&self.routes)
     }
 
-    /// Holds a place among the messages and signals that wait for a session with `peer`, for a
-    /// driver that has parked a call in its own table. When they are sent or dropped, a reply with
-    /// `ticket` marks that place in the actions. Returns `false` if nothing needs to wait.
+    /// Holds a place among the messages and signals that wait for `peer`, for a driver that has
+    /// parked a call for `lane` in its own table. When the wait ends, a reply with `ticket` marks
+    /// that place in the actions. Returns `false` if the call need not wait.
     #[doc(hidden)]
-    pub fn hold_place(&mut self, peer: NodeId, ticket: Ticket) -> bool {
-        let parts = self.optional.get_mut().filter(|_| self.routes.is_paused(peer));
-        parts.map(|parts| parts.waiting.push(peer, Entry::Place(ticket))).is_some()
+    pub fn hold_place(&mut self, peer: NodeId, lane: Option<Lane>, ticket: Ticket) -> bool {
+        let place = Entry::Place(ticket, lane);
+        let must_wait = self.routes.is_paused(peer) || place.awaits_lane(&self.routes, peer);
+        let Some(parts) = self.optional.get_mut().filter(|_| must_wait) else { return false };
+        parts.waiting.push(peer, place);
+        parts.processes.set_has_queue(peer, true);
+        true
     }
 }
 
@@ -98,10 +108,10 @@ impl Waiting {
 
     fn push(&mut self, node: NodeId, entry: Entry) {
         let size = match &entry {
-            Entry::Message(send) => ENTRY_BYTES + send.payload.len(),
-            Entry::Signal(..) | Entry::Call => ENTRY_BYTES,
+            Entry::Message(send) | Entry::Cast(send) => ENTRY_BYTES + send.payload.len(),
+            Entry::Signal(..) | Entry::Call(..) => ENTRY_BYTES,
             // The driver's call table bounds these.
-            Entry::Place(_) => 0,
+            Entry::Place(..) => 0,
             // There is at most one for each channel.
             Entry::Superseded(..) => 0,
         };
@@ -124,7 +134,7 @@ impl Waiting {
                 Entry::Signal(_, signal) => {
                     matches!(signal, ProcessMessage::Exit { linked: false, .. })
                 }
-                Entry::Message(_) | Entry::Call | Entry::Place(_) | Entry::Superseded(..) => true,
+                _ => true,
             });
         }
     }
@@ -133,7 +143,8 @@ impl Waiting {
 impl Optional {
     pub(super) fn has_waiting_casts(&self, routes: &Routes) -> bool {
         let is_cast = |entry: &Entry| match entry {
-            Entry::Message(Send { destination, payload, .. }) => {
+            Entry::Message(Send { destination, payload, .. })
+            | Entry::Cast(Send { destination, payload, .. }) => {
                 as_cast(payload).is_some() && !is_between_servers(destination, payload)
             }
             _ => false,
@@ -143,11 +154,14 @@ impl Optional {
         queues.any(|(node, (queue, _))| routes.awaits_session(*node) && queue.iter().any(is_cast))
     }
 
-    /// Whether anything is waiting for a session, or a call frame or a monotonic value is queued
-    /// under backpressure.
-    pub(super) fn has_unsent(&self) -> bool {
+    /// Whether anything is waiting for a session on demand or a lane, or a call frame or a monotonic
+    /// value is queued under backpressure. A member that has not connected may be dead, so its queue
+    /// does not count.
+    pub(super) fn has_unsent(&self, routes: &Routes) -> bool {
         self.get().is_some_and(|OptionalComponents { waiting, calls, deliveries, .. }| {
-            !waiting.queues.is_empty() || calls.table.has_unsent() || deliveries.has_unsent_values()
+            waiting.queues.keys().any(|node| !routes.is_connecting(*node))
+                || calls.table.delays_shutdown(routes)
+                || deliveries.has_unsent_values()
         })
     }
 }
@@ -232,7 +246,11 @@ impl Parts<'_> {
             Step::Wanted(node) => self.demand(cx, *node, Need::Required),
             Step::AtCapacity(node) => self.relay_waiting(cx, *node),
 
-            Step::Call(node) => self.wait(cx, *node, Entry::Call, Need::Required),
+            Step::Connecting(node) => transport.connections.await_probe(cx, *node),
+            Step::WaitEnded(node, channel) => self.on_wait_ended(cx, *node, *channel),
+            Step::Call(node, number, lane) => {
+                self.wait(cx, *node, Entry::Call(*number, *lane), Need::Required)
+            }
             Step::Signal(node, lane, signal) => {
                 self.wait(cx, *node, Entry::Signal(*lane, signal.clone()), Need::Required)
             }
@@ -356,9 +374,11 @@ impl Parts<'_> {
     }
 
     fn wait(&mut self, cx: &mut Context<'_>, node: NodeId, entry: Entry, need: Need) {
+        let awaits_lane = entry.awaits_lane(cx.routes, node);
         self.optional.get_or_create(cx).waiting.push(node, entry);
         match cx.routes.awaits_session(node) {
             true => self.demand(cx, node, need),
+            false if awaits_lane => self.on_queued(cx, node),
             false => self.release(cx, node),
         }
     }
@@ -399,29 +419,31 @@ impl Parts<'_> {
         }
     }
 
-    /// Flushes a node's queue: sends each entry, or fails it if there is no session.
+    /// Flushes a node's queue: sends or fails each entry, except those whose lane is still awaited.
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
+        let mut lost_casts = 0;
         for entry in self.optional.get_or_create(cx).waiting.take(node) {
             match entry {
-                Entry::Message(Send { channel, key, destination, payload, .. }) => {
-                    // Bypass backpressure from the lane and the receiver, because the node has
-                    // already accepted this message.
-                    let frame = Frame::App { destination, payload };
-                    match cx.routes.lane(node, channel, key, frame.payload_frame_len(), |_| 0) {
-                        Ok(lane) => cx.send_on(lane, frame),
-                        Err(_) => dropped += 1,
-                    }
+                entry if entry.awaits_lane(cx.routes, node) => {
+                    self.optional.get_or_create(cx).waiting.push(node, entry)
                 }
+                Entry::Message(send) => dropped += u64::from(!send_accepted(cx, send)),
+                Entry::Cast(send) => lost_casts += u64::from(!send_accepted(cx, send)),
                 Entry::Signal(lane, signal) => {
                     _ = self.optional.processes(cx).signal(cx, node, lane, signal)
                 }
-                Entry::Call => self.calls(cx, |calls| _ = calls.resume_next(node)),
-                Entry::Place(ticket) => cx.reply(ticket, Ok(Answer::Done)),
+                Entry::Call(number, _) => self.calls(cx, |calls| calls.resume(number)),
+                Entry::Place(ticket, _) => cx.reply(ticket, Ok(Answer::Done)),
                 Entry::Superseded(_, count) => dropped += count,
             }
         }
 
+        let parts = self.optional.get_or_create(cx);
+        parts.processes.set_has_queue(node, parts.waiting.queues.contains_key(&node));
+        if lost_casts > 0 {
+            self.on_casts_lost(cx, node, lost_casts);
+        }
         if dropped > 0 {
             self.transport.connections.count_dropped(dropped);
             cx.notify(Notification::MessagesDropped { node, count: dropped });
@@ -520,14 +542,21 @@ impl OptionalComponents {
     /// When a session is lost, drops the queued signals of its monitors and links, and requests the
     /// sessions that are still needed.
     pub(super) fn change_waiting(&mut self, cx: &mut Context<'_>, change: &Change) {
-        if let Change::PeerDown { instance, .. } = change
-            && cx.config.on_demand.enabled
-            && !cx.me.stopping
-        {
-            self.waiting.drop_signals(instance.node);
+        let Change::PeerDown { instance, .. } = change else { return };
+        self.waiting.drop_signals(instance.node);
+        if cx.config.on_demand.enabled && !cx.me.stopping {
             cx.set_timer(Timer::WantSessions, Duration::ZERO);
         }
     }
+}
+
+/// Sends a message that the node has already accepted, so it bypasses backpressure from the lane
+/// and the receiver. Returns `false` if there is no lane for it.
+fn send_accepted(cx: &mut Context<'_>, send: Send) -> bool {
+    let Send { to, channel, key, destination, payload, .. } = send;
+    let frame = Frame::App { destination, payload };
+    let lane = cx.routes.lane(to, channel, key, frame.payload_frame_len(), |_| 0);
+    lane.map(|lane| cx.send_on(lane, frame)).is_ok()
 }
 
 fn awaits_session(cx: &Context<'_>, node: NodeId) -> bool {

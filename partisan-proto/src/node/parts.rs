@@ -3,6 +3,7 @@
 use alloc::format;
 
 use super::optional::Optional;
+use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
 use crate::connections::{Need, Source};
 use crate::interface::{
@@ -279,7 +280,10 @@ impl Parts<'_> {
 
         match command {
             Command::Send(send) => {
-                let result = self.send(cx, send);
+                let result = match ticket {
+                    HOST_TICKET => self.send_for_process(cx, send),
+                    _ => self.send(cx, send),
+                };
                 cx.reply(ticket, result);
             }
             Command::SendReliable(send) => self.send_reliable(cx, ticket, *send),
@@ -470,7 +474,8 @@ impl Parts<'_> {
             Timer::EndHandshake(_)
             | Timer::Dial(..)
             | Timer::DialContact(_)
-            | Timer::EndGoodbye(_) => {
+            | Timer::EndGoodbye(_)
+            | Timer::EndWait => {
                 self.transport.connections.on_timer(cx, timer);
             }
             Timer::Gossip
@@ -574,6 +579,6 @@ impl Parts<'_> {
         let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
         // Best effort, as for every plain message.
-        _ = self.send(cx, send);
+        _ = self.send_for_process(cx, send);
     }
 }

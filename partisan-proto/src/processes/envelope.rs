@@ -16,6 +16,8 @@
 use bytes::Bytes;
 use serde::Serialize;
 
+use crate::interface::Send;
+use crate::interface::declaration::is_between_servers;
 use crate::types::{write_behind, write_stored};
 
 /// The first bytes of a cast. No UTF-8 text begins with them.
@@ -39,6 +41,16 @@ pub(super) enum RequestKind<'a> {
     System(&'a [u8]),
     /// A request that no function of this module wrote.
     Unknown,
+}
+
+impl Send {
+    /// Whether this is a cast of the application that is not relayed. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cast(&self) -> bool {
+        let Self { relay, destination, payload, .. } = self;
+        !relay && as_cast(payload).is_some() && !is_between_servers(destination, payload)
+    }
 }
 
 pub(super) fn cast(

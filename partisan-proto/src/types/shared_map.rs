@@ -27,6 +27,12 @@ impl<K, V> SharedMap<K, V> {
         Self { chunks: Vec::new() }
     }
 
+    /// Whether there are no entries.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         self.chunks.iter().flat_map(|(_, chunk)| chunk.iter())

@@ -275,7 +275,10 @@ impl<P: Protocol> Keyed<P> {
         let now = node.driver.clock();
         let create = |server| node.server::<P>(server);
         let cached = locations.lock().begin_call(now, key, timeout, is_in_keyed_server(), create);
-        if let Some((direct, handle)) = cached {
+        // The router has other paths to a server whose lane is not open.
+        let is_delayed =
+            |to| to != node.id() && node.driver.published.load().routes.delays_calls(to);
+        if let Some((direct, handle)) = cached.filter(|(call, _)| !is_delayed(call.server.node)) {
             let outcome = match direct.is_nested {
                 true => Box::pin(handle.call_nested(call, timeout.into())).await,
                 false => handle.call_untraced(call, timeout.into()).await,

@@ -264,8 +264,9 @@ impl Node {
         }
     }
 
-    /// Like [`Node::send_bytes`], but waits for a session on demand only if its queue is full, or
-    /// if too many sessions are opening.
+    /// Like [`Node::send_bytes`], but the core queues the cast for a member that is about to
+    /// connect. It waits for a session on demand only if its queue is full, or if too many sessions
+    /// are opening.
     pub(crate) async fn cast_bytes(
         &self,
         to: NodeId,
@@ -276,6 +277,11 @@ impl Node {
         self.before_sending(options).await;
         match self.driver.try_send(to, &options.envelope, Payload::Shared(&payload)) {
             Ok(()) => return Ok(()),
+            Err(SendBlocked::NotConnected(_)) if self.driver.may_accept_cast(to) => {
+                if Box::pin(self.queue_cast(options.to_send(to, payload.clone()))).await {
+                    return Ok(());
+                }
+            }
             Err(blocked) if blocked.is_final(options) => return Err(to_send_error(to, blocked)),
             Err(SendBlocked::NoSession) => {
                 let send = options.to_send(to, payload.clone());
@@ -288,8 +294,7 @@ impl Node {
         self.send_when_possible(to, payload, options).await
     }
 
-    /// Returns whether the core has accepted the message. Waiting for its reply keeps the message
-    /// ahead of what this task sends next, with any handle.
+    /// Like [`Node::queue_cast`], for a cast that needs a session on demand.
     async fn queue_for_session(&self, send: partisan_proto::Send, is_for_group: bool) -> bool {
         // The casts to a group run at once, so they take turns to dial. A single cast waits for its own
         // session instead, because the turn may be taken by dials to dead nodes.
@@ -299,11 +304,16 @@ impl Node {
         } else if self.driver.must_delay_cast(send.to) {
             return false;
         }
+        self.queue_cast(send).await
+    }
 
+    /// Returns whether the core has accepted the cast. Waiting for its reply keeps the cast ahead of
+    /// what this task sends next, with any handle.
+    pub(crate) async fn queue_cast(&self, send: partisan_proto::Send) -> bool {
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
-        let operation = Operation::Command(Command::Send(send), reply);
-        permit.in_order(self.order.sender(), operation).is_ok() && matches!(result.await, Ok(Ok(_)))
+        let operation = Operation::Cast(Box::new(send), reply);
+        permit.in_order(self.order.sender(), operation).is_ok() && result.await == Ok(true)
     }
 
     /// Tries to send a payload without waiting. Returns `false` if the sender must wait.

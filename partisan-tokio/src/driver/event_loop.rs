@@ -498,6 +498,14 @@ impl EventLoop {
     /// Runs a command that the core replies to immediately. Its other actions stay in the outbox.
     pub(crate) fn execute(&mut self, command: Command) -> Result<(), CommandError> {
         let ticket = self.ticket();
+        self.execute_as(ticket, command)
+    }
+
+    pub(super) fn execute_as(
+        &mut self,
+        ticket: Ticket,
+        command: Command,
+    ) -> Result<(), CommandError> {
         let before = self.out.actions.len();
         self.feed(Event::Command { ticket, command });
         let is_reply = |it: &mut _| matches!(it, Action::Reply { ticket: of, .. } if *of == ticket);

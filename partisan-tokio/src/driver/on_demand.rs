@@ -1,13 +1,15 @@
-//! The driver's support for sessions on demand. It forwards senders' requests for a session to the
-//! core, and lets the core check whether a session is in use.
+//! The driver's support for traffic that waits for a session or a lane. It tells the core of the
+//! calls and casts that wait, forwards senders' requests for a session on demand, and lets the core
+//! check whether a session is in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_proto::interface::Receivers;
+use partisan_proto::process_host::HOST_TICKET;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{ConnectionId, Event, NodeId, Ticket};
+use partisan_proto::{Command, CommandError, ConnectionId, Event, NodeId, Send, Ticket};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
@@ -25,36 +27,13 @@ pub(crate) struct RequestedSessions {
 }
 
 /// The places that parked calls hold in the core's queues, so that they keep their order with the
-/// messages and signals that wait for the same session.
+/// messages and signals that wait for the same session or lane.
 #[derive(Debug, Default)]
 pub(crate) struct CallPlaces {
-    peers: OrderedMap<Ticket, NodeId>,
-    counts: OrderedMap<NodeId, usize>,
-}
-
-impl CallPlaces {
-    pub(super) fn contains(&self, ticket: Ticket) -> bool {
-        self.peers.contains_key(&ticket)
-    }
-
-    /// Removes a place that the core has reached, and returns its peer.
-    pub(super) fn take(&mut self, ticket: Ticket) -> Option<NodeId> {
-        let peer = self.peers.remove(&ticket)?;
-        match self.count(peer) {
-            1 => self.counts.remove(&peer),
-            count => self.counts.insert(peer, count - 1),
-        };
-        Some(peer)
-    }
-
-    fn add(&mut self, ticket: Ticket, peer: NodeId) {
-        self.peers.insert(ticket, peer);
-        *self.counts.entry(peer).or_default() += 1;
-    }
-
-    fn count(&self, peer: NodeId) -> usize {
-        self.counts.get(&peer).copied().unwrap_or(0)
-    }
+    /// The peer of each call, and the number under which it is parked.
+    pub(super) calls: OrderedMap<Ticket, (NodeId, u64)>,
+    /// The last parked call of which the core has been told.
+    last_number: u64,
 }
 
 /// The driver state that the core can query while it handles an event.
@@ -79,7 +58,8 @@ impl Receivers for DriverView<'_> {
 }
 
 impl Driver {
-    /// Asks the event loop to open a session that a sender is waiting for.
+    /// Asks the event loop to open a session that a sender is waiting for, and to hold the places
+    /// of newly parked calls.
     #[cold]
     pub(crate) fn want_session(&self, node: NodeId) {
         self.request_session(node, true);
@@ -124,7 +104,17 @@ impl Driver {
     /// Waits until no call is parked for this node's session, so that a signal cannot overtake one.
     pub(crate) async fn after_parked_calls(&self, node: NodeId) {
         let mut version = self.version.subscribe();
-        while self.calls.parked_len(node) > 0 && version.changed().await.is_ok() {}
+        let awaits_session = || self.published.load().routes.awaits_session(node);
+        while awaits_session() && self.calls.parked_len(node) > 0 && version.changed().await.is_ok()
+        {
+        }
+    }
+
+    /// Whether the core may accept a cast that has just found no session with this node: that
+    /// session is about to open, or has opened since.
+    pub(crate) fn may_accept_cast(&self, node: NodeId) -> bool {
+        let routes = &self.published.load().routes;
+        routes.is_connecting(node) || routes.session(node).is_some()
     }
 }
 
@@ -139,21 +129,32 @@ impl EventLoop {
                     true => Event::SessionWanted { node },
                     false => Event::SessionPreferred { node },
                 });
-                if is_required {
-                    self.hold_call_places(node);
-                }
             }
+            self.hold_call_places();
         }
     }
 
-    fn hold_call_places(&mut self, peer: NodeId) {
-        for _ in self.call_places.count(peer)..self.driver.calls.parked_len(peer) {
-            let ticket = self.ticket();
-            if !self.core.hold_place(peer, ticket) {
-                return;
+    fn hold_call_places(&mut self) {
+        for (number, peer, lane) in self.driver.calls.parked_after(self.call_places.last_number) {
+            // The caller's own request for the session may not have arrived yet.
+            if !self.core.routes().is_paused(peer) {
+                self.feed_core(Event::SessionWanted { node: peer });
             }
-            self.call_places.add(ticket, peer);
+
+            let ticket = self.ticket();
+            if self.core.hold_place(peer, lane, ticket) {
+                self.call_places.calls.insert(ticket, (peer, number));
+            }
+            self.call_places.last_number = number;
         }
+    }
+
+    /// Passes a cast to the core, which queues it if its session is about to open.
+    pub(crate) fn cast(&mut self, cast: Send) -> Result<(), CommandError> {
+        // This ticket marks the commands of processes. A plain `Command::Send` is not queued.
+        let result = self.execute_as(HOST_TICKET, Command::Send(cast));
+        self.perform_all();
+        result
     }
 
     /// Seals the queue before the core sends the end marker of a closing session, so that no other

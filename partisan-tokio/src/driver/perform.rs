@@ -94,6 +94,10 @@ impl EventLoop {
                 if let Notification::LaneFailing(_) = notification {
                     self.driver.overviews.expect_concerns();
                 }
+                if let Notification::MessagesDropped { .. } = notification {
+                    let lost = self.core.take_lost_casts();
+                    self.driver.counters.casts_lost.fetch_add(lost, Ordering::Relaxed);
+                }
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
                     self.driver.query_handlers.on_exchange_ended(handler, exchange);
                 }

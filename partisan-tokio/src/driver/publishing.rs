@@ -62,8 +62,8 @@ impl EventLoop {
         if routes_changed {
             self.send_on_new_lanes(&before.routes, &changed_peers, &published);
         }
-        match routes_changed && self.driver.config.on_demand.enabled {
-            true => self.driver.publish_behind_calls(published),
+        match routes_changed {
+            true => self.driver.publish_behind_calls(published, &changed_peers),
             false => self.driver.publish(published),
         }
     }
@@ -136,7 +136,7 @@ impl EventLoop {
     ///
     /// The core retransmits signals there that were lost with an earlier lane. Processes use a lane
     /// as soon as it is published, and their messages must not overtake those signals. The same
-    /// applies to everything that was queued for a session on demand.
+    /// applies to everything that was queued for the lane or its session.
     fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId], published: &Published) {
         let routes = self.core.routes();
         let mut resumed = Vec::new();
@@ -157,7 +157,7 @@ impl EventLoop {
         };
         let is_first = |action: &mut Action| match action {
             Action::Send { connection, .. } => is_new(connection) || resumed.contains(connection),
-            Action::Reply { ticket, .. } => self.call_places.contains(*ticket),
+            Action::Reply { ticket, .. } => self.call_places.calls.contains_key(ticket),
             _ => false,
         };
         let first: Vec<Action> = self.out.actions.extract_if(.., is_first).collect();
@@ -165,8 +165,8 @@ impl EventLoop {
         for action in first {
             match action {
                 Action::Reply { ticket, .. } => {
-                    if let Some(peer) = self.call_places.take(ticket) {
-                        self.driver.resume_call(published, peer);
+                    if let Some((peer, number)) = self.call_places.calls.remove(&ticket) {
+                        self.driver.resume_call(published, peer, number);
                     }
                 }
                 send => self.perform_one(send),

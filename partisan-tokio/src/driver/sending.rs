@@ -7,8 +7,10 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use partisan_proto::interface::Share;
 use partisan_proto::messaging::fast_path::{LanePicker, SendPath};
+use partisan_proto::types::{CallError, Failure};
 use partisan_proto::wire::{AppHeader, Destination, FRAME_PREFIX};
 use partisan_proto::{ChannelId, CommandError, HandlerId, Instant, NodeId};
 
@@ -177,6 +179,18 @@ impl Driver {
             }
             _ => tracing::debug!(%to, %error, lost, "a cast was not sent"),
         }
+    }
+
+    /// Counts and logs an `rpc_cast` that was not sent, or found no capacity.
+    pub(crate) fn on_cast_outcome(&self, to: NodeId, outcome: &Result<Bytes, CallError>) {
+        let error = match outcome {
+            Err(CallError::NotSent(error)) => error.clone(),
+            Err(CallError::TooManyCalls { .. } | CallError::Failed(Failure::Overloaded)) => {
+                CommandError::QueueFull(to)
+            }
+            _ => return,
+        };
+        self.on_cast_lost(to, &error.into());
     }
 
     /// Since when the lane for this ordering key has been stalled: frames queued, but none written.

@@ -70,6 +70,7 @@ impl Engine {
         if let Some(session) = self.peers.session_mut(node) {
             session.announce(cx, &new.spec, contact);
             session.on_lane_opened(cx, &mut self.table, slot, new.connection);
+            session.await_lanes(cx);
         }
         self.dial_missing_lanes(cx, node);
 

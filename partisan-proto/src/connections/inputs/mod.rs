@@ -9,7 +9,7 @@ use super::handshake::claims::{CLAIMS_LANE, OUTDATED_LANE};
 use super::liveness::{self, OpenConnection};
 use super::on_demand::Users;
 use super::session::Session;
-use super::{Connections, Slot};
+use super::{Connections, Slot, awaited};
 use crate::interface::{Change, ContactId, Context, Timer};
 use crate::types::{ChannelId, CloseReason, CommandError, ConnectionId, NodeId};
 
@@ -95,6 +95,7 @@ impl Connections {
             }
             Timer::Dial(node, channel, lane) => engine.dial(cx, Slot { node, channel, lane }),
             Timer::DialContact(number) => engine.dial_contact(cx, ContactId(number)),
+            Timer::EndWait => awaited::on_timer(cx),
 
             // The peer has not closed its connections in time after a goodbye.
             Timer::EndGoodbye(node) => {
@@ -124,6 +125,18 @@ impl Connections {
         if let Some(reason) = self.detector.on_timer(cx, &mut engine.table, &engine.peers, id) {
             engine.abort(cx, id, reason);
         }
+    }
+
+    /// Makes senders wait for the session with a peer that is being probed.
+    pub(crate) fn await_probe(&self, cx: &mut Context<'_>, node: NodeId) {
+        if self.engine.peers.get(node).is_some_and(|peer| peer.session().is_none()) {
+            Slot::membership(node).begin_wait(cx);
+        }
+    }
+
+    /// Stops senders from waiting for the session with a node, and for its lanes.
+    pub(crate) fn end_waits(&self, cx: &mut Context<'_>, node: NodeId) {
+        awaited::end_all(cx, node);
     }
 
     /// Closes all connections to a node at the request of the application.

@@ -30,6 +30,10 @@ impl Connections {
         node: NodeId,
         failure: Option<ReachError>,
     ) -> bool {
+        // The senders have already waited for whatever is still missing.
+        if !cx.routes.was_full(node) {
+            self.end_waits(cx, node);
+        }
         self.engine.demands.as_mut().is_some_and(|demands| demands.complete(cx, node, failure))
     }
 

@@ -41,11 +41,18 @@ impl Peers {
         let was_persistent = peer.is_persistent && !is_newer;
         peer.is_persistent = true;
         peer.is_probed = false;
-        peer.wants_lanes = true;
-        cx.routes.await_peer(instance.node);
+        let wanted_lanes = core::mem::replace(&mut peer.wants_lanes, true);
+        let is_new = cx.routes.await_peer(instance.node);
+
+        let slot = Slot::membership(instance.node);
+        match &peer.session {
+            None if is_new || is_newer => slot.begin_wait(cx),
+            // The session began as a probe, which dials no lanes.
+            Some(session) if !wanted_lanes && session.is_live() => session.await_lanes(cx),
+            _ => {}
+        }
 
         // A peer that was already persistent keeps its scheduled dial, and thus its backoff.
-        let slot = Slot::membership(instance.node);
         if peer.needs_dial() && !(was_persistent && slot.is_scheduled(cx)) {
             match is_patient {
                 true => backoff.dial_after_grace(cx, instance.node),
@@ -241,6 +248,7 @@ impl Peers {
             return slot.schedule_now(cx);
         }
 
+        slot.end_wait_after(cx, error, failures);
         cx.notify(Notification::DialFailed { node: Some(node), error, failures });
         match (slot.is_membership(), &peer.session) {
             // Only persistent peers are redialed, so a failed probe removes the peer.

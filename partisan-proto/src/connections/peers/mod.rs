@@ -203,6 +203,7 @@ impl Peers {
     pub(crate) fn remove(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if self.peers.remove(node).is_some() {
             cx.routes.forget(node);
+            Slot::membership(node).end_wait(cx);
         }
     }
 

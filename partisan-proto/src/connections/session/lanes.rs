@@ -70,6 +70,7 @@ impl Session {
 
         cx.routes.set_lane(node, channel, slot.lane, Some(id));
         cx.change(Change::LaneOpened { node });
+        slot.end_wait(cx);
         if is_first_of_channel && self.is_in_overlay() {
             cx.notify(Notification::ChannelUp { node, channel });
         }
@@ -103,8 +104,19 @@ impl Session {
         }
     }
 
-    /// Schedules the redial of a lane that has closed, if this side dials the lanes.
+    /// Makes senders wait for the lanes that are not open.
+    pub(crate) fn await_lanes(&self, cx: &mut Context<'_>) {
+        let closed = self.lanes.iter().filter(|lane| lane.connection().is_none());
+        closed.for_each(|lane| lane.slot(self.node()).begin_wait(cx));
+    }
+
+    pub(super) fn end_waits(&self, cx: &mut Context<'_>) {
+        self.lanes.iter().for_each(|lane| lane.slot(self.node()).end_wait(cx));
+    }
+
+    /// Awaits a lane that has closed, and schedules its redial if this side dials the lanes.
     pub(crate) fn schedule_redial(&self, cx: &mut Context<'_>, slot: Slot) {
+        slot.begin_wait(cx);
         if self.is_connector {
             let opened_at = self.lane(slot).map_or(Instant::ZERO, |lane| lane.opened_at);
             let interval = cx.config.connections.retry_least / MAX_LANE_REDIALS;
@@ -129,6 +141,7 @@ impl Session {
             self.on_lane_closed(cx, slot);
         }
         cx.routes.down(node);
+        self.end_waits(cx);
     }
 
     /// Whether this node may dial a lane. Only the connector does, until the session starts to close.

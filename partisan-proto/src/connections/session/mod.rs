@@ -217,6 +217,7 @@ impl Session {
     pub(crate) fn drain(&mut self, cx: &mut Context<'_>, reason: CloseReason, timeout: Duration) {
         self.goodbye = Some(reason);
         cx.routes.down(self.node());
+        self.end_waits(cx);
         cx.set_timer(Timer::EndGoodbye(self.node()), timeout);
     }
 }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 
 use super::{ClientServer, Role};
-use crate::interface::{Change, Context, Timer};
+use crate::interface::{Change, Context, Step, Timer};
 use crate::membership::pluggable::full::is_empty_entry;
 use crate::membership::pluggable::strategy::{Outcome, Outcomes};
 use crate::types::log::debug;
@@ -260,6 +260,10 @@ impl ClientServer {
         attempt.is_dialing = true;
         let instance = Instance { node, incarnation: known.incarnation };
         cx.change(Change::Probe { instance, spec: attempt.target(&known.spec) });
+        // Senders do not wait for a server that was lost, or has failed a dial.
+        if attempt.failures == 0 {
+            cx.on_demand(Step::Connecting(node));
+        }
         debug!(cx, "dialing a server", peer = node, is_reported_up = self.up.contains(&node));
     }
 

@@ -282,6 +282,7 @@ impl ProcessHost {
         self.pass_trace(node, &event);
         node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
         self.notify_ended_requests(node);
+        self.counters.casts_lost += node.take_lost_casts();
         if let Some(name) = name {
             self.mailboxes.update_name(node, &name);
         }

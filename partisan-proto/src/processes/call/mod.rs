@@ -13,6 +13,9 @@
 //! waits there until its timeout. Meanwhile the driver applies backpressure to its other senders on
 //! that lane.
 //!
+//! A request also waits for a lane that is being dialed, and for a member that is about to connect.
+//! If the dial fails or the call times out first, the call fails with [`CallError::NotSent`].
+//!
 //! A request is bound to the connection that it was sent on. If that connection is lost, both nodes
 //! notice, and the call fails with [`CallError::NoConnection`], so no call waits forever. When a
 //! caller times out or cancels, its node *withdraws* the request with an `Abandon` message. The
@@ -200,7 +203,14 @@ pub trait CallDriver {
         false
     }
 
-    /// Called when a request or reply starts to wait for a session on demand: see
+    /// See `Routes::awaits_lane`. A driver that implements this resumes the parked frames with
+    /// `Calls::resume_after`.
+    #[doc(hidden)]
+    fn awaits_lane(&self, _peer: NodeId, _lane: Lane) -> bool {
+        false
+    }
+
+    /// Called when a request or reply starts to wait for a session or a lane: see
     /// [`Calls::resume_next`].
     fn on_parked(&mut self, _peer: NodeId) {}
 

@@ -1,23 +1,35 @@
-//! Requests and replies that are *parked* until a [session on
-//! demand](crate::config::OnDemandConfig) opens.
+//! Requests and replies that are *parked* until their lane opens: one that is being dialed, one to a
+//! member that is about to connect, or one of a [session on demand](crate::config::OnDemandConfig).
 //!
 //! A parked call is open, and its timeout is running. It is not bound to a connection yet, so it
 //! does not fail when an earlier session closes.
+//!
+//! The library's own calls wait only for sessions on demand, because its services have their own
+//! retries and other paths.
 
-use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
+use super::wait::Limit;
 use super::{CallDriver, CallRoute, CallTable, Calls};
-use crate::interface::Lane;
+use crate::interface::{Lane, Routes};
 use crate::types::ordered::OrderedMap;
-use crate::types::{CallError, CommandError, ConnectionId, Failure, NodeId};
+use crate::types::{CallError, CommandError, ConnectionId, Failure, NodeId, ReplyTo, Serial};
 
-/// The placeholder connection of a parked call.
-const NO_CONNECTION: ConnectionId = ConnectionId::from_u64(u64::MAX);
+/// The placeholder connection of a call that is parked for a session on demand.
+const NO_SESSION: ConnectionId = ConnectionId::from_u64(u64::MAX);
+/// The placeholder connection of any other parked call.
+const NO_LANE: ConnectionId = ConnectionId::from_u64(u64::MAX - 1);
 
-/// The parked frames for each peer, and their size in bytes, which `calls.max_waiting_bytes`
-/// bounds.
-pub(super) type Parked = OrderedMap<NodeId, (VecDeque<(Path, Outgoing)>, usize)>;
+/// The parked frames.
+#[derive(Debug, Default)]
+pub(super) struct Parked {
+    /// By a number that grows with each frame. Frames for different lanes leave at different times.
+    frames: OrderedMap<u64, (NodeId, Path, Outgoing)>,
+    last_number: u64,
+    /// The number of frames for each peer, and their bytes, which `calls.max_waiting_bytes` bounds.
+    loads: OrderedMap<NodeId, (usize, usize)>,
+}
 
 /// How a parked frame will travel.
 #[derive(Clone, Copy, Debug)]
@@ -27,13 +39,48 @@ pub(super) enum Path {
     Back(CallRoute),
 }
 
-impl CallRoute {
-    const fn parked(peer: NodeId) -> Self {
-        Self { peer, connection: NO_CONNECTION }
+impl Parked {
+    pub(super) fn clear(&mut self) {
+        self.frames.clear();
+        self.loads.clear();
     }
 
+    fn bytes(&self, peer: NodeId) -> usize {
+        self.loads.get(&peer).map_or(0, |(_, bytes)| *bytes)
+    }
+
+    fn push(&mut self, peer: NodeId, path: Path, outgoing: Outgoing) {
+        let (count, bytes) = self.loads.entry(peer).or_default();
+        *count += 1;
+        *bytes += FRAME_OVERHEAD + outgoing.message.bytes();
+        self.last_number += 1;
+        self.frames.insert(self.last_number, (peer, path, outgoing));
+    }
+
+    fn take(&mut self, number: u64) -> Option<(NodeId, Path, Outgoing)> {
+        let (peer, path, outgoing) = self.frames.remove(&number)?;
+        let (count, bytes) = self.loads.get_mut(&peer)?;
+        *count -= 1;
+        *bytes -= FRAME_OVERHEAD + outgoing.message.bytes();
+        if *count == 0 {
+            self.loads.remove(&peer);
+        }
+        Some((peer, path, outgoing))
+    }
+}
+
+impl Path {
+    const fn lane(self) -> Option<Lane> {
+        match self {
+            Self::Lane(lane) => Some(lane),
+            Self::Back(_) => None,
+        }
+    }
+}
+
+impl CallRoute {
     pub(super) fn is_parked(self) -> bool {
-        self.connection == NO_CONNECTION
+        self.connection == NO_SESSION || self.connection == NO_LANE
     }
 }
 
@@ -42,13 +89,32 @@ impl<D: CallDriver> Calls<D> {
     /// was one. The driver calls this once [`CallDriver::awaits_session`] turns `false`, before it
     /// resumes other senders.
     pub fn resume_next(&mut self, peer: NodeId) -> bool {
-        let Some((path, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
+        let oldest = self.0.table().parked_after(0).find(|(_, other, _)| *other == peer);
+        oldest.map(|(number, ..)| self.resume(number)).is_some()
+    }
+
+    /// Sends or fails the frames that were parked after this number and need not wait any longer.
+    /// Returns the last number that it has checked.
+    #[doc(hidden)]
+    pub fn resume_after(&mut self, mut last_checked: u64) -> u64 {
+        let frames: Vec<_> = self.0.table().parked_after(last_checked).collect();
+        for (number, peer, lane) in frames {
+            let awaits_lane = lane.is_some_and(|lane| self.0.awaits_lane(peer, lane));
+            if !awaits_lane && !self.0.awaits_session(peer) {
+                self.resume(number);
+            }
+            last_checked = number;
+        }
+        last_checked
+    }
+
+    /// Sends or fails the frame with this number, if it is still parked.
+    #[doc(hidden)]
+    pub fn resume(&mut self, number: u64) {
+        let Some((peer, path, mut outgoing)) = self.0.table().parked.take(number) else { return };
         let lane = match path {
             Path::Lane(lane) => lane,
-            Path::Back(route) => {
-                self.send(route, outgoing);
-                return true;
-            }
+            Path::Back(route) => return self.send(route, outgoing),
         };
 
         self.fit_trace(peer, lane, &mut outgoing);
@@ -73,27 +139,35 @@ impl<D: CallDriver> Calls<D> {
             Err(error) if is_request => self.fail(address, CallError::NotSent(error)),
             Err(_) => self.0.table().counters.unsent += 1,
         }
-        true
     }
 
-    /// Like `route`, but returns the placeholder route if the frame must wait for a session.
+    /// Like `route`, but returns a placeholder route if the frame must wait. `caller` is `None` for
+    /// a reply.
     #[inline]
     pub(super) fn route_or_wait(
-        &self,
+        &mut self,
         peer: NodeId,
         lane: Lane,
         bytes: usize,
+        caller: Option<Serial>,
     ) -> Result<CallRoute, CommandError> {
-        self.route(peer, lane, bytes).or_else(|_| match self.0.awaits_session(peer) {
-            true => Ok(CallRoute::parked(peer)),
-            // Another thread may have opened the session between the two checks.
-            false => self.route(peer, lane, bytes),
+        self.route(peer, lane, bytes).or_else(|error| {
+            if self.0.awaits_session(peer) {
+                return Ok(CallRoute { peer, connection: NO_SESSION });
+            }
+            let lacks_lane = error.lacks_session() || matches!(error, CommandError::LaneDown(_));
+            if lacks_lane && self.0.awaits_lane(peer, lane) && self.0.table().can_park(peer, caller)
+            {
+                return Ok(CallRoute { peer, connection: NO_LANE });
+            }
+            // Another thread may have opened the lane between these checks.
+            self.route(peer, lane, bytes)
         })
     }
 
-    /// Whether a frame must wait for a session. For a request, check this after the call has
-    /// entered the table, to avoid a race with closing an idle session: the node then either sees
-    /// the call, or has already paused its senders.
+    /// Whether a frame must wait. For a request, check this after the call has entered the table,
+    /// to avoid a race with closing an idle session: the node then either sees the call, or has
+    /// already paused its senders.
     #[inline]
     pub(super) fn must_wait(&self, route: CallRoute) -> bool {
         route.is_parked() || self.0.awaits_session(route.peer)
@@ -108,21 +182,20 @@ impl<D: CallDriver> Calls<D> {
         self.0.awaits_session(peer) && !reply.wait.is_of_library && is_paused()
     }
 
-    /// Queues a message until the session with its peer opens.
+    /// Queues a message until its lane opens.
     #[cold]
     pub(super) fn park(&mut self, peer: NodeId, path: Path, outgoing: Outgoing) {
         let address = outgoing.address;
         let mut table = self.0.table();
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
-        if let Some(call) = table.open.get_mut(&address).filter(|_| is_request) {
-            call.route = Some(CallRoute::parked(peer));
+        if let Some(call) = table.open.get_mut(&address).filter(|_| is_request)
+            && !call.route.is_some_and(CallRoute::is_parked)
+        {
+            call.route = Some(CallRoute { peer, connection: NO_SESSION });
         }
 
-        let max = table.limits.max_waiting_bytes;
-        let (queue, bytes) = table.parked.entry(peer).or_default();
-        if *bytes < max {
-            *bytes += FRAME_OVERHEAD + outgoing.message.bytes();
-            queue.push_back((path, outgoing));
+        if table.parked.bytes(peer) < table.limits.max_waiting_bytes {
+            table.parked.push(peer, path, outgoing);
             drop(table);
             return self.0.on_parked(peer);
         }
@@ -135,42 +208,76 @@ impl<D: CallDriver> Calls<D> {
             self.fail(address, CallError::Failed(Failure::Overloaded));
         }
     }
+
+    /// Why a request that is still parked at its deadline has not been sent.
+    pub(super) fn why_unsent(&self, peer: NodeId) -> CommandError {
+        let error = self.0.lane(peer, Lane::default(), 0).err();
+        error.filter(CommandError::lacks_session).unwrap_or(CommandError::LaneDown(peer))
+    }
 }
 
 impl<C> CallTable<C> {
-    /// The peers for which requests or replies are waiting for a session.
+    /// The peers for which requests or replies are parked.
     pub fn awaited_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.parked.keys().copied()
+        self.parked.loads.keys().copied()
     }
 
-    /// How many requests and replies are waiting for a session with this peer.
+    /// How many requests and replies are parked for this peer.
     #[doc(hidden)]
     #[must_use]
     pub fn parked_len(&self, peer: NodeId) -> usize {
-        self.parked.get(&peer).map_or(0, |(queue, _)| queue.len())
+        self.parked.loads.get(&peer).map_or(0, |(count, _)| *count)
     }
 
-    /// Whether requests or replies are waiting for a congested connection or for a session.
+    /// The frames that were parked after this number, oldest first: the number, the peer, and the
+    /// lane unless the frame has a connection already.
+    #[doc(hidden)]
+    pub fn parked_after(&self, number: u64) -> impl Iterator<Item = (u64, NodeId, Option<Lane>)> {
+        let frames = self.parked.frames.range(number + 1..);
+        frames.map(|(number, (peer, path, _))| (*number, *peer, path.lane()))
+    }
+
+    /// Whether requests or replies are parked, or are waiting for a congested connection.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
-        !self.parked.is_empty() || self.blocked_routes().next().is_some()
+        !self.parked.frames.is_empty() || self.blocked_routes().next().is_some()
+    }
+
+    /// Like [`CallTable::has_unsent`], without the frames for a member that has not connected,
+    /// because it may be dead.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn delays_shutdown(&self, routes: &Routes) -> bool {
+        self.awaited_nodes().any(|node| !routes.is_connecting(node))
+            || self.blocked_routes().next().is_some()
     }
 
     /// Whether a call to or from a peer is open, or has a frame that is still unsent.
     #[must_use]
     pub fn has_calls_with(&self, peer: NodeId) -> bool {
-        self.parked.contains_key(&peer)
+        self.parked.loads.contains_key(&peer)
             || self.backlog.routes().any(|route| route.peer == peer)
             || self.open.any(|call| call.route.is_some_and(|route| route.peer == peer))
     }
 
-    fn take_parked(&mut self, peer: NodeId) -> Option<(Path, Outgoing)> {
-        let (queue, bytes) = self.parked.get_mut(&peer)?;
-        let (path, outgoing) = queue.pop_front()?;
-        *bytes -= FRAME_OVERHEAD + outgoing.message.bytes();
-        if queue.is_empty() {
-            self.parked.remove(&peer);
-        }
-        Some((path, outgoing))
+    /// The number and the lane of the frame that was parked last.
+    pub(crate) fn last_parked(&self) -> Option<(u64, Option<Lane>)> {
+        self.parked.frames.last_key_value().map(|(number, (_, path, _))| (*number, path.lane()))
+    }
+
+    /// The peer of a parked call that fails as unsent at its deadline. A call that waits for a
+    /// session on demand times out instead, unless it is a cast.
+    pub(super) fn unsent_to(&self, address: &ReplyTo) -> Option<NodeId> {
+        let call = self.open.get(address)?;
+        let route = call.route.filter(|route| route.is_parked())?;
+        (route.connection == NO_LANE || call.wait.limit == Limit::Exempt).then_some(route.peer)
+    }
+
+    /// Whether a frame may wait for a lane. Half of `calls.max_asked` stays free, so that the calls
+    /// to a dead member cannot keep out those to other nodes.
+    fn can_park(&self, peer: NodeId, caller: Option<Serial>) -> bool {
+        !caller.is_some_and(|caller| self.library.contains(&caller))
+            && self.parked.frames.len() < self.limits.max_asked.div_ceil(2)
+            && self.parked.bytes(peer) < self.limits.max_waiting_bytes
     }
 }

@@ -152,7 +152,7 @@ impl<D: CallDriver> Calls<D> {
             Some(route) if has_backlog => self.defer(route, reply),
             Some(route) => self.send_unblocked(route, reply),
             // The request was received by another node, so the reply has no connection yet.
-            None => match self.route_or_wait(reply_to.node, Lane::default(), 0) {
+            None => match self.route_or_wait(reply_to.node, Lane::default(), 0, None) {
                 Ok(route) if self.must_wait(route) => {
                     self.park(route.peer, Path::Lane(Lane::default()), reply)
                 }
@@ -203,16 +203,22 @@ impl<D: CallDriver> Calls<D> {
             let mut table = self.0.table();
             let due = table.open.first_deadline().filter(|(at, _)| *at <= now);
             let Some((_, address)) = due else { return };
+            let parked_for = table.unsent_to(&address);
+            let route = table.open.get(&address).and_then(|call| call.route);
             let Some(call) = table.on_caller_gone(now, &address) else { return };
             // A shed call stays in the table only to delay its error: see `CallTable::refuse`.
             let is_refused = call.wait.stage == Stage::Refused;
-            table.counters.timeouts += u64::from(!is_refused);
+            table.counters.timeouts += u64::from(!is_refused && parked_for.is_none());
             drop(table);
 
-            let error = if is_refused {
-                CallError::Failed(Failure::Overloaded)
-            } else {
-                CallError::Timeout
+            let error = match (parked_for, route) {
+                _ if is_refused => CallError::Failed(Failure::Overloaded),
+                (Some(peer), _) => CallError::NotSent(self.why_unsent(peer)),
+                // A cast that has left runs however late it is, so only one from the backlog is lost.
+                (None, Some(route)) if call.route.is_none() && call.wait.limit == Limit::Exempt => {
+                    CallError::NotSent(CommandError::QueueFull(route.peer))
+                }
+                _ => CallError::Timeout,
             };
             self.complete(address, call, None, Err(error));
         }
@@ -316,7 +322,8 @@ impl<D: CallDriver> Calls<D> {
         self.add_trace(node, lane, &mut outgoing);
 
         let frame = self.frame(node, &outgoing, || now);
-        let route = match self.route_or_wait(node, lane, frame.payload_frame_len()) {
+        let bytes = frame.payload_frame_len();
+        let route = match self.route_or_wait(node, lane, bytes, Some(request.owner)) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
         };

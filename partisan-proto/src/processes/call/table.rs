@@ -103,7 +103,7 @@ impl<C> CallTable<C> {
             limits,
             open: OpenCalls::new(),
             backlog: Backlog::default(),
-            parked: Parked::new(),
+            parked: Parked::default(),
             counters: CallCounters::default(),
             made: 0,
             local: 0,

@@ -98,7 +98,9 @@ impl Processes {
         }
         if cx.routes.awaits_session(node) {
             cx.on_demand(Step::Wanted(node));
-        } else if cx.routes.session(node).is_none() {
+        } else if cx.routes.session(node).is_none()
+            && (!cx.routes.is_connecting(node) || self.is_of_library(owner))
+        {
             // No session exists or is expected, so the monitor fires at once.
             self.watches.take(monitor);
             let signal = Signal::NodeLost { number, node, reason: None };
@@ -177,7 +179,9 @@ impl Processes {
             }
             // The lane cannot take the notice now, so keep it to send later.
             Err(error)
-                if matches!(error, CommandError::QueueFull(_)) || cx.routes.is_paused(node) =>
+                if matches!(error, CommandError::QueueFull(_))
+                    || cx.routes.is_paused(node)
+                    || self.is_behind_queue(cx, node, lane) =>
             {
                 let ProcessMessage::Down { reason, .. } = message else { return };
                 self.watchers.keep((node, monitor), DownNotice { reason, lane, sent: None });

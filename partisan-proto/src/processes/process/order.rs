@@ -30,7 +30,7 @@ use core::hash::{Hash, Hasher};
 
 use super::{Processes, send};
 use crate::interface::{Context, Lane, Step, Transport};
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ConnectionId, Instance, NodeId};
 use crate::wire::{Frame, ProcessMessage};
 
@@ -54,6 +54,8 @@ pub(super) struct SignalOrder {
     /// The series and sequence number of a peer's next signal, if a `Repeat` has announced them.
     /// The connection is `None` for the membership channel.
     announced: OrderedMap<(NodeId, Option<ConnectionId>), (u64, u64)>,
+    /// The peers for which calls, casts or signals are queued until a lane opens.
+    queued_for: OrderedSet<NodeId>,
     /// The last number that was given to a series or to a `Settle`.
     last: u64,
 }
@@ -186,7 +188,7 @@ impl Processes {
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
-        Lane { channel, key }: Lane,
+        lane: Lane,
         message: ProcessMessage,
     ) -> bool {
         // Only these signals open a session. All others concern an existing monitor or link, which
@@ -197,8 +199,12 @@ impl Processes {
                 | ProcessMessage::Link { .. }
                 | ProcessMessage::Exit { .. }
         );
-        if cx.routes.awaits_session(node) && (opens_session || cx.routes.is_paused(node)) {
-            cx.on_demand(Step::Signal(node, Lane { channel, key }, message));
+        let must_wait = match cx.routes.awaits_session(node) {
+            true => opens_session || cx.routes.is_paused(node),
+            false => self.waits_for_lane(cx, node, lane, &message),
+        };
+        if must_wait {
+            cx.on_demand(Step::Signal(node, lane, message));
             return true;
         }
         if !cx.routes.orders_signals(node) {
@@ -207,7 +213,7 @@ impl Processes {
 
         // Messages without an ordering key are unordered across lanes. Signals must stay ordered,
         // so they default to key 0.
-        let Some(lane) = cx.routes.keyed_lane(node, channel, key.unwrap_or(0)) else {
+        let Some(lane) = cx.routes.keyed_lane(node, lane.channel, lane.key.unwrap_or(0)) else {
             // The lane is not open, so the signal takes the detour over the membership channel.
             let settle = self.order.next();
             return self.send_detour(cx, node, (None, message), settle)
@@ -223,6 +229,41 @@ impl Processes {
         }
         cx.send_on(lane, Frame::Signal(Box::new(message)));
         true
+    }
+
+    /// Records whether calls, casts or signals for a peer are queued until a lane opens.
+    pub(crate) fn set_has_queue(&mut self, node: NodeId, has_queue: bool) {
+        match has_queue {
+            true => self.order.queued_for.insert(node),
+            false => self.order.queued_for.remove(&node),
+        };
+    }
+
+    /// Whether a detour around this lane could overtake what is queued for it.
+    pub(super) fn is_behind_queue(&self, cx: &Context<'_>, node: NodeId, lane: Lane) -> bool {
+        self.order.queued_for.contains(&node) && cx.routes.awaits_lane(node, lane)
+    }
+
+    /// Whether a signal waits for a member to connect, or behind others for its lane. Those of the
+    /// library never do, because its services choose another node or retry.
+    fn waits_for_lane(
+        &self,
+        cx: &Context<'_>,
+        node: NodeId,
+        lane: Lane,
+        message: &ProcessMessage,
+    ) -> bool {
+        let is_of_library = || match message {
+            ProcessMessage::Monitor { monitor, .. } | ProcessMessage::Demonitor { monitor } => {
+                self.is_of_library(monitor.owner)
+            }
+            ProcessMessage::Link { from, .. }
+            | ProcessMessage::Unlink { from, .. }
+            | ProcessMessage::Exit { from, .. } => self.is_of_library(from.serial),
+            _ => false,
+        };
+        (cx.routes.is_connecting(node) || self.is_behind_queue(cx, node, lane.of_signals()))
+            && !is_of_library()
     }
 
     /// Sends a signal on the membership channel, because its lane is closed. For a retransmission,

@@ -77,8 +77,7 @@ impl Processes {
         self.leasing.on_routes_changed(cx);
     }
 
-    /// Ends the monitors and links that were waiting for a session on demand that could not be
-    /// opened.
+    /// Ends the monitors and links that were waiting for a session that could not be opened.
     pub(crate) fn on_unreachable(
         &mut self,
         cx: &mut Context<'_>,

@@ -14,6 +14,7 @@ use super::locations::{DirectCall, OwnLocations};
 use super::messages::{KeyedCall, Request, write_outcome};
 use super::requests::Requests;
 use super::{KeyedError, MAX_WAITING, MAX_WAITING_BYTES};
+use crate::interface::Routes;
 use crate::processes::overview::CallStats;
 use crate::types::ordered::OrderedMap;
 use crate::types::sync::Mutex;
@@ -80,11 +81,18 @@ impl DirectCalls {
     }
 
     /// Chooses the path of a request for the router. Returns `None` if that is no plain call.
-    pub(crate) fn begin(&mut self, now: Instant, request: &[u8]) -> Option<Attempt> {
+    pub(crate) fn begin(
+        &mut self,
+        now: Instant,
+        routes: &Routes,
+        request: &[u8],
+    ) -> Option<Attempt> {
         let Request::Call(call) = Request::read(request)? else { return None };
         let KeyedCall { key, timeout, call: payload } = &call;
         let has_room = self.count < MAX_WAITING && self.bytes + payload.len() <= MAX_WAITING_BYTES;
         let direct = self.locations.visit(key, |it| it.begin_call(now, key, *timeout, false, drop));
+        // The router has other paths to a server whose lane is not open.
+        let direct = direct.filter(|(call, _)| !routes.delays_calls(call.server.node));
         let open = self.keys.entry(key.clone()).or_default();
 
         let path = match direct {

@@ -206,6 +206,15 @@ pub enum CommandError {
     },
 }
 
+impl CommandError {
+    /// Whether there is no session with the peer, and none has failed to open on demand. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn lacks_session(&self) -> bool {
+        matches!(self, Self::UnknownNode(_) | Self::NotYetConnected(_) | Self::Disconnected(_))
+    }
+}
+
 /// Displays the failure, or "none yet".
 struct LastFailure<'a>(&'a Option<JoinError>);
 

@@ -32,7 +32,7 @@ struct Asked {
     at: Instant,
     timeout: Option<Duration>,
     step: u64,
-    /// Whether it may wait for a session on demand before it is sent.
+    /// Whether it may wait for a session or a lane before it is sent.
     may_wait: bool,
 }
 
@@ -55,15 +55,16 @@ impl Outcomes {
             ProcessAct::Abandon { number } => {
                 self.open.remove(&(step.node, RequestId { owner, number: *number }));
             }
-            ProcessAct::Call { number, server, payload, timeout, .. } => {
+            ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let known = self.truth.known();
                 if !known.is_running(local(world, step.node, owner)) {
                     return;
                 }
 
                 let may_wait = world.hosts()[step.node].node().is_some_and(|node| {
-                    node.config().on_demand.enabled
-                        && !node.routes().peer(server.node()).is_some_and(|peer| peer.is_full())
+                    let is_full = node.routes().peer(server.node()).is_some_and(|it| it.is_full());
+                    (node.config().on_demand.enabled && !is_full)
+                        || node.routes().awaits_lane(server.node(), *lane)
                 });
                 let call = Asked {
                     may_wait,
@@ -110,7 +111,7 @@ impl Outcomes {
             (Err(CallError::NoConnection), server) => {
                 is_remote && known.broke_since(step.node, server.node(), call.step)
             }
-            // A call fails as unsent in the step that made it, unless it waited for a session.
+            // A call fails as unsent in the step that made it, unless it waited for a session or a lane.
             (Err(CallError::NotSent(_)), _) => {
                 is_remote && (call.may_wait || call.step == known.step())
             }

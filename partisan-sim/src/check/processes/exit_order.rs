@@ -1,10 +1,11 @@
 //! Checks that exit and link signals keep FIFO order with the messages of their sender.
 
+use partisan_proto::interface::Lane;
 use partisan_proto::types::Reference;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame, ProcessAt, ProcessMessage, TargetAt};
 use partisan_proto::{
-    Action, ChannelId, Command, ConnectionId, Event, ExitReason, ProcessId, Signal,
+    Action, ChannelId, Command, ConnectionId, Event, ExitReason, Node, NodeId, ProcessId, Signal,
 };
 
 use super::said::{Note, Said};
@@ -31,6 +32,8 @@ pub struct ExitOrder {
     links: OrderedMap<(ProcessId, ProcessId), (bool, Sent)>,
     /// The `Sent::after` of the last exit signal that took effect, by sender and receiving node.
     last_exit: OrderedMap<(ProcessId, usize), u64>,
+    /// For each node, the peers for whose default lane it may have had a queue after its last step.
+    queued_for: OrderedMap<usize, Vec<NodeId>>,
 }
 
 /// The position of a signal among its sender's messages.
@@ -80,6 +83,7 @@ impl ExitOrder {
             exits,
             links,
             last_exit,
+            queued_for: OrderedMap::new(),
         }
     }
 
@@ -98,9 +102,10 @@ impl ExitOrder {
         }
 
         let step = self.truth.known().step();
-        // A signal may have been queued for a session on demand while its sender sent further
-        // messages. Only the messages that were already transmitted then precede it.
-        let may_have_waited = world.hosts()[from].env.config.on_demand.enabled
+        // A signal may have been queued for a session on demand or for its lane while its sender sent
+        // further messages. Only the messages that were already transmitted then precede it.
+        let had_queue = self.queued_for.get(&from).is_some_and(|it| it.contains(&id(world, to)));
+        let may_have_waited = (world.hosts()[from].env.config.on_demand.enabled || had_queue)
             && !matches!(cause.told, Some(Event::Process { .. }));
         let last_sent = &self.last_sent;
         let last_transmitted = &self.last_transmitted;
@@ -197,6 +202,14 @@ impl ExitOrder {
     }
 }
 
+/// The peers for whose default lane a node may have queued something.
+fn queued_for(world: &World, node: usize) -> Vec<NodeId> {
+    let node = world.hosts()[node].node().filter(|node| node.has_unsent_calls());
+    let Some(routes) = node.map(Node::routes) else { return Vec::new() };
+    let peers = routes.sessions().map(|peer| peer.instance.node);
+    peers.filter(|peer| routes.awaits_lane(*peer, Lane::default())).collect()
+}
+
 fn peer_of(world: &World, node: usize, connection: ConnectionId) -> Option<usize> {
     world.network().links(node).find(|link| link.id == connection).map(|link| link.peer)
 }
@@ -247,5 +260,7 @@ impl Checker for ExitOrder {
                 _ => {}
             }
         }
+
+        self.queued_for.insert(step.node, queued_for(world, step.node));
     }
 }

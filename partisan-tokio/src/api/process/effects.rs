@@ -79,6 +79,14 @@ impl EffectDriver for Performer<'_> {
                 Attempt::Blocked(Obstacle::Receiver)
             }
             Ok(false) => Attempt::Blocked(Obstacle::Connection),
+            // Only the event loop can queue a cast, so `wait_for_capacity` takes it there.
+            Err(SendError::Command(error))
+                if error.lacks_session()
+                    && send.is_cast()
+                    && self.node().driver.may_accept_cast(send.to) =>
+            {
+                Attempt::Blocked(Obstacle::Connection)
+            }
             Err(SendError::Command(error)) => Attempt::Refused(error),
             Ok(true) | Err(_) => Attempt::Done,
         }
@@ -243,10 +251,16 @@ fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
 
     match effect {
         Effect::Send(send) => {
-            let to = send.to;
-            let payload = send.payload.clone();
-            let options = options_of(send);
-            Box::pin(async move { done(node.send_bytes(to, payload, &options).await) })
+            let send = send.clone();
+            let routes = &node.driver.published.load().routes;
+            let can_queue = routes.is_connecting(send.to) && !routes.awaits_session(send.to);
+            Box::pin(async move {
+                if can_queue && send.is_cast() && Box::pin(node.queue_cast(send.clone())).await {
+                    return done(Ok(()));
+                }
+                let options = options_of(&send);
+                done(node.send_bytes(send.to, send.payload, &options).await)
+            })
         }
         Effect::Broadcast(broadcast) => {
             let broadcast = broadcast.clone();

@@ -99,30 +99,26 @@ impl Driver {
         Ok(true)
     }
 
-    /// Sends the calls parked for new sessions, then publishes the routes, to preserve FIFO order.
-    pub(super) fn publish_behind_calls(self: &Arc<Self>, published: Published) {
+    /// Sends the calls parked for new lanes, then publishes the routes, to preserve FIFO order.
+    /// `changed` are the peers whose routes have changed, in ascending order.
+    pub(super) fn publish_behind_calls(self: &Arc<Self>, published: Published, changed: &[NodeId]) {
         let _resuming = self.calls.resuming.lock();
         let nodes: Vec<NodeId> = self.calls.main.table().awaited_nodes().collect();
-        nodes.into_iter().for_each(|node| self.resume_calls(&published, node));
+        if nodes.iter().any(|node| changed.binary_search(node).is_ok()) {
+            Calls(CallAdapter::new(self).with(&published)).resume_after(0);
+        }
+        let lacking = nodes.into_iter().filter(|node| published.routes.awaits_session(*node));
+        lacking.for_each(|node| self.want_session(node));
         self.publish(published);
     }
 
-    /// Sends or fails the oldest call that is parked for a node, unless it still lacks a session.
-    pub(super) fn resume_call(self: &Arc<Self>, published: &Published, node: NodeId) {
+    /// Sends or fails a parked call whose place the core has reached, unless it needs another
+    /// session on demand.
+    pub(super) fn resume_call(self: &Arc<Self>, published: &Published, node: NodeId, number: u64) {
         let _resuming = self.calls.resuming.lock();
         if !published.routes.awaits_session(node) {
-            Calls(CallAdapter::new(self).with(published)).resume_next(node);
+            Calls(CallAdapter::new(self).with(published)).resume(number);
         }
-    }
-
-    /// Sends or fails the calls parked for a node, or requests a session if one is still needed.
-    /// The caller must hold the `resuming` lock.
-    fn resume_calls(self: &Arc<Self>, published: &Published, node: NodeId) {
-        if published.routes.awaits_session(node) {
-            return self.want_session(node);
-        }
-        let mut calls = Calls(CallAdapter::new(self).with(published));
-        while calls.resume_next(node) {}
     }
 
     /// See [`Calls::flush_followers`].

@@ -107,6 +107,7 @@ impl<'a> PendingCall<'a> {
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let request = call.request;
         let timeout = call.timeout;
+        let node = call.server.node();
         let (caller, outcome) = oneshot::channel();
 
         let adapter = || CallAdapter::new(&driver).traced(driver.spans.current());
@@ -117,7 +118,7 @@ impl<'a> PendingCall<'a> {
                 // If the node has stopped, this drops the sender, which reports `Stopped`.
                 _ = permit.in_order(order.sender(), call);
             }
-            _ if is_cast => Calls(adapter()).cast(call, Caller::Task(caller)),
+            _ if is_cast => Calls(adapter()).cast(call, Caller::Cast(Box::new((caller, node)))),
             _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
 
@@ -125,8 +126,12 @@ impl<'a> PendingCall<'a> {
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
         let is_detached = is_cast && !driver.table_of(&address).table().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
-        if is_detached {
-            pending.outcome = None;
+        if let Some(mut receiver) = pending.outcome.take_if(|_| is_detached) {
+            // An outcome that comes after this is counted by the thread that has it.
+            receiver.close();
+            if let Ok(outcome) = receiver.try_recv() {
+                pending.driver.on_cast_outcome(node, &outcome);
+            }
         }
         pending
     }

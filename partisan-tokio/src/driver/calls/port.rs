@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, Request, Servant, Share};
-use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Deadline, follower_bytes};
+use partisan_proto::processes::call::{
+    CallDriver, CallRoute, CallTable, Calls, Deadline, follower_bytes,
+};
 use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, TraceParent};
 use partisan_proto::wire::{Frame, ServerAt};
 use partisan_proto::{
@@ -29,6 +31,8 @@ pub(crate) enum Caller {
     Task(OutcomeSender),
     /// Into the mailbox of an actor, as a signal.
     Actor(Arc<ProcessState>),
+    /// As `Task`, for a cast to this node. Once the task has stopped waiting, a loss is counted.
+    Cast(Box<(OutcomeSender, NodeId)>),
 }
 
 impl From<OutcomeSender> for Caller {
@@ -154,6 +158,12 @@ impl CallDriver for CallAdapter<'_> {
         match caller {
             // This fails if the task no longer waits for the reply.
             Caller::Task(task) => _ = task.send(result),
+            Caller::Cast(cast) => {
+                let (task, node) = *cast;
+                if let Err(outcome) = task.send(result) {
+                    self.driver.on_cast_outcome(node, &outcome);
+                }
+            }
             Caller::Actor(actor) => {
                 actor.signal(Signal::Answer { number: call.request.number, result });
             }
@@ -176,10 +186,19 @@ impl CallDriver for CallAdapter<'_> {
         self.driver.config.on_demand.enabled && self.published(|it| it.routes.awaits_session(peer))
     }
 
+    fn awaits_lane(&self, peer: NodeId, lane: Lane) -> bool {
+        self.published(|it| it.routes.awaits_lane(peer, lane))
+    }
+
     fn on_parked(&mut self, peer: NodeId) {
-        // Check again: the session may have opened between `awaits_session` and parking the call.
-        let _resuming = self.driver.calls.resuming.lock();
-        self.driver.resume_calls(&self.driver.published.load_full(), peer);
+        // Check again: the lane may have opened between reading the routes and parking the call.
+        let mut last_checked = self.driver.calls.resuming.lock();
+        let published = self.driver.published.load_full();
+        *last_checked =
+            Calls(CallAdapter::new(self.driver).with(&published)).resume_after(*last_checked);
+        if self.driver.calls.parked_len(peer) > 0 {
+            self.driver.want_session(peer);
+        }
     }
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use std::{array, iter};
 
 use partisan_proto::config::CallConfig;
+use partisan_proto::interface::Lane;
 use partisan_proto::processes::call::{CallCounters, CallRoute, Deadline};
 use partisan_proto::types::{ReplyTo, RequestId};
-use partisan_proto::{Instance, Instant, NodeId, Serial};
+use partisan_proto::{Instance, Instant, NodeId, Routes, Serial};
 
 use super::shard::Shard;
 use crate::types::sync::Mutex;
@@ -42,8 +43,9 @@ pub(crate) struct CallTables {
     is_ticking: AtomicBool,
     /// The connections with blocked call frames, which other senders must not overtake.
     pub(super) blocked: Mutex<Vec<CallRoute>>,
-    /// Held while parked calls are sent on new sessions, until their routes are published.
-    pub(super) resuming: Mutex<()>,
+    /// Held while parked calls are sent on new lanes, until their routes are published. Contains the
+    /// number of the last parked call that was checked against the published routes.
+    pub(super) resuming: Mutex<u64>,
 }
 
 impl CallTables {
@@ -75,9 +77,9 @@ impl CallTables {
         sum
     }
 
-    /// Whether any call frames are waiting for queue capacity or for a session.
-    pub(crate) fn has_unsent(&self) -> bool {
-        self.main.table().has_unsent()
+    /// Whether any call frames count as [unsent](partisan_proto::Node::has_unsent_calls).
+    pub(crate) fn has_unsent(&self, routes: &Routes) -> bool {
+        self.main.table().delays_shutdown(routes)
     }
 
     pub(crate) fn has_calls_with(&self, peer: NodeId) -> bool {
@@ -87,6 +89,11 @@ impl CallTables {
     /// How many call frames are parked until a session with this peer opens.
     pub(crate) fn parked_len(&self, peer: NodeId) -> usize {
         self.main.table().parked_len(peer)
+    }
+
+    /// The call frames that were parked after this number: see `CallTable::parked_after`.
+    pub(crate) fn parked_after(&self, number: u64) -> Vec<(u64, NodeId, Option<Lane>)> {
+        self.main.table().parked_after(number).collect()
     }
 
     /// Declares that a process sends nothing but one stream.

@@ -106,7 +106,8 @@ impl EventLoop {
         stop.observe(now, has_functions || self.core.has_waiting_casts(), |process| {
             self.processes.state(process)?.running_handler()
         });
-        let has_unsent_calls = self.driver.calls.has_unsent() || self.core.has_unsent_calls();
+        let has_unsent_calls =
+            self.driver.calls.has_unsent(self.core.routes()) || self.core.has_unsent_calls();
         let step = stop.poll(now, has_unsent_calls || self.core.has_unsent_broadcasts());
         self.driver.functions.restrict(stop.allows_local_functions());
         self.processes.stopping.as_mut()?.stop = Some(stop);
