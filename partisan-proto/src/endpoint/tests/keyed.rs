@@ -67,6 +67,24 @@ fn calls_to_a_cached_server_bypass_the_router_and_stay_in_order() {
 }
 
 #[test]
+fn a_call_to_a_cached_server_goes_to_the_router_instead_of_waiting_for_its_lane() {
+    let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
+    call_thrice(&mut net, counters);
+    let host = net[1].id();
+    let default_lane = 1;
+    net.cut(0, default_lane);
+    while !net[0].node().routes().delays_calls(host) {
+        assert!(net.step());
+    }
+
+    let now = net.now();
+    let request = net[0].request(now, counters.call("a", &0));
+    assert!(!net[0].node().has_unsent_calls());
+    net.run_for(SECOND);
+    assert_eq!(net[0].take_outcome(&request), Some(Ok(4)));
+}
+
+#[test]
 fn kinds_in_one_pool_share_its_concurrency_limit() {
     let kind = |name| KeyedOptions::new(name).unwrap().shared_concurrency("pool", 1);
     let (mut net, kinds) = pair([kind("a"), kind("b")]);

@@ -3,6 +3,7 @@
 //! The cases are written as actors, so all drivers run exactly the same code.
 
 mod cases;
+mod connecting;
 mod exits;
 mod keys;
 mod overlays;

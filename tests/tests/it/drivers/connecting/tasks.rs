@@ -1,0 +1,205 @@
+//! Waiting for a member on tokio, where calls and casts usually bypass the event loop.
+
+use std::error::Error;
+
+use partisan_proto::config::OnDemandConfig;
+use partisan_proto::processes::behaviour::ServerRef;
+use partisan_proto::{CommandError, Config, ExitReason, NodeId, ProcessId};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tests::tcp_config;
+use partisan_tokio::{
+    CallError, Input, LocalCluster, Node, RequestError, SendError, SendOptions, SpawnOptions,
+};
+use tokio::time::{Instant, sleep_until};
+
+use super::super::DEADLINE;
+use super::super::scripted::Log;
+use super::{Numbers, SECOND, TIMEOUT, cast, client, config, ms, server};
+
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Node 2 has just learned of node 1, which is dead. Also returns a process that ran there.
+async fn with_dead_member(simulation: &Simulation) -> Outcome<(LocalCluster, ProcessId)> {
+    let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+    let process = cluster.node(1).spawn_actor(server(&Log::default())).await?;
+    cluster.node(1).sync_join(cluster.contact(0), TIMEOUT).await?;
+    simulation.network().crash(process.node);
+    cluster.node(2).sync_join(cluster.contact(0), TIMEOUT).await?;
+    Ok((cluster, process))
+}
+
+fn is_unsent<T>(result: Result<T, RequestError>, node: NodeId) -> bool {
+    let unsent = CallError::NotSent(CommandError::NotYetConnected(node));
+    matches!(result, Err(RequestError::Call(error)) if error == unsent)
+}
+
+#[test]
+fn a_dead_member_delays_no_send_or_cast_and_its_calls_only_once() {
+    const CASTS: u64 = 4_000;
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, dead) = with_dead_member(&simulation).await?;
+        let node = cluster.node(2);
+        let server = node.server(ServerRef::<Numbers>::new(dead));
+        let began = Instant::now();
+
+        let refused = Err(SendError::Command(CommandError::NotYetConnected(dead.node)));
+        assert_eq!(node.send(dead.node, &(), &SendOptions::default()).await, refused);
+        assert_eq!(node.try_send(dead.node, &(), &SendOptions::default()), refused);
+        node.send(dead.node, &(), &SendOptions::default().relay()).await?;
+        node.rpc_cast(dead.node, "any", &(), DEADLINE).await?;
+        for _ in 0..CASTS {
+            server.cast(&1).await;
+        }
+        let actor = client(&Log::default(), move |cx| {
+            (0..10).for_each(|_| cast(cx, dead, 1));
+            cx.end(ExitReason::Normal);
+        });
+        node.monitor(node.spawn_actor(actor).await?).await?.down().await;
+        assert!(began.elapsed().is_zero());
+        assert!((10..CASTS / 2).contains(&node.counters().casts_lost));
+
+        assert!(is_unsent(server.call_with(&(), ms(100)).await, dead.node));
+        assert!((ms(100)..ms(102)).contains(&began.elapsed()));
+        assert!(is_unsent(server.call_with(&(), DEADLINE).await, dead.node));
+        assert!(began.elapsed() <= TIMEOUT);
+
+        let later = Instant::now();
+        assert!(is_unsent(server.call_with(&(), DEADLINE).await, dead.node));
+        assert_eq!(node.monitor(dead).await?.down().await.reason, ExitReason::NoConnection);
+        node.rpc_cast(dead.node, "any", &(), DEADLINE).await?;
+        assert!(later.elapsed().is_zero());
+        assert_eq!(node.counters().casts_lost, CASTS + 10 + 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn group_sends_and_publications_do_not_wait_for_a_member() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let [contact, silent, node] = [0, 1, 2].map(|node| cluster.node(node));
+        let mut member = silent.attach(SpawnOptions::default()).await?;
+        silent.group("all").await?.join(member.id()).await?;
+        let _subscriber = silent.topic::<u8>("news").await?.subscribe().await?;
+        let group = node.group("all").await?;
+        let topic = node.topic::<u8>("news").await?;
+        contact.group("all").await?;
+        silent.sync_join(cluster.contact(0), TIMEOUT).await?;
+        simulation.network().cut(node.id(), silent.id());
+        node.sync_join(cluster.contact(0), TIMEOUT).await?;
+        group.follow().await?.wait_for(|members| members.contains(&member.id())).await?;
+
+        // The group's message is relayed, long before the first dial fails.
+        let began = Instant::now();
+        group.send(&1_u8).await?;
+        topic.publish(&1).await?;
+        assert!(matches!(member.receive().await, Some(Input::Message(_))));
+        assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
+        assert!(node.view().routes().is_connecting(silent.id()));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_shutdown_counts_the_casts_to_a_dead_member_and_does_not_wait_for_them() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let (cluster, dead) = with_dead_member(&simulation).await?;
+        let node = cluster.node(2);
+        node.server(ServerRef::<Numbers>::new(dead)).cast(&1).await;
+        node.rpc_cast(dead.node, "any", &(), DEADLINE).await?;
+        assert_eq!(node.counters().casts_lost, 0);
+
+        let began = Instant::now();
+        node.shutdown().await;
+        assert!(began.elapsed() < ms(100), "{:?}", began.elapsed());
+        assert_eq!(node.counters().casts_lost, 2);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_rpc_cast_is_counted_if_it_expires_unsent_but_not_if_its_function_is_slow() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(2).driver(simulation.driver()).start().await?;
+        cluster.join_all(TIMEOUT).await?;
+        let [here, there] = [0, 1].map(|node| cluster.node(node));
+        let runs = Log::default();
+        let log = runs.clone();
+        there.register_function("slow", move |_: String| {
+            log.push("run");
+            async { Ok::<_, ()>(sleep_until(Instant::now() + TIMEOUT).await) }
+        })?;
+
+        simulation.network().slow(here.id(), there.id(), Some(1 << 20));
+        for _ in 0..16 {
+            here.rpc_cast(there.id(), "slow", &"x".repeat(512 << 10), ms(100)).await?;
+        }
+        sleep_until(Instant::now() + 4 * TIMEOUT).await;
+
+        assert!((1..16).contains(&runs.len()), "{}", runs.len());
+        assert_eq!(here.counters().casts_lost, 16 - runs.len() as u64);
+        Ok(())
+    });
+}
+
+/// Calls, casts and signals from the moment at which node 1 is a member of node 2, across the opening
+/// of the session and of its lanes. They must arrive in order.
+async fn talk_while_connecting(cluster: &LocalCluster, pause: impl AsyncFn()) -> Outcome {
+    const ROUNDS: u8 = 40;
+    let [here, there]: [&Node; 2] = [2, 1].map(|node| cluster.node(node));
+    let mut target = there.attach(SpawnOptions::default().trap_exit()).await?;
+    let server = here.server(ServerRef::<Numbers>::new(target.id()));
+    there.sync_join(cluster.contact(0), DEADLINE).await?;
+    here.join(cluster.contact(0)).await?;
+    here.wait_until(DEADLINE, |view| view.is_member(there.id())).await?;
+
+    let mut calls = Vec::new();
+    for round in 0..ROUNDS {
+        calls.push(server.send_request(&(), DEADLINE).await?);
+        here.exit(target.id(), ExitReason::Shutdown).await?;
+        calls.push(server.send_request(&(), DEADLINE).await?);
+        // A cast waits in its sender once there is a session, so some rounds go without one.
+        if round % 8 == 0 {
+            server.cast(&round).await;
+        }
+        pause().await;
+    }
+
+    for round in 0..ROUNDS {
+        let kinds = ["request", "signal", "request", "cast"];
+        for expected in &kinds[..3 + usize::from(round % 8 == 0)] {
+            let kind = match target.receive().await.ok_or("stopped")? {
+                Input::Request(request) => request.reply(&()).await.map(|()| "request")?,
+                Input::Message(_) => "cast",
+                _ => "signal",
+            };
+            assert_eq!(kind, *expected, "round {round}");
+        }
+    }
+    for call in calls {
+        call.answer().await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn calls_casts_and_signals_keep_their_order_while_a_member_connects() {
+    Sweep::new(tier::seeds(0..40)).run(async |simulation: Simulation| -> Outcome {
+        let on_demand =
+            OnDemandConfig { enabled: simulation.seed() % 2 == 1, ..Default::default() };
+        let config = Config { on_demand, ..config(Default::default()) };
+        let cluster =
+            LocalCluster::builder(3).config(config).driver(simulation.driver()).start().await?;
+        talk_while_connecting(&cluster, async || sleep_until(Instant::now() + ms(2)).await).await
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_casts_and_signals_keep_their_order_while_a_member_connects_over_tcp() {
+    for _ in 0..tier::pick(2, 50) {
+        let config = tcp_config(config(Default::default()));
+        let cluster = LocalCluster::builder(3).config(config).start().await.unwrap();
+        talk_while_connecting(&cluster, tokio::task::yield_now).await.unwrap();
+    }
+}
