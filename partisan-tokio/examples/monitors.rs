@@ -65,7 +65,6 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     ];
     for (_, process) in &watched {
         watcher.monitor(*process).await;
-        seen(&alice, *process).await?;
     }
 
     say("\na process on bob ends:");
@@ -115,17 +114,6 @@ fn settings(name: &str) -> Result<Settings, Failure> {
 fn free_address() -> Result<Address, Failure> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     Ok(listener.local_addr()?.into())
-}
-
-/// Waits until the monitor has arrived, because a message may overtake it.
-async fn seen(from: &Node, process: ProcessId) -> Result<(), Failure> {
-    let watched = async {
-        while from.process_info(process).await?.is_some_and(|info| info.watched_by == 0) {
-            tokio::task::yield_now().await;
-        }
-        Ok(())
-    };
-    tokio::time::timeout(DEADLINE, watched).await?
 }
 
 /// Waits for the end of the given process, which must be the next input.

@@ -13,7 +13,8 @@ use crate::types::ConfigError;
 #[serde(default, deny_unknown_fields)]
 pub struct CallConfig {
     /// The maximum number of outgoing calls that are awaiting a reply, 1 to 16,777,216. Further
-    /// calls fail immediately. Default 65,536.
+    /// calls fail immediately. At most half of them wait for a member to connect or a lane to open.
+    /// Default 65,536.
     #[doc(alias = "max_outgoing")]
     pub max_asked: usize,
     /// The maximum number of concurrent incoming calls from each peer, 1 to 16,777,216. The limit

@@ -163,7 +163,8 @@ pub struct ConnectionsConfig {
     /// driver waits at least 3 s, so that one lost packet does not fail a dial.
     #[serde(with = "duration_text")]
     pub dial_timeout: Duration,
-    /// The timeout for a handshake, counted from the opening of the connection. Default 5 s.
+    /// The timeout for a handshake, counted from the opening of the connection. It also limits how
+    /// long calls, casts and signals wait for a member to connect, and for a lane to open. Default 5 s.
     #[serde(with = "duration_text")]
     pub handshake_timeout: Duration,
     /// The initial backoff after a failed dial. It doubles with each further failure. With jitter,

@@ -46,7 +46,8 @@ pub enum Notification {
         /// The new incarnation.
         incarnation: Incarnation,
     },
-    /// A session with a node began: the first connection to it is open (`on_up`).
+    /// A session with a node began: the first connection to it is open (`on_up`). Its other lanes
+    /// open a few round trips later, and calls wait for them.
     NodeUp {
         /// The node and its incarnation.
         instance: Instance,

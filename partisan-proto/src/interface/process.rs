@@ -75,7 +75,7 @@ pub enum ProcessAct {
         number: u64,
     },
     /// The process began to monitor a node. [`Signal::NodeLost`] follows exactly once. If the node
-    /// is not connected, it follows at once.
+    /// is neither connected nor about to connect, it follows at once.
     MonitorNode {
         /// A number that this process has not used before.
         number: u64,
@@ -232,7 +232,7 @@ pub enum Signal {
         number: u64,
         /// The node.
         node: NodeId,
-        /// The reason for the end of the session, or `None` if there was no session when the
+        /// The reason for the end of the session, or `None` if there has been no session since the
         /// monitor began.
         reason: Option<CloseReason>,
     },

@@ -37,8 +37,9 @@
 //! **Aliases** ([`Alias`]) are temporary, reserved names for a process.
 //!
 //! A process lives on only one node, so all of this works with every membership manager. A monitor
-//! or link to a process on a node that is not connected waits for a session on demand. If there is
-//! none, it ends with [`ExitReason::NoConnection`].
+//! or link to a process on a node that is not connected waits if that node is a member that is about
+//! to connect, or if a session on demand can reach it. Otherwise, or if no session opens, it ends with
+//! [`ExitReason::NoConnection`].
 //!
 //! Modeled on Partisan's `partisan_monitor`, `partisan_remote_ref` and `partisan_erpc`. The
 //! operations mean what they mean in distributed Erlang.

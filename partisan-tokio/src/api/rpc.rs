@@ -179,13 +179,17 @@ impl Node {
     }
 
     /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only how long the
-    /// request waits under backpressure from its lane.
+    /// request waits for its lane to open or to have capacity. This method does not wait for that.
+    ///
+    /// `Ok` does not mean that the request was sent. One that cannot be sent, for example because
+    /// its node is down, is logged and counted in `casts_lost`, like a server's cast.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
-    /// [`RequestError`] if the request could not be sent: [`Failure::Overloaded`] if
-    /// `calls.max_waiting_bytes` are already queued for its lane.
+    /// [`RequestError`] if the name or the argument is invalid, or if this node has stopped.
+    /// [`Failure::Overloaded`] if its lane sheds load, or `calls.max_waiting_bytes` are already
+    /// queued for it.
     pub async fn rpc_cast<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,

@@ -18,6 +18,9 @@ impl Node {
     /// background. For a complete service, with a settings file, joins and signal handling, use
     /// `Service::start`.
     ///
+    /// The node accepts peers at once, and they may call it as soon as it is up. So load your data
+    /// first, and start your servers right after the node.
+    ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {

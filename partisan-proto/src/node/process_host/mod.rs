@@ -229,7 +229,7 @@ pub struct HostCounters {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
-    /// Messages from processes that were dropped immediately because the target node was
+    /// Messages from processes that were dropped because the target node was
     /// unreachable. Those that first wait for a session on demand count in
     /// `OnDemandCounters::dropped` instead.
     pub casts_lost: u64,

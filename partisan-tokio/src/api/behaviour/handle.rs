@@ -223,6 +223,10 @@ impl<P: Protocol> ServerHandle<P> {
     /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
     /// backpressure from the send queue or the mailbox. Errors are logged.
     ///
+    /// While a member is about to connect, up to 256 KiB of casts are queued for it, in order with
+    /// calls and signals. Further casts are dropped, and so are the queued ones if the member does
+    /// not connect or this node shuts down first. Each loss counts in `casts_lost`.
+    ///
     /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
     /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
     /// another session waits while `on_demand.max_sessions` allows no further dial.
@@ -230,7 +234,7 @@ impl<P: Protocol> ServerHandle<P> {
     /// # Limits
     ///
     /// The casts that wait for sessions are limited to 16 MiB for all nodes together. A cast waits
-    /// if its queue is full. While `on_demand.max_sessions - 1` sessions are opening, one that
+    /// if the queue of its session on demand is full. While `on_demand.max_sessions - 1` sessions are opening, one that
     /// needs another waits until its dial ends. A relayed send may overtake queued casts.
     ///
     /// To reach more nodes than `max_sessions`, use a loop or `node.servers(..).cast(..)`. Casts

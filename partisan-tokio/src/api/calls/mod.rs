@@ -100,9 +100,10 @@ impl Node {
     /// A `GenServer` or any other behavior does not understand this request. For
     /// `gen_server:call/3`, use [`Node::server`] and [`ServerHandle::call`](crate::ServerHandle::call).
     ///
-    /// If the lane applies backpressure, the call waits for capacity, up to the timeout. Dropping
-    /// the future cancels the call. A server skips a request that has timed out or was canceled
-    /// before it started, unless the request has no timeout.
+    /// The call waits, up to the timeout, for a member that is about to connect, for a lane that is
+    /// being dialed, and for capacity if the lane applies backpressure. Dropping the future cancels
+    /// the call. A server skips a request that has timed out or was canceled before it started,
+    /// unless the request has no timeout.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
