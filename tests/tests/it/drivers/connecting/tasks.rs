@@ -128,7 +128,10 @@ fn an_rpc_cast_is_counted_if_it_expires_unsent_but_not_if_its_function_is_slow()
         let log = runs.clone();
         there.register_function("slow", move |_: String| {
             log.push("run");
-            async { Ok::<_, ()>(sleep_until(Instant::now() + TIMEOUT).await) }
+            async {
+                sleep_until(Instant::now() + TIMEOUT).await;
+                Ok::<_, ()>(())
+            }
         })?;
 
         simulation.network().slow(here.id(), there.id(), Some(1 << 20));
