@@ -101,13 +101,13 @@ impl Driver {
         Some(turn)
     }
 
-    /// Waits until no call is parked for this node's session, so that a signal cannot overtake one.
+    /// Waits until no call is parked for a session on demand with this node, so that a signal cannot
+    /// overtake one.
     pub(crate) async fn after_parked_calls(&self, node: NodeId) {
         let mut version = self.version.subscribe();
-        let awaits_session = || self.published.load().routes.awaits_session(node);
-        while awaits_session() && self.calls.parked_len(node) > 0 && version.changed().await.is_ok()
-        {
-        }
+        let must_wait =
+            || self.published.load().routes.awaits_session(node) && self.calls.parked_len(node) > 0;
+        while must_wait() && version.changed().await.is_ok() {}
     }
 
     /// Whether the core may accept a cast that has just found no session with this node: that

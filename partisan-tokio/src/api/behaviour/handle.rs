@@ -234,8 +234,9 @@ impl<P: Protocol> ServerHandle<P> {
     /// # Limits
     ///
     /// The casts that wait for sessions are limited to 16 MiB for all nodes together. A cast waits
-    /// if the queue of its session on demand is full. While `on_demand.max_sessions - 1` sessions are opening, one that
-    /// needs another waits until its dial ends. A relayed send may overtake queued casts.
+    /// if the queue of its session on demand is full. While `on_demand.max_sessions - 1` sessions
+    /// are opening, one that needs another waits until its dial ends. A relayed send may overtake
+    /// queued casts.
     ///
     /// To reach more nodes than `max_sessions`, use a loop or `node.servers(..).cast(..)`. Casts
     /// from concurrent tasks do not take turns, and are lost if their session does not open within
