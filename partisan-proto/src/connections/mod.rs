@@ -97,6 +97,8 @@ pub use {
     shares::LaneShares,
 };
 
+pub(crate) use self::handshake::DiscoveryFlag;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -201,12 +203,8 @@ impl Connections {
         self.identity.departure.set_seeds(joins);
     }
 
-    pub(crate) const fn has_discovery(&self) -> bool {
-        self.identity.discovery.is_set()
-    }
-
-    pub(crate) fn announce_discovery(&mut self, cx: &mut Context<'_>) {
-        self.identity.discovery.set(cx);
+    pub(crate) const fn discovery(&mut self) -> &mut DiscoveryFlag {
+        &mut self.identity.discovery
     }
 }
 

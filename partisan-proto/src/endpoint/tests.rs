@@ -571,7 +571,7 @@ fn discovery_joins_each_listed_node_that_has_none_under_a_partial_view() {
     let now = net.now();
     let found = [0, 1, 2, 3].map(|index| Contact::at(Network::address(index)));
     net[0].on_lookup(now, discovery, Ok((found.into(), 60 * SECOND)));
-    net.run_for(2 * SECOND);
+    net.run_for(3 * SECOND);
     assert_eq!(net[0].node().members().len(), 4);
 }
 
@@ -584,7 +584,7 @@ fn the_roster_reports_a_join_new_tags_and_a_graceful_shutdown() {
     let mut listener = net[0].roster_events(now).unwrap();
     net.run_for(SECOND);
 
-    let tags = crate::node::built_in::tags(["db".parse().unwrap()]).unwrap();
+    let tags = built_in::tags(["db".parse().unwrap()]).unwrap();
     net[1].set_tags(tags.clone());
     net.run_for(SECOND);
     let now = net.now();
@@ -592,7 +592,7 @@ fn the_roster_reports_a_join_new_tags_and_a_graceful_shutdown() {
     net[1].stop(now);
     net.run_for(SECOND);
 
-    let events = core::iter::from_fn(|| net[0].take_event(&mut listener)).map(Result::unwrap);
+    let events = from_fn(|| net[0].take_event(&mut listener)).map(Result::unwrap);
     let events = Vec::from_iter(events.filter(|event| event.entry().id() == other));
     assert!(matches!(&events[..], [Joined(_), Updated(_), Left(it)] if it.tags() == &tags[..]));
 }

@@ -151,8 +151,8 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
                 "another node removed this one from the cluster; it continues alone as incarnation \
                  {incarnation}; join again if that was a mistake"
             ),
-            Notification::PeerWithoutDiscovery { node } => {
-                write!(f, "{} runs no discovery", name(node))
+            Notification::PeerDiscovery { node, has_discovery } => {
+                write!(f, "{} runs {} discovery", name(node), if *has_discovery { "a" } else { "no" })
             }
             Notification::RemovedWhileDown => f.write_str(
                 "this node was removed while it was down; it joins again if it has `join` or discovery",

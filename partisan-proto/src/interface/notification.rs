@@ -305,12 +305,15 @@ pub enum Notification {
     /// HyParView has an [`active_size`](crate::config::HyParViewConfig::active_size) of 2 or 3, with
     /// which the overlay can stay split for hours. This is reported at each start.
     SmallActiveView,
-    /// A peer runs no discovery, so this node's discovery also joins the contact after it. This
-    /// follows [`NodeUp`](Self::NodeUp), only under HyParView and SCAMP and only on a node with discovery.
+    /// A new peer runs no discovery, or such a peer has begun one. This node's discovery also joins the
+    /// contact after a peer without one. Reported only under HyParView and SCAMP, and only on a node with
+    /// discovery.
     #[non_exhaustive]
-    PeerWithoutDiscovery {
+    PeerDiscovery {
         /// The peer.
         node: NodeId,
+        /// Whether it runs a discovery now.
+        has_discovery: bool,
     },
 }
 

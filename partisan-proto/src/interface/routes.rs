@@ -505,6 +505,14 @@ impl Routes {
         }
     }
 
+    /// Records that the peer has retracted one feature bit of its hello, and set another.
+    pub(crate) fn replace_feature(&mut self, node: NodeId, old: u64, new: u64) {
+        if let Some(Route::Up { features, .. }) = self.peers.get_mut(node) {
+            *features = *features & !(old as u32) | new as u32;
+            self.version += 1;
+        }
+    }
+
     /// Whether the peer supports flow control, and so pauses when a local receiver asks it to.
     /// Otherwise the only way to apply backpressure is to stop reading from the peer's lanes.
     #[must_use]

@@ -23,7 +23,7 @@ impl Node {
     /// bring back a node that has left.
     pub fn join_seed(&mut self, now: Instant, ticket: Ticket, command: Command, out: &mut Outbox) {
         // Only discovery sends this command, so this covers a driver that does not announce it.
-        if matches!(command, Command::TryJoin { .. }) && !self.connections.has_discovery() {
+        if matches!(command, Command::TryJoin { .. }) && !self.connections.discovery().is_set() {
             self.announce_discovery(now, out);
         }
 
@@ -50,12 +50,12 @@ impl Node {
     /// that, and again for each new `Discovery`, which needs the notifications that follow.
     ///
     /// Under HyParView and SCAMP, peers then rely on this node to join its successor. Until then, their
-    /// discoveries also join the contact after it. See [`Notification::PeerWithoutDiscovery`].
+    /// discoveries also join the contact after it. See [`Notification::PeerDiscovery`].
     ///
-    /// [`Notification::PeerWithoutDiscovery`]: crate::Notification::PeerWithoutDiscovery
+    /// [`Notification::PeerDiscovery`]: crate::Notification::PeerDiscovery
     pub fn announce_discovery(&mut self, now: Instant, out: &mut Outbox) {
         self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| parts.transport.connections.announce_discovery(cx));
+        self.run(out, None, |parts, cx| parts.transport.connections.discovery().set(cx));
         out.wake_at = self.timers.next();
     }
 

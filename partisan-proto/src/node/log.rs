@@ -222,7 +222,7 @@ fn subject(notification: &Notification) -> Option<NodeId> {
         | Notification::ChannelUp { node, .. }
         | Notification::ChannelDown { node, .. }
         | Notification::FullyConnected { node }
-        | Notification::PeerWithoutDiscovery { node }
+        | Notification::PeerDiscovery { node, .. }
         | Notification::Unreachable { node, .. } => Some(*node),
         Notification::DialFailed { node, .. }
         | Notification::PeerRefused { node, .. }

@@ -5,6 +5,7 @@ use alloc::format;
 use super::optional::Optional;
 use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
+use crate::connections::DiscoveryFlag;
 use crate::connections::{Need, Source};
 use crate::interface::{
     Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
@@ -261,6 +262,9 @@ impl Parts<'_> {
             }
             status if Broadcasts::is_status(cx.routes, from.node, &status) => {
                 self.broadcast.receive_status(cx, from.node, status);
+            }
+            retraction if DiscoveryFlag::is_retraction(cx, from.node, &retraction) => {
+                transport.connections.discovery().on_retraction(cx, from.node);
             }
 
             // Drop a manager message that the peer sent before it learned that the session had left

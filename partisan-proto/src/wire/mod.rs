@@ -104,6 +104,7 @@ mod compress;
 mod control;
 mod custom;
 mod delivery;
+mod discovery;
 mod flow;
 mod frame;
 mod frames;
@@ -150,6 +151,7 @@ pub use delivery::{
     Acknowledgement, CausalHeader, Dependency, Elsewhere, InOrder, MAX_DEPENDENCIES, MAX_RANGES,
     NewestHeader, ReliableHeader, Terms,
 };
+pub(crate) use discovery::{DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
 pub use flow::{FEATURE_FLOW, FlowMessage, ReceiverId};
 pub use frame::{
     Decoded, FRAME_PREFIX, Frame, MAX_HELLO_FRAME, MIN_FRAME_LIMIT, compress_frame, decode, encode,

@@ -2,15 +2,14 @@
 //!
 //! Under HyParView and SCAMP, [discovery](crate::membership::discovery) joins the contacts only up to
 //! its successor, and relies on that node to join the next one. A node without discovery would not,
-//! so it says so in its hello.
+//! so it says so in its hello. If it begins one later, it tells its peers.
 
 use alloc::vec::Vec;
+use core::mem;
 
 use crate::interface::{Context, Notification};
 use crate::types::NodeId;
-
-/// The hello bit of a node that has not begun a discovery. Nodes before 0.1.8 ignore it and never set it.
-const HAS_NO_DISCOVERY: u64 = 1 << 20;
+use crate::wire::{ControlMessage, Custom, DiscoveryBegan, HAS_DISCOVERY, HAS_NO_DISCOVERY};
 
 /// Whether this node has begun a discovery. That still counts after it has ended, because the
 /// discovery has joined its successor by then.
@@ -24,23 +23,45 @@ impl DiscoveryFlag {
         self.is_set
     }
 
-    /// Records that a discovery has begun, and tells it about the present peers.
+    /// Records that a discovery has begun. Tells it about the present peers, and them about it.
     pub(crate) fn set(&mut self, cx: &mut Context<'_>) {
-        self.is_set = true;
-        for node in Vec::from_iter(cx.routes.peers().map(|routes| routes.instance.node)) {
+        let is_news = !mem::replace(&mut self.is_set, true);
+        for node in Vec::from_iter(cx.routes.sessions().map(|routes| routes.instance.node)) {
             self.on_peer_up(cx, node);
+            if is_news
+                && cx.routes.has_feature(node, HAS_DISCOVERY | HAS_NO_DISCOVERY)
+                && let Ok(message) = ControlMessage::custom(&DiscoveryBegan)
+            {
+                cx.send_in_session(node, message);
+            }
         }
     }
 
     pub(crate) fn on_peer_up(&self, cx: &mut Context<'_>, node: NodeId) {
         if self.is_set && cx.routes.has_feature(node, HAS_NO_DISCOVERY) {
-            cx.notify(Notification::PeerWithoutDiscovery { node });
+            cx.notify(Notification::PeerDiscovery { node, has_discovery: false });
         }
+    }
+
+    /// Whether a message is a [`DiscoveryBegan`], and not that of an older custom manager.
+    pub(crate) fn is_retraction(cx: &Context<'_>, from: NodeId, message: &ControlMessage) -> bool {
+        matches!(message, ControlMessage::Custom(it) if *it.name == *DiscoveryBegan::NAME.as_bytes())
+            && cx.routes.has_feature(from, HAS_DISCOVERY | HAS_NO_DISCOVERY)
+    }
+
+    pub(crate) fn on_retraction(&self, cx: &mut Context<'_>, node: NodeId) {
+        if self.is_set && cx.routes.has_feature(node, HAS_NO_DISCOVERY) {
+            cx.notify(Notification::PeerDiscovery { node, has_discovery: true });
+        }
+        cx.routes.replace_feature(node, HAS_NO_DISCOVERY, HAS_DISCOVERY);
     }
 
     /// The feature bits for this node's hello.
     pub(super) fn features(&self, cx: &Context<'_>) -> u64 {
-        let is_announced = !self.is_set && cx.config.manager.joins_only_successor();
-        if is_announced { HAS_NO_DISCOVERY } else { 0 }
+        match cx.config.manager.joins_only_successor() {
+            true if self.is_set => HAS_DISCOVERY,
+            true => HAS_NO_DISCOVERY,
+            false => 0,
+        }
     }
 }

@@ -34,6 +34,7 @@ mod departure;
 mod discovery_flag;
 mod hello;
 
+pub(crate) use self::discovery_flag::DiscoveryFlag;
 pub(super) use self::hello::{Identity, check_hello};
 
 use alloc::boxed::Box;

@@ -22,7 +22,8 @@
 //! dial each discovered address once to learn who is there.
 //!
 //! Under HyParView and SCAMP, a node joins the contacts in that ring only up to its *successor*: the
-//! first one that it reaches and that runs a discovery too. A node before 0.1.8 counts as running one.
+//! first one that it reaches and that runs a discovery too. A node before 0.1.8 counts as running one,
+//! and so does any node for the first 2 s, because it may be about to begin.
 //! A node joins again when its successor changes or fails. It also rejoins each of these contacts that
 //! has not been a member for an hour, which merges a split overlay.
 //!
@@ -91,6 +92,9 @@ const MAX_LOOKUP_BACKOFF: Duration = Duration::from_secs(60);
 /// How long to wait for a join's reply after its deadline, because a custom manager might never
 /// reply.
 const REPLY_GRACE: Duration = Duration::from_secs(10);
+/// How long a new discovery assumes that its peers are about to begin one too. A program may start
+/// all its nodes first.
+const START_GRACE: Duration = Duration::from_secs(2);
 /// The maximum interval between comparisons of the contacts with the members.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -182,6 +186,8 @@ pub struct Discovery {
     /// The nodes that said in their last session that they run no discovery. At most twice
     /// [`MAX_FOUND`].
     without_discovery: OrderedSet<NodeId>,
+    /// When the [`START_GRACE`] ends. `None` before the first comparison.
+    grace_ends_at: Option<Instant>,
     mode: Mode,
     source: Source,
     node: NodeId,
@@ -242,6 +248,7 @@ impl Discovery {
             check_at: Instant::ZERO,
             sees_all_members: manager.is_full_mesh() || matches!(manager, ManagerConfig::Static(_)),
             without_discovery: OrderedSet::new(),
+            grace_ends_at: None,
             mode,
             source: Source::Provider,
             node: node.spec.id(),
@@ -438,7 +445,11 @@ impl Discovery {
                 self.without_discovery.remove(&instance.node);
                 (instance.node, false)
             }
-            Notification::PeerWithoutDiscovery { node } => return self.on_without_discovery(*node),
+            Notification::PeerDiscovery { node, has_discovery: true } => {
+                self.without_discovery.remove(node);
+                return;
+            }
+            Notification::PeerDiscovery { node, .. } => return self.on_without_discovery(*node),
             Notification::NodeDown { reason: CloseReason::NotWanted, .. } => return,
             Notification::NodeDown { instance, .. } => (instance.node, true),
             Notification::DialFailed { node: Some(node), failures: 2.., .. } => (*node, true),
@@ -503,7 +514,12 @@ impl Discovery {
 
     fn begin_join(&mut self, now: Instant, node: &NodeState<'_>, steps: &mut Vec<Step>) {
         let Some(contacts) = &mut self.contacts else { return };
-        contacts.compare(now, node, &self.without_discovery);
+        let grace_ends_at = *self.grace_ends_at.get_or_insert(now + START_GRACE);
+        if now < grace_ends_at && !self.without_discovery.is_empty() {
+            self.check_at = self.check_at.min(grace_ends_at);
+        }
+        contacts
+            .compare(now, node, |id| now < grace_ends_at || !self.without_discovery.contains(&id));
 
         let is_fresh = self.fresh_until.is_none_or(|until| now < until);
         if self.joins.len() < MAX_JOINS

@@ -136,7 +136,7 @@ impl Contacts {
         &mut self,
         now: Instant,
         node: &NodeState<'_>,
-        without_discovery: &OrderedSet<NodeId>,
+        has_discovery: impl Fn(NodeId) -> bool,
     ) {
         let specs = node.members.iter().map(|member| &*member.spec);
         let members: OrderedMap<NodeId, &NodeSpec> =
@@ -183,7 +183,7 @@ impl Contacts {
             entry.was_known |= entry.is_known();
             entry.is_member = entry.node().is_some_and(|id| members.contains_key(&id));
             entry.is_gone &= entry.node().is_some();
-            entry.has_discovery = entry.node().is_none_or(|id| !without_discovery.contains(&id));
+            entry.has_discovery = entry.node().is_none_or(&has_discovery);
 
             let owner = match entry.state {
                 State::ThisNode => Some(node.spec),

@@ -30,7 +30,7 @@ fn a_node_joins_only_its_successor_and_again_after_an_hour_without_it() {
 }
 
 fn without_discovery(number: u16) -> Notification {
-    Notification::PeerWithoutDiscovery { node: member(number).spec.id() }
+    Notification::PeerDiscovery { node: member(number).spec.id(), has_discovery: false }
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn contacts_without_discovery_are_joined_up_to_the_first_one_that_has_it() {
     let mut driver = connected(1..=9);
     for number in [3, 4] {
         driver.discovery.on_notification(&without_discovery(number));
-        assert_eq!(driver.join_reaches(number, SECOND), Some(number));
+        assert_eq!(driver.join_reaches(number, START_GRACE), Some(number));
     }
 
     assert_eq!(driver.join_reaches(5, SECOND), Some(5));
@@ -69,7 +69,19 @@ fn unlisted_peers_without_discovery_are_forgotten_at_the_bound() {
         assert!(driver.discovery.without_discovery.len() <= 2 * MAX_FOUND);
     }
 
-    assert_eq!(driver.join_reaches(4, SECOND), Some(4));
+    assert_eq!(driver.join_reaches(4, START_GRACE), Some(4));
+}
+
+#[test]
+fn a_successor_that_begins_its_discovery_a_little_later_ends_the_walk() {
+    let mut driver = connected(1..=9);
+    driver.discovery.on_notification(&without_discovery(3));
+    driver.join_reaches(3, SECOND).unwrap();
+    assert_eq!(driver.next_join(SECOND), None);
+
+    let node = member(3).spec.id();
+    driver.discovery.on_notification(&Notification::PeerDiscovery { node, has_discovery: true });
+    assert_eq!(driver.next_join(HOUR / 2), None);
 }
 
 #[test]

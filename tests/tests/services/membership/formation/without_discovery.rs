@@ -61,6 +61,34 @@ fn a_late_discovery_goes_on_past_a_member_without_one() {
     }
 }
 
+#[test]
+fn nodes_that_begin_one_discovery_in_turn_join_only_their_successors() {
+    let count = tier::pick(5, 24);
+    let plan = Plan::new(Manager::HyParView, count, Source::Discovery);
+    run(&Plan { seekers: Seekers::Unlisted, ..plan }, async |run| {
+        pass(SECOND).await;
+        let contact = |number| Contact::at(format!("{}:9000", address(1, number)).parse().unwrap());
+        let mut streams = Vec::new();
+        for number in 0..count {
+            let node = run.deployment.node(number);
+            streams.push(node.events());
+            node.discover(Vec::from_iter((0..count).map(contact))).detach();
+            pass(SECOND / 2).await;
+        }
+        run.check_cluster("all listed nodes are joined", &Vec::from_iter(0..count)).await;
+
+        for mut events in streams {
+            let mut joins = 0;
+            while let Ok(Some(event)) = tokio::time::timeout(Duration::ZERO, events.recv()).await {
+                let is_join =
+                    matches!(event, NodeEvent::Notification(Notification::JoinEnded { .. }));
+                joins += usize::from(is_join);
+            }
+            assert!(joins <= 1, "{joins} joins");
+        }
+    });
+}
+
 /// A restarted node greets its stored members at once, before its discovery has begun.
 #[test]
 #[ignore = "long tier"]
@@ -76,7 +104,7 @@ fn no_node_seems_to_lack_discovery_if_all_share_one_source() {
             let mut sessions = 0;
             while let Ok(Some(event)) = tokio::time::timeout(SECOND, events.recv()).await {
                 let NodeEvent::Notification(notification) = event else { continue };
-                assert!(!matches!(notification, Notification::PeerWithoutDiscovery { .. }));
+                assert!(!matches!(notification, Notification::PeerDiscovery { .. }));
                 sessions += usize::from(matches!(notification, Notification::NodeUp { .. }));
             }
             assert!(sessions > 0);
