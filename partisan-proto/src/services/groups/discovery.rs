@@ -15,7 +15,7 @@ use alloc::vec;
 use super::exchange::Task;
 use super::messages::MemberMessage;
 use super::{GroupNews, GroupServer, RecordPart, RecordState};
-use crate::interface::Dissemination;
+use crate::interface::{Dissemination, ReachNews};
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant, Member, NodeId};
 
@@ -57,6 +57,18 @@ impl Discovery {
 }
 
 impl GroupServer {
+    /// Handles what the node says about its overlay and its settings.
+    pub(super) fn on_reach(&mut self, cx: &mut ActorContext<'_>, news: ReachNews) {
+        match news {
+            ReachNews::NeighborsChange => self.has_neighbor_churn = true,
+            ReachNews::NoMesh => self.is_partial = true,
+            ReachNews::Roster => self.begin_roster(cx),
+            ReachNews::StarServer(node) => self.on_star_server(cx, node),
+            ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
+            _ => {}
+        }
+    }
+
     /// Handles a new session. The first one starts the catch-up and the greeting. A later peer gets
     /// a heartbeat if its record is known, and otherwise an invitation, unless it greets in time.
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {

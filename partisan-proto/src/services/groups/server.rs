@@ -34,7 +34,6 @@ use super::{
     MAX_JOINED, MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER,
     Place, RecordState, ServerRun, Value,
 };
-use crate::interface::ReachNews;
 use crate::interface::{Dissemination, NodeFilter, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
@@ -538,17 +537,6 @@ impl GroupServer {
         self.enlisted.flush(cx);
         self.followers.flush(cx, &self.records, &self.values);
         self.flush_roster(cx);
-    }
-
-    fn on_reach(&mut self, cx: &mut ActorContext<'_>, news: ReachNews) {
-        match news {
-            ReachNews::NeighborsChange => self.has_neighbor_churn = true,
-            ReachNews::NoMesh => self.is_partial = true,
-            ReachNews::Roster => self.begin_roster(cx),
-            ReachNews::StarServer(node) => self.on_star_server(cx, node),
-            ReachNews::Unreachable(node) => self.on_unreachable(cx, node),
-            _ => {}
-        }
     }
 }
 

@@ -56,7 +56,9 @@ fn each_kind_of_departure_has_its_event() {
             nodes.node(0).remove(&nodes.node(5).name()).await.unwrap();
             nodes.settle(5 * SECOND).await.unwrap();
             assert_eq!(nodes.take_departures_at(0), [(3, "left"), (4, "left"), (5, "left")]);
-            assert_eq!(nodes.node(4).roster().await.unwrap().len(), 1);
+            for outsider in [4, 5] {
+                assert_eq!(nodes.node(outsider).roster().await.unwrap().len(), 1, "{manager:?}");
+            }
 
             simulation.kill(id(6));
             simulation.kill(id(7));

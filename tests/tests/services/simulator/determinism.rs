@@ -197,6 +197,11 @@ async fn membership(task: &Task) -> Outcome {
         node.views().await;
         (node.set_tags([]), node.tags());
         node.member_tags(SECOND).await;
+        node.roster().await;
+        match node.roster_events().await {
+            Ok(mut events) => Ok(events.recv().await),
+            Err(error) => Err(error),
+        };
         node.health().await;
         node.live().await;
         (node.delay_ready(), node.ready().await).1;
@@ -518,6 +523,7 @@ fn the_whole_api_is_deterministic() {
             let witness = (witness.clone(), clerk.id());
             let finished = finished.clone();
             simulation.start(name, move |mut settings| {
+                settings.config.roster = seed % 3 != 2;
                 if seed % 4 == 1 {
                     settings.config.manager = HyParViewConfig::default().into();
                 }

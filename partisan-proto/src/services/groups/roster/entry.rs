@@ -102,7 +102,7 @@ impl RosterEntry {
 }
 
 impl RosterEvent {
-    /// The node that the event is about, with its latest tags.
+    /// The node that the event is about, with its tags as this reader last saw them if it is gone.
     #[must_use]
     pub const fn entry(&self) -> &RosterEntry {
         let (Self::Joined(entry) | Self::Updated(entry) | Self::Left(entry) | Self::Failed(entry)) =

@@ -16,7 +16,6 @@ mod tests;
 
 pub use self::entry::{RosterEntry, RosterEvent};
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -38,7 +37,7 @@ use crate::processes::retry::Retry;
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, ChannelId, NodeId, NodeSpec, ProcessId, ProcessName, ReplyTo, Serial, read_whole,
+    CallError, ChannelId, Member, NodeId, ProcessId, ProcessName, ReplyTo, Serial, read_whole,
 };
 
 /// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
@@ -66,7 +65,10 @@ pub(super) struct Roster {
     /// The restarted nodes whose old entries wait for a farewell.
     restarted: OrderedSet<NodeId>,
     standing: Standing,
-    spec: Option<Arc<NodeSpec>>,
+    /// This node, as its manager lists it.
+    member: Option<Member>,
+    /// Whether this node has got a new incarnation since its last session began, as after a removal.
+    is_reborn: bool,
     tags: Option<Tags>,
     /// The latest call that asks this node for its tags.
     tags_call: Option<u64>,
@@ -84,7 +86,7 @@ enum Standing {
     #[default]
     Member,
     Leaving,
-    /// It has left and has had no peer since, so it lists only itself.
+    /// It has left or was removed, and has had no peer since, so it lists only itself.
     Alone,
 }
 
@@ -193,12 +195,15 @@ impl GroupServer {
         }
     }
 
-    /// Takes this node's name and addresses from the first list of members.
+    /// Takes this node's name, addresses and incarnation from a new list of members.
     pub(super) fn on_members_for_roster(&mut self, cx: &mut ActorContext<'_>) {
-        let Some(roster) = self.roster.as_mut().filter(|it| it.spec.is_none()) else { return };
-        let mut specs = self.discovery.members.iter().map(|member| &member.spec);
-        roster.spec = specs.find(|spec| spec.id() == cx.me().node).cloned();
-        self.publish_entry(cx);
+        let Some(roster) = &mut self.roster else { return };
+        let mut members = self.discovery.members.iter();
+        let Some(member) = members.find(|it| it.spec.id() == cx.me().node) else { return };
+        match roster.member.replace(member.clone()) {
+            Some(before) => roster.is_reborn |= before.incarnation < member.incarnation,
+            None => self.publish_entry(cx),
+        }
     }
 
     /// Handles a message from this node, if it is about its tags or its leave.
@@ -214,7 +219,9 @@ impl GroupServer {
     }
 
     pub(super) fn on_peer_for_roster(&mut self) {
-        if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
+        let Some(roster) = &mut self.roster else { return };
+        roster.is_reborn = false;
+        if roster.standing == Standing::Alone {
             self.set_standing(Standing::Member);
         }
     }
@@ -279,6 +286,11 @@ impl GroupServer {
 
     /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
+        let is_removed = |it: &Roster| it.is_reborn && it.standing == Standing::Member;
+        if self.connected.is_empty() && self.roster.as_deref().is_some_and(is_removed) {
+            self.set_standing(Standing::Alone);
+        }
+
         let Some(roster) = &mut self.roster else { return };
         let me = cx.me();
 
@@ -346,8 +358,9 @@ impl GroupServer {
     fn publish_entry(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me();
         let Some(roster) = &mut self.roster else { return };
-        let parts = roster.spec.as_ref().zip(roster.tags.as_ref());
-        let Some(value) = parts.and_then(|(spec, tags)| RosterEntry::write(spec, tags)) else {
+        let parts = roster.member.as_ref().zip(roster.tags.as_ref());
+        let Some(value) = parts.and_then(|(member, tags)| RosterEntry::write(&member.spec, tags))
+        else {
             return;
         };
         roster.list.set(me.node, Listed::new(me, value.clone()), Departure::Left);

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::Channels;
 use crate::services::groups::Value;
-use crate::types::{Bounded, Incarnation, MAX_ADDRESSES, MAX_TAGS, NodeName, Tag};
+use crate::types::{Bounded, Incarnation, MAX_ADDRESSES, MAX_TAGS, NodeName, NodeSpec, Tag};
 
 const FOLLOWER: Serial = Serial(9);
 
