@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use partisan_proto::built_in::{self, TAGS, Tags};
 use partisan_proto::types::SpecError;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{NodeId, Tag};
 
 use crate::api::Node;
@@ -51,7 +52,7 @@ impl Node {
     }
 
     /// The current tags of this node, and of the connected members that reply within `deadline`.
-    pub(crate) async fn ask_for_tags(&self, deadline: Duration) -> BTreeMap<NodeId, Vec<Tag>> {
+    pub(crate) async fn ask_for_tags(&self, deadline: Duration) -> OrderedMap<NodeId, Vec<Tag>> {
         let view = self.view();
         let members = view.members.iter().map(|member| member.spec.id());
         let connected: Vec<NodeId> =

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use partisan_proto::config::ManagerConfig;
 
-use super::member_tags::{LastTags, MemberTags};
 use super::requests::{
     ConnectionRow, HealthRow, JoinRow, MemberRow, PeerRow, ProcessRow, Reply, Request, RosterRow,
     State, TreeRow,
@@ -19,6 +18,8 @@ use crate::{
 };
 use partisan_proto::processes::groups::RosterEntry;
 
+/// How long to wait for the members to report their tags.
+const TAGS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the receiver of a message may take to acknowledge it.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -95,15 +96,15 @@ async fn health(node: &Node) -> HealthRow {
 }
 
 async fn members(Host { node, last_tags, .. }: &Host) -> Vec<MemberRow> {
-    let answers = LastTags::ask(node).await;
+    let answers = node.ask_for_tags(TAGS_TIMEOUT).await;
     let view = node.view();
-    let tags = last_tags.of(&view.members, answers);
+    let tags = last_tags.of(&view.members, &answers);
     let partitions_to = |node| {
         let partitions = view.partitions.iter().filter(|(_, blocked)| *blocked == node);
         partitions.map(|(id, _)| id.to_string()).collect()
     };
 
-    let row = |(member, tags): (&crate::Member, MemberTags)| MemberRow {
+    let row = |(member, tags): (&crate::Member, Vec<Tag>)| MemberRow {
         name: member.spec.name().to_string(),
         addresses: member.spec.addresses().iter().map(Address::to_string).collect(),
         incarnation: member.incarnation.0,
@@ -115,8 +116,8 @@ async fn members(Host { node, last_tags, .. }: &Host) -> Vec<MemberRow> {
             State::Disconnected
         },
         partitions: partitions_to(member.spec.id()),
-        tags: tag_strings(&tags.tags),
-        tags_unconfirmed: !tags.is_confirmed,
+        tags: tag_strings(&tags),
+        tags_unconfirmed: !answers.contains_key(&member.spec.id()),
         partial_view: member.spec.id() == node.id() && has_partial_view(node),
     };
     view.members.iter().zip(tags).map(row).collect()

@@ -62,3 +62,21 @@ fn a_member_that_does_not_answer_keeps_its_last_tags() {
         assert_eq!(ask(&a, &["members", "--name", "b"])["members"][0]["tags_unconfirmed"], true);
     }
 }
+
+#[test]
+fn a_restarted_member_does_not_get_the_tags_of_its_last_run() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut a = Process::start(directory.path(), "a", &["--roster"]);
+    let contact = a.address();
+    let mut b =
+        Process::start(directory.path(), "b", &["--roster", "--join", &contact, "--tag", "old"]);
+    a.await_line("joined with the tags old");
+
+    b.signal("KILL");
+    b.await_exit();
+    let b = Process::start(directory.path(), "b", &["--join", &contact, "--tag", "new"]);
+    a.await_line("roster: b@127.0.0.1 failed");
+    a.await_answer(&["members"], "connected  new");
+    b.signal("KILL");
+    a.await_answer(&["members"], "new (unconfirmed)");
+}
