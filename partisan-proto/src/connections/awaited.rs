@@ -42,6 +42,19 @@ impl Slot {
         }
     }
 
+    /// Ends the wait for a lane that has opened. Even if this lane is no longer awaited, traffic
+    /// without an ordering key may be waiting for another lane of its channel, and can use this one.
+    pub(super) fn end_wait_on_open(self, cx: &mut Context<'_>) {
+        let Self { node, channel, lane } = self;
+        if cx.routes.is_awaited((node, channel, lane)) {
+            self.end_wait(cx);
+        } else if !self.is_membership()
+            && cx.routes.awaited().any(|(other, _)| (other.0, other.1) == (node, channel))
+        {
+            cx.on_demand(Step::WaitEnded(node, channel));
+        }
+    }
+
     /// Ends the wait after a failed dial, unless the refusal means that a connection is imminent:
     /// the peer's own dial has won, or this node redials at once with a new incarnation.
     pub(super) fn end_wait_after(self, cx: &mut Context<'_>, error: DialError, failures: u32) {

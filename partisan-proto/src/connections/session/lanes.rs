@@ -70,7 +70,7 @@ impl Session {
 
         cx.routes.set_lane(node, channel, slot.lane, Some(id));
         cx.change(Change::LaneOpened { node });
-        slot.end_wait(cx);
+        slot.end_wait_on_open(cx);
         if is_first_of_channel && self.is_in_overlay() {
             cx.notify(Notification::ChannelUp { node, channel });
         }

@@ -53,6 +53,10 @@ impl Routes {
         self.awaited.iter().copied()
     }
 
+    pub(crate) fn is_awaited(&self, lane: LaneId) -> bool {
+        self.awaited.contains(lane)
+    }
+
     pub(crate) fn has_awaited(&self) -> bool {
         !self.awaited.is_empty()
     }

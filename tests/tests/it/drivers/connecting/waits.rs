@@ -11,8 +11,8 @@ use partisan_proto::processes::topics::TOPIC_SERVER;
 use partisan_proto::processes::{ActorContext, Input};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{
-    ChannelId, Command, CommandError, Config, Duration, ExitReason, Incarnation, NodeId, ProcessId,
-    Serial, Target,
+    ChannelId, ChannelOptions, Channels, Command, CommandError, Config, Duration, ExitReason,
+    Incarnation, NodeId, ProcessId, Serial, Target,
 };
 use partisan_sim::world::node_name;
 use partisan_sim::{Cut, Latency, NetworkOptions, Restart, Verdict, World, WorldOptions, check};
@@ -65,12 +65,16 @@ fn is_open(world: &World, (from, to): (usize, usize), channel: ChannelId) -> boo
     routes.lane(id(world, to), channel, None, 0, |_| 0).is_ok()
 }
 
+fn reset_lane(world: &mut World, channel: ChannelId, number: u8) {
+    let lanes = world.hosts()[DIALER].node().unwrap().connections();
+    let lane = lanes.iter().find(|it| (it.channel, it.lane) == (channel, number)).unwrap();
+    let pick = world.network().links(DIALER).position(|link| link.id == lane.connection).unwrap();
+    world.cut_one((DIALER, ACCEPTOR), pick, Cut::Reset);
+}
+
 /// Resets the lane of a channel in a [`pair`], and returns when both nodes have noticed.
 fn reset(world: &mut World, channel: ChannelId) {
-    let lanes = world.hosts()[DIALER].node().unwrap().connections();
-    let lane = lanes.iter().find(|lane| lane.channel == channel).unwrap().connection;
-    let pick = world.network().links(DIALER).position(|link| link.id == lane).unwrap();
-    world.cut_one((DIALER, ACCEPTOR), pick, Cut::Reset);
+    reset_lane(world, channel, 0);
     let is_closed = |world: &World| SIDES.iter().all(|side| !is_open(world, *side, channel));
     assert!(world.run_until(is_closed, SECOND));
 }
@@ -207,6 +211,31 @@ fn a_lane_that_stays_missing_delays_only_its_own_calls_and_only_once() {
         reset(&mut world, BULK.channel);
         assert_eq!(timed_call(&mut world, from, target, BULK, MINUTE).0, answer());
         assert_eq!(world.hosts()[from].node().unwrap().counters().calls.timeouts, 0);
+    }
+}
+
+#[test]
+fn a_call_takes_the_first_lane_that_opens_even_if_that_is_no_longer_awaited() {
+    for (from, to) in SIDES {
+        let bulk = ("bulk".parse().unwrap(), ChannelOptions::lanes(2));
+        let mut world = pair(Config { channels: Channels::new([bulk]).unwrap(), ..mesh() });
+        let target = world.spawn(to, server(&Log::default())).unwrap();
+        let blocked_lane = Rc::new(Cell::new(0));
+        let blocked = blocked_lane.clone();
+        world.rule(move |sent| match sent.frame {
+            Frame::Hello(hello) if hello.lane == blocked.get() => Verdict::Drop,
+            _ => Verdict::Pass,
+        });
+
+        // The first redial of lane 0 times out and its second succeeds, while lane 1 is awaited.
+        reset_lane(&mut world, BULK.channel, 0);
+        world.run_for(TIMEOUT - SECOND);
+        blocked_lane.set(1);
+        reset_lane(&mut world, BULK.channel, 1);
+        world.run_for(MOMENT);
+        assert!(!is_open(&world, (from, to), BULK.channel));
+
+        assert_eq!(timed_call(&mut world, from, target, BULK, 3 * SECOND).0, "answer nothing");
     }
 }
 
