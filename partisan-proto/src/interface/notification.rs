@@ -268,7 +268,7 @@ pub enum Notification {
         reason: ReachError,
     },
     /// This node dropped queued messages, because their session on demand failed to open, or casts
-    /// to a member that did not connect.
+    /// and actors' messages to a member that did not connect.
     MessagesDropped {
         /// The target of the messages.
         node: NodeId,

@@ -26,8 +26,8 @@ use crate::interface::{
 use crate::processes::envelope::as_cast;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Ticket,
-    TimerId, read_whole, write_whole,
+    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Serial,
+    Ticket, TimerId, read_whole, write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, Frame, ProcessMessage};
 
@@ -53,12 +53,14 @@ pub(super) struct Waiting {
     causal_bytes: usize,
     /// See [`Node::take_lost_casts`].
     lost_casts: u64,
+    /// See [`Node::set_sender`].
+    sender: Option<Serial>,
 }
 
 #[derive(Debug)]
 enum Entry {
     Message(Send),
-    /// A cast to a member that is about to connect.
+    /// A cast or an actor's plain message to a member that is about to connect.
     Cast(Send),
     Signal(Lane, ProcessMessage),
     /// A placeholder for the request or reply that the call table has parked under this number.

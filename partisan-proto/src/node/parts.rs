@@ -285,7 +285,7 @@ impl Parts<'_> {
         match command {
             Command::Send(send) => {
                 let result = match ticket {
-                    HOST_TICKET => self.send_for_process(cx, send),
+                    HOST_TICKET => self.send_for_process(cx, self.sender(), send),
                     _ => self.send(cx, send),
                 };
                 cx.reply(ticket, result);
@@ -499,7 +499,7 @@ impl Parts<'_> {
             Timer::Broadcast(timer) => self.broadcast.on_timer(cx, timer),
             Timer::Process(timer) => {
                 if let Some(delayed) = self.optional.processes(cx).on_timer(cx, timer) {
-                    self.send_late(cx, delayed);
+                    self.send_late(cx, timer.owner, delayed);
                 }
             }
             Timer::Retransmit(_) | Timer::Acknowledge(_) | Timer::Causal | Timer::Ordered(_) => {
@@ -576,6 +576,7 @@ impl Parts<'_> {
     fn send_late(
         &mut self,
         cx: &mut Context<'_>,
+        owner: Serial,
         DelayedMessage { target, payload }: DelayedMessage,
     ) {
         let destination = Destination::of(&target);
@@ -583,6 +584,6 @@ impl Parts<'_> {
         let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
         // Best effort, as for every plain message.
-        _ = self.send_for_process(cx, send);
+        _ = self.send_for_process(cx, Some(owner), send);
     }
 }

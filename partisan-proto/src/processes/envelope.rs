@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::interface::Send;
-use crate::interface::declaration::is_between_servers;
+use crate::interface::declaration::{is_between_servers, is_publication};
 use crate::types::{write_behind, write_stored};
 
 /// The first bytes of a cast. No UTF-8 text begins with them.
@@ -44,12 +44,11 @@ pub(super) enum RequestKind<'a> {
 }
 
 impl Send {
-    /// Whether this is a cast of the application that is not relayed. For drivers.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_cast(&self) -> bool {
+    /// Whether the node may queue this message of a process for a member that is about to connect.
+    /// It also considers the sender.
+    pub(crate) fn may_be_queued(&self) -> bool {
         let Self { relay, destination, payload, .. } = self;
-        !relay && as_cast(payload).is_some() && !is_between_servers(destination, payload)
+        !relay && !is_between_servers(destination, payload) && !is_publication(payload)
     }
 }
 

@@ -278,7 +278,7 @@ impl Node {
         match self.driver.try_send(to, &options.envelope, Payload::Shared(&payload)) {
             Ok(()) => return Ok(()),
             Err(SendBlocked::NotConnected(_)) if self.driver.may_accept_cast(to) => {
-                if Box::pin(self.queue_cast(options.to_send(to, payload.clone()))).await {
+                if Box::pin(self.queue_cast(None, options.to_send(to, payload.clone()))).await {
                     return Ok(());
                 }
             }
@@ -304,15 +304,19 @@ impl Node {
         } else if self.driver.must_delay_cast(send.to) {
             return false;
         }
-        self.queue_cast(send).await
+        self.queue_cast(None, send).await
     }
 
-    /// Returns whether the core has accepted the cast. Waiting for its reply keeps the cast ahead of
-    /// what this task sends next, with any handle.
-    pub(crate) async fn queue_cast(&self, send: partisan_proto::Send) -> bool {
+    /// Returns whether the core has accepted a cast, or an actor's message. Waiting for its reply
+    /// keeps that ahead of what this task sends next, with any handle.
+    pub(crate) async fn queue_cast(
+        &self,
+        actor: Option<partisan_proto::Serial>,
+        send: partisan_proto::Send,
+    ) -> bool {
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
-        let operation = Operation::Cast(Box::new(send), reply);
+        let operation = Operation::Cast(Box::new((actor, send)), reply);
         permit.in_order(self.order.sender(), operation).is_ok() && result.await == Ok(true)
     }
 

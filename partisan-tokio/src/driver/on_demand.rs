@@ -9,7 +9,7 @@ use partisan_proto::interface::Receivers;
 use partisan_proto::process_host::HOST_TICKET;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{Command, CommandError, ConnectionId, Event, NodeId, Send, Ticket};
+use partisan_proto::{Command, CommandError, ConnectionId, Event, NodeId, Send, Serial, Ticket};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
@@ -149,8 +149,9 @@ impl EventLoop {
         }
     }
 
-    /// Passes a cast to the core, which queues it if its session is about to open.
-    pub(crate) fn cast(&mut self, cast: Send) -> Result<(), CommandError> {
+    /// Passes a cast or an actor's message to the core, which may queue it for its session.
+    pub(crate) fn cast(&mut self, actor: Option<Serial>, cast: Send) -> Result<(), CommandError> {
+        self.core.set_sender(actor);
         // This ticket marks the commands of processes. A plain `Command::Send` is not queued.
         let result = self.execute_as(HOST_TICKET, Command::Send(cast));
         self.perform_all();

@@ -5,9 +5,10 @@
 //!
 //! - An entry waits only for its own lane, and nothing waits for a lane that is open.
 //! - An entry that cannot be sent fails as it would have failed at once.
-//! - Plain messages, and the traffic of the library's own processes, are not queued.
+//! - An actor's plain message is queued like a cast, because its sender gets no result. Other plain
+//!   messages, and the traffic of the library's own processes, are not queued.
 //! - A full queue applies no backpressure, because the member may be dead. A further cast is
-//!   dropped, and a further signal ends the wait.
+//!   dropped. A further signal or plain message ends the wait, so that monitors report the loss.
 //! - A signal does not need its lane, because it can take a detour. So during a session it waits
 //!   only if it could overtake something in the queue.
 
@@ -15,7 +16,8 @@ use super::{Entry, Node, Parts};
 use crate::connections::Need;
 use crate::interface::{Answer, Context, Lane, Notification, Routes, Send};
 use crate::messaging::fast_path::SendPath;
-use crate::types::{ChannelId, CommandError, NodeId};
+use crate::processes::envelope::as_cast;
+use crate::types::{ChannelId, CommandError, NodeId, Serial};
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
@@ -26,6 +28,16 @@ impl Node {
     #[doc(hidden)]
     pub fn take_lost_casts(&mut self) -> u64 {
         self.optional.get_mut().map_or(0, |parts| core::mem::take(&mut parts.waiting.lost_casts))
+    }
+
+    /// Names the actor that sends the next `Command::Send` with the host's ticket, or `None` for a
+    /// task's cast. For drivers.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_sender(&mut self, actor: Option<Serial>) {
+        if let Some(parts) = self.optional.get_mut() {
+            parts.waiting.sender = actor;
+        }
     }
 }
 
@@ -44,21 +56,41 @@ impl Entry {
 }
 
 impl Parts<'_> {
-    /// Sends a message of a process. A cast is queued if its node is about to connect.
+    /// See [`Node::set_sender`].
+    pub(in crate::node) fn sender(&self) -> Option<Serial> {
+        self.optional.get()?.waiting.sender
+    }
+
+    /// Sends a message of a process. If its node is about to connect, queues a cast, or any message
+    /// of an application's actor.
     pub(in crate::node) fn send_for_process(
         &mut self,
         cx: &mut Context<'_>,
+        actor: Option<Serial>,
         send: Send,
     ) -> Result<Answer, CommandError> {
         let to = send.to;
         let path = || SendPath::of(cx.me.instance.node, to, send.channel, &cx.config.channels);
-        if !(cx.routes.is_connecting(to) && send.is_cast() && path() == Ok(SendPath::Lane)) {
+        let is_cast = || as_cast(&send.payload).is_some();
+        let is_of_application =
+            |actor| self.optional.get().is_some_and(|it| !it.processes.is_of_library(actor));
+        let can_queue = cx.routes.is_connecting(to)
+            && send.may_be_queued()
+            && (is_cast() || actor.is_some_and(is_of_application))
+            && path() == Ok(SendPath::Lane);
+        if !can_queue {
             return self.send(cx, send);
         }
 
         let result = self.send(cx, send.clone());
-        let lacks_session = result.as_ref().is_err_and(CommandError::lacks_session);
-        if !lacks_session || self.optional.get_or_create(cx).waiting.is_full(to) {
+        if !result.as_ref().is_err_and(CommandError::lacks_session) {
+            return result;
+        }
+        if self.optional.get_or_create(cx).waiting.is_full(to) {
+            // The actor may wait for a reply until its monitor fires.
+            if !is_cast() {
+                self.transport.connections.end_waits(cx, to);
+            }
             return result;
         }
         self.wait(cx, to, Entry::Cast(send), Need::Required);

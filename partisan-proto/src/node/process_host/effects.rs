@@ -99,6 +99,17 @@ impl ProcessHost {
         self.queue_command(command);
     }
 
+    /// If the event is a message of a process, tells the node which process that is.
+    #[inline]
+    pub(super) fn pass_sender(&self, node: &mut Node, event: &Event) {
+        if let Event::Command { ticket: HOST_TICKET, command: Command::Send(_) } = event {
+            node.set_sender(match self.awaited.front() {
+                Some(Awaited::Effect(process, _)) => Some(*process),
+                _ => None,
+            });
+        }
+    }
+
     /// Handles the node's reply to the oldest command of the host.
     pub(super) fn on_reply(&mut self, node: &Node, result: Result<(), CommandError>) {
         match self.awaited.pop_front() {

@@ -280,6 +280,7 @@ impl ProcessHost {
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
         self.pass_trace(node, &event);
+        self.pass_sender(node, &event);
         node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
         self.notify_ended_requests(node);
         self.counters.casts_lost += node.take_lost_casts();

@@ -10,6 +10,7 @@ use alloc::collections::VecDeque;
 use super::queue::{EffectQueues, Load, Place, QueueId, Receiver};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
+use crate::processes::envelope::as_cast;
 use crate::processes::report::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
@@ -260,6 +261,14 @@ impl Output {
         if !core::mem::replace(&mut state.has_lost, true) {
             state.due.push_back(Due::Report(Report::OutputFailed { error }));
         }
+    }
+
+    /// Whether the node may queue this message for a member that is about to connect. A driver with a
+    /// fast path then passes it to the node instead of refusing it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_node_queue(&self, send: &Send) -> bool {
+        send.may_be_queued() && (!self.is_service || as_cast(&send.payload).is_some())
     }
 
     /// Returns the next thing that the driver must do.

@@ -339,7 +339,8 @@ impl<'a> ActorContext<'a> {
         self.effects.push(Effect::Act(act));
     }
 
-    /// Sends a message, best effort (`partisan:send/2`).
+    /// Sends a message, best effort (`partisan:send/2`). A message for a member that is about to
+    /// connect is queued, in order with casts, calls and signals.
     pub fn send(&mut self, target: &Target, payload: Bytes) {
         self.send_on(target, Lane::default(), payload);
     }

@@ -79,10 +79,10 @@ impl EffectDriver for Performer<'_> {
                 Attempt::Blocked(Obstacle::Receiver)
             }
             Ok(false) => Attempt::Blocked(Obstacle::Connection),
-            // Only the event loop can queue a cast, so `wait_for_capacity` takes it there.
+            // Only the event loop can queue a message, so `wait_for_capacity` takes it there.
             Err(SendError::Command(error))
                 if error.lacks_session()
-                    && send.is_cast()
+                    && self.actor.runner.output().may_node_queue(send)
                     && self.node().driver.may_accept_cast(send.to) =>
             {
                 Attempt::Blocked(Obstacle::Connection)
@@ -222,7 +222,7 @@ impl EffectDriver for Performer<'_> {
     fn wait(&mut self, place: Place, obstacle: Obstacle) {
         let Some(effect) = self.actor.runner.output().get(place) else { return };
         let node = self.node().clone();
-        let mut turn = wait_for_capacity(self.node(), place, effect);
+        let mut turn = wait_for_capacity(self.actor, place, effect);
         // If the receiver pauses this send while it waits for the connection, report that once.
         if let (Effect::Send(send), Obstacle::Connection) = (effect, obstacle) {
             let to = send.to;
@@ -241,8 +241,8 @@ impl EffectDriver for Performer<'_> {
 
 /// Waits until an effect's destination has capacity. For a message or a broadcast the future also
 /// sends it, so that it does not lose its place in the queue of waiting senders.
-fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
-    let node = node.clone();
+fn wait_for_capacity(actor: &ActorTask, place: Place, effect: &Effect) -> Wait {
+    let node = actor.process.node().clone();
     // Only errors from the core are reported. Others, such as `Stopped`, count as done.
     let done = move |result| match result {
         Err(SendError::Command(error)) => (place, Waited::Done(Err(error))),
@@ -253,9 +253,12 @@ fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
         Effect::Send(send) => {
             let send = send.clone();
             let routes = &node.driver.published.load().routes;
-            let can_queue = routes.is_connecting(send.to) && !routes.awaits_session(send.to);
+            let can_queue = routes.is_connecting(send.to)
+                && !routes.awaits_session(send.to)
+                && actor.runner.output().may_node_queue(&send);
+            let actor = Some(actor.process.id().serial);
             Box::pin(async move {
-                if can_queue && send.is_cast() && Box::pin(node.queue_cast(send.clone())).await {
+                if can_queue && Box::pin(node.queue_cast(actor, send.clone())).await {
                     return done(Ok(()));
                 }
                 let options = options_of(&send);

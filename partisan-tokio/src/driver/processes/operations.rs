@@ -31,8 +31,9 @@ pub(crate) enum Operation {
     Act(Serial, Box<ProcessAct>),
     /// A command that must keep its order among the other operations.
     Command(Command, oneshot::Sender<Result<Answer, CommandError>>),
-    /// A cast for a node without a session. The reply says whether the core has accepted it.
-    Cast(Box<partisan_proto::Send>, oneshot::Sender<bool>),
+    /// A cast, or a message of this actor, for a node without a session. The reply says whether the
+    /// core has accepted it.
+    Cast(Box<(Option<Serial>, partisan_proto::Send)>, oneshot::Sender<bool>),
     Spawn(Box<Spawn>),
     Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),

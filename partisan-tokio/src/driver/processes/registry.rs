@@ -155,7 +155,10 @@ impl EventLoop {
                 self.processes.pending.insert(ticket, reply);
                 self.feed(Event::Command { ticket, command });
             }
-            Operation::Cast(cast, reply) => _ = reply.send(self.cast(*cast).is_ok()),
+            Operation::Cast(cast, reply) => {
+                let (actor, send) = *cast;
+                _ = reply.send(self.cast(actor, send).is_ok());
+            }
             Operation::Spawn(spawn) => self.spawn(*spawn),
             Operation::Register(process, name, reply) => {
                 drop(reply.send(self.register(process, &name)));

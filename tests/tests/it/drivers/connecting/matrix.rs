@@ -1,8 +1,8 @@
 //! Each moment at which a peer looks reachable, crossed with each way to talk to it.
 //!
 //! A cluster has a contact and a third node, and another node joins it. At the moment, one node talks
-//! to another in all ways at once. Only a plain send without a session may fail, and whatever goes to
-//! a node that the overlay is not about to connect.
+//! to another in all ways at once. Only a task's plain send without a session may fail, and whatever
+//! goes to a node that the overlay is not about to connect.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -161,6 +161,7 @@ impl Conversation {
             cx.monitor_node(server.node);
             cast(cx, server, 1);
             cx.monitor(server);
+            cx.send(&server.into(), vec![9].into());
             call(cx, server, Lane::default(), TIMEOUT);
             call(cx, bulk_server, BULK, TIMEOUT);
             cx.link(server);
@@ -175,7 +176,7 @@ impl Conversation {
         inputs.sort();
         let expected = ["answer nothing", "answer nothing", "down shutdown", "exit shutdown"];
         assert_eq!(inputs, expected, "{row:?}");
-        assert_eq!(self.server.lines(), ["cast 1", "request", "cast 2"], "{row:?}");
+        assert_eq!(self.server.lines(), ["cast 1", "cast 9", "request", "cast 2"], "{row:?}");
     }
 }
 

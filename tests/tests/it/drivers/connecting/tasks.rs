@@ -206,3 +206,32 @@ async fn calls_casts_and_signals_keep_their_order_while_a_member_connects_over_t
         talk_while_connecting(&cluster, tokio::task::yield_now).await.unwrap();
     }
 }
+
+#[test]
+fn an_actor_s_message_waits_with_its_monitor_and_a_task_s_message_fails() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let [served, inputs] = [Log::default(), Log::default()];
+        let target = cluster.node(1).spawn_actor(server(&served)).await?;
+        let node = cluster.node(2);
+        let task = node.attach(SpawnOptions::default()).await?;
+        _ = simulation.network().clone().latency(ms(10), ms(10));
+        cluster.node(1).sync_join(cluster.contact(0), TIMEOUT).await?;
+        node.join(cluster.contact(0)).await?;
+        node.wait_until(TIMEOUT, |view| view.is_member(target.node)).await?;
+
+        let refused = Err(SendError::Command(CommandError::NotYetConnected(target.node)));
+        assert_eq!(task.send(target, &1_u8).await, refused);
+        let ask = client(&inputs, move |cx| {
+            cx.monitor(target);
+            cx.send(&target.into(), vec![2].into());
+            cx.send_after(ms(1), target, vec![3].into());
+        });
+        node.spawn_actor(ask).await?;
+        sleep_until(Instant::now() + SECOND).await;
+
+        assert_eq!(served.lines(), ["cast 2", "cast 3"]);
+        assert_eq!((inputs.len(), node.counters().casts_lost), (0, 0));
+        Ok(())
+    });
+}

@@ -428,3 +428,21 @@ fn waiting_calls_leave_half_of_the_limit_to_other_nodes() {
     assert_eq!(without_nodes(&inputs), ["NotSent NotYetConnected"; 3]);
     assert_eq!(timed_call(&mut world, 2, contact, Lane::default(), MINUTE).0, "answer nothing");
 }
+
+#[test]
+fn an_actor_s_message_beyond_the_bound_ends_the_wait_so_that_its_monitor_fires() {
+    let (mut world, [_, silent]) = with_silent_member(mesh());
+    let [first, second] = [Log::default(), Log::default()];
+    let ask = move |cx: &mut ActorContext<'_>| {
+        cx.monitor(silent);
+        cx.send(&silent.into(), vec![1; 256 << 10].into());
+    };
+    world.spawn(2, client(&first, ask)).unwrap();
+    world.run_for(MOMENT);
+    assert_eq!((first.len(), world.process_traffic(2).casts_lost), (0, 0));
+
+    world.spawn(2, client(&second, ask)).unwrap();
+    world.run_for(MOMENT);
+    assert_eq!([first.lines(), second.lines()], [["down no connection"]; 2]);
+    assert_eq!(world.process_traffic(2).casts_lost, 2);
+}
