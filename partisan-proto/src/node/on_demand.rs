@@ -46,6 +46,8 @@ pub(super) struct Waiting {
     /// The queue of each node, and its bytes.
     queues: OrderedMap<NodeId, (VecDeque<Entry>, usize)>,
     bytes: usize,
+    /// The bytes of [`Entry::Cast`] in each queue.
+    cast_bytes: OrderedMap<NodeId, usize>,
     /// Causal messages, each with the time of its command. They share one queue, because each
     /// depends on the earlier ones and cannot be stamped until its receiver's incarnation is known.
     /// So one receiver without a session blocks all later messages.
@@ -103,6 +105,12 @@ impl Waiting {
         !self.has_room(node) || self.bytes >= MAX_TOTAL_BYTES
     }
 
+    /// Signals and calls have bounds of their own, so they do not count toward a member's casts.
+    fn has_room_for_cast(&self, node: NodeId) -> bool {
+        self.cast_bytes.get(&node).is_none_or(|bytes| *bytes < MAX_BYTES_PER_NODE)
+            && self.bytes < MAX_TOTAL_BYTES
+    }
+
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
         self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
@@ -117,6 +125,9 @@ impl Waiting {
             // There is at most one for each channel.
             Entry::Superseded(..) => 0,
         };
+        if let Entry::Cast(_) = entry {
+            *self.cast_bytes.entry(node).or_default() += size;
+        }
         let (queue, bytes) = self.queues.entry(node).or_default();
         queue.push_back(entry);
         *bytes += size;
@@ -126,6 +137,7 @@ impl Waiting {
     fn take(&mut self, node: NodeId) -> VecDeque<Entry> {
         let (queue, bytes) = self.queues.remove(&node).unwrap_or_default();
         self.bytes -= bytes;
+        self.cast_bytes.remove(&node);
         queue
     }
 

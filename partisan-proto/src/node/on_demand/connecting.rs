@@ -86,7 +86,7 @@ impl Parts<'_> {
         if !result.as_ref().is_err_and(CommandError::lacks_session) {
             return result;
         }
-        if self.optional.get_or_create(cx).waiting.is_full(to) {
+        if !self.optional.get_or_create(cx).waiting.has_room_for_cast(to) {
             // The actor may wait for a reply until its monitor fires.
             if !is_cast() {
                 self.transport.connections.end_waits(cx, to);

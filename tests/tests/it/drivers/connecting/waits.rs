@@ -446,3 +446,17 @@ fn an_actor_s_message_beyond_the_bound_ends_the_wait_so_that_its_monitor_fires()
     assert_eq!([first.lines(), second.lines()], [["down no connection"]; 2]);
     assert_eq!(world.process_traffic(2).casts_lost, 2);
 }
+
+#[test]
+fn queued_signals_leave_the_bound_of_casts_to_casts() {
+    let (mut world, [_, silent]) = with_silent_member(mesh());
+    let flood = client(&Log::default(), move |cx| {
+        (0..5_000).for_each(|_| cx.exit(silent, ExitReason::Shutdown));
+        cast(cx, silent, 1);
+        cx.end(ExitReason::Normal);
+    });
+    let flood = world.spawn(2, flood).unwrap();
+    world.run_for(MOMENT);
+    assert!(!world.processes(2).contains(&flood));
+    assert_eq!(world.process_traffic(2).casts_lost, 0);
+}
