@@ -1,7 +1,7 @@
 //! Checks that every call completes exactly once, with its own result.
 
 use bytes::Bytes;
-use partisan_proto::interface::Server;
+use partisan_proto::interface::{Lane, Server};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, RequestId};
 use partisan_proto::{
@@ -34,6 +34,7 @@ struct Asked {
     step: u64,
     /// Whether it may wait for a session or a lane before it is sent.
     may_wait: bool,
+    lane: Lane,
 }
 
 impl Outcomes {
@@ -68,6 +69,7 @@ impl Outcomes {
                 });
                 let call = Asked {
                     may_wait,
+                    lane: *lane,
                     server: server.clone(),
                     payload: payload.clone(),
                     at: step.now,
@@ -77,6 +79,19 @@ impl Outcomes {
                 self.open.insert((step.node, RequestId { owner, number: *number }), call);
             }
             _ => {}
+        }
+    }
+
+    /// A call that waits for a lane must be sent or fail in the step that ends the wait.
+    fn end_waits(&mut self, world: &World, node: usize) {
+        let Some(core) = world.hosts()[node].node().filter(|it| !it.config().on_demand.enabled)
+        else {
+            return;
+        };
+        for ((of, _), call) in &mut self.open {
+            if *of == node && call.may_wait {
+                call.may_wait = core.routes().awaits_lane(call.server.node(), call.lane);
+            }
         }
     }
 
@@ -160,6 +175,7 @@ impl Checker for Outcomes {
                 _ => {}
             }
         }
+        self.end_waits(world, step.node);
     }
 
     fn on_crash(&mut self, _: &World, node: usize) {

@@ -1,11 +1,14 @@
 //! Checks that exit and link signals keep FIFO order with the messages of their sender.
 
+use std::collections::VecDeque;
+
 use partisan_proto::interface::Lane;
 use partisan_proto::types::Reference;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame, ProcessAt, ProcessMessage, TargetAt};
 use partisan_proto::{
-    Action, ChannelId, Command, ConnectionId, Event, ExitReason, Node, NodeId, ProcessId, Signal,
+    Action, ChannelId, Command, ConnectionId, Event, ExitReason, Node, NodeId, ProcessAct,
+    ProcessId, Signal,
 };
 
 use super::said::{Note, Said};
@@ -26,6 +29,8 @@ pub struct ExitOrder {
     last_sent: OrderedMap<ProcessId, u64>,
     /// The last sequence number transmitted on the default channel, by sender and receiving node.
     last_transmitted: OrderedMap<(ProcessId, usize), u64>,
+    /// The `last_sent` at each `exit/2` that is not transmitted yet, by sender and receiving node.
+    issued: OrderedMap<(ProcessId, NodeId), VecDeque<u64>>,
     /// The exit signals in flight, by sender and receiving node, in the order of sending.
     exits: OrderedMap<(ProcessId, usize), Vec<Exit>>,
     /// The latest link (`true`) or unlink (`false`) signal from one process to another.
@@ -80,6 +85,7 @@ impl ExitOrder {
             series,
             last_sent,
             last_transmitted: OrderedMap::new(),
+            issued: OrderedMap::new(),
             exits,
             links,
             last_exit,
@@ -103,7 +109,7 @@ impl ExitOrder {
 
         let step = self.truth.known().step();
         // A signal may have been queued for a session on demand or for its lane while its sender sent
-        // further messages. Only the messages that were already transmitted then precede it.
+        // further messages. Those do not precede it.
         let had_queue = self.queued_for.get(&from).is_some_and(|it| it.contains(&id(world, to)));
         let may_have_waited = (world.hosts()[from].env.config.on_demand.enabled || had_queue)
             && !matches!(cause.told, Some(Event::Process { .. }));
@@ -118,7 +124,16 @@ impl ExitOrder {
 
         match message {
             ProcessMessage::Exit { from, to: target, reason, linked } => {
-                let (by, sent) = sender(from);
+                let (by, mut sent) = sender(from);
+                // What was sent before the signal precedes it, even if it is still queued. The
+                // sender of a linked exit has ended, so that is all its messages.
+                let issued = match linked {
+                    true => last_sent.get(&by).copied(),
+                    false => {
+                        self.issued.get_mut(&(by, id(world, to))).and_then(VecDeque::pop_front)
+                    }
+                };
+                sent.after = sent.after.max(issued.unwrap_or(0));
                 let exit =
                     Exit { to: target.clone(), reason: reason.clone(), linked: *linked, sent };
                 self.exits.entry((by, to)).or_default().push(exit);
@@ -210,6 +225,12 @@ fn queued_for(world: &World, node: usize) -> Vec<NodeId> {
     peers.filter(|peer| routes.awaits_lane(*peer, Lane::default())).collect()
 }
 
+fn may_queue_signals(world: &World, node: usize, peer: NodeId) -> bool {
+    let lane = Lane { key: Some(0), ..Lane::default() };
+    let routes = world.hosts()[node].node().map(Node::routes);
+    routes.is_some_and(|routes| routes.awaits_session(peer) || routes.awaits_lane(peer, lane))
+}
+
 fn peer_of(world: &World, node: usize, connection: ConnectionId) -> Option<usize> {
     world.network().links(node).find(|link| link.id == connection).map(|link| link.peer)
 }
@@ -227,6 +248,13 @@ impl Checker for ExitOrder {
             && let Some(Said::Note(note)) = Said::read(&send.payload)
         {
             self.last_sent.insert(note.from, note.number);
+        }
+        if let Some(Event::Process { process, act }) = step.told
+            && let ProcessAct::Exit { target, .. } = &**act
+        {
+            let by = local(world, step.node, *process);
+            let after = self.last_sent.get(&by).copied().unwrap_or(0);
+            self.issued.entry((by, target.node())).or_default().push_back(after);
         }
 
         for action in step.actions {
@@ -262,5 +290,93 @@ impl Checker for ExitOrder {
         }
 
         self.queued_for.insert(step.node, queued_for(world, step.node));
+        let me = id(world, step.node);
+        self.issued.retain(|(by, to), _| by.node != me || may_queue_signals(world, step.node, *to));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use partisan_proto::interface::Send;
+    use partisan_proto::wire::Destination;
+    use partisan_proto::{Config, Delivery, Duration, Serial, Ticket};
+
+    use super::super::said::Road;
+    use super::*;
+    use crate::world::Happened;
+    use crate::{Cut, WorldOptions};
+
+    /// Two nodes, of which node 1 awaits its default lane. Also returns one of its connections.
+    fn with_reset_lane() -> (World, ConnectionId) {
+        let config = Arc::new(Config::default());
+        let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
+        world.add_nodes(2);
+        world.join(1, 0);
+        world.run_for(Duration::from_secs(5));
+
+        let lanes = world.hosts()[1].node().unwrap().connections();
+        let of = |channel| lanes.iter().find(|it| it.channel == channel).unwrap().connection;
+        let pick = world.network().links(1).position(|link| link.id == of(ChannelId::DEFAULT));
+        world.cut_one((1, 0), pick.unwrap(), Cut::Reset);
+        let is_awaited = |world: &World| may_queue_signals(world, 1, id(world, 0));
+        assert!(world.run_until(is_awaited, Duration::from_secs(1)));
+        (world, of(ChannelId::MEMBERSHIP))
+    }
+
+    /// The violations if a flush sends an exit signal first, and a queued message after it.
+    fn violations(is_message_issued_first: bool) -> usize {
+        let (world, connection) = with_reset_lane();
+        let from = local(&world, 1, Serial(7));
+        let to = local(&world, 0, Serial(8));
+        let channel = ChannelId::DEFAULT;
+        let road = Road { channel: channel.0, key: None };
+        let payload =
+            Said::Note(Note { from, to: Reference::Process(to), road, number: 1 }).write();
+        let destination = Destination::of(&to.into());
+        let reason = ExitReason::Shutdown;
+
+        let mut checker = ExitOrder::new(Truth::default());
+        let mut found = Vec::new();
+        let mut step = |node, told: Option<&Event>, actions: &[Action]| {
+            checker.queued_for.insert(1, vec![to.node]);
+            let now = world.now();
+            let step = Step { now, node, happened: Happened::Start, told, actions, wake_at: None };
+            checker.on_step(&step, &world, &mut found);
+        };
+
+        let send = Send {
+            to: to.node,
+            channel,
+            key: None,
+            destination: destination.clone(),
+            relay: false,
+            payload: payload.clone(),
+        };
+        let act = Box::new(ProcessAct::Exit { target: to.into(), reason: reason.clone() });
+        let mut events = [
+            Event::Process { process: from.serial, act },
+            Event::Command { ticket: Ticket(1), command: Command::Send(send) },
+        ];
+        events.rotate_left(usize::from(is_message_issued_first));
+        events.iter().for_each(|event| step(1, Some(event), &[]));
+
+        let exit = ProcessMessage::Exit {
+            from: at(from),
+            to: TargetAt::Process(at(to)),
+            reason: reason.clone(),
+            linked: false,
+        };
+        step(1, None, &[Action::Send { connection, frame: Frame::Signal(Box::new(exit)) }]);
+        let signal = Action::Signal { process: to.serial, signal: Signal::Exit { from, reason } };
+        let delivery = Delivery { from: from.node, channel, relayed: false, destination, payload };
+        step(0, None, &[signal, Action::Deliver(delivery)]);
+        found.len()
+    }
+
+    #[test]
+    fn a_queued_exit_signal_overtakes_only_later_messages() {
+        assert_eq!([true, false].map(violations), [1, 0]);
     }
 }
