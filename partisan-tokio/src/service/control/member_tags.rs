@@ -57,7 +57,7 @@ impl LastTags {
             }
             let known =
                 last.get(&id).filter(|it| [it.seen_as, it.listed_as].contains(&incarnation));
-            known.map_or(member.spec.tags(), |known| &known.tags).to_vec()
+            known.map_or_else(|| member.spec.tags().to_vec(), |known| known.tags.clone())
         };
         members.iter().map(tags_of).collect()
     }

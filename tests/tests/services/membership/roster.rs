@@ -178,7 +178,7 @@ fn nightly_a_thousand_nodes_learn_a_tag_within_a_second_and_a_crash_within_five(
         }
         let to_form = sent();
         pass(30 * SECOND).await;
-        let heap = ((PROBE.in_use)() - heap_before) as usize / count;
+        let heap = ((PROBE.in_use)() - heap_before) / count;
         println!(
             "each node: {to_form} bytes to form, {} a second, {heap} of heap",
             (sent() - to_form) / 30
