@@ -206,6 +206,10 @@ impl Connections {
     pub(crate) const fn discovery(&mut self) -> &mut DiscoveryFlag {
         &mut self.identity.discovery
     }
+
+    pub(crate) fn announce_discovery(&mut self, cx: &mut Context<'_>) {
+        self.identity.discovery.set(cx, !self.engine.table.is_empty());
+    }
 }
 
 /// Backpressure, as `table/room.rs` describes it.

@@ -55,7 +55,7 @@ impl Node {
     /// [`Notification::PeerDiscovery`]: crate::Notification::PeerDiscovery
     pub fn announce_discovery(&mut self, now: Instant, out: &mut Outbox) {
         self.now = self.now.max(now);
-        self.run(out, None, |parts, cx| parts.transport.connections.discovery().set(cx));
+        self.run(out, None, |parts, cx| parts.transport.connections.announce_discovery(cx));
         out.wake_at = self.timers.next();
     }
 

@@ -232,6 +232,10 @@ impl Table {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.connections.len() == 0
+    }
+
     /// The accepted connections that are in their handshake.
     pub(crate) fn pending(&self) -> impl Iterator<Item = ConnectionId> {
         self.pending.keys()

@@ -354,7 +354,7 @@ impl<'a> ActorContext<'a> {
         self.effects.push(Effect::Send(send));
     }
 
-    /// Sends a message with any options.
+    /// Sends a message with any options. One with `relay` does not wait for a session.
     pub fn send_with(&mut self, send: Send) {
         self.effects.push(Effect::Send(send));
     }

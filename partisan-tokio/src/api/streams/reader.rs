@@ -218,7 +218,7 @@ impl StreamReader {
 
     /// Receives the next chunk of bytes, or `None` at the end of the stream. Cancel safe.
     ///
-    /// Chunks arrive [as they were written](Node::open_stream#chunks): one ends at each flush of the
+    /// Chunks arrive [as they were written](Node::open_stream): one ends at each flush of the
     /// writer, and otherwise after 64 KiB.
     ///
     /// # Errors

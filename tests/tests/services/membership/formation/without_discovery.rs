@@ -17,6 +17,7 @@ const MANAGERS: [Manager; 2] = [Manager::HyParView, Manager::Scamp];
 const SOURCES: [Source; 3] = [Source::Discovery, Source::JoinName, Source::JoinList];
 /// A `join` list of this many nodes is not joined in full.
 const LONG_LIST: usize = 9;
+const LATENCY: Duration = Duration::from_millis(10);
 
 #[test]
 fn workers_join_all_seeds_that_wait() {
@@ -63,9 +64,22 @@ fn a_late_discovery_goes_on_past_a_member_without_one() {
 
 #[test]
 fn nodes_that_begin_one_discovery_in_turn_join_only_their_successors() {
-    let count = tier::pick(5, 24);
+    begin_in_turn(tier::pick(5, 24), SECOND / 2);
+}
+
+/// A node's hello says that it has no discovery, and the session opens when it has one.
+#[test]
+fn a_discovery_may_begin_during_a_handshake() {
+    for half_steps in (1..12).step_by(2) {
+        begin_in_turn(4, LATENCY / 2 * half_steps);
+    }
+}
+
+/// Checks that each node joins at most one other, if all begin the same discovery `gap` apart.
+fn begin_in_turn(count: usize, gap: Duration) {
     let plan = Plan::new(Manager::HyParView, count, Source::Discovery);
     run(&Plan { seekers: Seekers::Unlisted, ..plan }, async |run| {
+        _ = run.deployment.simulation.network().clone().latency(LATENCY, LATENCY);
         pass(SECOND).await;
         let contact = |number| Contact::at(format!("{}:9000", address(1, number)).parse().unwrap());
         let mut streams = Vec::new();
@@ -73,9 +87,10 @@ fn nodes_that_begin_one_discovery_in_turn_join_only_their_successors() {
             let node = run.deployment.node(number);
             streams.push(node.events());
             node.discover(Vec::from_iter((0..count).map(contact))).detach();
-            pass(SECOND / 2).await;
+            pass(gap).await;
         }
         run.check_cluster("all listed nodes are joined", &Vec::from_iter(0..count)).await;
+        pass(5 * SECOND).await;
 
         for mut events in streams {
             let mut joins = 0;
@@ -84,7 +99,7 @@ fn nodes_that_begin_one_discovery_in_turn_join_only_their_successors() {
                     matches!(event, NodeEvent::Notification(Notification::JoinEnded { .. }));
                 joins += usize::from(is_join);
             }
-            assert!(joins <= 1, "{joins} joins");
+            assert!(joins <= 1, "{joins} joins at a gap of {gap:?}");
         }
     });
 }
