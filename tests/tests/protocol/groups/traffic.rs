@@ -80,7 +80,7 @@ fn topics_are_cheap_with_sessions_on_demand() {
     config.on_demand.enabled = true;
     let mut topics_frames: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
     let mut disturbed = 0;
-    let runs = (1..=3).flat_map(|seed| {
+    let runs = (1..=7).flat_map(|seed| {
         let mut costs = Costs::new(tier::pick(30, 60), config.clone());
         costs.seed = seed;
         costs.measure()
@@ -108,9 +108,9 @@ fn topics_are_cheap_with_sessions_on_demand() {
         assert!(row.is_complete && is_cheap, "{row:?}");
     }
 
-    // The cost of a join depends on its random walks, so the median counts.
+    // The cost of a join depends on its random walks, and a third of them cost more. So the median counts.
     for (event, mut frames) in topics_frames {
         frames.sort_by(f64::total_cmp);
-        assert!(frames[1] <= 15.0, "{event}: {frames:?}");
+        assert!(frames[frames.len() / 2] <= 15.0, "{event}: {frames:?}");
     }
 }
