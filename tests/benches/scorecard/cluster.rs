@@ -4,21 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use partisan_proto::Notification;
 use partisan_sim::services::Simulation;
 use partisan_tokio::discovery::{Discover, Discovering, Found};
 use partisan_tokio::{
-    Contact, NetworkEvent, Node, NodeId, NodeName, Service, ServiceOptions, Settings,
+    Contact, NetworkEvent, Node, NodeEvent, NodeId, NodeName, Service, ServiceOptions, Settings,
     SimulatedNetwork,
 };
+use tokio::time::{Instant, timeout};
 
+use crate::probe::{Direct, Probe};
 use crate::scenes::{Overlay, Scene, Source};
-use crate::service::{Application, HOSTS, Probe, Traffic};
+use crate::service::{Application, HOSTS, Traffic};
 use crate::table::Figures;
 use crate::tally::Tally;
 use crate::{Outcome, SECOND, heap, pass};
 
 /// The diameter of a split overlay.
 const SPLIT: u64 = 99;
+/// How many machines [`Source::Seeds`] lists.
+const SEEDS: usize = 3;
+/// A host that runs until the end of every scene.
+const LAST_TO_STOP: usize = 3;
 
 #[derive(Clone)]
 pub(crate) struct Cluster {
@@ -42,6 +49,11 @@ impl Cluster {
                 observed.lock().unwrap().counts.bytes += data.len() as u64;
             }
         });
+
+        if let Some(latency) = scene.latency {
+            // Clones share one network.
+            _ = simulation.network().clone().latency(latency, latency + latency / 10);
+        }
 
         let listed = Listed::default();
         #[cfg(not(feature = "no-resolver"))]
@@ -71,6 +83,25 @@ impl Cluster {
         }
     }
 
+    /// As [`Cluster::send`], to the serving machine that `turn` selects.
+    pub(crate) fn send_direct(&self, machine: usize, traffic: Direct, turn: usize) {
+        if !self.tally().serving().contains(&machine) {
+            return;
+        }
+        let Application { node, probe, .. } = self.application(machine);
+        let others = probe.others();
+        if let Some(&to) = others.get(turn % others.len().max(1)) {
+            tokio::spawn(probe.send(node, traffic, to, self.application(to).node));
+        }
+    }
+
+    /// Starts a plain node that talks to each peer as soon as that is up, and retires after 3 s.
+    pub(crate) fn start_job(&self, machine: usize) {
+        let cluster = self.clone();
+        let program = move |settings| cluster.clone().run_job(machine, settings);
+        self.simulation.start(&name(machine), program);
+    }
+
     /// Starts a new machine. Machines get their addresses in the order of their first start.
     pub(crate) fn start(&self, machine: usize) {
         let cluster = self.clone();
@@ -94,7 +125,8 @@ impl Cluster {
         self.simulation.crash(id(machine));
     }
 
-    /// Ends the run. The nodes' heap is what their end frees, which excludes the simulator's own.
+    /// Ends the run, with the graceful shutdown of a host. The nodes' heap is what their end frees,
+    /// which excludes the simulator's own.
     pub(crate) async fn finish(self) -> Figures {
         let lost = self.tally().lost();
         let counts = self.tally().counts;
@@ -104,14 +136,17 @@ impl Cluster {
         let hops = diameter(&applications.values().map(|it| (it.node.id(), &it.node)).collect());
 
         let with_nodes = heap::in_use();
+        self.simulation.stop(id(LAST_TO_STOP)).await;
         applications.into_keys().for_each(|machine| self.simulation.kill(id(machine)));
         pass(SECOND).await;
         let heap = with_nodes.abs_diff(heap::in_use());
+        let longest_stop = self.tally().counts.longest_stop;
         [
             lost,
             counts.failed,
             counts.longest_delay.as_millis() as u64,
             counts.longest_start.as_millis() as u64,
+            longest_stop.as_millis() as u64,
             counts.node_downs,
             counts.dials,
             neighbors as u64,
@@ -133,18 +168,70 @@ impl Cluster {
         }
         let options = ServiceOptions::from(settings).toml(self.settings(machine));
         let service = Service::start(options).await?;
-        if self.scene.source == Source::Discovery {
+        if self.has_discovery(machine) {
             service.node().discover(self.listed.clone()).detach();
         }
 
         let probe = Probe { machine, tally: self.tally.clone() };
         let application = Application::start(&service, probe.clone()).await?;
         self.applications.lock().unwrap().insert(machine, application.clone());
-        tokio::join!(application.serve(), probe.watch(&application.node), service.run()).0
+        let stopping = service.stopping();
+        let run = async {
+            let began = async {
+                stopping.await;
+                Instant::now()
+            };
+            let (began, ()) = tokio::join!(began, service.run());
+            self.tally().on_stopped(began);
+        };
+        tokio::join!(application.serve(), probe.watch(&application.node), run).0
+    }
+
+    async fn run_job(self, machine: usize, mut settings: Settings) -> Outcome {
+        let text = format!("name = '{}'\n{}", name(machine), self.node_settings(machine));
+        let Settings { advertise, tags, config, .. } = Settings::from_toml(&text)?;
+        settings.advertise = advertise;
+        settings.tags = tags;
+        settings.config = config;
+        let (node, mut events) = Node::start_with_events(settings).await?;
+        node.join(Contact::at(address(0).parse()?)).await?;
+
+        let probe = Probe { machine, tally: self.tally.clone() };
+        let work = async {
+            while let Some(event) = events.next().await {
+                if let NodeEvent::Notification(Notification::NodeUp { instance, .. }) = event
+                    && let Some(to) = probe.others().into_iter().find(|it| id(*it) == instance.node)
+                {
+                    for traffic in Direct::ALL {
+                        let peer = self.application(to).node;
+                        tokio::spawn(probe.clone().send(node.clone(), traffic, to, peer));
+                    }
+                }
+            }
+        };
+        _ = timeout(3 * SECOND, work).await;
+
+        let began = Instant::now();
+        node.retire().await?;
+        self.tally().on_stopped(began);
+        Ok(())
     }
 
     fn is_contact(&self, machine: usize) -> bool {
-        self.scene.overlay != Overlay::Star || machine < HOSTS
+        match (self.scene.source, self.scene.overlay) {
+            (Source::Seeds, _) => machine < SEEDS,
+            (_, Overlay::Star) => machine < HOSTS,
+            _ => true,
+        }
+    }
+
+    const fn has_discovery(&self, machine: usize) -> bool {
+        match self.scene.source {
+            Source::Contact | Source::List | Source::Name => false,
+            Source::Discovery => true,
+            Source::Seeds => machine >= SEEDS,
+            Source::Coordinator => machine == 0,
+        }
     }
 
     fn settings(&self, machine: usize) -> String {
@@ -153,12 +240,18 @@ impl Cluster {
             Source::Contact => vec![address(0)],
             Source::List => contacts.map(address).collect(),
             Source::Name => vec!["all:9000".into()],
-            Source::Discovery => vec![],
+            Source::Discovery | Source::Seeds | Source::Coordinator => vec![],
         };
-        let (role, leases) = match machine < HOSTS {
-            true => ("server", format!("leases.voters = {:?}", [0, 1, 2].map(name))),
-            false => ("client", String::new()),
+        let leases = match machine < HOSTS {
+            true => format!("leases.voters = {:?}", [0, 1, 2].map(name)),
+            false => String::new(),
         };
+        format!("join = {join:?}\n{leases}\n{}", self.node_settings(machine))
+    }
+
+    /// The settings that a plain node has too.
+    fn node_settings(&self, machine: usize) -> String {
+        let role = if machine < HOSTS { "server" } else { "client" };
         let manager = match self.scene.overlay {
             Overlay::Mesh => "pluggable",
             Overlay::HyParView => "hyparview",
@@ -167,7 +260,7 @@ impl Cluster {
             Overlay::Static => "static",
         };
         format!(
-            "advertise = ['{}']\ntags = ['{role}']\njoin = {join:?}\n{leases}\n\
+            "advertise = ['{}']\ntags = ['{role}']\n\
              [config.manager.{manager}]\n[config.broadcast.handlers.bulk]",
             address(machine)
         )

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod heap;
+mod probe;
 mod scenes;
 mod service;
 mod table;

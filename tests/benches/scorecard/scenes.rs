@@ -7,6 +7,7 @@ use partisan_tokio::Overflow;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 
 use crate::cluster::{Cluster, id};
+use crate::probe::Direct;
 use crate::service::{HOSTS, Traffic, room_options};
 use crate::table::Figures;
 use crate::{Outcome, SECOND, pass};
@@ -22,6 +23,8 @@ pub(crate) struct Scene {
     pub(crate) overlay: Overlay,
     pub(crate) source: Source,
     pub(crate) nodes: usize,
+    /// The one-way latency, if it is not the simulator's default.
+    pub(crate) latency: Option<Duration>,
     operation: Operation,
 }
 
@@ -43,6 +46,10 @@ pub(crate) enum Source {
     /// `join` has one name for all running machines.
     Name,
     Discovery,
+    /// Discovery lists only the first three machines, which join nobody.
+    Seeds,
+    /// Discovery lists all machines, but only the first one has it.
+    Coordinator,
 }
 
 #[derive(Clone, Copy)]
@@ -63,12 +70,12 @@ macro_rules! operation {
 
 pub(crate) fn all() -> Vec<Scene> {
     use Overlay::{HyParView, Mesh, Scamp, Star, Static};
-    use Source::{Contact, Discovery, List, Name};
+    use Source::{Contact, Coordinator, Discovery, List, Name, Seeds};
 
     let mut all = Vec::new();
     let mut add = |overlay, nodes, source, operation| {
         if source != Name || cfg!(not(feature = "no-resolver")) {
-            all.push(Scene { overlay, source, nodes, operation });
+            all.push(Scene { overlay, source, nodes, latency: None, operation });
         }
     };
     // A partial view needs many nodes before its joins differ from those of a mesh.
@@ -85,6 +92,11 @@ pub(crate) fn all() -> Vec<Scene> {
         add(overlay, few, Contact, operation!(hang));
         add(overlay, few, Contact, operation!(dead_link));
         add(overlay, few, Discovery, operation!(churn));
+        add(overlay, few, Contact, operation!(jobs));
+    }
+    for overlay in [HyParView, Scamp] {
+        add(overlay, 12, Seeds, operation!(start));
+        add(overlay, 12, Coordinator, operation!(start));
     }
     add(Static, 6, List, operation!(rolling_restart));
     add(Static, 6, List, operation!(crash));
@@ -94,13 +106,25 @@ pub(crate) fn all() -> Vec<Scene> {
     add(Mesh, 16, Contact, operation!(idle_behind_firewall));
     add(Star, 6, Contact, operation!(failover_after_join));
     add(Star, 40, Contact, operation!(rare_senders));
+
+    for (overlay, nodes, source, operation) in [
+        (Mesh, 7, Contact, operation!(crash)),
+        (Mesh, 7, Contact, operation!(jobs)),
+        (HyParView, 12, Discovery, operation!(start)),
+        (Scamp, 12, Discovery, operation!(join)),
+        (Star, 8, Discovery, operation!(rolling_restart)),
+    ] {
+        all.push(Scene { overlay, source, nodes, latency: Some(SECOND / 10), operation });
+    }
     all
 }
 
 impl Scene {
     pub(crate) fn name(&self) -> String {
-        let Self { overlay, source, operation, .. } = self;
-        format!("{overlay:?}/{}/{source:?}", operation.name).to_lowercase().replace('_', "-")
+        let Self { overlay, source, latency, operation, .. } = self;
+        let latency = latency.map(|latency| format!("/{latency:?}")).unwrap_or_default();
+        let name = format!("{overlay:?}/{}/{source:?}{latency}", operation.name);
+        name.to_lowercase().replace('_', "-")
     }
 
     pub(crate) async fn play(self, simulation: Simulation) -> Outcome<Figures> {
@@ -126,11 +150,19 @@ impl Scene {
 
 /// Sends the steady mix: shortly before `operation`, during it, and for `seconds` after it.
 async fn under_load(cluster: &Cluster, seconds: u32, operation: impl Future) -> Outcome {
-    use Traffic::{Broadcast, Call, Cast, KeyedCall, Message, Publication};
     let load = async {
         for turn in 0.. {
-            for traffic in [Message, Cast, Call, KeyedCall, Publication, Broadcast(16)] {
-                cluster.send(SENDERS[turn % 2], traffic, turn / 2);
+            let sender = SENDERS[turn % 2];
+            for traffic in [Direct::Message, Direct::Cast, Direct::Call] {
+                cluster.send_direct(sender, traffic, turn / 2);
+            }
+            for traffic in [Traffic::KeyedCall, Traffic::Publication, Traffic::Broadcast(16)] {
+                cluster.send(sender, traffic, turn / 2);
+            }
+            // These take longer to simulate. The period is odd, so that the senders alternate.
+            if turn % 5 == 0 {
+                cluster.send_direct(sender, Direct::Stream, turn / 10);
+                cluster.send_direct(sender, Direct::Monitor, turn / 10);
             }
             pass(SECOND / 4).await;
         }
@@ -209,6 +241,15 @@ async fn churn(cluster: &Cluster, nodes: usize) -> Outcome {
         }
     };
     under_load(cluster, 10, replacements).await
+}
+
+/// Three plain nodes join in turn, and each talks to its peers as soon as they are up.
+async fn jobs(cluster: &Cluster, nodes: usize) -> Outcome {
+    for machine in nodes..nodes + 3 {
+        cluster.start_job(machine);
+        pass(5 * SECOND).await;
+    }
+    Ok(())
 }
 
 /// One subscriber takes a tenth of what the first machine broadcasts to it. A sender of the steady

@@ -7,11 +7,12 @@ use std::{array, fs};
 use crate::Outcome;
 
 /// The name of each column, and the difference that is too small to matter.
-const COLUMNS: [(&str, u64); 10] = [
+const COLUMNS: [(&str, u64); 11] = [
     ("lost", 5),
     ("failed", 5),
     ("delay-ms", 500),
     ("ready-ms", 1000),
+    ("stop-ms", 200),
     ("NodeDown", 10),
     ("dials", 20),
     ("neighbors", 1),
@@ -67,7 +68,7 @@ impl Table {
     /// Formats the rows of these scenes, in their order.
     pub(crate) fn to_text(&self, names: &[String]) -> String {
         let line = |name: &str, cells: [String; COLUMNS.len()]| {
-            format!("{name:<36}{}\n", cells.map(|cell| format!(" {cell:>13}")).concat())
+            format!("{name:<38}{}\n", cells.map(|cell| format!(" {cell:>13}")).concat())
         };
         let rows = names.iter().filter_map(|name| {
             let Row(cells) = self.0.get(name)?;
@@ -130,7 +131,7 @@ impl Changes {
     pub(crate) fn print(&self, scene: &str) {
         for (verdict, columns) in [("WORSE ", &self.worse), ("better", &self.better)] {
             if !columns.is_empty() {
-                println!("{scene:<36} {verdict} {}", columns.join(", "));
+                println!("{scene:<38} {verdict} {}", columns.join(", "));
             }
         }
     }

@@ -27,6 +27,7 @@ pub(crate) struct Counts {
     pub(crate) failed: u64,
     pub(crate) longest_delay: Duration,
     pub(crate) longest_start: Duration,
+    pub(crate) longest_stop: Duration,
     pub(crate) node_downs: u64,
     pub(crate) dials: u64,
     pub(crate) bytes: u64,
@@ -55,6 +56,10 @@ impl Tally {
     pub(crate) fn on_down(&mut self, machine: usize) {
         self.serving.remove(&machine);
         self.in_flight.retain(|(_, to), sent| *to != machine || sent.elapsed() > SECOND);
+    }
+
+    pub(crate) fn on_stopped(&mut self, began: Instant) {
+        self.counts.longest_stop = self.counts.longest_stop.max(began.elapsed());
     }
 
     pub(crate) fn on_send(&mut self, receivers: &[usize]) -> Ticket {
