@@ -60,7 +60,7 @@ impl Purpose {
     /// server, whichever is local. The calls that a keyed router forwards get no priority.
     #[inline]
     pub(super) fn is_of_library<C>(self, table: &CallTable<C>, party: Option<Serial>) -> bool {
-        let is_known = || party.is_some_and(|party| table.library.contains(&party));
+        let is_known = || party.is_some_and(|party| table.of_library.contains(&party));
         self == Self::Service || self == Self::Query && is_known()
     }
 }
@@ -136,7 +136,7 @@ impl<D: CallDriver> Calls<D> {
 impl<C> CallTable<C> {
     /// Marks a process as a library server or one of its helpers, until it exits. For drivers.
     pub fn add_library_process(&mut self, process: Serial) {
-        self.library.insert(process);
+        self.of_library.insert(process);
     }
 
     /// Whether more frames of this traffic class may be queued behind the calls on a route.

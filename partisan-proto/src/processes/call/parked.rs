@@ -276,7 +276,7 @@ impl<C> CallTable<C> {
     /// Whether a frame may wait for a lane. Half of `calls.max_asked` stays free, so that the calls
     /// to a dead member cannot keep out those to other nodes.
     fn can_park(&self, peer: NodeId, caller: Option<Serial>) -> bool {
-        !caller.is_some_and(|caller| self.library.contains(&caller))
+        !caller.is_some_and(|caller| self.of_library.contains(&caller))
             && self.parked.frames.len() < self.limits.max_asked.div_ceil(2)
             && self.parked.bytes(peer) < self.limits.max_waiting_bytes
     }

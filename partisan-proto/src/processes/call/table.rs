@@ -54,7 +54,7 @@ pub struct CallTable<C> {
     /// Queued frames can be sent, but no event on their connection will trigger the flush.
     needs_flush: bool,
     /// The library processes that are known to make calls.
-    pub(super) library: OrderedSet<Serial>,
+    pub(super) of_library: OrderedSet<Serial>,
     /// The processes that send nothing but one stream.
     pub(super) stream_senders: OrderedSet<Serial>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
@@ -112,7 +112,7 @@ impl<C> CallTable<C> {
             atomic_counters: Arc::default(),
             abandoned: [OrderedSet::new(), OrderedSet::new()],
             needs_flush: false,
-            library: OrderedSet::new(),
+            of_library: OrderedSet::new(),
             stream_senders: OrderedSet::new(),
             traces: OrderedMap::new(),
         }
@@ -414,7 +414,7 @@ impl<C> CallTable<C> {
     }
 
     pub(super) fn forget_server(&mut self, server: Serial) {
-        self.library.remove(&server);
+        self.of_library.remove(&server);
         self.stream_senders.remove(&server);
         if let Queues::Here(queues) = &mut self.queues {
             queues.remove(&server);
