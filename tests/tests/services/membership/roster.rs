@@ -159,7 +159,7 @@ fn a_mesh_that_starts_at_once_knows_all_its_nodes_within_three_seconds() {
 /// Prints the figures of docs/performance.md.
 #[test]
 #[ignore = "long tier"]
-fn nightly_a_thousand_nodes_learn_a_tag_within_a_second_and_a_crash_within_five() {
+fn nightly_a_thousand_nodes_agree_and_soon_learn_of_tags_and_a_crash() {
     let count = range("PARTISAN_SIM_NODES", 0..1_000).end as usize;
     Sweep::new(0..1).once().deadline(60 * MINUTE).run(async |simulation| -> Outcome {
         let bytes = count_bytes(simulation.network());
@@ -197,14 +197,18 @@ fn nightly_a_thousand_nodes_learn_a_tag_within_a_second_and_a_crash_within_five(
             (events.into_iter().flatten(), began.elapsed())
         };
 
-        cluster.node(0).set_tags([Tag::new("new")?])?;
-        let (mut events, tag) = until_all_know().await;
-        assert!(events.all(|event| matches!(event, RosterEvent::Updated(_))));
+        // The first broadcast after the joins repairs the tree, which takes up to two graft timeouts.
+        for (tag, limit) in [("first", ms(1_500)), ("second", SECOND)] {
+            cluster.node(0).set_tags([Tag::new(tag)?])?;
+            let (mut events, took) = until_all_know().await;
+            println!("the last node knows the {tag} tag after {took:?}");
+            assert!(events.all(|event| matches!(event, RosterEvent::Updated(_))) && took < limit);
+        }
+
         simulation.network().kill(cluster.node(0).id());
-        let (mut events, crash) = until_all_know().await;
-        assert!(events.all(|event| matches!(event, RosterEvent::Failed(_))));
-        println!("the last node knows a tag after {tag:?}, and a crash after {crash:?}");
-        assert!(tag < SECOND && crash < 5 * SECOND);
+        let (mut events, took) = until_all_know().await;
+        println!("the last node knows a crash after {took:?}");
+        assert!(events.all(|event| matches!(event, RosterEvent::Failed(_))) && took < 5 * SECOND);
         Ok(())
     });
 }
