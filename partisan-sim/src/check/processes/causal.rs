@@ -1,7 +1,7 @@
 //! Checks causal delivery against vector clocks that cover every incarnation of every node.
 
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, NodeId, Ticket};
+use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, Node, NodeId, Ticket};
 
 use super::id;
 use super::said::{Parcel, Said};
@@ -29,7 +29,9 @@ pub struct Causality {
 struct Sent {
     label: u8,
     by: Instance,
-    to: Instance,
+    to: NodeId,
+    /// The receiving incarnation. `None` while the message waits for a session on demand.
+    receiver: Option<Instance>,
     /// The messages that causally precede this one, itself included.
     clock: Clock,
     /// Whether the sender has stopped retransmitting.
@@ -66,20 +68,27 @@ impl Causality {
         let (Some(label), Some(sender)) = (parcel.label, world.hosts()[node].node()) else {
             return;
         };
-        let Some(peer) = sender.routes().peer(to) else {
-            return;
-        };
 
         let by = sender.instance();
-        let to = peer.instance;
+        let receiver = sender.routes().peer(to).map(|peer| peer.instance);
         let clock = self.clocks.entry((label, by)).or_default();
         *clock.entry(by).or_default() += 1;
         let clock = clock.clone();
 
         let expires = world.now() + sender.config().delivery.expire_after;
-        let sent = Sent { label, by, to, clock, abandoned: false, sender: node, expires };
+        let sent = Sent { label, by, to, receiver, clock, abandoned: false, sender: node, expires };
         self.pending.insert(parcel.number, sent);
         self.tickets.insert((node, ticket), parcel.number);
+    }
+
+    /// Records the receivers of a node's messages whose sessions have opened.
+    fn resolve_receivers(&mut self, sender: &Node) {
+        let waits = |sent: &&mut Sent| sent.receiver.is_none() && !sent.abandoned;
+        for sent in self.pending.values_mut().filter(waits) {
+            if sent.by.node == sender.instance().node {
+                sent.receiver = sender.routes().peer(sent.to).map(|peer| peer.instance);
+            }
+        }
     }
 
     /// Handles a delivery. Returns the undelivered predecessors that should have come first, and
@@ -92,7 +101,7 @@ impl Causality {
     ) -> Option<(Vec<u64>, usize)> {
         let sent = self.pending.remove(&number)?;
         let missing = self.pending.iter().filter(|(_, other)| {
-            other.label == sent.label && other.to == me && other.is_before(&sent)
+            other.label == sent.label && other.receiver == Some(me) && other.is_before(&sent)
         });
         let (abandoned_predecessors, missing_predecessors): (Vec<_>, Vec<_>) =
             missing.partition(|(_, other)| other.is_abandoned(world));
@@ -147,6 +156,7 @@ impl Checker for Causality {
         let Some(node) = world.hosts()[step.node].node() else {
             return;
         };
+        self.resolve_receivers(node);
         let me = node.instance();
         let mut report = |text| {
             let kind = ViolationKind::Causality;

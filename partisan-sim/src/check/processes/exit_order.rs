@@ -15,7 +15,7 @@ use super::said::{Note, Said};
 use super::series::SignalSeries;
 use super::{Truth, TruthState, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
-use crate::world::{Step, World};
+use crate::world::{Happened, Step, World};
 
 /// A process's signals and messages to another node take effect in the order of sending.
 ///
@@ -244,6 +244,9 @@ fn lost(world: &World, known: &TruthState, (from, to): (ProcessId, ProcessId), s
 
 impl Checker for ExitOrder {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
+        if matches!(step.happened, Happened::Start) {
+            self.series.on_start(step.node);
+        }
         if let Some(Event::Command { command: Command::Send(send), .. }) = step.told
             && let Some(Said::Note(note)) = Said::read(&send.payload)
         {
@@ -305,7 +308,6 @@ mod tests {
 
     use super::super::said::Road;
     use super::*;
-    use crate::world::Happened;
     use crate::{Cut, WorldOptions};
 
     /// Two nodes, of which node 1 awaits its default lane. Also returns one of its connections.
@@ -342,7 +344,7 @@ mod tests {
         let mut step = |node, told: Option<&Event>, actions: &[Action]| {
             checker.queued_for.insert(1, vec![to.node]);
             let now = world.now();
-            let step = Step { now, node, happened: Happened::Start, told, actions, wake_at: None };
+            let step = Step { now, node, happened: Happened::Wake, told, actions, wake_at: None };
             checker.on_step(&step, &world, &mut found);
         };
 

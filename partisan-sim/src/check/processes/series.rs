@@ -17,6 +17,13 @@ pub(super) struct SignalSeries {
 }
 
 impl SignalSeries {
+    /// Forgets what a node has sent, because it numbers its series and connections anew at a start.
+    pub(super) fn on_start(&mut self, node: usize) {
+        self.current.retain(|(from, _), _| *from != node);
+        self.announced.retain(|(from, _), _| *from != node);
+        self.last.retain(|(from, _, _), _| *from != node);
+    }
+
     /// Records a signal that a node transmits. Returns `false` for retransmissions and markers.
     pub(super) fn is_new(
         &mut self,
@@ -49,5 +56,27 @@ impl SignalSeries {
         let is_new = place > *last;
         *last = place.max(*last);
         is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use partisan_proto::types::{MonitorId, Serial};
+
+    use super::*;
+
+    #[test]
+    fn a_restarted_node_reuses_the_numbers_of_its_series() {
+        let connection = ConnectionId::dialled(1);
+        let start = ProcessMessage::Series { number: 1, oldest: 1 };
+        let monitor = MonitorId { owner: Serial(1), number: 1 };
+        let signal = ProcessMessage::Demonitor { monitor };
+
+        let mut series = SignalSeries::default();
+        for _ in 0..2 {
+            series.on_start(0);
+            assert!(!series.is_new((0, 1), connection, &start));
+            assert!(series.is_new((0, 1), connection, &signal));
+        }
     }
 }
