@@ -37,6 +37,7 @@ pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
+use crate::types::Random;
 use crate::types::log::{NodeNames, is_enabled};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
@@ -68,6 +69,7 @@ pub struct Node {
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     previous_run: Incarnation,
     names: NodeNames,
+    supervisor_seed: u64,
 }
 
 impl Node {
@@ -107,6 +109,7 @@ impl Node {
             optional: Optional::new(incarnation),
             previous_run,
             names: NodeNames::default(),
+            supervisor_seed: Random::fork(&seed, "supervisors").next_u64(),
             config,
         };
         if node.config.on_demand.enabled {
@@ -325,6 +328,13 @@ impl Node {
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn names(&self) -> NodeNames {
         self.names.clone()
+    }
+
+    /// The seed from which supervisors draw the jitter of their backoff.
+    #[must_use]
+    #[doc(hidden)]
+    pub const fn supervisor_seed(&self) -> u64 {
+        self.supervisor_seed
     }
 
     /// The node's cumulative counters since it started.

@@ -93,6 +93,31 @@ pub enum Report {
         /// The exit reason.
         reason: ExitReason,
     },
+    /// A supervisor has begun to stop a child, because their node shuts down.
+    #[non_exhaustive]
+    ChildStopping {
+        /// The name of the child.
+        child: String,
+        /// Its process.
+        process: ProcessId,
+    },
+    /// The grace period of a shutdown has ended before a supervisor had stopped all its children,
+    /// so they are killed.
+    #[non_exhaustive]
+    GraceUsedUp {
+        /// The child of its tree that took the longest to stop.
+        child: String,
+        /// How long that child took.
+        took: Duration,
+    },
+    /// A child starts although its predecessor has not been dropped yet.
+    #[non_exhaustive]
+    PredecessorLingers {
+        /// The name of the child.
+        child: String,
+        /// How long the start has waited.
+        waited: Duration,
+    },
     /// A supervisor exits because of too many restarts (`reached_max_restart_intensity`).
     TooManyRestarts {
         /// The child that would have been restarted next.
@@ -246,8 +271,12 @@ impl Report {
     #[must_use]
     pub const fn severity(&self) -> Severity {
         match self {
-            Self::ChildStarted { .. } | Self::ShardMoved { .. } => Severity::Progress,
+            Self::ChildStarted { .. } | Self::ChildStopping { .. } | Self::ShardMoved { .. } => {
+                Severity::Progress
+            }
             Self::Unexpected { .. }
+            | Self::GraceUsedUp { .. }
+            | Self::PredecessorLingers { .. }
             | Self::IncompatibleCall { .. }
             | Self::NestedCallTimedOut { .. }
             | Self::OutputLost { .. }
@@ -278,6 +307,9 @@ impl Report {
             Self::ChildNotStarted { .. } => "child_not_started",
             Self::ChildEnded { .. } => "child_ended",
             Self::ChildNotShutDown { .. } => "child_not_shut_down",
+            Self::ChildStopping { .. } => "child_stopping",
+            Self::GraceUsedUp { .. } => "grace_used_up",
+            Self::PredecessorLingers { .. } => "predecessor_lingers",
             Self::TooManyRestarts { .. } => "too_many_restarts",
             Self::OutputLimit { .. } => "output_limit",
             Self::OutputLost { .. } => "output_lost",
@@ -304,6 +336,9 @@ impl Report {
             | Self::ChildNotStarted { child, .. }
             | Self::ChildEnded { child, .. }
             | Self::ChildNotShutDown { child, .. }
+            | Self::ChildStopping { child, .. }
+            | Self::GraceUsedUp { child, .. }
+            | Self::PredecessorLingers { child, .. }
             | Self::TooManyRestarts { child, .. } => Some(child),
             Self::HandlerCrashed { handler, .. } => Some(&handler.kind),
             Self::KeyCrashed { kind, .. }
@@ -330,6 +365,42 @@ impl Report {
             | Self::KeyCrashed { reason, .. }
             | Self::ChildNotShutDown { reason, .. } => Some(reason),
             _ => None,
+        }
+    }
+
+    /// Formats the reports of supervisors.
+    fn fmt_child(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),
+            Self::ChildStarted { child, process: None } => {
+                write!(f, "child `{child}` had nothing to do")
+            }
+            Self::ChildNotStarted { child, error } => {
+                write!(f, "child `{child}` did not start: {error}")
+            }
+            Self::ChildEnded { child, reason, .. } => write!(f, "child `{child}` ended: {reason}"),
+            Self::ChildNotShutDown { child, reason, .. } => {
+                write!(f, "child `{child}` did not shut down as asked: {reason}")
+            }
+            Self::TooManyRestarts { child, intensity, period } => write!(
+                f,
+                "child `{child}` is not restarted: more than {intensity} restarts within \
+                 {period:?}"
+            ),
+
+            Self::ChildStopping { child, .. } => write!(f, "child `{child}` is stopping"),
+            Self::GraceUsedUp { child, took } => write!(
+                f,
+                "child `{child}` took {took:.1?} to stop, and `driver.process_grace` is used up, so \
+                 the remaining children are killed without finishing `terminate`; raise that \
+                 setting, or lower the child's `Shutdown::After`"
+            ),
+            Self::PredecessorLingers { child, waited } => write!(
+                f,
+                "child `{child}` starts although its predecessor was not dropped within \
+                 {waited:.1?}; check for a handler that blocks its thread, or a slow `Drop`"
+            ),
+            _ => Ok(()),
         }
     }
 
@@ -447,22 +518,14 @@ impl fmt::Display for Report {
                  of calls, because a server that awaits a reply handles no other call"
             ),
 
-            Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),
-            Self::ChildStarted { child, process: None } => {
-                write!(f, "child `{child}` had nothing to do")
-            }
-            Self::ChildNotStarted { child, error } => {
-                write!(f, "child `{child}` did not start: {error}")
-            }
-            Self::ChildEnded { child, reason, .. } => write!(f, "child `{child}` ended: {reason}"),
-            Self::ChildNotShutDown { child, reason, .. } => {
-                write!(f, "child `{child}` did not shut down as asked: {reason}")
-            }
-            Self::TooManyRestarts { child, intensity, period } => write!(
-                f,
-                "child `{child}` is not restarted: more than {intensity} restarts within \
-                 {period:?}"
-            ),
+            Self::ChildStarted { .. }
+            | Self::ChildNotStarted { .. }
+            | Self::ChildEnded { .. }
+            | Self::ChildNotShutDown { .. }
+            | Self::ChildStopping { .. }
+            | Self::GraceUsedUp { .. }
+            | Self::PredecessorLingers { .. }
+            | Self::TooManyRestarts { .. } => self.fmt_child(f),
 
             Self::KeyCrashed { .. }
             | Self::KeyHangs { .. }

@@ -39,6 +39,11 @@ impl Random {
         (product >> 32) as usize
     }
 
+    /// A uniformly distributed number.
+    pub(crate) fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+
     /// A uniformly distributed duration from zero to `max`, inclusive.
     pub fn up_to(&mut self, max: Duration) -> Duration {
         let nanos = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);

@@ -12,6 +12,7 @@ use partisan_proto::built_in::Tags;
 use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::driver::services::{NodeNames, RttEstimator};
 use partisan_proto::interface::HeldSenders;
+use partisan_proto::processes::host::HostStatus;
 use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::{
@@ -45,6 +46,9 @@ use crate::io::{Machine, SteadyClock};
 use crate::types::send_gate::SendGate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
+
+/// An aborted task is dropped only when its thread next yields, which may be after its exit signal.
+const DROPS_LATE: bool = true;
 
 /// The capacity of the event loop's queue of events from tasks.
 const EVENT_QUEUE: usize = 1024;
@@ -123,6 +127,7 @@ pub(crate) struct Driver {
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
     pub(crate) rtt: RttEstimator,
+    pub(crate) host_status: HostStatus,
     pub(crate) node_names: NodeNames,
     /// Upgrades connections to TLS. `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
@@ -273,6 +278,7 @@ impl Driver {
             erlang: ErlangConnections::default(),
             machine,
             rtt: core.rtt_estimator(),
+            host_status: HostStatus::new(core.supervisor_seed(), DROPS_LATE),
             node_names: core.names(),
             state_dir,
             subscribers: Mutex::new(Some(broadcast::Sender::new(limits.event_queue))),

@@ -16,6 +16,7 @@ mod interfaces;
 mod membership;
 mod messaging;
 mod monitors;
+mod otp;
 mod papers;
 mod processes;
 mod released;

@@ -215,6 +215,12 @@ impl EffectDriver for Port<'_> {
     }
 
     fn act(&mut self, done: ProcessAct) {
+        let me = self.host.id(self.process);
+        if let Some(stop) = &mut self.host.stop
+            && stop.intercept(self.now, me, &done, |it| self.node.shutdown_signal(it).is_none())
+        {
+            return;
+        }
         self.host.queue_event(act(self.process, done));
     }
 
@@ -231,6 +237,10 @@ impl EffectDriver for Port<'_> {
     }
 
     fn report(&mut self, report: Box<Report>) {
+        let me = self.host.id(self.process);
+        if let Some(stop) = &mut self.host.stop {
+            stop.on_report(self.now, me, &report);
+        }
         self.host.report(self.process, report);
     }
 

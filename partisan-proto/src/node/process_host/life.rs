@@ -65,7 +65,7 @@ impl ProcessHost {
     /// [`Stop`] of all processes, which have `grace` to exit. From then on, spawns fail.
     /// [`HostEvent::Stopped`] reports completion.
     pub fn stop(&mut self, now: Instant, grace: Duration) {
-        if self.is_stopping || self.handing_over.is_some() {
+        if self.status.is_stopping() || self.handing_over.is_some() {
             return;
         }
         let hands_over = |name| Declaration::of_server(name).is_some_and(|it| it.hands_over);
@@ -85,7 +85,7 @@ impl ProcessHost {
     }
 
     fn stop_processes(&mut self, now: Instant, grace: Duration) {
-        self.is_stopping = true;
+        self.status.on_stop();
         self.stop = Some(Stop::of_all(now, grace, &self.mailboxes.directory));
     }
 
@@ -108,7 +108,7 @@ impl ProcessHost {
         actor: Box<dyn Actor>,
         options: SpawnOptions,
     ) {
-        if self.is_stopping {
+        if self.status.is_stopping() {
             // The actor's destructor is application code, and may panic.
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
@@ -141,6 +141,7 @@ impl ProcessHost {
         runner.set_rtt_estimator(self.rtt.clone());
         runner.set_names(self.node_names.clone());
         runner.set_mailbox_limit(limit);
+        runner.share_status(&self.status);
 
         let label = runner.label();
         let entry = Process { runner, label, state, is_ready: false, deadline: None };
@@ -260,7 +261,12 @@ impl ProcessHost {
                 Some(signal) => self.signal(process, signal),
                 None => self.shut_down(now, process),
             },
-            Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
+            Some(StopStep::Kill(process)) => {
+                for (supervisor, report) in stop.take_reports() {
+                    self.report(supervisor, Box::new(report));
+                }
+                self.end(process, ExitReason::Killed);
+            }
             Some(StopStep::Goodbye) => {
                 self.stop = None;
                 if self.is_retiring {

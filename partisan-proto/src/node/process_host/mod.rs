@@ -58,6 +58,7 @@ use super::Node;
 use super::built_in::RemoteSpawn;
 use crate::interface::{Action, Event, HeldSenders, Notification, Outbox};
 use crate::processes::behaviour::{Report, TimeOfDay};
+use crate::processes::host::HostStatus;
 use crate::processes::host::{Catch, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
@@ -84,6 +85,7 @@ pub struct ProcessHost {
     time_of_day: TimeOfDay,
     rtt: RttEstimator,
     node_names: NodeNames,
+    status: HostStatus,
     last_serial: u64,
     processes: OrderedMap<Serial, Process>,
     mailboxes: Mailboxes,
@@ -117,7 +119,6 @@ pub struct ProcessHost {
     deadlines: OrderedSet<(Instant, Serial)>,
     /// While a handover is in progress, the grace period of the shutdown that follows it.
     handing_over: Option<Duration>,
-    is_stopping: bool,
     is_retiring: bool,
     stop: Option<Stop>,
 }
@@ -240,6 +241,7 @@ impl ProcessHost {
     #[must_use]
     pub fn new(now: Instant, node: &Node, options: HostOptions) -> Self {
         let me = node.own_process();
+        let drops_late = false;
         Self {
             me,
             options,
@@ -247,6 +249,7 @@ impl ProcessHost {
             time_of_day: TimeOfDay::default(),
             rtt: node.rtt_estimator(),
             node_names: node.names(),
+            status: HostStatus::new(node.supervisor_seed(), drops_late),
             last_serial: Serial::NODE.0,
             processes: OrderedMap::new(),
             mailboxes: Mailboxes::new(now, me, &options),
@@ -268,7 +271,6 @@ impl ProcessHost {
             without_signal_room: OrderedSet::new(),
             deadlines: OrderedSet::new(),
             handing_over: None,
-            is_stopping: false,
             is_retiring: false,
             stop: None,
         }

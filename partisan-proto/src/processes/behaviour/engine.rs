@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::envelope;
 use super::protocol::Protocol;
+use super::supervisor::Lifeline;
 use super::system::Started;
 use crate::interface::Signal;
 use crate::processes::ActorContext;
@@ -61,6 +62,12 @@ pub trait Engine: fmt::Debug + Send {
     #[doc(hidden)]
     fn replaces(&mut self, ended_at: Instant) {
         _ = ended_at;
+    }
+
+    /// Called by a supervisor before the start, with the lifeline of this child.
+    #[doc(hidden)]
+    fn share_lifeline(&mut self, lifeline: &Lifeline) {
+        _ = lifeline;
     }
 
     /// Called first. Its result is the reply to the `Start` request. While the result is pending

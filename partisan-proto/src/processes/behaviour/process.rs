@@ -28,6 +28,7 @@ use super::engine::{Beginning, CallOf, Engine, Flow, Info};
 use super::envelope::{self, RequestKind};
 use super::incompatible;
 use super::report::{Report, cut, shown};
+use super::supervisor::Lifeline;
 use super::system::{Started, StateBytes, Statistics, Status, SystemRequest, TraceEvent};
 use crate::interface::Signal;
 use crate::processes::call::{ServerKind, Take};
@@ -81,6 +82,8 @@ pub struct Behaviour<E> {
     tracer: Option<Box<ProcessId>>,
     since: Instant,
     statistics: Statistics,
+    /// Declared after the engine, so that it is dropped after it.
+    lifeline: Option<Lifeline>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +122,7 @@ impl<E: Engine> Behaviour<E> {
             tracer: None,
             since: Instant::ZERO,
             statistics: Statistics::default(),
+            lifeline: None,
         }
     }
 
@@ -144,6 +148,14 @@ impl<E: Engine> Behaviour<E> {
     pub const fn max_held(mut self, inputs: usize) -> Self {
         self.max_held = inputs;
         self.is_max_held_explicit = true;
+        self
+    }
+
+    pub(super) fn holding(mut self, lifeline: Option<Lifeline>) -> Self {
+        if let Some(lifeline) = &lifeline {
+            self.engine.share_lifeline(lifeline);
+        }
+        self.lifeline = lifeline;
         self
     }
 

@@ -1,7 +1,7 @@
 //! The building blocks with which a driver runs actors: steps, output queues, urgent signals, name
 //! resolution and graceful shutdown.
 //!
-//! Each is a plain value without locks or a clock, so all drivers behave alike. A single-threaded
+//! Each is a value without locks or a clock, so all drivers behave alike. A single-threaded
 //! driver does not need them directly, because [`ProcessHost`](crate::process_host::ProcessHost)
 //! combines them all. Items without a link below are documented only in the source.
 //!
@@ -46,6 +46,7 @@ mod report_limit;
 mod retries;
 mod runner;
 mod stop;
+mod supervised;
 #[cfg(test)]
 mod tests;
 
@@ -65,4 +66,6 @@ pub(crate) use stop::UNSENT_TIMEOUT;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
 
 pub use crate::interface::declaration::is_service;
+#[doc(hidden)]
+pub use crate::processes::process::host_status::HostStatus;
 pub use crate::services::startup::Service;

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::task::Context;
 use core::{fmt, mem};
 
-use super::{Catch, Output, Queued, caught, urgent_signal};
+use super::{Catch, HostStatus, Output, Queued, caught, urgent_signal};
 use crate::processes::call::{Callers, HandlerObserver, SharedCallers};
 use crate::processes::mailbox::Load;
 use crate::processes::offer::RunMailboxes;
@@ -39,6 +39,8 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     clock: TimeOfDay,
     rtt: Option<RttEstimator>,
     names: Option<NodeNames>,
+    /// `None` unless the actor is a supervisor.
+    status: Option<HostStatus>,
     mailbox_limit: Load,
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
@@ -105,6 +107,7 @@ impl<A: Actor + ?Sized> Runner<A> {
             clock: TimeOfDay::default(),
             rtt: None,
             names: None,
+            status: None,
             mailbox_limit: Load::default(),
             takes_runs,
             runs: None,
@@ -152,6 +155,12 @@ impl<A: Actor + ?Sized> Runner<A> {
     /// Lets library servers log nodes by name. Without it they log identifiers.
     pub fn set_names(&mut self, names: NodeNames) {
         self.names = Some(names);
+    }
+
+    /// Tells a supervisor about its driver. Other actors do not need it.
+    #[doc(hidden)]
+    pub fn share_status(&mut self, status: &HostStatus) {
+        self.status = self.supervisor().map(|_| status.clone());
     }
 
     /// Lets a suspended behavior buffer as much as its mailbox would.
@@ -354,6 +363,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         cx.is_congested = self.output.is_congested();
         cx.rtt = self.rtt.as_ref();
         cx.names = &self.names;
+        cx.status = &self.status;
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }

@@ -4,8 +4,11 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::Directory;
+use super::supervised::{SupervisedStops, Turn};
+use crate::interface::ProcessAct;
+use crate::processes::report::Report;
 use crate::types::ordered::OrderedSet;
-use crate::types::{Duration, Instant, Serial};
+use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Target};
 
 /// The default grace period in which processes must exit when their node shuts down.
 #[doc(alias = "shutdown timeout")]
@@ -31,7 +34,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 ///    the grace period, or 2.5 s at most. They are killed after the whole grace period.
 /// 2. The node asks its processes to exit. A supervisor stops its children itself, in reverse
 ///    order. Library servers keep running, so they renew leases and release those of holders that
-///    have exited. A process that outlasts the grace period is killed.
+///    have exited. A process that outlasts the grace period is killed. A supervised actor may finish
+///    its handler until the deadline of phase 1. That wait extends this phase at the expense of the
+///    next one, so that earlier siblings keep their time.
 /// 3. The library servers exit, within five seconds.
 /// 4. Queued requests, replies and broadcasts are sent, within one second.
 /// 5. The node sends its goodbye. A node that retires leaves its cluster right before that.
@@ -42,13 +47,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {
     grace: Duration,
-    began: Instant,
+    /// The deadline that all handlers share.
+    handlers_end_at: Instant,
     until: Instant,
     phase: Phase,
     /// The processes that must exit in the current phase.
     running: OrderedSet<Serial>,
     /// Pairs of supervisor and child. The node leaves it to the supervisor to stop the child.
     children: OrderedSet<(Serial, Serial)>,
+    supervised: SupervisedStops,
+    /// Warnings about supervisors, for [`Stop::take_reports`].
+    reports: Vec<(Serial, Report)>,
     services: OrderedSet<Serial>,
     pending_exit_requests: VecDeque<Serial>,
     /// The handlers that were running when the shutdown began, each with its process. Finished ones
@@ -96,11 +105,13 @@ impl Stop {
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
         Self {
             grace,
-            began: now,
+            handlers_end_at: now + grace,
             until: now + max_in_flight_wait(grace),
             phase: Phase::InFlight,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
+            supervised: SupervisedStops::default(),
+            reports: Vec::new(),
             services: OrderedSet::new(),
             pending_exit_requests: VecDeque::new(),
             handlers: None,
@@ -134,8 +145,57 @@ impl Stop {
     pub fn on_ended(&mut self, process: Serial) {
         self.running.remove(&process);
         self.services.remove(&process);
+        self.supervised.on_ended(process);
         let children = self.children.range((process, Serial(0))..=(process, Serial(u64::MAX)));
         self.pending_exit_requests.extend(children.map(|(_, child)| *child));
+    }
+
+    /// Takes over a supervisor's exit signal to its child, if that would cut a handler short.
+    /// Returns whether it has: the driver then drops the act, and gets a [`StopStep::Ask`] instead.
+    /// `can_finish` says whether a process is an actor that does not trap exits.
+    #[doc(hidden)]
+    pub fn intercept(
+        &mut self,
+        now: Instant,
+        supervisor: ProcessId,
+        act: &ProcessAct,
+        can_finish: impl FnOnce(Serial) -> bool,
+    ) -> bool {
+        let ProcessAct::Exit { target: Target::Process(child), reason: ExitReason::Shutdown } = act
+        else {
+            return false;
+        };
+        let is_intercepted = self.phase == Phase::Processes
+            && now < self.handlers_end_at
+            && self.is_child(supervisor, *child)
+            && can_finish(child.serial);
+        if is_intercepted {
+            self.supervised.add_finishing(now, child.serial);
+            self.pending_exit_requests.push_back(child.serial);
+        }
+        is_intercepted
+    }
+
+    /// Learns from a supervisor's report which child it is stopping.
+    #[doc(hidden)]
+    pub fn on_report(&mut self, now: Instant, supervisor: ProcessId, report: &Report) {
+        if let Report::ChildStopping { child, process } = report
+            && self.is_child(supervisor, *process)
+        {
+            self.supervised.begin_turn(now, supervisor.serial, child.clone(), process.serial);
+        }
+    }
+
+    /// The reports that the driver logs before a [`StopStep::Kill`], each with its process.
+    #[doc(hidden)]
+    pub fn take_reports(&mut self) -> Vec<(Serial, Report)> {
+        core::mem::take(&mut self.reports)
+    }
+
+    fn is_child(&self, supervisor: ProcessId, child: ProcessId) -> bool {
+        child == ProcessId { serial: child.serial, ..supervisor }
+            && self.children.contains(&(supervisor.serial, child.serial))
+            && self.running.contains(&child.serial)
     }
 
     /// Records the work in flight: whether any function is running or any cast waits for its
@@ -158,7 +218,7 @@ impl Stop {
         {
         }
         let is_busy = has_functions || !handlers.is_empty();
-        let deadline = self.began + self.grace;
+        let deadline = self.handlers_end_at;
         self.next_poll = (is_busy && now < deadline).then(|| deadline.min(now + POLL_INTERVAL));
     }
 
@@ -177,7 +237,11 @@ impl Stop {
     /// When [`Stop::poll`] must be called at the latest.
     #[must_use]
     pub const fn wake_at(&self) -> Instant {
-        match self.next_poll {
+        let next_poll = match self.next_poll {
+            None if self.supervised.is_waiting() => Some(self.handlers_end_at),
+            next_poll => next_poll,
+        };
+        match next_poll {
             Some(at) if at.as_nanos() < self.until.as_nanos() => at,
             _ => self.until,
         }
@@ -198,6 +262,13 @@ impl Stop {
             self.until = now + self.grace;
         }
 
+        let extended = self.until + self.supervised.take_wait(now);
+        if self.phase == Phase::Processes {
+            self.until =
+                extended.min(self.handlers_end_at + max_overrun(self.grace)).max(self.until);
+            self.supervised.end_turns(now, |process| self.running.contains(&process));
+        }
+
         while let Some(process) = self.pending_exit_requests.pop_front() {
             if self.running.contains(&process) {
                 return Some(StopStep::Ask(process));
@@ -205,25 +276,28 @@ impl Stop {
         }
 
         // Kill the processes whose handlers have outlasted the grace period.
-        if now >= self.began + self.grace
-            && let Some((process, _)) = self.handlers.as_mut().and_then(Vec::pop)
-        {
-            return Some(StopStep::Kill(process));
+        if now >= self.handlers_end_at {
+            let in_flight = self.handlers.as_mut().and_then(Vec::pop).map(|(process, _)| process);
+            if let Some(process) = in_flight.or_else(|| self.supervised.first_finishing()) {
+                return Some(StopStep::Kill(process));
+            }
         }
 
         let is_late = now >= self.until;
-        if let Some(process) = self.running.iter().next() {
-            return is_late.then_some(StopStep::Kill(*process));
+        if let Some(&process) = self.running.first() {
+            if is_late {
+                self.blame_slowest_children(now);
+            }
+            return is_late.then_some(StopStep::Kill(process));
         }
 
         // All processes of this phase have exited, so begin the next one.
         let (phase, timeout) = match self.phase {
             Phase::Processes if has_work => return None,
             Phase::InFlight | Phase::Processes => {
-                // Subtract the time spent waiting for work in flight, so that it does not extend
-                // the whole shutdown.
-                let overrun =
-                    now.since(self.began + self.grace).min(max_in_flight_wait(self.grace));
+                // Subtract the time spent waiting for handlers, so that it does not extend the whole
+                // shutdown.
+                let overrun = now.since(self.handlers_end_at).min(max_overrun(self.grace));
                 (Phase::Services, SERVICES_TIMEOUT.min(self.grace).saturating_sub(overrun))
             }
             Phase::Services => (Phase::Unsent, UNSENT_TIMEOUT),
@@ -236,6 +310,21 @@ impl Stop {
         }
         self.poll(now, has_unsent)
     }
+
+    /// Prepares a warning for each tree that is still stopping when the grace period ends.
+    fn blame_slowest_children(&mut self, now: Instant) {
+        for Turn { top, child, took } in self.supervised.take_longest(now) {
+            if self.running.contains(&top) {
+                self.reports.push((top, Report::GraceUsedUp { child, took }));
+            }
+        }
+    }
+}
+
+/// How long after the deadline of handlers a process may still run. The library servers keep a
+/// twentieth of their time, which is enough to notify peers.
+fn max_overrun(grace: Duration) -> Duration {
+    grace.min(SERVICES_TIMEOUT) * 19 / 20
 }
 
 /// How long the work in flight may delay the shutdown of the other processes.

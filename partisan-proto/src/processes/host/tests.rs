@@ -298,6 +298,76 @@ fn a_hung_handler_neither_shortens_other_grace_periods_nor_extends_the_shutdown(
     assert_eq!(kills, [(hung, 5_000), (slow, 7_500), (service, 10_000)]);
 }
 
+const SUPERVISOR: Serial = Serial(1);
+
+/// A shutdown that has asked its supervisor of the children 2 and 3 to exit. Process 9 is a service.
+fn stop_of_a_tree() -> Stop {
+    let mut stop = Stop::new(NOW, SECOND * 5);
+    stop.add(SUPERVISOR, Role::Unsupervised);
+    stop.add(Serial(2), Role::ChildOf(SUPERVISOR));
+    stop.add(Serial(3), Role::ChildOf(SUPERVISOR));
+    stop.add(Serial(9), Role::Service);
+    assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(SUPERVISOR)));
+    stop
+}
+
+fn exit(child: u64, reason: ExitReason) -> ProcessAct {
+    ProcessAct::Exit { target: process(1, child).into(), reason }
+}
+
+#[test]
+fn only_a_supervisors_shutdown_signal_to_a_child_that_can_finish_is_intercepted() {
+    let mut stop = stop_of_a_tree();
+    let shutdown = exit(3, ExitReason::Shutdown);
+    assert!(!stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Kill), |_| true));
+    assert!(!stop.intercept(NOW, process(1, 2), &shutdown, |_| true));
+    assert!(!stop.intercept(NOW, process(1, 1), &shutdown, |_| false));
+    assert!(!stop.intercept(NOW + SECOND * 5, process(1, 1), &shutdown, |_| true));
+
+    assert!(stop.intercept(NOW, process(1, 1), &shutdown, |_| true));
+    assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(Serial(3))));
+}
+
+#[test]
+fn the_wait_for_a_childs_handler_extends_its_siblings_time_but_not_the_shutdown() {
+    let mut stop = stop_of_a_tree();
+    assert!(stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| true));
+
+    let mut now = NOW;
+    let mut kills = Vec::new();
+    loop {
+        match stop.poll(now, false) {
+            None => now = stop.wake_at(),
+            Some(StopStep::Ask(_)) => {}
+            Some(StopStep::Kill(process)) => {
+                stop.on_ended(process);
+                kills.push((process.0, now.since(NOW).as_millis()));
+            }
+            Some(StopStep::Goodbye) => break,
+        }
+    }
+    assert_eq!(kills, [(3, 5_000), (1, 9_750), (2, 9_750), (9, 10_000)]);
+}
+
+#[test]
+fn a_used_up_grace_period_is_blamed_on_the_slowest_child() {
+    let mut stop = stop_of_a_tree();
+    let stopping = |child: &str, serial| Report::ChildStopping {
+        child: child.into(),
+        process: process(1, serial),
+    };
+    stop.on_report(NOW, process(1, 1), &stopping("slow", 3));
+    stop.on_ended(Serial(3));
+    assert_eq!(stop.poll(NOW + SECOND * 4, false), None);
+    stop.on_report(NOW + SECOND * 4, process(1, 1), &stopping("store", 2));
+    assert_eq!(stop.take_reports(), []);
+
+    assert_eq!(stop.poll(stop.wake_at(), false), Some(StopStep::Kill(SUPERVISOR)));
+    let report = Report::GraceUsedUp { child: "slow".into(), took: SECOND * 4 };
+    assert!(alloc::format!("{report}").contains("`driver.process_grace`"));
+    assert_eq!(stop.take_reports(), [(SUPERVISOR, report)]);
+}
+
 /// Panics in each call, until it has panicked `self.0` times.
 #[derive(Debug)]
 struct Panics(usize);

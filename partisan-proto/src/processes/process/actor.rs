@@ -10,6 +10,7 @@ use core::task::Context;
 
 use bytes::Bytes;
 
+use super::host_status::HostStatus;
 use super::time_of_day::TimeOfDay;
 use crate::interface::{
     Alias, Broadcast, Lane, MonitorOptions, NodeFilter, ProcessAct, Send, Server, Signal,
@@ -237,6 +238,7 @@ pub struct ActorContext<'a> {
     pub(crate) clock: Option<&'a TimeOfDay>,
     pub(crate) rtt: Option<&'a RttEstimator>,
     pub(crate) names: &'a Option<NodeNames>,
+    pub(crate) status: &'a Option<HostStatus>,
     /// The limit of the process's mailbox, or zero if the driver has not stated it.
     pub(crate) mailbox_limit: Load,
     /// Whether the actor's output was congested when this step began.
@@ -291,6 +293,7 @@ impl<'a> ActorContext<'a> {
             clock: None,
             rtt: None,
             names: &None,
+            status: &None,
             mailbox_limit: Load::default(),
             is_congested: false,
             deadline: None,
@@ -321,6 +324,11 @@ impl<'a> ActorContext<'a> {
     /// The node's round-trip time, from which timeouts are derived.
     pub(crate) fn rtt(&self) -> Rtt {
         self.rtt.map(RttEstimator::get).unwrap_or_default()
+    }
+
+    /// Whether the node spawns no more processes because it shuts down. Only supervisors are told.
+    pub(crate) fn is_node_stopping(&self) -> bool {
+        self.status.as_ref().is_some_and(HostStatus::is_stopping)
     }
 
     /// Returns the identifier of this process (`self/0`).

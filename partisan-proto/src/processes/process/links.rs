@@ -100,6 +100,11 @@ impl Links {
         pairs
     }
 
+    /// How many links there are to processes on a node.
+    pub(super) fn count(&self, node: NodeId) -> usize {
+        self.counts.get(&node).copied().unwrap_or(0)
+    }
+
     /// Whether there is a link to a process on a node, or an unacknowledged unlink.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         self.counts.contains_key(&node)

@@ -1,6 +1,7 @@
 //! The core's view of a node's processes: names, monitors, links, timers and exit signals.
 
 mod actor;
+pub(super) mod host_status;
 mod leasing;
 mod limits;
 mod linking;
@@ -157,6 +158,12 @@ impl Processes {
         }
         if self.table.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
+        }
+        // A link between two local processes has both its ends here.
+        let limit = cx.config.processes.max_links;
+        if link.is_some() && self.links.count(cx.me.instance.node) + 2 > limit {
+            self.limits.on_reached(cx, Limit::Links);
+            return Err(CommandError::TooManyLinks { limit });
         }
 
         let is_helper = monitor.is_some_and(|monitor| self.is_library_server(monitor.owner));

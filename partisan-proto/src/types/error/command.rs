@@ -204,6 +204,12 @@ pub enum CommandError {
         /// Why the last attempt failed.
         reason: ReachError,
     },
+    /// A process was not spawned, because its link would exceed the limit.
+    #[error("the limit of {limit} links is reached; remove some, or raise processes.max_links")]
+    TooManyLinks {
+        /// The maximum number of links. One between two local processes counts twice.
+        limit: usize,
+    },
 }
 
 impl CommandError {

@@ -77,7 +77,7 @@ impl fmt::Debug for Placeholder {
 /// To stop the child, the supervisor cancels the task and waits until it is dropped, so a task that
 /// blocks its thread delays the supervisor. With [`ChildSpec::trap_exit`], the task receives
 /// [`Signal::Exit`] instead, and must then return that signal's reason. If the supervisor itself is
-/// killed, its successor can start a task before the old one is dropped.
+/// killed, its restart waits up to 5 s for its old tasks to be dropped.
 pub fn task_child<A, F, Fut>(id: impl Into<String>, run: F) -> ChildSpec
 where
     A: DeserializeOwned + Send + 'static,
@@ -85,12 +85,14 @@ where
     Fut: Future<Output: IntoExitReason> + Send + 'static,
 {
     let run = Arc::new(run);
-    ChildSpec::of_actor(id.into(), move |args| {
+    ChildSpec::of_actor(id.into(), move |args, lifeline| {
         let run = Arc::clone(&run);
         let args = args.to_vec();
         let task: ChildTask = Box::new(move |process, supervisor| {
             process.state().mailbox.set_label(|| type_name::<F>().into());
             run_to_exit(process, move |mut process| async move {
+                // The first local is dropped last.
+                let _lifeline = lifeline;
                 match start(&mut process, supervisor, &args).await {
                     Ok(args) => run(process, args).await.into_exit_reason(),
                     Err(reason) => reason,

@@ -24,6 +24,7 @@ use crate::api::Node;
 use crate::api::calls::{
     CallOptions, Method, RequestError, RequestHandle, as_bytes, decoded, reply_of,
 };
+use crate::api::process::Process;
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
 use crate::driver::connections;
@@ -35,6 +36,10 @@ use crate::types::payloads;
 /// A handle to a local or remote server with the protocol `P`.
 ///
 /// It is cheap to clone. It holds a handle to the calling node, and so keeps that node running.
+///
+/// The server sees the node as the caller, even if a process uses the handle. So a supervised event
+/// handler that is added through a handle belongs to the node, and no process is told of its
+/// removal. Use [`Process::call_server`] for that.
 #[doc(alias = "actor ref")]
 pub struct ServerHandle<P> {
     node: Node,
@@ -43,6 +48,57 @@ pub struct ServerHandle<P> {
     timeout: Option<Duration>,
     /// The server's mailbox, cached after the first lookup if the server is a local process.
     mailbox: OnceLock<Arc<MailboxQueue>>,
+}
+
+impl Process {
+    /// Like [`ServerHandle::call`], with this process as the caller.
+    ///
+    /// That matters for a supervised event handler (`gen_event:add_sup_handler/3`). It is removed
+    /// when the process that added it exits, and that process gets a
+    /// [`HandlerExit`](super::gen_event::HandlerExit) when it is removed. So a supervised task can
+    /// keep a handler installed:
+    ///
+    /// ```
+    /// use partisan_tokio::behaviour::gen_event::{Answer, Ask, Bus, EventManager, HandlerExit};
+    /// use partisan_tokio::behaviour::{ChildSpec, ServerHandle, task_child};
+    /// use partisan_tokio::process::{Input, Process};
+    ///
+    /// async fn guard<B: Bus>(
+    ///     mut process: Process,
+    ///     manager: ServerHandle<EventManager<B>>,
+    /// ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    ///     // Also end if the manager is killed, which cannot report the removal.
+    ///     process.monitor(manager.reference().target().clone()).await;
+    ///     let add = Ask::Add { handler: "audit".into(), args: vec![], supervised: true };
+    ///     if let Answer::Done(Err(error)) = process.call_server(&manager, &add).await? {
+    ///         return Err(error.into());
+    ///     }
+    ///     match process.recv().await {
+    ///         Some(Input::Message(it)) => Err(format!("{:?}", it.decode::<HandlerExit>()?).into()),
+    ///         _ => Err("the manager has exited".into()),
+    ///     }
+    /// }
+    ///
+    /// fn guard_child<B: Bus>(manager: ServerHandle<EventManager<B>>) -> ChildSpec
+    /// where
+    ///     B::Event: Sync,
+    ///     B::Query: Sync,
+    /// {
+    ///     task_child("audit guard", move |process, (): ()| guard(process, manager.clone()))
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn call_server<P: Protocol>(
+        &self,
+        server: &ServerHandle<P>,
+        call: &P::Call,
+    ) -> Result<P::Reply, RequestError> {
+        let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
+        let target = server.reference().target().clone();
+        decoded(self.call_bytes(target, payload, server.options()).await?)
+    }
 }
 
 impl<P: Protocol> ServerHandle<P> {

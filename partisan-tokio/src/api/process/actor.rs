@@ -25,7 +25,7 @@ use partisan_proto::{ExitReason, Instant, ProcessId, ProcessName};
 use tokio::sync::oneshot;
 use tokio::time::Sleep;
 
-use super::effects::{Performer, Wait, Waited, log_report};
+use super::effects::{Performer, Wait, Waited};
 use crate::api::Node;
 use crate::api::process::{Process, SpawnOptions};
 use crate::driver::Driver;
@@ -116,7 +116,7 @@ impl<'a> NestedCall<'a> {
         {
             let caller = mailbox.label().into();
             let callee = format!("{}/{}", self.kind, self.key);
-            log_report(self.node, process, &Report::NestedCallTimedOut { caller, callee });
+            self.node.driver.log_report(process, &Report::NestedCallTimedOut { caller, callee });
         }
     }
 }
@@ -175,6 +175,7 @@ pub(crate) fn actor_task(
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.set_names(driver.node_names.clone());
+    runner.share_status(&driver.host_status);
     runner.set_mailbox_limit(process.state().mailbox.limit());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
     runner.share_mailboxes(|| Arc::clone(&driver.mailboxes) as _);
@@ -447,7 +448,7 @@ impl ActorTask {
 impl Drop for ActorTask {
     fn drop(&mut self) {
         if let Some(report) = self.runner.output().lost() {
-            log_report(self.process.node(), self.process.id(), &report);
+            self.process.node().driver.log_report(self.process.id(), &report);
         }
     }
 }

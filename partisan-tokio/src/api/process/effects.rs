@@ -3,19 +3,18 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use partisan_proto::interface::{self, Broadcast, Lane};
-use partisan_proto::processes::behaviour::{Report, Severity};
+use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::host::{Attempt, EffectDriver, Obstacle, Output, Place, caught};
 use partisan_proto::processes::{Actor, Effect};
 use partisan_proto::types::RequestId;
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    CommandError, ExitReason, Instant, NodeId, ProcessAct, ProcessId, ProcessName, Serial, Signal,
+    CommandError, ExitReason, Instant, NodeId, ProcessAct, ProcessName, Serial, Signal,
 };
 
 use super::actor::{ActorTask, actor_task};
@@ -27,10 +26,6 @@ use crate::driver::connections::PeerLane;
 use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::spawn::Task;
 use crate::types::error::{NodeError, SendError};
-use crate::types::excerpt::one_line;
-
-/// The `tracing` target for behavior reports.
-const REPORTS: &str = "partisan::reports";
 
 /// Performs effects for an actor.
 pub(super) struct Performer<'a> {
@@ -204,7 +199,11 @@ impl EffectDriver for Performer<'_> {
     }
 
     fn report(&mut self, report: Box<Report>) {
-        log_report(self.node(), self.actor.process.id(), &report);
+        let process = self.actor.process.id();
+        if let Some(event_loop) = &mut self.event_loop {
+            event_loop.on_report(process, &report);
+        }
+        self.node().driver.log_report(process, &report);
     }
 
     fn on_cast_lost(&mut self, to: NodeId, error: &CommandError) {
@@ -289,34 +288,6 @@ fn is_held(node: &Node, to: NodeId, destination: &Destination) -> bool {
 fn options_of(send: &interface::Send) -> SendOptions {
     let options = SendOptions::from_parts(send.channel, send.key, send.relay);
     options.with_destination(send.destination.clone())
-}
-
-/// Logs a report and counts errors and warnings.
-pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report: &Report) {
-    let counters = &driver.counters;
-    if let Report::KeysKilled { servers, .. } = report {
-        counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
-    }
-
-    let name = report.name();
-    let about = report.about();
-    let reason = report.reason().map(one_line).map(tracing::field::display);
-    match report.severity() {
-        Severity::Progress => {
-            tracing::info!(target: REPORTS, %process, report = name, about, "{}", one_line(report));
-        }
-        Severity::Warning => {
-            counters.warnings.fetch_add(1, Ordering::Relaxed);
-            if !counters.report_limit.lock().admit(driver.clock(), report) {
-                return;
-            }
-            tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
-        }
-        Severity::Error => {
-            counters.errors.fetch_add(1, Ordering::Relaxed);
-            tracing::error!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
-        }
-    }
 }
 
 /// Returns the ID of the signal that an action will produce, if any, and its payload length.

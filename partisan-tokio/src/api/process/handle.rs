@@ -557,7 +557,7 @@ impl Process {
     }
 
     /// Calls a process that is not a server, as [`Node::call`] does; for a server, use
-    /// [`Node::server`]. A process that calls itself gets an error. Dropping the future cancels the
+    /// [`Process::call_server`]. A process that calls itself gets an error. Dropping the future cancels the
     /// call.
     ///
     /// # Errors

@@ -76,7 +76,8 @@
 //! Next, processes end, within a `driver.process_grace` of their own. The node keeps renewing
 //! leases, and releases each as soon as its holder has ended.
 //!
-//! - A supervisor ends its children in reverse order.
+//! - A supervisor ends its children in reverse order, each as below, and restarts none. Their
+//!   handlers must finish within the first grace period, and that wait extends this one.
 //! - A process that traps exits gets an exit signal.
 //! - Any other actor finishes its running handler, flushes its output and ends. Its queued requests
 //!   fail with `Exited(Shutdown)`.
@@ -144,7 +145,7 @@ impl Node {
     /// Otherwise the process runs, and you can find it only by name or with [`Node::processes`].
     ///
     /// # Errors
-    /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `Stopping`;
+    /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `TooManyLinks`, `Stopping`;
     /// [`NodeError::Stopped`].
     pub async fn spawn<F, Fut>(&self, run: F) -> Result<ProcessId, NodeError>
     where

@@ -3,6 +3,7 @@
 pub(crate) mod operations;
 pub(crate) mod order;
 pub(crate) mod registry;
+mod reports;
 pub(crate) mod spawn;
 pub(crate) mod state;
 pub(crate) mod stopping;

@@ -177,6 +177,9 @@ impl EventLoop {
 
     /// Passes a process's operation to the core, and updates the directory if an alias changes.
     pub(crate) fn act(&mut self, process: Serial, act: Box<ProcessAct>) {
+        if self.intercept(process, &act) {
+            return;
+        }
         if let ProcessAct::Ended(reason) = &*act {
             self.on_process_ended(process, reason);
             self.on_task_dropped(process);

@@ -81,10 +81,14 @@ impl ProcessState {
         self.is_actor.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn is_actor(&self) -> bool {
+        self.is_actor.load(Ordering::Relaxed)
+    }
+
     /// Asks an actor to exit once its output is sent. Returns `false` if this is not an actor.
     pub(crate) fn end_if_actor(&self) -> bool {
         self.must_end.store(true, Ordering::Release);
-        self.is_actor.load(Ordering::Relaxed)
+        self.is_actor()
     }
 
     #[inline]

@@ -5,8 +5,9 @@
 
 use std::sync::atomic::Ordering;
 
+use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::host::{Stop, StopStep};
-use partisan_proto::{Command, ExitReason, ProcessAct, Serial, Signal};
+use partisan_proto::{Command, ExitReason, ProcessAct, ProcessId, Serial, Signal};
 use tokio::sync::oneshot;
 
 use super::OperationSender;
@@ -63,6 +64,7 @@ impl EventLoop {
         {
             let now = self.driver.clock();
             let grace = self.driver.limits.process_grace;
+            self.driver.host_status.on_stop();
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
 
@@ -110,8 +112,29 @@ impl EventLoop {
             self.driver.calls.has_unsent(self.core.routes()) || self.core.has_unsent_calls();
         let step = stop.poll(now, has_unsent_calls || self.core.has_unsent_broadcasts());
         self.driver.functions.restrict(stop.allows_local_functions());
+        for (serial, report) in stop.take_reports() {
+            self.driver.log_report(ProcessId { serial, ..self.driver.own.id }, &report);
+        }
         self.processes.stopping.as_mut()?.stop = Some(stop);
         step
+    }
+
+    /// Offers an act to the shutdown in progress. Returns whether that has taken it over.
+    pub(crate) fn intercept(&mut self, process: Serial, act: &ProcessAct) -> bool {
+        let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping else {
+            return false;
+        };
+        let process = ProcessId { serial: process, ..self.driver.own.id };
+        stop.intercept(self.driver.clock(), process, act, |child| {
+            self.processes.entries.get(&child).is_some_and(|entry| entry.state.is_actor())
+                && self.core.shutdown_signal(child).is_none()
+        })
+    }
+
+    pub(crate) fn on_report(&mut self, process: ProcessId, report: &Report) {
+        if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
+            stop.on_report(self.driver.clock(), process, report);
+        }
     }
 
     fn ask_to_end(&mut self, process: Serial) {

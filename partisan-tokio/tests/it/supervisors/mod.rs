@@ -1,6 +1,9 @@
 //! Supervisors and their children, over real TCP.
 
+mod event_handlers;
+mod predecessors;
 mod remote_children;
+mod stops;
 mod task_children;
 
 use std::time::Duration;

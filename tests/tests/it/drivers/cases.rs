@@ -20,6 +20,7 @@ use super::scripted::{Log, Scripted, Steps, describe, name};
 pub(super) use super::servers::{foreign_references, suspended};
 pub(super) use super::services::{groups, monitors, topics};
 pub(super) use super::signal_order::signals;
+pub(super) use super::supervisors::*;
 use super::{Case, WAITER};
 
 /// These limits hold in all cases, so they leave room for the calls of the library's services.

@@ -12,6 +12,7 @@ mod scripted;
 mod servers;
 mod services;
 mod signal_order;
+mod supervisors;
 mod tasks;
 
 use std::error::Error;
@@ -94,6 +95,17 @@ under_every_driver!(calls, limits_of_calls, full_mailboxes, names, spawn, order,
 under_every_driver!(steps, crash, oldest_first, panics, last_step, abandoned_requests);
 under_every_driver!(monitors, groups, topics, signals);
 under_every_driver!(foreign_references, suspended, demonitors);
+under_every_driver!(failed_restarts, handler_at_shutdown);
+
+/// The shutdown must begin while a handler runs, which real time does not guarantee.
+mod exit_at_shutdown {
+    in_virtual_time!(exit_at_shutdown);
+}
+
+/// This takes most of two grace periods.
+mod stuck_siblings {
+    in_virtual_time!(stuck_siblings);
+}
 
 /// A request must arrive before its short timeout, which real time does not guarantee.
 mod late_requests {

@@ -4,7 +4,7 @@ use super::source::Source;
 use super::{Complaints, ban, check};
 
 /// The files and folders that may use a lock or an atomic. ARCHITECTURE.md lists their types.
-const WITH_SHARED_STATE: [&str; 15] = [
+const WITH_SHARED_STATE: [&str; 16] = [
     "endpoint/handles.rs",
     "endpoint/turn.rs",
     "services/client/leases.rs",
@@ -17,6 +17,7 @@ const WITH_SHARED_STATE: [&str; 15] = [
     "services/topics/forwarder/shared.rs",
     "processes/behaviour/async_server/context.rs",
     "processes/call/counters.rs",
+    "processes/process/host_status.rs",
     "types/log/names.rs",
     "types/rtt.rs",
     "types/sync/",

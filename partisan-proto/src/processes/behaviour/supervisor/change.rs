@@ -3,10 +3,10 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::Place;
 use super::children::Key;
-use crate::types::ordered::{OrderedMap, OrderedSet};
-use crate::types::{ExitReason, ProcessId, ReplyTo};
+use super::{ChildError, Place};
+use crate::types::ordered::OrderedMap;
+use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo};
 
 /// A change in progress. The supervisor runs only one change at a time.
 #[derive(Debug)]
@@ -42,6 +42,8 @@ pub(super) enum Step {
     Stop(Vec<Key>),
     /// Start this child.
     Start(Key),
+    /// Start these children after this delay. The change does not wait for that.
+    Delay(Vec<Key>, Duration),
     /// Exit the supervisor with this reason.
     End(ExitReason),
 }
@@ -69,6 +71,19 @@ pub(super) enum Awaited {
         key: Key,
         process: ProcessId,
     },
+    /// The exit of a child whose start has failed.
+    Failure {
+        key: Key,
+        process: ProcessId,
+        monitor: u64,
+        error: ChildError,
+    },
+    /// The drop of a child's predecessor, which is checked again when the timer fires.
+    Drop {
+        key: Key,
+        since: Instant,
+        timer: u64,
+    },
     /// The exit of the process that holds a child's registered name, or the timeout of that wait.
     Name {
         key: Key,
@@ -77,7 +92,8 @@ pub(super) enum Awaited {
     },
     /// The exits of these processes. A process is killed when its shutdown timer fires.
     Stops {
-        left: OrderedSet<ProcessId>,
+        /// Each process with its timer.
+        left: OrderedMap<ProcessId, Option<u64>>,
         timers: OrderedMap<u64, ProcessId>,
     },
 }

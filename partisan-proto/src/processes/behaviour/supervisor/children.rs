@@ -3,9 +3,9 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Child, ChildCount, ChildError, ChildInfo, ChildKind, ChildSpec};
+use super::{Backoff, Child, ChildCount, ChildError, ChildInfo, ChildKind, ChildSpec};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Instant, ProcessId};
+use crate::types::{Duration, Instant, ProcessId};
 
 /// Identifies a child. Keys ascend in the order of the first start, and are never used twice.
 pub(super) type Key = u64;
@@ -27,9 +27,20 @@ pub(super) struct ChildEntry {
     pub(super) process: Option<ProcessId>,
     /// When its last successfully started process exited.
     pub(super) ended_at: Option<Instant>,
-    pub(super) restarting: bool,
+    /// When that process started. `None` once the backoff has considered its run.
+    started_at: Option<Instant>,
+    /// The last delay of the backoff, without jitter.
+    backoff: Duration,
+    /// The timer of a pending restart.
+    restart_timer: Option<u64>,
     /// The owner, if the child is hosted.
     pub(super) owner: Option<Owner>,
+}
+
+impl ChildEntry {
+    pub(super) const fn is_restarting(&self) -> bool {
+        self.restart_timer.is_some()
+    }
 }
 
 /// All children, in the order of their first start.
@@ -44,8 +55,16 @@ pub(super) struct Children {
 impl Children {
     pub(super) fn add(&mut self, spec: ChildSpec, args: Vec<u8>, owner: Option<Owner>) -> Key {
         self.last += 1;
-        let entry =
-            ChildEntry { spec, args, process: None, ended_at: None, restarting: false, owner };
+        let entry = ChildEntry {
+            spec,
+            args,
+            process: None,
+            ended_at: None,
+            started_at: None,
+            backoff: Duration::ZERO,
+            restart_timer: None,
+            owner,
+        };
         self.known.insert(self.last, entry);
         if let Some(owner) = owner {
             self.hosted.insert(owner, self.last);
@@ -69,25 +88,40 @@ impl Children {
     }
 
     /// Records that a child is running as this process.
-    pub(super) fn set_running(&mut self, key: Key, process: ProcessId) {
+    pub(super) fn set_running(&mut self, key: Key, process: ProcessId, now: Instant) {
         if let Some(entry) = self.known.get_mut(&key) {
             entry.process = Some(process);
-            entry.restarting = false;
+            entry.started_at = Some(now);
+            entry.restart_timer = None;
             self.running.insert(process, key);
         }
     }
 
-    pub(super) fn set_restarting(&mut self, key: Key) {
+    pub(super) fn set_restarting(&mut self, key: Key, timer: u64) {
         if let Some(entry) = self.known.get_mut(&key) {
-            entry.restarting = true;
+            entry.restart_timer = Some(timer);
         }
     }
 
     /// Clears a child's pending restart.
     pub(super) fn clear_restarting(&mut self, key: Key) {
         if let Some(entry) = self.known.get_mut(&key) {
-            entry.restarting = false;
+            entry.restart_timer = None;
         }
+    }
+
+    /// Clears a child's pending restart if it waits for this timer. Returns whether it did.
+    pub(super) fn end_wait(&mut self, key: Key, timer: u64) -> bool {
+        let entry = self.known.get_mut(&key);
+        entry.and_then(|entry| entry.restart_timer.take_if(|it| *it == timer)).is_some()
+    }
+
+    /// Advances a child's backoff, and returns the delay of its next restart.
+    pub(super) fn next_backoff(&mut self, key: Key, backoff: &Backoff) -> Duration {
+        let Some(entry) = self.known.get_mut(&key) else { return Duration::ZERO };
+        let run = entry.started_at.take().zip(entry.ended_at);
+        entry.backoff = backoff.next(entry.backoff, run.map(|(start, end)| end.since(start)));
+        entry.backoff
     }
 
     /// Records the exit of a process. Returns the key of its child, if it was one.
@@ -135,7 +169,7 @@ impl Children {
 
     /// Whether a significant child runs or is about to be restarted.
     pub(super) fn has_significant(&self) -> bool {
-        let is_active = |entry: &ChildEntry| entry.process.is_some() || entry.restarting;
+        let is_active = |entry: &ChildEntry| entry.process.is_some() || entry.is_restarting();
         self.known.values().any(|entry| entry.spec.significant && is_active(entry))
     }
 
@@ -143,7 +177,7 @@ impl Children {
         let info = |entry: &ChildEntry| ChildInfo {
             id: String::from(&*entry.spec.id),
             process: entry.process,
-            restarting: entry.restarting,
+            restarting: entry.is_restarting(),
             kind: entry.spec.kind,
             restart: entry.spec.restart,
             shutdown: entry.spec.shutdown,

@@ -15,8 +15,10 @@ use bytes::Bytes;
 
 use super::change::{Awaited, Change, Purpose, Step};
 use super::children::{ChildEntry, Children, Key};
-use super::restart::Restarts;
-use super::spec::Make;
+use super::intensity::Restarts;
+use super::lifeline::{Lifeline, Lifelines};
+use super::restart::Retry;
+use super::spec::{Make, contain_panic};
 use super::{
     Answer, Ask, AutoShutdown, ChildError, ChildSpec, Lost, Restart, Shutdown, Strategy, Supervisor,
 };
@@ -28,7 +30,7 @@ use crate::processes::behaviour::{
 };
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, CommandError, Duration, ExitReason, Failure, Instant, MAX_REASON, ProcessId,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, MAX_REASON, ProcessId, Random,
     ReplyTo, Target,
 };
 
@@ -37,16 +39,18 @@ use crate::types::{
 pub struct SupervisorEngine {
     pub(super) spec: Supervisor,
     pub(super) children: Children,
-    restarts: Restarts,
+    pub(super) restarts: Restarts,
+    pub(super) lifelines: Lifelines,
+    /// The source of the backoff's jitter, once it is needed.
+    pub(super) random: Option<Random>,
     /// When the supervisor that this one replaces exited. `None` once this one has started.
     pub(super) predecessor_ended_at: Option<Instant>,
     /// The change in progress.
     pub(super) change: Option<Change>,
     /// The work that is queued until that change completes.
     pub(super) waiting: VecDeque<Waiting>,
-    /// Scheduled restart retries, by timer number. The flag says whether the retry counts toward
-    /// the restart intensity.
-    retries: OrderedMap<u64, (Key, bool)>,
+    /// The delayed restarts, by timer number.
+    pub(super) retries: OrderedMap<u64, Retry>,
     /// The owners of hosted children, and the monitors on them.
     pub(super) owners: OrderedMap<ProcessId, u64>,
 }
@@ -60,8 +64,8 @@ pub(super) enum Waiting {
         reason: ExitReason,
     },
     Retry {
-        key: Key,
-        counted: bool,
+        timer: u64,
+        retry: Retry,
     },
     /// The owner of hosted children has exited or is unreachable.
     Orphaned(ProcessId),
@@ -73,6 +77,8 @@ impl SupervisorEngine {
             spec,
             children: Children::default(),
             restarts: Restarts::default(),
+            lifelines: Lifelines::default(),
+            random: None,
             predecessor_ended_at: None,
             change: None,
             waiting: VecDeque::new(),
@@ -92,7 +98,10 @@ impl SupervisorEngine {
                 && let Awaited::Nothing = change.awaited
             {
                 match change.steps.pop_front() {
-                    Some(Step::Start(key)) => self.start(cx, key),
+                    Some(Step::Start(key)) => self.start_after_drop(cx, key, cx.now()),
+                    Some(Step::Delay(keys, delay)) => {
+                        self.schedule(cx, Retry::Backoff(keys), delay)
+                    }
                     Some(Step::Stop(keys)) => self.stop_children(cx, &keys),
                     Some(Step::End(reason)) => return ControlFlow::Break(reason),
                     None => self.finish(cx),
@@ -107,7 +116,7 @@ impl SupervisorEngine {
                 Some(Waiting::Ended { key, process, reason }) => {
                     self.on_child_exit(cx, (key, process), reason);
                 }
-                Some(Waiting::Retry { key, counted }) => self.retry(cx, key, counted),
+                Some(Waiting::Retry { timer, retry }) => self.on_retry(cx, timer, retry),
                 Some(Waiting::Orphaned(owner)) => self.on_owner_down(owner),
                 None => return ControlFlow::Continue(()),
             }
@@ -132,18 +141,28 @@ impl SupervisorEngine {
         }
     }
 
-    fn start(&mut self, cx: &mut ActorContext<'_>, key: Key) {
+    pub(super) fn start(&mut self, cx: &mut ActorContext<'_>, key: Key) {
+        let lifeline = self.new_lifeline(cx, key);
         let Some(ChildEntry { spec, args, owner, ended_at, .. }) = self.children.get(key) else {
             return;
         };
-        let make = match &spec.make {
-            Make::Local(make) => make,
-            Make::Remote(places) => {
-                let no_places =
-                    ChildError::NoPlace("the list of places is empty; add at least one".into());
-                let places = places(args).into();
-                return self.start_remote(cx, key, places, no_places);
+        let actor = match &spec.make {
+            Make::Local(make) => {
+                let ended_at = ended_at.or(self.predecessor_ended_at);
+                contain_panic(|| make(args, ended_at, lifeline.clone()))
             }
+            Make::Remote(places) => match contain_panic(|| places(args)) {
+                Ok(places) => {
+                    let advice = "the list of places is empty; add at least one";
+                    let no_places = ChildError::NoPlace(advice.into());
+                    return self.start_remote(cx, key, places.into(), no_places);
+                }
+                Err(error) => Err(error),
+            },
+        };
+        let actor = match actor {
+            Ok(actor) => actor,
+            Err(error) => return self.on_start_failed(cx, key, error),
         };
 
         let options = SpawnOptions {
@@ -152,7 +171,7 @@ impl SupervisorEngine {
             name: spec.name.clone(),
             trap_exit: spec.trap_exit,
         };
-        let process = cx.spawn_with(make(args, ended_at.or(self.predecessor_ended_at)), options);
+        let process = cx.spawn_with(actor, options);
 
         let request = match owner {
             None => SystemRequest::Start,
@@ -173,7 +192,7 @@ impl SupervisorEngine {
         let child = self.id_of(key);
         cx.report(Report::ChildStarted { child, process });
         match process {
-            Some(process) => self.children.set_running(key, process),
+            Some(process) => self.children.set_running(key, process, cx.now()),
             None => self.retire(key),
         }
         self.set_awaited(Awaited::Nothing);
@@ -182,7 +201,7 @@ impl SupervisorEngine {
         }
     }
 
-    fn id_of(&self, key: Key) -> String {
+    pub(super) fn id_of(&self, key: Key) -> String {
         self.children.get(key).map_or_else(String::new, |child| child.spec.id.clone())
     }
 
@@ -196,6 +215,11 @@ impl SupervisorEngine {
         let Some(purpose) = self.change.as_ref().map(|change| change.purpose) else {
             return;
         };
+
+        // The node has begun to shut down during this restart, which is no failure of the child.
+        if purpose == Purpose::Restart && cx.is_node_stopping() {
+            return self.change = None;
+        }
 
         let child = self.id_of(key);
         if let Purpose::Beginning | Purpose::Restart = purpose {
@@ -212,7 +236,7 @@ impl SupervisorEngine {
         if purpose == Purpose::Beginning
             && let Some(after) = retry_after
         {
-            self.schedule_retry(cx, key, Some(after));
+            self.schedule(cx, Retry::Uncounted(key), after);
             return self.set_awaited(Awaited::Nothing);
         }
 
@@ -228,35 +252,35 @@ impl SupervisorEngine {
                 Caller::new(to).reply(cx, &Answer::Started(Err(error)));
             }
             Purpose::Again(to) => Caller::new(to).reply(cx, &Answer::Started(Err(error))),
-            // If there is no delay, the retry still runs after everything in the mailbox.
-            Purpose::Restart => self.schedule_retry(cx, key, retry_after),
+            Purpose::Restart => match retry_after {
+                Some(after) => self.schedule(cx, Retry::Uncounted(key), after),
+                // Even without a delay, the retry runs after everything in the mailbox.
+                None => self.schedule(cx, Retry::Counted(key), Duration::ZERO),
+            },
             Purpose::Terminate(_) | Purpose::Orphans | Purpose::Ending => {}
         }
     }
 
-    /// Schedules another restart attempt. With a delay, the attempt does not count toward the
-    /// restart intensity. Without one, it is immediate and counts.
-    fn schedule_retry(&mut self, cx: &mut ActorContext<'_>, key: Key, after: Option<Duration>) {
-        self.children.set_restarting(key);
-        let timer = cx.send_after(after.unwrap_or_default(), cx.me(), envelope::timer());
-        self.retries.insert(timer, (key, after.is_none()));
-    }
-
     fn stop_children(&mut self, cx: &mut ActorContext<'_>, keys: &[Key]) {
-        let mut left = OrderedSet::new();
+        let mut left = OrderedMap::new();
         let mut timers = OrderedMap::new();
         for key in keys {
             let Some(child) = self.children.get(*key) else { continue };
             let Some(process) = child.process else { continue };
-            let reason = match child.spec.shutdown {
-                Shutdown::Kill => ExitReason::Kill,
-                Shutdown::After(_) | Shutdown::Infinity => ExitReason::Shutdown,
+            // Children that stop concurrently cannot take each other's time.
+            if keys.len() == 1 && cx.is_node_stopping() {
+                cx.report(Report::ChildStopping { child: child.spec.id.clone(), process });
+            }
+
+            let (reason, timeout) = match child.spec.shutdown {
+                Shutdown::Kill => (ExitReason::Kill, None),
+                Shutdown::After(timeout) => (ExitReason::Shutdown, Some(timeout)),
+                Shutdown::Infinity => (ExitReason::Shutdown, None),
             };
             cx.exit(process, reason);
-            if let Shutdown::After(after) = child.spec.shutdown {
-                timers.insert(cx.send_after(after, cx.me(), envelope::timer()), process);
-            }
-            left.insert(process);
+            let timer = timeout.map(|timeout| cx.send_after(timeout, cx.me(), envelope::timer()));
+            timers.extend(timer.map(|timer| (timer, process)));
+            left.insert(process, timer);
         }
         for key in keys {
             self.retire(*key);
@@ -264,6 +288,7 @@ impl SupervisorEngine {
 
         // Some of these children may have exited already. Report those exits now and dequeue them,
         // so that they do not trigger another restart.
+        let keys: OrderedSet<Key> = keys.iter().copied().collect();
         let mut ended = Vec::new();
         self.waiting.retain(|waiting| match waiting {
             Waiting::Ended { key, process, reason } if keys.contains(key) => {
@@ -301,14 +326,11 @@ impl SupervisorEngine {
         let Some(Change { awaited: Awaited::Stops { left, timers }, .. }) = &mut self.change else {
             return;
         };
-        left.remove(&process);
-        timers.retain(|timer, child| {
-            let keep = *child != process;
-            if !keep {
-                cx.cancel_timer(*timer);
-            }
-            keep
-        });
+        if let Some(timer) = left.remove(&process).flatten()
+            && timers.remove(&timer).is_some()
+        {
+            cx.cancel_timer(timer);
+        }
         if left.is_empty() {
             self.set_awaited(Awaited::Nothing);
         }
@@ -358,11 +380,11 @@ impl SupervisorEngine {
         };
 
         // Unless the policy is `Lost::Restart`, a lost connection does not count toward the
-        // restart intensity, which `restart` checks and `begin_restart` does not.
+        // restart intensity.
         let is_uncounted = reason == ExitReason::NoConnection && lost != Lost::Restart;
         match restart {
             Restart::Permanent | Restart::Transient if is_uncounted => {
-                return self.begin_restart(key);
+                return self.restart_uncounted(cx, key);
             }
             Restart::Permanent => return self.restart(cx, key),
             Restart::Transient if !reason.is_orderly() => return self.restart(cx, key),
@@ -389,50 +411,15 @@ impl SupervisorEngine {
             || waiting.any(|it| matches!(it, Waiting::Ended { key, .. } if is_significant(*key)))
     }
 
-    fn retry(&mut self, cx: &mut ActorContext<'_>, key: Key, counted: bool) {
-        match self.children.get(key) {
-            Some(child) if child.restarting && counted => self.restart(cx, key),
-            Some(child) if child.restarting => self.begin_restart(key),
-            _ => {}
-        }
-    }
-
-    /// Restarts a child, or shuts down if that would exceed the restart intensity.
-    fn restart(&mut self, cx: &mut ActorContext<'_>, key: Key) {
-        let Supervisor { intensity, period, .. } = self.spec;
-        if !self.restarts.add(cx.now(), intensity, period) {
-            let child = self.id_of(key);
-            cx.report(Report::TooManyRestarts { child, intensity, period });
-            return self.shut_down(cx, ExitReason::Shutdown);
-        }
-        self.begin_restart(key);
-    }
-
-    fn begin_restart(&mut self, key: Key) {
-        // The first child to restart. All later children restart with it.
-        let first = match self.spec.strategy {
-            Strategy::OneForOne | Strategy::SimpleOneForOne => {
-                return self.begin_change(Purpose::Restart, [Step::Start(key)]);
-            }
-            Strategy::RestForOne => key,
-            Strategy::OneForAll => 0,
-        };
-        let restart_step = |(key, child): (Key, &ChildEntry)| {
-            (child.spec.restart != Restart::Temporary).then_some(Step::Start(key))
-        };
-        let stops = self.children.from(first).rev().map(|(key, _)| Step::Stop([key].into()));
-        let steps: Vec<Step> =
-            stops.chain(self.children.from(first).filter_map(restart_step)).collect();
-        self.begin_change(Purpose::Restart, steps);
-    }
-
     /// Stops all children in reverse start order, and then exits. With `SimpleOneForOne`, all
     /// children are stopped concurrently.
-    fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+    pub(super) fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         // Cover a start that is in progress: a local child is stopped with the others, and the host
         // of a remote one is told to release it.
         match self.change.as_ref().map(|change| &change.awaited) {
-            Some(Awaited::Start { key, process, .. }) => self.children.set_running(*key, *process),
+            Some(Awaited::Start { key, process, .. }) => {
+                self.children.set_running(*key, *process, cx.now());
+            }
             Some(Awaited::Place { key, call, place, .. }) => {
                 cx.abandon(*call);
                 place.release(cx, *key);
@@ -479,11 +466,17 @@ impl SupervisorEngine {
                 cx.abandon(*call);
                 self.on_start_failed(cx, key, ChildError::Failed(reason));
             }
+            Some(Awaited::Failure { key, process, monitor, error }) if *process == from => {
+                let key = *key;
+                let error = error.clone();
+                cx.demonitor(*monitor);
+                self.on_start_failed(cx, key, error);
+            }
             Some(Awaited::Idle { key, process }) if *process == from => {
                 let key = *key;
                 self.on_child_started(cx, key, None);
             }
-            Some(Awaited::Stops { left, .. }) if left.contains(&from) => {
+            Some(Awaited::Stops { left, .. }) if left.contains_key(&from) => {
                 self.on_child_stopped(cx, from, reason);
             }
             _ => {
@@ -554,20 +547,30 @@ impl SupervisorEngine {
             Err(_) => ChildError::NotStarted(Failure::Overloaded),
         };
 
-        // Kill the process in case it is still running, because its start has failed.
+        // Kill the process in case it is still running, because its start has failed. Then wait for
+        // its exit, which a driver reports for a task only after it has dropped it. The process may
+        // have removed its link, so monitor it.
         cx.exit(process, ExitReason::Kill);
-        self.on_start_failed(cx, key, error);
+        let monitor = cx.monitor(process);
+        self.set_awaited(Awaited::Failure { key, process, monitor, error });
     }
 
-    /// Queues the retry of a start, or kills a child whose shutdown timeout has expired.
+    /// Queues a delayed restart, checks whether a predecessor is dropped, or kills a child whose
+    /// shutdown timeout has expired.
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
-        if let Some((key, counted)) = self.retries.remove(&number) {
-            return self.waiting.push_back(Waiting::Retry { key, counted });
+        if let Some(retry) = self.retries.remove(&number) {
+            return self.waiting.push_back(Waiting::Retry { timer: number, retry });
         }
-        if let Some(Change { awaited: Awaited::Stops { timers, .. }, .. }) = &mut self.change
-            && let Some(process) = timers.remove(&number)
-        {
-            cx.exit(process, ExitReason::Kill);
+        match self.change.as_mut().map(|change| &mut change.awaited) {
+            Some(&mut Awaited::Drop { key, since, timer }) if timer == number => {
+                self.start_after_drop(cx, key, since);
+            }
+            Some(Awaited::Stops { timers, .. }) => {
+                if let Some(process) = timers.remove(&number) {
+                    cx.exit(process, ExitReason::Kill);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -589,6 +592,10 @@ impl Engine for SupervisorEngine {
 
     fn replaces(&mut self, ended_at: Instant) {
         self.predecessor_ended_at = Some(ended_at);
+    }
+
+    fn share_lifeline(&mut self, lifeline: &Lifeline) {
+        self.lifelines.own = Some(lifeline.clone());
     }
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {

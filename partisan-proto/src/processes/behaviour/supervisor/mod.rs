@@ -41,7 +41,11 @@
 //! - If more restarts happen within the period than the intensity allows, the supervisor stops all
 //!   children and then itself, with [`ExitReason::Shutdown`].
 //! - If a restart fails, the supervisor tries again after it has handled its mailbox. Each attempt
-//!   counts as a restart.
+//!   counts as a restart. With a [`Backoff`], every restart waits for a growing delay.
+//! - A panic in the function that creates a child is a failed start of that child.
+//! - A local child starts only after its predecessor has been dropped, together with any children
+//!   of its own. After 5 s it starts anyway, with a warning. Stopping a child does not wait for that.
+//! - No child is restarted once the node has begun to stop its processes.
 //! - When a killed supervisor is restarted, its old children may still be shutting down. If a
 //!   child's [name](ChildSpec::name) is still taken, the new supervisor waits for the holder to
 //!   exit, which does not count as a restart. The start fails 30 s after the old supervisor exited,
@@ -62,10 +66,13 @@
 //! A supervisor never blocks. Starting or stopping a child is a step that completes when a signal
 //! arrives, and the engine queues any requests until then.
 
+mod backoff;
 mod change;
 mod children;
 mod engine;
 mod hosting;
+mod intensity;
+mod lifeline;
 mod predecessor;
 mod remote;
 mod requests;
@@ -74,7 +81,10 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
+pub use backoff::Backoff;
 pub use engine::SupervisorEngine;
+#[doc(hidden)]
+pub use lifeline::Lifeline;
 pub use remote::{Lost, Place};
 pub use spec::{
     AutoShutdown, ChildKind, ChildSpec, Restart, Shutdown, SpecError, Strategy, Supervisor,

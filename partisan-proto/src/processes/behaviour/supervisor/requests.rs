@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::change::{Purpose, Step};
 use super::children::{Key, Owner};
+use super::spec::contain_panic;
 use super::{Answer, Ask, Child, ChildCount, ChildError, ChildSpec, SpecError, SupervisorEngine};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
@@ -61,7 +62,7 @@ impl SupervisorEngine {
         if let ([one], true) = (&self.spec.children[..], self.is_simple()) {
             return Ok(one.clone());
         }
-        let known = self.spec.dynamic.as_ref().and_then(|dynamic| dynamic(id));
+        let known = contain_panic(|| self.spec.dynamic.as_ref().and_then(|dynamic| dynamic(id)))?;
         let spec = ChildSpec { id: id.into(), ..known.ok_or(ChildError::Unknown)? };
         let bad = |error: SpecError| ChildError::BadSpec(error.to_string());
         self.spec.check_child(&spec).map_err(bad)?;
@@ -69,7 +70,7 @@ impl SupervisorEngine {
     }
 
     fn check_name_free(&self, id: &str) -> Result<(), ChildError> {
-        match self.children.named(id).map(|(_, child)| (child.process, child.restarting)) {
+        match self.children.named(id).map(|(_, child)| (child.process, child.is_restarting())) {
             None => Ok(()),
             Some((Some(process), _)) => Err(ChildError::AlreadyStarted(process)),
             Some((None, true)) => Err(ChildError::Restarting),
@@ -85,7 +86,7 @@ impl SupervisorEngine {
         match self.children.named(id) {
             None => Err(ChildError::NotFound),
             Some((_, child)) if child.process.is_some() => Err(ChildError::Running),
-            Some((_, child)) if child.restarting => Err(ChildError::Restarting),
+            Some((_, child)) if child.is_restarting() => Err(ChildError::Restarting),
             Some((key, _)) => Ok(key),
         }
     }

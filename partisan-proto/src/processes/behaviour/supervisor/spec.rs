@@ -8,11 +8,12 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Lost, Place};
+use super::{Backoff, ChildError, Lifeline, Lost, Place};
 use crate::processes::Actor;
 use crate::processes::behaviour::{Behaviour, DEFAULT_HELD, Engine};
+use crate::processes::host::catch_panic;
 use crate::types::ordered::OrderedSet;
-use crate::types::{Duration, Instant, ProcessName};
+use crate::types::{Duration, ExitReason, Instant, ProcessName};
 
 /// Which children are restarted when one exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,8 +107,18 @@ pub(super) enum Make {
 
 type FromArgs<T> = Arc<dyn Fn(&[u8]) -> T + Send + Sync>;
 
-/// Creates a child's actor from its arguments and the time at which its predecessor exited.
-type MakeActor = Arc<dyn Fn(&[u8], Option<Instant>) -> Box<dyn Actor> + Send + Sync>;
+/// Creates a child's actor from its arguments, the time at which its predecessor exited, and the
+/// lifeline that it must hold.
+type MakeActor =
+    Arc<dyn Fn(&[u8], Option<Instant>, Option<Lifeline>) -> Box<dyn Actor> + Send + Sync>;
+
+/// Runs a function of a specification. Its panic is a failure of the child, not of the supervisor.
+pub(super) fn contain_panic<T>(function: impl Fn() -> T) -> Result<T, ChildError> {
+    let mut result = Err(ChildError::Unknown);
+    catch_panic(&mut || result = Ok(function()))
+        .map_err(|text| ChildError::Failed(ExitReason::panicked(&text)))?;
+    result
+}
 
 /// Returns the child specification for a name.
 type Dynamic = Arc<dyn Fn(&str) -> Option<ChildSpec> + Send + Sync>;
@@ -142,8 +153,8 @@ impl ChildSpec {
         id: impl Into<String>,
         make: impl Fn(&[u8]) -> Behaviour<E> + Send + Sync + 'static,
     ) -> Self {
-        let here = move |args: &[u8], ended_at: Option<Instant>| -> Box<dyn Actor> {
-            let mut behaviour = make(args).awaiting_start();
+        let here = move |args: &[u8], ended_at: Option<Instant>, lifeline| -> Box<dyn Actor> {
+            let mut behaviour = make(args).awaiting_start().holding(lifeline);
             if let Some(ended_at) = ended_at {
                 behaviour.engine_mut().replaces(ended_at);
             }
@@ -152,14 +163,14 @@ impl ChildSpec {
         Self::made_by(id.into(), Make::Local(Arc::new(here)))
     }
 
-    /// Like [`ChildSpec::with_args`], for a process that replies to the start request itself. For
-    /// drivers.
+    /// Like [`ChildSpec::with_args`], for a process that replies to the start request itself, and
+    /// drops the lifeline after its state. For drivers.
     #[doc(hidden)]
     pub fn of_actor(
         id: String,
-        make: impl Fn(&[u8]) -> Box<dyn Actor> + Send + Sync + 'static,
+        make: impl Fn(&[u8], Option<Lifeline>) -> Box<dyn Actor> + Send + Sync + 'static,
     ) -> Self {
-        Self::made_by(id, Make::Local(Arc::new(move |args, _| make(args))))
+        Self::made_by(id, Make::Local(Arc::new(move |args, _, lifeline| make(args, lifeline))))
     }
 
     /// A permanent worker on another node. Each start uses the first of these places that replies.
@@ -253,6 +264,7 @@ pub struct Supervisor {
     pub(super) strategy: Strategy,
     pub(super) intensity: usize,
     pub(super) period: Duration,
+    pub(super) backoff: Option<Backoff>,
     pub(super) auto_shutdown: AutoShutdown,
     pub(super) children: Vec<ChildSpec>,
     pub(super) dynamic: Option<Dynamic>,
@@ -267,6 +279,7 @@ impl Supervisor {
             strategy,
             intensity: 1,
             period: Duration::from_secs(5),
+            backoff: None,
             auto_shutdown: AutoShutdown::Never,
             children: Vec::new(),
             dynamic: None,
@@ -287,6 +300,19 @@ impl Supervisor {
     pub const fn intensity(mut self, restarts: usize, period: Duration) -> Self {
         self.intensity = restarts;
         self.period = period;
+        self
+    }
+
+    /// Delays each restart, so that a short outage of a dependency does not use up the
+    /// [intensity](Self::intensity). By default a restart is immediate, as in OTP.
+    ///
+    /// Each child has its own delay. Siblings that restart with it stop at once, and start after
+    /// the delay. Meanwhile the supervisor answers requests, lists these children as restarting,
+    /// and can be stopped. Every restart still counts toward the intensity, so raise that too. A
+    /// child's first start is never delayed or retried.
+    #[must_use]
+    pub const fn backoff(mut self, backoff: Backoff) -> Self {
+        self.backoff = Some(backoff);
         self
     }
 

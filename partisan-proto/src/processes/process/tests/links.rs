@@ -205,6 +205,21 @@ fn a_link_and_a_monitor_set_at_spawn_report_an_immediate_exit() {
 }
 
 #[test]
+fn a_linked_spawn_beyond_the_limit_is_refused() {
+    let mut config = Config::default();
+    config.processes.max_links = 3;
+    let mut net = cluster_with(1, &config);
+    let linked = SpawnOptions { link: Some(Serial(1)), ..SpawnOptions::default() };
+
+    spawn(&mut net, 0, 3, linked.clone());
+    assert_eq!(last_reply(&mut net), Ok(Answer::Done));
+    spawn(&mut net, 0, 4, linked);
+    assert_eq!(last_reply(&mut net), Err(CommandError::TooManyLinks { limit: 3 }));
+    spawn(&mut net, 0, 4, SpawnOptions::default());
+    assert_eq!(last_reply(&mut net), Ok(Answer::Done));
+}
+
+#[test]
 fn the_links_of_a_peer_are_limited() {
     let mut config = Config::default();
     config.processes.max_links = 1;

@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use super::*;
+use crate::Answer;
 use crate::config::Config;
 use crate::connections::tests::net::{Net, TestManager, channels, node_id};
 use crate::interface::{Command, Event};
@@ -89,4 +90,8 @@ pub(crate) fn assert_clean(net: &Net) {
         assert_eq!(left, (0, 0, 0, 0), "{:?}", node.instance());
         assert_eq!(node.calls(), (0, 0), "{:?}", node.instance());
     }
+}
+
+fn last_reply(net: &mut Net) -> Result<Answer, CommandError> {
+    net.replies.pop().map(|(_, result)| result).unwrap()
 }

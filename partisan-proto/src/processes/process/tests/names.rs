@@ -1,11 +1,6 @@
 //! Processes and their registered names.
 
 use super::*;
-use crate::{Answer, CommandError};
-
-fn last_reply(net: &mut Net) -> Result<Answer, CommandError> {
-    net.replies.pop().map(|(_, result)| result).unwrap()
-}
 
 #[test]
 fn a_name_belongs_to_one_process_until_it_exits() {

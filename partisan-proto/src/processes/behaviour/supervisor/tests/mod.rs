@@ -6,6 +6,8 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
+mod backoff;
+mod panics;
 mod remote;
 mod reports;
 

@@ -1,0 +1,48 @@
+//! The delay between the restarts of a child.
+
+use crate::types::{Duration, Random};
+
+/// An exponential backoff between the restarts of a child, for [`Supervisor::backoff`].
+///
+/// The first restart waits for the minimum. Each further one waits twice as long, up to the
+/// maximum. Jitter shortens each delay by up to a fifth, so that nodes do not retry in step. It is
+/// drawn from the node's seed.
+///
+/// [`Supervisor::backoff`]: super::Supervisor::backoff
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backoff {
+    min: Duration,
+    max: Duration,
+    reset_after: Duration,
+}
+
+impl Backoff {
+    /// A backoff from `min` to `max`. It starts again at `min` once a child has run for `max`.
+    /// Both are raised to 1 ms, and `max` to `min`.
+    #[must_use]
+    pub fn new(min: Duration, max: Duration) -> Self {
+        let min = min.max(Duration::from_millis(1));
+        let max = max.max(min);
+        Self { min, max, reset_after: max }
+    }
+
+    /// Sets how long a child must run before its backoff starts again at the minimum.
+    #[must_use]
+    pub const fn reset_after(mut self, stable_run: Duration) -> Self {
+        self.reset_after = stable_run;
+        self
+    }
+
+    /// The delay that follows `previous`, without jitter, for a child that has run this long. A
+    /// child that failed to start has not run.
+    pub(super) fn next(&self, previous: Duration, ran: Option<Duration>) -> Duration {
+        match ran {
+            Some(ran) if ran >= self.reset_after => self.min,
+            _ => previous.saturating_mul(2).clamp(self.min, self.max),
+        }
+    }
+}
+
+pub(super) fn with_jitter(delay: Duration, random: &mut Random) -> Duration {
+    delay - random.up_to(delay / 5)
+}

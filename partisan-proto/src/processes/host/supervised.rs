@@ -1,0 +1,90 @@
+//! Follows how supervisors stop their children during the shutdown of a node.
+
+use alloc::string::String;
+
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{Duration, Instant, Serial};
+
+/// The children that their supervisors are stopping.
+#[derive(Debug, Default)]
+pub(super) struct SupervisedStops {
+    /// The children that do not trap exits, and may still finish their handlers and their output.
+    finishing: OrderedSet<Serial>,
+    /// The start of the wait for those children that [`Self::take_wait`] has not returned yet.
+    waits_since: Option<Instant>,
+    /// The children for which their earlier siblings wait, and since when.
+    turns: OrderedMap<Serial, (Turn, Instant)>,
+    /// The top supervisor of each nested one.
+    tops: OrderedMap<Serial, Serial>,
+    /// For each tree, by its top supervisor, the longest such wait that has ended.
+    longest: OrderedMap<Serial, Turn>,
+}
+
+/// The stop of one child.
+#[derive(Debug)]
+pub(super) struct Turn {
+    /// The top supervisor of the child's tree.
+    pub(super) top: Serial,
+    pub(super) child: String,
+    pub(super) took: Duration,
+}
+
+impl SupervisedStops {
+    pub(super) fn add_finishing(&mut self, now: Instant, child: Serial) {
+        self.finishing.insert(child);
+        self.waits_since.get_or_insert(now);
+    }
+
+    pub(super) fn first_finishing(&self) -> Option<Serial> {
+        self.finishing.first().copied()
+    }
+
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.waits_since.is_some()
+    }
+
+    pub(super) fn on_ended(&mut self, process: Serial) {
+        self.finishing.remove(&process);
+    }
+
+    /// How long supervisors have waited for finishing children since the last call.
+    pub(super) fn take_wait(&mut self, now: Instant) -> Duration {
+        let since = self.waits_since.take();
+        self.waits_since = (!self.finishing.is_empty()).then_some(now);
+        since.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// Records that `supervisor` has begun to stop the child `child`, which runs as `process`.
+    pub(super) fn begin_turn(
+        &mut self,
+        now: Instant,
+        supervisor: Serial,
+        child: String,
+        process: Serial,
+    ) {
+        // A supervisor is only as slow as its children, so its own turn does not count.
+        if let Some((turn, _)) = self.turns.remove(&supervisor) {
+            self.tops.insert(supervisor, turn.top);
+        }
+        let top = self.tops.get(&supervisor).copied().unwrap_or(supervisor);
+        self.turns.insert(process, (Turn { top, child, took: Duration::ZERO }, now));
+    }
+
+    /// Ends the turns of the children that no longer run.
+    pub(super) fn end_turns(&mut self, now: Instant, is_running: impl Fn(Serial) -> bool) {
+        loop {
+            let ended = self.turns.keys().copied().find(|process| !is_running(*process));
+            let Some((turn, since)) = ended.and_then(|it| self.turns.remove(&it)) else { return };
+            let took = now.since(since);
+            if self.longest.get(&turn.top).is_none_or(|longest| took > longest.took) {
+                self.longest.insert(turn.top, Turn { took, ..turn });
+            }
+        }
+    }
+
+    /// Ends all turns, and returns the longest of each tree.
+    pub(super) fn take_longest(&mut self, now: Instant) -> impl Iterator<Item = Turn> + use<> {
+        self.end_turns(now, |_| false);
+        core::mem::take(&mut self.longest).into_iter().map(|(_, turn)| turn)
+    }
+}

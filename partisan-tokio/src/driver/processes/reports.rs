@@ -1,0 +1,42 @@
+//! Logs the reports of processes.
+
+use std::sync::atomic::Ordering;
+
+use partisan_proto::ProcessId;
+use partisan_proto::processes::behaviour::{Report, Severity};
+
+use crate::driver::Driver;
+use crate::types::excerpt::one_line;
+
+/// The `tracing` target for behavior reports.
+const REPORTS: &str = "partisan::reports";
+
+impl Driver {
+    /// Logs a report and counts errors and warnings.
+    pub(crate) fn log_report(&self, process: ProcessId, report: &Report) {
+        let counters = &self.counters;
+        if let Report::KeysKilled { servers, .. } = report {
+            counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
+        }
+
+        let name = report.name();
+        let about = report.about();
+        let reason = report.reason().map(one_line).map(tracing::field::display);
+        match report.severity() {
+            Severity::Progress => {
+                tracing::info!(target: REPORTS, %process, report = name, about, "{}", one_line(report));
+            }
+            Severity::Warning => {
+                counters.warnings.fetch_add(1, Ordering::Relaxed);
+                if !counters.report_limit.lock().admit(self.clock(), report) {
+                    return;
+                }
+                tracing::warn!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
+            }
+            Severity::Error => {
+                counters.errors.fetch_add(1, Ordering::Relaxed);
+                tracing::error!(target: REPORTS, %process, report = name, about, reason, "{}", one_line(report));
+            }
+        }
+    }
+}

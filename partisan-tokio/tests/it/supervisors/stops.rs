@@ -1,0 +1,82 @@
+//! How a supervised server with a running handler is stopped.
+
+use std::time::Duration;
+
+use partisan_tokio::behaviour::supervisor::{Shutdown, Strategy};
+use partisan_tokio::behaviour::{
+    AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerHandle, Supervisor,
+};
+use partisan_tokio::{ExitReason, Node};
+use tokio::time::Instant;
+
+use crate::support::{named, pass, start_simulated};
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// A cast keeps it busy for that long. Its `terminate` never ends.
+#[derive(Debug)]
+struct Sleeper;
+
+impl Protocol for Sleeper {
+    type Call = ();
+    type Reply = ();
+    type Cast = Duration;
+}
+
+impl AsyncServer for Sleeper {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn handle_cast(&mut self, span: Duration, cx: &AsyncContext) {
+        cx.sleep(span).await;
+    }
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.sleep(HOUR).await;
+    }
+}
+
+fn sleeper(id: &str) -> ChildSpec {
+    ChildSpec::new(id, || AsyncServerProcess::of_async(Sleeper)).name(named(id))
+}
+
+/// A node with a supervisor whose child is in a handler that never ends.
+async fn stuck(shutdown: Shutdown) -> (Node, ServerHandle<Supervisor>) {
+    let node = start_simulated("a@127.0.0.1").await;
+    let top = Supervisor::new(Strategy::OneForOne).child(sleeper("stuck").shutdown(shutdown));
+    let top = node.start_supervisor(top).await.unwrap();
+    node.server::<Sleeper>((node.id(), named("stuck"))).cast(&HOUR).await;
+    pass(SECOND).await;
+    (node, top)
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_the_node_runs_a_child_that_does_not_trap_exits_ends_at_once() {
+    let (_node, top) = stuck(Shutdown::Infinity).await;
+    let began = Instant::now();
+    top.stop(ExitReason::Shutdown, None).await.unwrap();
+    assert!(began.elapsed() < SECOND / 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_a_shutdown_the_childs_own_limit_applies_before_the_shared_deadline() {
+    // The supervisor is asked to stop after 2.5 s.
+    for (shutdown, tenths) in
+        [(Shutdown::Kill, 25), (Shutdown::After(SECOND), 35), (Shutdown::Infinity, 50)]
+    {
+        let (node, _top) = stuck(shutdown).await;
+        let began = Instant::now();
+        node.shutdown().await;
+        assert_eq!(began.elapsed().as_millis() / 100, tenths, "{shutdown:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_uses_up_the_grace_period_causes_a_warning() {
+    let node = start_simulated("a@127.0.0.1").await;
+    let slow = sleeper("slow").trap_exit().shutdown(Shutdown::Infinity);
+    let top = Supervisor::new(Strategy::OneForOne).child(sleeper("store")).child(slow);
+    node.start_supervisor(top).await.unwrap();
+    node.shutdown().await;
+    assert_eq!(node.counters().reported_warnings, 1);
+}
