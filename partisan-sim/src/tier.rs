@@ -44,9 +44,13 @@ pub fn seeds(seeds: Range<u64>) -> Range<u64> {
 
 /// Returns the command that reruns one seed of the current test, with the same tier and sizes.
 pub fn command_to_repeat(seed: u64) -> String {
+    command_to_repeat_test(thread::current().name().unwrap_or_default(), seed)
+}
+
+pub(crate) fn command_to_repeat_test(test: &str, seed: u64) -> String {
     let set = SIZE_VARIABLES.into_iter().filter_map(|name| Some((name, env::var(name).ok()?)));
     let runs_ignored = env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
-    command(&Vec::from_iter(set), seed, thread::current().name().unwrap_or_default(), runs_ignored)
+    command(&Vec::from_iter(set), seed, test, runs_ignored)
 }
 
 fn command(variables: &[(&str, String)], seed: u64, test: &str, runs_ignored: bool) -> String {

@@ -76,7 +76,8 @@ pub enum Event {
         reason: CloseReason,
     },
     /// The send queue of the connection is full. Until [`Event::Drained`], the node sends no
-    /// application messages on it. Control messages still go out.
+    /// application messages on it. Control messages still go out. A node that leaves or stops also
+    /// hands over a bounded backlog of broadcasts, in the step in which it closes the connection.
     Congested {
         /// The connection.
         connection: ConnectionId,

@@ -9,8 +9,9 @@ use partisan_tokio::{Address, NodeId, NodeName, Settings};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
+use tracing::{Instrument, error_span};
 
-use super::{FailureKind, Simulation};
+use super::{FailureKind, SPANS, Simulation};
 
 /// The port that each program's node listens on.
 const PORT: u16 = 9_000;
@@ -112,13 +113,18 @@ impl Simulation {
 
     /// Crashes a machine, as a power failure does. Its peers are not notified, and its disk keeps
     /// the data that was synced.
+    ///
+    /// The program's future is dropped, and with it the tasks in its `JoinSet`s. The node's
+    /// processes, such as those of `Node::spawn`, end too. **A task from `tokio::spawn` survives.**
+    /// It loses the network and the disk, but can still write to a database that the test keeps in
+    /// memory. So it may finish work that a real crash would lose, and the test passes wrongly.
     pub fn crash(&self, node: NodeId) {
         self.0.network.crash(node);
         self.abort_program(node);
     }
 
     /// Kills the program of a machine, as `SIGKILL` does. Its connections break immediately, and
-    /// its files stay as they are.
+    /// its files stay as they are. The same tasks survive as at a [crash](Self::crash).
     pub fn kill(&self, node: NodeId) {
         self.0.network.kill(node);
         self.abort_program(node);
@@ -192,7 +198,10 @@ impl Simulation {
         };
         let Some(machine) = machines.iter_mut().find(is_down) else { return };
 
-        let running = (machine.program)(machine.settings.clone());
+        let name = machine.settings.name.clone();
+        let span = error_span!(target: SPANS, parent: &self.0.span, "machine", %name);
+        let running = span.in_scope(|| (machine.program)(machine.settings.clone()));
+        let running = running.instrument(span);
         // `pausable` is called inside the task, because the network assigns addresses to machines
         // in the order in which it first sees them.
         let network = self.0.network.clone();
@@ -200,7 +209,6 @@ impl Simulation {
         machine.running = Some(running.abort_handle());
 
         // An error or a panic of the program fails the run.
-        let name = machine.settings.name.clone();
         let failed = self.0.machines.failed.clone();
         tokio::spawn(async move {
             let failure = match running.await {

@@ -31,7 +31,7 @@
 //! All machines share one tokio runtime, whose paused clock jumps from timer to timer. Separate
 //! runtimes would have to step through every millisecond in lockstep, because a runtime does not
 //! expose when its next timer is due. The drawback is that tasks spawned by a program outlive its
-//! crash, although they are cut off from the network and the disk.
+//! crash, which can hide lost data: see [`Simulation::crash`].
 
 mod frames;
 mod lasting;
@@ -46,6 +46,7 @@ mod sweep;
 mod tally;
 mod test_server;
 mod trouble;
+mod watchdog;
 
 pub use lasting::LastingFault;
 pub use report::{Failure, FailureKind};
@@ -61,11 +62,16 @@ use std::time::Duration;
 use partisan_tokio::{DriverConfig, SimulatedNetwork};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tracing::Span;
 
 use self::machines::Machines;
 use self::recording::Recorder;
 use self::rush::Rushes;
 use self::trouble::Faults;
+
+/// The `tracing` target of the spans that name a run and a machine. The driver knows it, so that it
+/// does not take these spans for the application's traces.
+const SPANS: &str = "partisan::simulation";
 
 /// One run of a test: its seed, and the simulated network that the seed determines.
 #[derive(Clone, Debug)]
@@ -82,11 +88,13 @@ struct Inner {
     rushes: Rushes,
     frames: Arc<AtomicU64>,
     recorder: Recorder,
+    /// The span of the run.
+    span: Span,
 }
 
 impl Simulation {
-    /// Starts a run. Must be called inside the run's runtime. Errors and panics of programs are
-    /// sent to `failed`.
+    /// Starts a run. Must be called inside the run's runtime and span. Errors and panics of
+    /// programs are sent to `failed`.
     fn new(
         seed: u64,
         faults: Faults,
@@ -102,6 +110,7 @@ impl Simulation {
             faults,
             rushes: Rushes::default(),
             recorder: Recorder::default(),
+            span: Span::current(),
         }))
     }
 

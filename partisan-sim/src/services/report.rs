@@ -53,6 +53,7 @@ pub struct Failure {
     /// The returned error, or the panic message.
     pub explanation: String,
     /// The faults that remain after shrinking, with their times. The failure needs each of them.
+    /// For a [`FailureKind::Difference`], all faults up to that difference.
     pub faults: Vec<String>,
     /// A trace of the last events, one per line, with their times in seconds: application messages,
     /// notes and faults. It has up to 60 events, or [`Sweep::lines`](super::Sweep::lines) if that
@@ -147,7 +148,7 @@ impl<'a> ReportBuilder<'a> {
         }
         report += &table(&shown);
 
-        // A run continues after it has diverged from another, so events may be later than `at`.
+        // The recorded replay of a nondeterministic seed may have lasted longer than the failed run.
         let end = events.back().map_or(at, |event| event.at.max(at));
         report += &format!("{:>9}  {FAILURE_LINE}\n", seconds(end));
         let picture = self.sequence(heading, &shown, end).picture();

@@ -75,6 +75,11 @@ impl ServiceFault {
         Self::Receiver,
         Self::Rush,
     ];
+
+    /// The number of nodes that a fault of this class needs.
+    const fn min_nodes(self) -> usize {
+        if matches!(self, Self::Bulk | Self::Absence | Self::Lasting) { 2 } else { 1 }
+    }
 }
 
 /// A service fault that is scheduled for a run.
@@ -98,7 +103,7 @@ pub(super) fn plan_service_faults(
         let mut stream = Stream::new(seed, Label::Faults, FIRST_STREAM + class as u64);
         // Each class occurs in half of the runs, except for these, which occur in all.
         let is_certain = matches!(class, ServiceFault::Absence | ServiceFault::Lasting);
-        if nodes == 0 || (!is_certain && stream.one_in(2)) {
+        if nodes < class.min_nodes() || (!is_certain && stream.one_in(2)) {
             continue;
         }
 

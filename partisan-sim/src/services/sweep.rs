@@ -9,15 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tracing::error_span;
 
 use super::recording::{Recording, Scope};
 use super::report::{ReportBuilder, Verdict};
 use super::tally::Tally;
 use super::trouble::Faults;
-use super::{Failure, FailureKind, Simulation, panics};
+use super::watchdog::Watchdog;
+use super::{Failure, FailureKind, SPANS, Simulation, panics};
 use crate::run::shrink::minimize;
 use crate::run::{number_in, selected};
 use crate::tier;
@@ -51,7 +53,11 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 /// the number of panics, and the seed and text of the first.
 ///
 /// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many faults
-/// of each class were injected.
+/// of each requested class were injected. If virtual time stands still for 10 s of real time, it
+/// prints the seed, and keeps waiting.
+///
+/// Each run has a `tracing` span with its seed, its number and its purpose, and each program one
+/// with the name of its machine.
 #[derive(Clone, Debug)]
 #[doc(alias = "seeds")]
 pub struct Sweep {
@@ -107,6 +113,9 @@ struct Runner<'a, F> {
     sweep: &'a Sweep,
     tolerated_panics: panics::ToleratedPanics,
     tally: Mutex<Tally>,
+    watchdog: &'a Watchdog,
+    /// How many runs have explained the failure. Only one seed gets any.
+    replays: AtomicU64,
 }
 
 impl Sweep {
@@ -225,7 +234,8 @@ impl Sweep {
         }
         sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
 
-        let failure = sweep.search(test)?;
+        let watchdog = Watchdog::default();
+        let failure = watchdog.guard(|| sweep.search(test, &watchdog))?;
         if let Some(file) = std::env::var_os(PICTURE_VAR) {
             let written = std::fs::write(&file, failure.picture.standalone());
             written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
@@ -233,7 +243,7 @@ impl Sweep {
         Some(failure)
     }
 
-    fn search<F, T, E>(&self, test: F) -> Option<Failure>
+    fn search<F, T, E>(&self, test: F, watchdog: &Watchdog) -> Option<Failure>
     where
         F: Fn(Simulation) -> T + Sync,
         T: Future<Output = Result<(), E>>,
@@ -244,6 +254,8 @@ impl Sweep {
             sweep: self,
             tolerated_panics: panics::ToleratedPanics::default(),
             tally: Mutex::default(),
+            watchdog,
+            replays: AtomicU64::new(0),
         };
 
         let next_seed = AtomicU64::new(self.seeds.start);
@@ -307,16 +319,16 @@ where
 {
     /// Runs a seed. If `compares` is set, runs it a second time and checks for divergence.
     fn check_seed(&self, seed: u64, compares: bool) -> Option<Finding> {
-        let one = self.run_once(seed, Mode::default());
+        let one = self.run_once(seed, (1, "test"), Mode::default());
         self.tolerated_panics.add(seed, &one.panics);
-        if let Some(classes) = one.simulation.0.faults.classes() {
-            self.tally.lock().unwrap_or_else(|lock| lock.into_inner()).add(classes);
+        if let Some(counts) = one.simulation.0.faults.counts() {
+            self.tally.lock().unwrap_or_else(|lock| lock.into_inner()).add(counts);
         }
         if !compares {
             return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
 
-        let other = self.run_once(seed, Mode::default());
+        let other = self.run_once(seed, (2, "compare"), Mode::default());
         let since = one.simulation.network().first_difference(other.simulation.network());
         let differs = since.is_some() || one.verdict != other.verdict;
         let kind = FailureKind::Difference;
@@ -327,12 +339,15 @@ where
     }
 
     fn explain(&self, Finding { seed, mut verdict, differs }: Finding) -> Failure {
-        let run = match differs {
+        let mut run = match differs {
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
+        // A run continues after it has diverged, but nothing later can be the cause.
+        let end = if verdict.kind == FailureKind::Difference { verdict.at } else { Duration::MAX };
+        run.recording.truncate(end);
         let builder = ReportBuilder::new(&run.recording);
-        let faults = run.simulation.0.faults.injected();
+        let faults = run.simulation.0.faults.injected_until(end);
         let selection = (self.sweep.lines, &self.sweep.filter);
         let build_report = || builder.failure(seed, verdict, faults, selection);
         // Decoding runs application code, so capture its panics instead of printing them.
@@ -342,11 +357,11 @@ where
 
     /// Shrinks the faults to a minimal set that still fails, and records a run with only those.
     fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
-        let recorded = |only| self.run_once(seed, Mode { only, records: true, compares: false });
+        let recorded = |only| self.replay(seed, Mode { only, records: true, compares: false });
         let with_all_faults = recorded(None);
         let fails = |kept: &[usize]| {
             let mode = Mode { only: Some(kept.to_vec()), ..Mode::default() };
-            self.run_once(seed, mode).verdict.is_some_and(|other| other.kind == verdict.kind)
+            self.replay(seed, mode).verdict.is_some_and(|other| other.kind == verdict.kind)
         };
         let all = (0..with_all_faults.simulation.0.faults.planned()).collect();
         let shrunk = recorded(Some(minimize(all, fails)));
@@ -359,7 +374,7 @@ where
     /// Replays a nondeterministic seed, and adds the first diverging frame to the verdict. Returns
     /// a replay that reproduces the verdict's failure, if any does.
     fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
-        let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
+        let recorded = || self.replay(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
         let repeats =
             |run: &Run| run.verdict.as_ref().is_some_and(|other| other.kind == verdict.kind);
@@ -397,11 +412,25 @@ where
         best
     }
 
-    fn run_once(&self, seed: u64, mode: Mode) -> Run {
+    /// Runs the failed seed again.
+    fn replay(&self, seed: u64, mode: Mode) -> Run {
+        let number = self.replays.fetch_add(1, Relaxed) + 2 + u64::from(self.sweep.compares);
+        let purpose = if mode.records { "report" } else { "shrink" };
+        self.run_once(seed, (number, purpose), mode)
+    }
+
+    /// `run` and `purpose` tell the runs of one seed apart in the log.
+    fn run_once(&self, seed: u64, (run, purpose): (u64, &str), mode: Mode) -> Run {
         // The runtime has no I/O driver, because real sockets would make runs nondeterministic.
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
 
+        // All tasks of the run are polled on this thread, so they are inside this span.
+        let _span = error_span!(target: SPANS, "simulation", seed, run, %purpose).entered();
+        self.watchdog.watch(seed, runtime.handle().clone(), || self.run_on(runtime, seed, mode))
+    }
+
+    fn run_on(&self, runtime: Runtime, seed: u64, mode: Mode) -> Run {
         let (failure_tx, failed) = mpsc::unbounded_channel();
         let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
         // Stop the run at the panic, so that the report's last events are those that led to it.

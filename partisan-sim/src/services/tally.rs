@@ -2,22 +2,26 @@
 
 use partisan_proto::types::ordered::OrderedMap;
 
+/// The number of injected faults of each requested class, by its name.
+pub(super) type ClassCounts = OrderedMap<String, u64>;
+
 /// Fault counts, summed over runs.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     runs: u64,
     /// The number of runs that requested faults but got none.
     fault_free_runs: u64,
-    /// The number of injected faults, by class name.
-    classes: OrderedMap<String, u64>,
+    classes: ClassCounts,
 }
 
 impl Tally {
-    /// Adds a run that requested faults, given the class of each injected fault.
-    pub(super) fn add(&mut self, classes: Vec<String>) {
+    /// Adds a run that requested faults.
+    pub(super) fn add(&mut self, counts: ClassCounts) {
         self.runs += 1;
-        self.fault_free_runs += u64::from(classes.is_empty());
-        classes.into_iter().for_each(|class| *self.classes.entry(class).or_default() += 1);
+        self.fault_free_runs += u64::from(counts.values().all(|count| *count == 0));
+        for (class, count) in counts {
+            *self.classes.entry(class).or_default() += count;
+        }
     }
 
     /// Returns a one-line summary, or `None` if no run requested faults.
@@ -44,9 +48,11 @@ mod tests {
         let mut tally = Tally::default();
         assert_eq!(tally.summary(), None);
 
-        tally.add(["Cut", "Crash", "Cut"].map(String::from).into());
-        tally.add(Vec::new());
-        let expected = "2 seed(s) passed, 1 without a fault; 3 fault(s): 1 Crash, 2 Cut";
+        for (cuts, crashes) in [(2, 1), (0, 0)] {
+            let counts = [("Cut", cuts), ("Crash", crashes), ("Slow", 0)];
+            tally.add(counts.into_iter().map(|(class, count)| (class.into(), count)).collect());
+        }
+        let expected = "2 seed(s) passed, 1 without a fault; 3 fault(s): 1 Crash, 2 Cut, 0 Slow";
         assert_eq!(tally.summary().as_deref(), Some(expected));
     }
 }

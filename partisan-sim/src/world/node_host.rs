@@ -67,8 +67,8 @@ pub(crate) struct Environment {
     pub(crate) knew_members: bool,
     /// Whether a join was lost because the node was down at the time, or crashed during it.
     pub(crate) lost_join: bool,
-    /// The newest known incarnation of the node.
-    pub(crate) incarnation: Incarnation,
+    /// The greatest incarnation in which the node has ever started.
+    pub(crate) max_birth: Incarnation,
     /// The snapshot that the node persisted last.
     pub(crate) disk: Option<Bytes>,
     /// The events that arrived while the node was paused.
@@ -84,6 +84,8 @@ pub(crate) struct Environment {
     pub(crate) observed: Option<Box<Observed>>,
     /// The incarnation that the node had when it last started.
     pub(crate) birth: Incarnation,
+    /// Whether that incarnation came from a snapshot, and not from the clock.
+    pub(crate) has_stored_birth: bool,
     /// The processes of the node, if it has had any since its start.
     pub(crate) processes: Option<Box<Processes>>,
     /// The interposers that see the node's messages.
@@ -139,7 +141,7 @@ impl NodeHost {
             starts: 0,
             knew_members: false,
             lost_join: false,
-            incarnation: Incarnation::NONE,
+            max_birth: Incarnation::NONE,
             disk: None,
             backlog: VecDeque::new(),
             store: Store::default(),
@@ -148,6 +150,7 @@ impl NodeHost {
             last_event_id: 0,
             observed: None,
             birth: Incarnation::NONE,
+            has_stored_birth: false,
             processes: None,
             interposers: None,
             contacts: Vec::new(),

@@ -61,8 +61,9 @@ impl World {
         match started {
             Ok(mut node) => {
                 tls::encrypt(&mut node);
-                host.env.incarnation = node.instance().incarnation;
                 host.env.birth = node.instance().incarnation;
+                host.env.max_birth = host.env.max_birth.max(host.env.birth);
+                host.env.has_stored_birth = stored.is_some();
                 host.node = Some(Box::new(node));
             }
             Err(error) => panic!("node {number} cannot start: {error}"),

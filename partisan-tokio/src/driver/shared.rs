@@ -251,7 +251,7 @@ impl Driver {
             has_stopped: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             calls: CallTables::new(config.calls.clone(), core.instance()),
-            spans: Spans::new(core.spec().name().to_string()),
+            spans: Spans::new(core.spec().name().to_string(), machine.root_span()),
             handled: CallMetrics::new(),
             intake: Intake::new(),
             bursts: Bursts::new(),

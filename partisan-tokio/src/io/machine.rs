@@ -113,6 +113,11 @@ impl Machine {
         since_unix_epoch(SystemTime::now())
     }
 
+    /// The parent of spans that would have none. In a simulation it names the run and the machine.
+    pub(crate) fn root_span(&self) -> tracing::Span {
+        if self.0.is_some() { tracing::Span::current() } else { tracing::Span::none() }
+    }
+
     /// The wall clock, for actors.
     pub(crate) fn time_of_day(&self) -> TimeOfDay {
         static REAL: LazyLock<TimeOfDay> =

@@ -65,12 +65,19 @@ impl FaultClass {
     pub fn every() -> Vec<Self> {
         <Self as clap::ValueEnum>::value_variants().to_vec()
     }
+
+    /// The number of nodes that a fault of this class needs. Only a crash or a pause means anything
+    /// without a peer.
+    const fn min_nodes(self) -> usize {
+        if matches!(self, Self::Crash | Self::Pause) { 1 } else { 2 }
+    }
 }
 
 /// Generates the fault schedule for a run with `nodes` nodes that lasts for `span`.
 ///
 /// Each class is enabled with probability 1/2 (swarm testing). An enabled class gets a random
-/// number of faults, each with a random time, nodes and duration.
+/// number of faults, each with a random time, nodes and duration. A single node only crashes and
+/// pauses.
 #[must_use]
 pub fn draw_faults(
     seed: u64,
@@ -83,7 +90,7 @@ pub fn draw_faults(
     for class in classes.iter().filter(|class| **class != FaultClass::Spec) {
         // Each class has its own stream, so that leaving one out does not change the others.
         let mut stream = Stream::new(seed, Label::Faults, *class as u64);
-        if nodes < 2 || stream.one_in(2) {
+        if nodes < class.min_nodes() || stream.one_in(2) {
             continue;
         }
         let count = 1 + stream.below(2 + (span.as_secs() / 10) as usize);
@@ -98,7 +105,7 @@ pub fn draw_faults(
 
 fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
     let node = stream.below(nodes);
-    // A random node other than `node`.
+    // A random node other than `node`, if there is one.
     let other = (node + 1 + stream.below(nodes - 1)) % nodes;
     let span = stream.span(Duration::from_millis(10), Duration::from_secs(20));
 

@@ -1,7 +1,7 @@
 //! Recovery of SCAMP's partial views: the overlay is connected again, and the views follow changes
 //! of the membership.
 
-use partisan_proto::Duration;
+use partisan_proto::{Duration, Node};
 
 use super::{
     IDLE_PERIOD, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, has_half_open_connection, remove_dead_nodes,
@@ -28,12 +28,16 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
 
     let departed = remove_some(world, stream);
     rejoin(world, &departed);
+    let outdated = outdated_nodes(world);
     broadcasts(world);
 
     // An idle cluster must stay converged, and send only background traffic.
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
+    if outdated_nodes(world) != outdated {
+        rejoin(world, &departed);
+    }
     report_violations(world, &departed);
 
     let heartbeats = scamp::mean_view(world) * world.live().count() as f64;
@@ -48,6 +52,18 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
             format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
+}
+
+/// The nodes that started from stored state with a smaller incarnation than an earlier run had.
+/// Such a node obeys a removal of that run, and needs an operator to join it again. Under SCAMP only
+/// a few nodes know of a removal, so it may meet one at any time.
+fn outdated_nodes(world: &World) -> Vec<usize> {
+    let is_outdated = |node: &usize| {
+        let host = &world.hosts()[*node];
+        let is_behind = |node: &Node| node.instance().incarnation < host.env.max_birth;
+        host.env.has_stored_birth && host.node().is_some_and(is_behind)
+    };
+    world.live().filter(is_outdated).collect()
 }
 
 /// Acts as an operator: repeatedly joins the overlay's components to each other, and removes the

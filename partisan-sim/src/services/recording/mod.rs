@@ -170,6 +170,11 @@ impl Recording {
         self.add(at, EventKind::Happened { node, category, text });
     }
 
+    /// Removes the events after this time.
+    pub(super) fn truncate(&mut self, end: Duration) {
+        self.events.truncate(self.events.partition_point(|event| event.at <= end));
+    }
+
     /// Returns the first frame of each run at which the two diverge, or `None` for a run that has
     /// no more frames.
     pub(super) fn first_difference<'a>(&'a self, other: &'a Self) -> [Option<&'a SentFrame>; 2] {

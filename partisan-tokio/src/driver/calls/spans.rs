@@ -46,6 +46,8 @@ type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
 /// Connects the calls of a node with the spans of the application.
 pub(crate) struct Spans {
     node: String,
+    /// The parent of the debug spans of handlers.
+    root: Span,
     propagator: OnceLock<(Box<ContextOf>, Box<SetParent>)>,
     /// The trace contexts of actors' calls that are still queued for the event loop.
     saved_traces: OnceLock<Mutex<OrderedMap<RequestId, TraceParent>>>,
@@ -75,8 +77,8 @@ pub(crate) struct ActorObserver {
 }
 
 impl Spans {
-    pub(crate) const fn new(node: String) -> Self {
-        Self { node, propagator: OnceLock::new(), saved_traces: OnceLock::new() }
+    pub(crate) const fn new(node: String, root: Span) -> Self {
+        Self { node, root, propagator: OnceLock::new(), saved_traces: OnceLock::new() }
     }
 
     pub(crate) fn propagate(&self, context_of: Box<ContextOf>, set_parent: Box<SetParent>) {
@@ -99,7 +101,7 @@ impl Spans {
     pub(crate) fn current(&self) -> Option<TraceParent> {
         let (context_of, _) = self.propagator.get()?;
         let span = Span::current();
-        if is_of_node(span.metadata()?) { None } else { context_of(&span) }
+        if is_label(span.metadata()?) { None } else { context_of(&span) }
     }
 
     /// Creates the client span for a call, if calls are traced. `names` returns the server's kind
@@ -126,7 +128,7 @@ impl Spans {
             };
         }
         // Start a new trace instead of nesting the call under the node's long-lived span.
-        match Span::current().metadata().is_some_and(is_of_node) {
+        match Span::current().metadata().is_some_and(is_label) {
             true => client_span!(parent: None,),
             false => client_span!(),
         }
@@ -142,7 +144,7 @@ impl Spans {
         let node = self.node.as_str();
         let Some((_, set_parent)) = self.propagator.get() else {
             // Without a propagator, `names` runs only if debug spans are enabled.
-            return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1, method = Empty);
+            return debug_span!(target: TARGET, parent: &self.root, "call", node, kind = names().0, key = names().1, method = Empty);
         };
 
         let (kind, key) = names();
@@ -354,9 +356,11 @@ impl Drop for ActorObserver {
     }
 }
 
-/// Whether this is a node's span, in which processes started before `Node::trace_calls` run.
-fn is_of_node(span: &Metadata<'_>) -> bool {
-    span.name() == "partisan" && span.target().starts_with("partisan_tokio")
+/// Whether this span only labels the log: that of a node, in which processes started before
+/// `Node::trace_calls` run, or one of the service simulator.
+fn is_label(span: &Metadata<'_>) -> bool {
+    (span.name() == "partisan" && span.target().starts_with("partisan_tokio"))
+        || span.target() == "partisan::simulation"
 }
 
 /// Marks a span as failed with this error.

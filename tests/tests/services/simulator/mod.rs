@@ -7,4 +7,5 @@ mod faults;
 mod load_spikes;
 mod reports;
 mod service_faults;
+mod surviving_tasks;
 mod sweeps;

@@ -1,10 +1,11 @@
 //! Sweeps of async tests.
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use partisan_sim::services::{FailureKind, Simulation, Sweep};
+use partisan_sim::services::{FailureKind, ServiceFault, Simulation, Sweep};
 use partisan_tokio::{CallOptions, Node, RequestError, SendOptions, SpawnOptions, WhenFull};
 
 use crate::support::{MINUTE, Outcome, cluster, pass};
@@ -185,4 +186,25 @@ fn a_run_with_a_large_backlog_is_deterministic() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn the_report_of_a_difference_ends_at_that_difference() {
+    let runs = AtomicU8::new(0);
+    let differs = async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 2).await?;
+        simulation.note("before");
+        let run = runs.fetch_add(1, Ordering::Relaxed);
+        cluster.node(0).send(cluster.node(1).id(), &run, &SendOptions::default()).await?;
+        pass(MINUTE).await;
+        simulation.note("after");
+        simulation.trouble_with(MINUTE, &[], &[ServiceFault::Absence]).await;
+        Outcome::Ok(())
+    };
+
+    let found = Sweep::new(0..1).first_failure(differs).unwrap();
+    assert_eq!(found.kind, FailureKind::Difference);
+    let report = found.to_string();
+    assert!(report.contains("note: before") && !report.contains("note: after"), "{report}");
+    assert!(found.faults.is_empty() && found.at < MINUTE, "{report}");
 }

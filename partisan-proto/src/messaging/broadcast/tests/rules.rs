@@ -273,6 +273,12 @@ fn a_lazy_link_that_delivers_a_duplicate_is_pruned_again() {
     let node = net.id(2);
     net.peers[1].engine_mut().trees.make_eager(node);
     assert_eq!([send(&mut net), send(&mut net)], [3, 2]);
+
+    // Earlier duplicates do not delay the next correction.
+    for _ in 0..8 {
+        net.peers[1].engine_mut().trees.make_eager(node);
+        assert_eq!([send(&mut net), send(&mut net)], [3, 2]);
+    }
     net.assert_spanning(0);
 }
 

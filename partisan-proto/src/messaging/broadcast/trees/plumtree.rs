@@ -49,6 +49,12 @@ impl Trees {
     ) {
         let (id, _) = self.resolve(message.own, message.id.origin);
         let Some(tree) = self.tree_mut(id) else { return };
+        // After a pause, no earlier PRUNE is in flight, so the next duplicate gets one at once. If
+        // there are heartbeats, they reset the counts.
+        let config = &cx.config.broadcast;
+        if !config.heartbeats && cx.now.since(tree.used) >= config.graft_timeout {
+            tree.forget_duplicates();
+        }
         tree.used = cx.now;
         if tree.is_orphan(cx.me.instance) {
             tree.attach(from);

@@ -73,6 +73,18 @@ fn a_graft_makes_a_link_eager_until_it_delivers_a_duplicate() {
 }
 
 #[test]
+fn a_link_that_never_stops_sending_duplicates_keeps_getting_prunes() {
+    let (mut solo, mut trees, [parent, other, _], _) = settled();
+    let mut prunes_for = |duplicates| {
+        for _ in 0..duplicates {
+            trees.on_duplicate(&mut solo.cx(), other, &gossip(1), Some(Some(parent)));
+        }
+        solo.take_plumtree().len()
+    };
+    assert_eq!([prunes_for(255), prunes_for(256)], [8, 2]);
+}
+
+#[test]
 fn a_prune_of_the_last_eager_link_is_answered_with_a_graft() {
     let (mut solo, mut trees, [parent, ..], id) = settled();
     trees.on_prune(&mut solo.cx(), parent, id);

@@ -165,9 +165,14 @@ impl Tree {
     /// Counts a duplicate that arrived on a link. Returns the count since the last heartbeat.
     pub(super) fn count_duplicate(&mut self, node: NodeId) -> u8 {
         self.branch_mut(node).map_or(0, |branch| {
-            branch.duplicates = branch.duplicates.saturating_add(1);
+            // A full count starts again at its highest power of two, so that PRUNEs keep coming.
+            branch.duplicates = branch.duplicates.checked_add(1).unwrap_or(128);
             branch.duplicates
         })
+    }
+
+    pub(super) fn forget_duplicates(&mut self) {
+        self.branches.iter_mut().for_each(|branch| branch.duplicates = 0);
     }
 
     /// Makes a link lazy because the other end treats it as lazy. If it is the last eager link, it

@@ -30,6 +30,7 @@ mod fan_out;
 mod messaging;
 mod plan;
 mod run;
+mod situation;
 mod streams;
 mod tally;
 
@@ -106,7 +107,21 @@ fn sweep_plans(
     let workload = async |simulation: Simulation, ledger: Ledger| {
         let plan = draw(simulation.seed());
         ledger.note(format!("{plan:?}"));
-        let outcome = async { play(Run::start(&simulation, plan, ledger.clone()).await?).await };
+        let outcome = async {
+            let run = Run::start(&simulation, plan, ledger.clone()).await?;
+            let r = play(run.clone()).await;
+            let c = Vec::from_iter(run.nodes.iter().map(|n| {
+                let c = n.counters().protocol.broadcast;
+                (c.payloads, c.duplicates, c.skipped, c.missed)
+            }));
+            eprintln!(
+                "DEBUG {} {:?}\n   {:?} {c:?}",
+                simulation.seed(),
+                run.plan,
+                run.observer().situation
+            );
+            r
+        };
         let outcome = outcome.await.map_err(|error| error.to_string());
         ledger.check_ok("the cluster forms, and its receivers start", outcome);
         Ok(())

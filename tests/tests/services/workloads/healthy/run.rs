@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::plan::{Overlay, Plan, Way};
+use super::situation::Observer;
 use super::tally::{Flow, Message, Shutdown, Tally};
 use crate::ledger::Ledger;
 use crate::support::{MILLISECOND, Outcome, SECOND, name, pass};
@@ -40,6 +41,7 @@ pub(super) struct Run {
     /// The neighbors of each node, as of the first send.
     neighbors: Mutex<Vec<Vec<usize>>>,
     tally: Mutex<Tally>,
+    observer: Arc<Mutex<Observer>>,
 }
 
 /// The messages of one sender, at the rate of the plan.
@@ -48,6 +50,7 @@ pub(super) struct Source {
     count: usize,
     rate: Option<usize>,
     began: Instant,
+    observer: Arc<Mutex<Observer>>,
 }
 
 /// The pace of one receiver.
@@ -84,7 +87,8 @@ impl Run {
         pass(10 * SECOND).await;
         let neighbors = Mutex::new(neighbors_of(&nodes));
         let tally = Mutex::new(Tally::new(plan.nodes));
-        let mut run = Self { plan, ledger, nodes, neighbors, tally };
+        let observer = Arc::new(Mutex::new(Observer::new(plan.nodes)));
+        let mut run = Self { plan, ledger, nodes, neighbors, tally, observer };
         // With three neighbors, a join can cut off a few nodes, which then need several searches.
         while !(0..run.plan.nodes).all(|number| run.has_path(0, number, |_| true)) {
             if run.plan.overlay != Overlay::HyParView || simulation.elapsed() > 150 * SECOND {
@@ -127,6 +131,7 @@ impl Run {
         loop {
             pass(SECOND).await;
             while senders.try_join_next().map(Result::unwrap).is_some() {}
+            self.observer().on_second(&self.nodes);
             let tally = self.tally();
             if tally.progress != last_progress.0 {
                 last_progress = (tally.progress, Instant::now());
@@ -143,7 +148,13 @@ impl Run {
 
     pub(super) fn source(&self, sender: usize) -> Source {
         let next = Message { sender, number: 0 };
-        Source { next, count: self.plan.count, rate: self.plan.rate, began: Instant::now() }
+        Source {
+            next,
+            count: self.plan.count,
+            rate: self.plan.rate,
+            began: Instant::now(),
+            observer: self.observer.clone(),
+        }
     }
 
     pub(super) fn sink(self: &Arc<Self>, receiver: usize) -> Sink {
@@ -152,6 +163,10 @@ impl Run {
 
     pub(super) fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().unwrap()
+    }
+
+    pub(super) fn observer(&self) -> MutexGuard<'_, Observer> {
+        self.observer.lock().unwrap()
     }
 
     /// The nodes that run until the end.
@@ -169,7 +184,9 @@ impl Run {
         assert_eq!(payload.len(), self.plan.size);
         let message = Message::of(payload);
         let mut tally = self.tally();
-        tally.flows[receiver][message.sender].arrived.push(message.number);
+        let arrived = &mut tally.flows[receiver][message.sender].arrived;
+        self.observer().on_arrived(message, arrived.is_empty());
+        arrived.push(message.number);
         tally.progress += 1;
     }
 
@@ -315,6 +332,7 @@ impl Source {
                 sleep_until(due).await;
             }
         }
+        self.observer.lock().unwrap().on_send(message);
         Some(message)
     }
 }

@@ -107,7 +107,11 @@ fn subscribe(run: &Arc<Run>, number: usize, overflow: Overflow) -> Outcome {
     tokio::spawn(async move {
         while let Some(broadcast) = broadcasts.recv().await {
             match broadcast {
-                Broadcast::Message(message) => sink.take(message.payload()).await,
+                Broadcast::Message(message) => {
+                    run.observer().situation.forwarded +=
+                        u64::from(message.hops() > 1 && run.plan.stays(number));
+                    sink.take(message.payload()).await;
+                }
                 Broadcast::Missed(count) => run.on_missed(number, count),
             }
         }

@@ -1,5 +1,8 @@
 //! Fault injection: faults are chosen at random from the seed, last for a while, and then heal.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::service_faults::{Planned, plan_service_faults};
+use super::tally::ClassCounts;
 use super::{ServiceFault, Simulation};
 use crate::draw::mix;
 use crate::network::Death;
@@ -35,9 +39,12 @@ pub(super) struct Faults {
 #[derive(Debug, Default)]
 struct Record {
     planned: usize,
-    injected: Vec<String>,
-    /// The class of each injected fault. `None` until the test requests faults.
-    classes: Option<Vec<String>>,
+    /// How many rounds of faults had an empty plan.
+    empty_rounds: u64,
+    /// The time and the description of each injected fault.
+    injected: Vec<(Duration, String)>,
+    /// `None` until the test requests faults.
+    counts: Option<ClassCounts>,
 }
 
 /// Heals a fault.
@@ -67,18 +74,24 @@ impl Faults {
         span: Duration,
         (classes, service_faults): (&[FaultClass], &[ServiceFault]),
     ) -> OrderedMap<(Duration, usize), Step> {
+        let mut record = self.record();
+        let counts = record.counts.get_or_insert_default();
+        let requested = classes.iter().map(|class| format!("{class:?}"));
+        for class in requested.chain(service_faults.iter().map(|class| format!("{class:?}"))) {
+            counts.entry(class).or_default();
+        }
+
         let known = |class: &FaultClass| Simulation::FAULTS.contains(class);
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
-        let mut record = self.record();
         let first = record.planned;
-        // Remember that the test has requested faults, even if none is injected.
-        record.classes.get_or_insert_default();
+        // Each round needs its own seed, or an empty one would repeat forever.
+        let round = first as u64 ^ (record.empty_rounds << 48);
 
         let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_FAULT_SET) } else { 1 };
         let mut service_faults = service_faults.to_vec();
         let mut plan = Vec::new();
         for draw in 0..draws as u64 {
-            let seed = mix(seed ^ first as u64 ^ (draw << 40));
+            let seed = mix(seed ^ round ^ (draw << 40));
             for (at, fault) in draw_faults(seed, nodes, span, &classes) {
                 plan.push((at.since(SimulatedInstant::ZERO), Step::Inject(fault)));
             }
@@ -92,6 +105,7 @@ impl Faults {
         }
 
         record.planned += plan.len();
+        record.empty_rounds += u64::from(plan.is_empty());
         let is_enabled = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
         let numbered = (first..).zip(plan).filter(|(number, _)| is_enabled(*number));
         numbered.map(|(number, (at, step))| ((at, number), step)).collect()
@@ -102,14 +116,16 @@ impl Faults {
         self.record().planned
     }
 
-    /// The class of each injected fault, or `None` if the test has requested no faults.
-    pub(super) fn classes(&self) -> Option<Vec<String>> {
-        self.record().classes.clone()
+    /// The injected faults of each requested class, or `None` if the test has requested no faults.
+    pub(super) fn counts(&self) -> Option<ClassCounts> {
+        self.record().counts.clone()
     }
 
-    /// A description of each injected fault.
-    pub(super) fn injected(&self) -> Vec<String> {
-        self.record().injected.clone()
+    /// A description of each fault that was injected up to this time.
+    pub(super) fn injected_until(&self, end: Duration) -> Vec<String> {
+        let record = self.record();
+        let injected = record.injected.iter().take_while(|(at, _)| *at <= end);
+        injected.map(|(at, text)| format!("{at:?}: {text}")).collect()
     }
 }
 
@@ -129,7 +145,8 @@ impl Simulation {
     ///
     /// The network is partitioned, connections break, messages stall in one direction, links are
     /// throttled, and the machines created by [`Simulation::start`] crash and restart. Classes that
-    /// are not in [`Simulation::FAULTS`] are ignored.
+    /// are not in [`Simulation::FAULTS`] are ignored. Each call enables each class with a chance of
+    /// one half, so some seeds get no fault. A sweep that passes prints how often each occurred.
     ///
     /// ```
     /// use std::time::Duration;
@@ -198,8 +215,8 @@ impl Simulation {
     /// Records for the report that a fault is being injected now.
     pub(super) fn note_fault(&self, class: impl Debug, text: &str) {
         let mut record = self.0.faults.record();
-        record.injected.push(format!("{:?}: {text}", self.elapsed()));
-        record.classes.get_or_insert_default().push(format!("{class:?}"));
+        record.injected.push((self.elapsed(), text.into()));
+        *record.counts.get_or_insert_default().entry(format!("{class:?}")).or_default() += 1;
     }
 
     /// Injects a fault. Returns its description, its duration, and the function that heals it.
