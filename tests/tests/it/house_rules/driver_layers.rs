@@ -1,8 +1,6 @@
 //! Each layer of `partisan-tokio` uses only lower layers, and only `io` knows about simulation.
 
-use std::fs;
-
-use super::source::{Source, root};
+use super::source::Source;
 use super::{Complaints, ban, check, holds};
 
 const DRIVER: &str = "partisan-tokio/src/";
@@ -72,12 +70,9 @@ fn driver_layers_import_only_lower_layers() {
     let lib = lib + &code.lines().filter(is_own).collect::<String>().replace("use ", "use api::");
     check(|source| upward_imports(source, &lib));
 
-    for entry in fs::read_dir(root().join(DRIVER)).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        let is_exempt = [&EXPORTS[..], &["bin", "guide", "old_paths.rs", "prelude.rs"]]
-            .concat()
-            .contains(&name.as_str());
-        assert!(is_exempt || layer_of(&name).is_some(), "give `{name}` a floor");
+    for module in Source::at(&format!("{DRIVER}lib.rs")).modules() {
+        let is_exempt = ["guide", "old_paths", "prelude", "subjects"].contains(&module);
+        assert!(is_exempt || layer_of(module).is_some(), "give `{module}` a layer");
     }
 }
 

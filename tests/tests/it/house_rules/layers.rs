@@ -38,12 +38,8 @@ fn layer_order(source: &Source) -> Complaints {
 fn simulator_layers_import_only_lower_layers() {
     check(layer_order);
 
-    for entry in fs::read_dir(root().join("partisan-sim/src")).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        let module = name.trim_end_matches(".rs");
-        let is_known = |names: &&[&str]| names.contains(&module);
-        let exempt: &[&str] = &["bin", "lib", "old_paths"];
-        assert!(is_known(&exempt) || LAYERS.iter().any(is_known), "give `{module}` a layer");
+    for module in Source::at("partisan-sim/src/lib.rs").modules().filter(|it| *it != "old_paths") {
+        assert!(LAYERS.iter().any(|layer| layer.contains(&module)), "give `{module}` a layer");
     }
 }
 

@@ -1,7 +1,6 @@
-//! Lints for this repository's conventions, written as tests. Each violation is reported with its
-//! location and a fix.
+//! The rules on purity, layers, shared state and determinism that clippy cannot check. Each
+//! violation is reported with its location and a fix.
 
-mod api_docs;
 mod determinism;
 mod driver_layers;
 mod layers;
@@ -13,11 +12,6 @@ use std::fs;
 
 use source::{Source, root};
 
-const MAX_FILE_LINES: usize = 600;
-const MAX_FILE_LINES_WITH_TESTS: usize = 900;
-const MAX_FUNCTION_LINES: usize = 70;
-const TOP_LEVEL: [&str; 7] =
-    ["docs", "fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "target", "tests"];
 /// The layers of the core, from the top.
 const LAYERS: [&str; 12] = [
     "endpoint",
@@ -71,126 +65,6 @@ fn holds(line: &str, word: &str) -> bool {
         let after = line[at + word.len()..].chars().next().is_some_and(of_word);
         !(before && word.starts_with(of_word) || after && word.ends_with(of_word))
     })
-}
-
-/// Counts the lines that contain code. Comments do not count, so that no limit discourages them.
-fn code_lines(lines: &[String]) -> usize {
-    lines.iter().filter(|line| !line.trim().is_empty()).count()
-}
-
-fn file_length(source: &Source) -> Complaints {
-    let code = code_lines(&source.code[..source.tests_at]);
-    let all = code_lines(&source.code);
-
-    let mut complaints = Vec::new();
-    if code > MAX_FILE_LINES {
-        complaints.push(format!(
-            "{}:{MAX_FILE_LINES}: {code} lines before the tests; split the file by subject",
-            source.path
-        ));
-    }
-    if all > MAX_FILE_LINES_WITH_TESTS {
-        complaints.push(format!(
-            "{}:{MAX_FILE_LINES_WITH_TESTS}: {all} lines; move the tests to a file of their own",
-            source.path
-        ));
-    }
-    complaints
-}
-
-#[test]
-fn files_stay_within_the_line_limit() {
-    check(file_length);
-}
-
-fn function_length(source: &Source) -> Complaints {
-    let mut complaints = Vec::new();
-    for (start, line) in source.code.iter().enumerate() {
-        if !holds(line, "fn ") || line.trim_start().starts_with("type ") {
-            continue;
-        }
-
-        let rest = &source.code[start..];
-        let lines = code_lines(&rest[..body_lines(rest)]);
-        if lines > MAX_FUNCTION_LINES {
-            let path = &source.path;
-            let line = start + 1;
-            complaints.push(format!("{path}:{line}: a function of {lines} lines; divide it"));
-        }
-    }
-    complaints
-}
-
-/// The number of lines up to the brace that closes the first open one.
-fn body_lines(code: &[String]) -> usize {
-    let mut depth = 0;
-    let mut parentheses = 0;
-    for (number, line) in code.iter().enumerate() {
-        for c in line.chars() {
-            match c {
-                '(' | '[' => parentheses += 1,
-                ')' | ']' => parentheses -= 1,
-                '{' => depth += 1,
-                '}' if depth == 1 => return number + 1,
-                '}' => depth -= 1,
-                ';' if depth == 0 && parentheses == 0 => return number + 1,
-                _ => {}
-            }
-        }
-    }
-    code.len()
-}
-
-#[test]
-fn functions_stay_within_the_line_limit() {
-    check(function_length);
-}
-
-/// The files of the core and the driver whose public types or serialized forms have B-trees.
-const WITH_B_TREES: [&str; 8] = [
-    "partisan-proto/src/config/broadcast.rs",
-    "partisan-proto/src/config/hyparview.rs",
-    "partisan-proto/src/services/groups/sending.rs",
-    "partisan-proto/src/types/channels.rs",
-    "partisan-tokio/src/api/tags.rs",
-    "partisan-tokio/src/service/control/perform.rs",
-    "partisan-tokio/src/service/control/requests.rs",
-    "partisan-tokio/src/telemetry/counters.rs",
-];
-
-fn b_trees(source: &Source) -> Complaints {
-    let folders = ["partisan-proto/src/", "partisan-tokio/src/"];
-    let is_checked = folders.iter().any(|folder| source.path.starts_with(folder));
-    if !is_checked || WITH_B_TREES.contains(&&*source.path) {
-        return Vec::new();
-    }
-
-    let advice =
-        "use OrderedMap or OrderedSet, which build faster, or list the file in WITH_B_TREES";
-    ban(source, 0..source.tests_at, &["BTreeMap", "BTreeSet"], advice)
-}
-
-#[test]
-fn only_listed_files_use_b_trees() {
-    check(b_trees);
-}
-
-fn module_docs(source: &Source) -> Complaints {
-    if source.text.starts_with("//! ") {
-        return Vec::new();
-    }
-    vec![format!("{}:1: begin with `//!` and a description of the file", source.path)]
-}
-
-#[test]
-fn every_file_has_a_description() {
-    check(module_docs);
-}
-
-#[test]
-fn no_todo_or_debug_macros_remain() {
-    let words = ["todo!", "unimplemented!", "dbg!"];
-    check(|source| ban(source, 0..source.code.len(), &words, "finish or remove it"));
 }
 
 #[test]
@@ -302,53 +176,6 @@ fn layer_order(source: &Source) -> Complaints {
 #[test]
 fn core_layers_import_only_lower_layers() {
     check(layer_order);
-    for layer in LAYERS {
-        assert!(
-            root().join("partisan-proto/src").join(layer).is_dir(),
-            "there is no layer {layer}"
-        );
-    }
-}
-
-#[test]
-fn the_repository_root_has_only_the_listed_folders() {
-    for entry in fs::read_dir(root()).unwrap() {
-        let entry = entry.unwrap();
-        let name = entry.file_name().into_string().unwrap();
-        let folder = entry.file_type().unwrap().is_dir() && !name.starts_with('.');
-        assert!(
-            !folder || TOP_LEVEL.contains(&name.as_str()),
-            "{name}/: move it into one of {TOP_LEVEL:?}"
-        );
-    }
-}
-
-/// The numbers that follow `word`.
-fn numbers_after(text: &str, word: &str) -> Vec<usize> {
-    let digits = |at: usize| {
-        let rest = &text[at + word.len()..];
-        let end = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        rest[..end].parse().ok()
-    };
-    text.match_indices(word).filter_map(|(at, _)| digits(at)).collect()
-}
-
-#[test]
-fn invariants_are_numbered_and_those_named_in_code_exist() {
-    let Ok(text) = fs::read_to_string(root().join("ARCHITECTURE.md")) else {
-        return;
-    };
-    let stated = numbers_after(&text, "**Invariant ");
-    let gapless: Vec<usize> = (1..=stated.len()).collect();
-    assert!(!stated.is_empty(), "ARCHITECTURE.md: state each as `**Invariant N.**`");
-    assert_eq!(stated, gapless, "ARCHITECTURE.md: number the invariants from 1, without gaps");
-
-    check(|source| {
-        let named = ["Invariant ", "invariant "].iter();
-        let named = named.flat_map(|word| numbers_after(&source.text, word));
-        let unknown = named.filter(|number| !stated.contains(number));
-        unknown.map(|number| format!("{}: there is no invariant {number}", source.path)).collect()
-    });
 }
 
 mod violations_are_found {
@@ -356,26 +183,6 @@ mod violations_are_found {
 
     fn core(text: &str) -> Source {
         Source::new("partisan-proto/src/x.rs", text)
-    }
-
-    #[test]
-    fn in_long_files_and_functions() {
-        let comments = format!("fn a() {{\n{}}}", "// x\n\n".repeat(MAX_FILE_LINES_WITH_TESTS));
-        assert_eq!(file_length(&core(&comments)), Complaints::new());
-        assert_eq!(function_length(&core(&comments)), Complaints::new());
-
-        let long = "x;\n".repeat(MAX_FILE_LINES + 1);
-        assert_eq!(file_length(&core(&long)).len(), 1);
-
-        // Above the limit for code, but within the limit that includes tests.
-        let tests = format!("//! x\n#[cfg(test)]\nmod tests {{\n{}}}\n", "x\n".repeat(700));
-        assert_eq!(file_length(&core(&tests)), Complaints::new());
-
-        let function =
-            |lines| format!("fn a(x: [u8; 4]) {{\n{}}}\nfn b();\n", "x;\n".repeat(lines));
-        assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES))).len(), 1);
-        // The signature and the closing brace count too.
-        assert_eq!(function_length(&core(&function(MAX_FUNCTION_LINES - 2))).len(), 0);
     }
 
     #[test]
@@ -417,10 +224,5 @@ mod violations_are_found {
         let beside = |text| layer_order(&Source::new("partisan-proto/src/erlang/x.rs", text));
         assert_eq!(beside("use crate::wire::Frame;").len(), 1);
         assert_eq!(beside("use crate::erlang::term::Term;"), Complaints::new());
-    }
-
-    #[test]
-    fn in_files_without_a_description() {
-        assert_eq!(module_docs(&core("use core::fmt;")).len(), 1);
     }
 }

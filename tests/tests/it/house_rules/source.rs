@@ -13,8 +13,6 @@ pub(crate) fn root() -> PathBuf {
 pub(crate) struct Source {
     /// The path from the root, with `/` as the separator.
     pub(crate) path: String,
-    /// The original text.
-    pub(crate) text: String,
     /// The lines without comments and without the contents of literals.
     pub(crate) code: Vec<String>,
     /// The index of the line at which the inline tests begin, or the number of lines.
@@ -34,7 +32,7 @@ impl Source {
             code[*line].starts_with("mod tests {") && code[line - 1].trim() == "#[cfg(test)]"
         });
         let tests_at = if test_file { 0 } else { inline.unwrap_or(code.len()) };
-        Self { path: path.to_owned(), text: text.to_owned(), code, tests_at }
+        Self { path: path.to_owned(), code, tests_at }
     }
 
     /// All source files, except the programs of the releases, which never change. They are
@@ -42,6 +40,12 @@ impl Source {
     pub(crate) fn all() -> &'static [Self] {
         static ALL: LazyLock<Vec<Source>> = LazyLock::new(read_all);
         &ALL
+    }
+
+    /// The modules that this file declares.
+    pub(crate) fn modules(&self) -> impl Iterator<Item = &str> {
+        let declarations = self.code.iter().filter_map(|line| line.split_once("mod "));
+        declarations.filter_map(|(_, rest)| rest.strip_suffix(';'))
     }
 
     /// The source file with this path from the root.
@@ -53,7 +57,9 @@ impl Source {
 
 fn read_all() -> Vec<Source> {
     let mut paths = Vec::new();
-    collect(&root(), &mut paths);
+    for package in ["fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "tests"] {
+        collect(&root().join(package), &mut paths);
+    }
     let released = root().join("tests/released");
     paths.retain(|path| !path.starts_with(&released));
     paths.sort();
