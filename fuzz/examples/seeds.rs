@@ -6,15 +6,14 @@
 use std::sync::Arc;
 
 use partisan_fuzz::corpus;
-use partisan_proto::types::Bounded;
+use partisan_proto::types::{Bounded, ClusterName, Reference, Refusal};
 use partisan_proto::wire::{
     Confirm, ControlMessage, Destination, Digest, Frame, GoodbyeReason, Gossip, Hello, PartitionId,
     PartitionMessage, RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
     encode,
 };
 use partisan_proto::{
-    ChannelName, ChannelOptions, Channels, ClusterName, Incarnation, NodeId, NodeName, NodeSpec,
-    Reference, Refusal,
+    ChannelName, ChannelOptions, Channels, Incarnation, NodeId, NodeName, NodeSpec,
 };
 
 fn main() -> std::io::Result<()> {

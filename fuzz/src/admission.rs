@@ -3,11 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use arbitrary::{Arbitrary, Unstructured};
-use partisan_proto::processes::mailbox::{
+use partisan_proto::driver::mailbox::{
     Admission, Arrival, ENTRY_BYTES, FlowControl, Load, PATIENCE, Patience, Sender,
 };
+use partisan_proto::types::Epoch;
 use partisan_proto::wire::{Destination, ReceiverId};
-use partisan_proto::{Duration, Epoch, Event, Instant, NodeId};
+use partisan_proto::{Duration, Event, Instant, NodeId};
 
 /// The inbox is the first mailbox.
 const MAILBOXES: usize = 3;

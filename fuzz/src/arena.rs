@@ -4,11 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arbitrary::Arbitrary;
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError, Ticket};
 use partisan_proto::wire::Frame;
-use partisan_proto::{
-    Action, CloseReason, Command, Config, ConnectionId, Contact, Duration, Event, Instant,
-    OpenError, Ticket,
-};
+use partisan_proto::{Action, Command, Config, Contact, Duration, Event, Instant};
 
 use crate::settings::{Settings, hide_default};
 use crate::watch::{Watched, address, config, manager, tags};

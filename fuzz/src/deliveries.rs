@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arbitrary::Arbitrary;
-use partisan_proto::{
-    Action, Answer, ChannelId, Command, Config, Duration, Event, LabelId, LabelName, SendReliable,
-    Ticket,
-};
+use partisan_proto::types::{LabelId, LabelName, Ticket};
+use partisan_proto::{Action, Answer, ChannelId, Command, Config, Duration, Event, SendReliable};
 
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use arbitrary::{Arbitrary, Unstructured};
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_proto::membership::discovery::{Discovery, JoinId, MAX_JOINS, NodeState, Step};
+use partisan_proto::driver::discovery::{Discovery, JoinId, MAX_JOINS, NodeState, Step};
 use partisan_proto::{
     Address, Answer, Channels, Command, CommandError, Contact, Duration, Incarnation, Instant,
     Member, NodeSpec, Notification,

@@ -1,10 +1,9 @@
 //! One connection to a node, on which the fuzzer sends any bytes.
 
 use bytes::BytesMut;
+use partisan_proto::types::{CloseReason, ConnectionId, Ticket};
 use partisan_proto::wire::{Decoded, decode};
-use partisan_proto::{
-    Action, CloseReason, Command, ConnectionId, Contact, Duration, Event, Instant, Ticket,
-};
+use partisan_proto::{Action, Command, Contact, Duration, Event, Instant};
 
 use crate::watch::{Watched, address};
 

@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use arbitrary::{Arbitrary, Unstructured};
-use partisan_proto::built_in::{self, SpawnRequest};
+use partisan_proto::driver::built_in::{self, SpawnRequest};
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::driver::process_host::{HostEvent, HostOptions, ProcessHost};
 use partisan_proto::interface::{Server, SpawnOptions};
-use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
-use partisan_proto::processes::mailbox::Load;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::types::{Serial, read_whole, write_whole};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
     Config, Duration, Event, ExitReason, Incarnation, Instant, Node, NodeOptions, NodeSpec, Outbox,
-    ProcessId, ProcessName, Serial, Signal,
+    ProcessId, ProcessName, Signal,
 };
 
 const MAX_STEPS: usize = 200;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use partisan_proto::ChannelId;
-use partisan_proto::messaging::fast_path::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath};
+use partisan_proto::driver::fast_path::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath};
 use partisan_proto::wire::{ControlMessage, Destination, Frame};
 
 #[derive(Debug, Arbitrary)]

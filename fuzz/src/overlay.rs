@@ -4,10 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use arbitrary::Arbitrary;
 use partisan_proto::overlay::{Output, Overlay, OverlayOptions};
+use partisan_proto::types::MessageId;
 use partisan_proto::wire::{Frame, encode};
-use partisan_proto::{
-    Command, Duration, Incarnation, Instant, MessageId, NodeId, NodeName, Notification,
-};
+use partisan_proto::{Command, Duration, Incarnation, Instant, NodeId, NodeName, Notification};
 
 use crate::watch::{config, manager, tags};
 

@@ -5,13 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arbitrary::Arbitrary;
-use partisan_proto::interface::SpawnOptions;
-use partisan_proto::types::{MonitorId, RequestId};
+use partisan_proto::interface::{ProcessAct, SpawnOptions};
+use partisan_proto::types::{MonitorId, RequestId, Serial, Target, Ticket};
 use partisan_proto::wire::{ControlMessage, Frame, ProcessMessage};
-use partisan_proto::{
-    Action, Command, Config, Duration, Event, ExitReason, ProcessAct, ProcessId, Serial, Signal,
-    Target, Ticket,
-};
+use partisan_proto::{Action, Command, Config, Duration, Event, ExitReason, ProcessId, Signal};
 
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config};

@@ -1,7 +1,8 @@
 //! Remote references: a reference that parses from bytes or text must round-trip.
 
 use arbitrary::{Arbitrary, Unstructured};
-use partisan_proto::{NodeName, Reference};
+use partisan_proto::NodeName;
+use partisan_proto::types::Reference;
 
 /// Reads the input as a generated reference, as the bytes of a reference, and as its text.
 pub fn references(data: &[u8]) {

@@ -8,12 +8,15 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, Secret,
     StaticConfig, StrategyConfig, XBotConfig,
 };
+use partisan_proto::interface::{Snapshot, Timer};
+use partisan_proto::types::{
+    CloseReason, ClusterName, ConfigError, ConnectionId, Epoch, Instance, MessageId, Tag, Ticket,
+};
 use partisan_proto::wire::{Decoded, Frame, decode, encode};
 use partisan_proto::{
-    Action, Address, ChannelId, ChannelName, ChannelOptions, Channels, CloseReason, ClusterName,
-    Command, Config, ConfigError, ConnectionId, Duration, Epoch, Event, Incarnation, Instance,
-    Instant, MessageId, Node, NodeId, NodeName, NodeOptions, NodeSpec, Notification, Outbox,
-    Snapshot, Tag, Ticket, Timer,
+    Action, Address, ChannelId, ChannelName, ChannelOptions, Channels, Command, Config, Duration,
+    Event, Incarnation, Instant, Node, NodeId, NodeName, NodeOptions, NodeSpec, Notification,
+    Outbox,
 };
 
 /// A node within the limits of [`config`] never needs more timers than this.

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use partisan_proto::interface::Timers;
+use partisan_proto::interface::{Timer, Timers};
+use partisan_proto::types::{ConnectionId, Ticket};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{
-    Action, ChannelId, Command, Config, ConnectionId, Contact, Duration, Event, Incarnation,
-    Instant, Node, NodeName, NodeOptions, NodeSpec, Outbox, Send, Ticket, Timer,
+    Action, ChannelId, Command, Config, Contact, Duration, Event, Incarnation, Instant, Node,
+    NodeName, NodeOptions, NodeSpec, Outbox, Send,
 };
 
 /// Two nodes and the events in flight between them.

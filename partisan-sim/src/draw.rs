@@ -3,7 +3,8 @@
 //! The values do not come from one shared generator. Removing one fault or one node therefore
 //! changes no other value, which makes it possible to shrink failing runs.
 
-use partisan_proto::{Duration, Seed};
+use partisan_proto::Duration;
+use partisan_proto::types::Seed;
 
 /// What a random value is for. It is hashed in, to separate the random streams.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use partisan_tokio::process::{Input, Process, Reference, SpawnOptions};
-use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings};
+use partisan_tokio::{Contact, Node, NodeName, ProcessName, SendOptions, Settings};
 
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ async fn main() -> Result<(), Failure> {
     alice.spawn_with(SpawnOptions::default().name(name.clone()), counter).await?;
     let there = (alice.id(), name);
     for _ in 0..3 {
-        bob.cast(there.clone(), "one more").await;
+        bob.send_to(there.clone(), "one more", &SendOptions::default()).await?;
     }
     let count: u64 = bob.call(there, "how many?", PATIENCE).await?;
     println!("alice's counter has counted {count}");

@@ -14,14 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::connections::{ConnectionInfo, Counters};
+use partisan_proto::interface::{Delivery, Routes};
+use partisan_proto::messaging::broadcast::BroadcastTree;
 use partisan_proto::messaging::interposition::Interposer;
 use partisan_proto::processes::Actor;
+use partisan_proto::types::{HandlerId, HandlerName, LabelId, MessageId, Tag};
 use partisan_proto::wire::{Destination, PartitionId};
 use partisan_proto::{
-    Answer, Broadcast, BroadcastTree, ChannelId, ChannelName, ChannelOptions, Channels, Command,
-    CommandError, Config, ConnectionInfo, Contact, Counters, Delivery, Duration, HandlerId,
-    HandlerName, LabelId, Member, MessageId, NodeId, NodeSpec, Notification, ProcessId, Routes,
-    Send, SendReliable, Tag,
+    Answer, Broadcast, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError,
+    Config, Contact, Duration, Member, NodeId, NodeSpec, Notification, ProcessId, Send,
+    SendReliable,
 };
 
 pub use partisan_sim::Restart;

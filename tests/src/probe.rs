@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::Target;
 use partisan_proto::wire::Destination;
-use partisan_proto::{ChannelId, Command, ExitReason, ProcessId, Send, Signal, Target};
+use partisan_proto::{ChannelId, Command, ExitReason, ProcessId, Send, Signal};
 
 use crate::Cluster;
 

@@ -4,13 +4,15 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use partisan_proto::interface::SpawnOptions;
+use partisan_proto::connections::{ConnectionInfo, Counters};
+use partisan_proto::interface::{Delivery, Routes, SpawnOptions};
+use partisan_proto::messaging::broadcast::BroadcastTree;
 use partisan_proto::messaging::interposition::Interposer;
 use partisan_proto::processes::Actor;
+use partisan_proto::types::{Tag, Ticket};
 use partisan_proto::wire::PartitionId;
 use partisan_proto::{
-    BroadcastTree, Command, Config, ConnectionInfo, Counters, Delivery, Duration, Instant, Member,
-    Node, NodeId, NodeSpec, Notification, ProcessId, Routes, Tag, Ticket,
+    Command, Config, Duration, Instant, Member, Node, NodeId, NodeSpec, Notification, ProcessId,
 };
 use partisan_sim::run::fault::{FaultClass, draw_faults};
 use partisan_sim::{Latency, NetworkOptions, Restart, Wire, World, WorldOptions, check, tier};

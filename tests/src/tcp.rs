@@ -9,12 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::{BroadcastConfig, HandlerOptions, ManagerConfig, StoreConfig};
+use partisan_proto::connections::{ConnectionInfo, Counters};
+use partisan_proto::interface::{Delivery, Routes};
+use partisan_proto::messaging::broadcast::BroadcastTree;
 use partisan_proto::messaging::interposition::Interposer;
 use partisan_proto::processes::Actor;
+use partisan_proto::types::Tag;
 use partisan_proto::wire::{Destination, PartitionId, ProcessAt};
 use partisan_proto::{
-    Address, Answer, BroadcastTree, Command, CommandError, Config, ConnectionInfo, Counters,
-    Delivery, Member, NodeId, NodeName, NodeSpec, Notification, ProcessId, Routes, Tag,
+    Address, Answer, Command, CommandError, Config, Member, NodeId, NodeName, NodeSpec,
+    Notification, ProcessId,
 };
 use partisan_sim::Restart;
 use partisan_tokio::{
@@ -568,7 +572,7 @@ async fn perform(node: &Node, command: Command) -> Answered {
 }
 
 /// The name of the handler with this identifier, or a name that no handler has.
-fn name_of(node: &Node, handler: partisan_proto::HandlerId) -> &str {
+fn name_of(node: &Node, handler: partisan_proto::types::HandlerId) -> &str {
     let names = node.config().broadcast.handlers.keys().map(|name| name.as_str());
     let mut names = names.chain(["default"]);
     let is = |name: &&str| node.broadcast_handler(name) == Some(handler);

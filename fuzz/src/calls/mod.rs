@@ -7,14 +7,13 @@ use std::ops::DerefMut;
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use partisan_proto::config::CallConfig;
+use partisan_proto::driver::call::{CallDriver, CallRoute, CallTable, Calls, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
-use partisan_proto::processes::call::{CallDriver, CallRoute, CallTable, Calls, Deadline};
-use partisan_proto::types::{CallError, Duration, Failure, ReplyTo, RequestId};
-use partisan_proto::wire::{Frame, ProcessAt, ReplyHeader, RequestHeader, ServerAt};
-use partisan_proto::{
-    CommandError, ConnectionId, ExitReason, Incarnation, Instance, Instant, NodeId, ProcessId,
-    Serial,
+use partisan_proto::types::{
+    CallError, ConnectionId, Duration, Failure, Instance, ReplyTo, RequestId, Serial,
 };
+use partisan_proto::wire::{Frame, ProcessAt, ReplyHeader, RequestHeader, ServerAt};
+use partisan_proto::{CommandError, ExitReason, Incarnation, Instant, NodeId, ProcessId};
 
 use self::model::Model;
 

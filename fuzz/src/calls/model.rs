@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use partisan_proto::processes::call::{CallCounters, CallRoute, Deadline};
-use partisan_proto::types::{CallError, Duration, Failure, ReplyTo, RequestId};
+use partisan_proto::driver::call::{CallCounters, CallRoute, Deadline};
+use partisan_proto::types::{CallError, Duration, Failure, ReplyTo, RequestId, Serial};
 use partisan_proto::wire::{Frame, ProcessMessage, ReplyHeader};
-use partisan_proto::{CommandError, ExitReason, NodeId, Serial};
+use partisan_proto::{CommandError, ExitReason, NodeId};
 
 use super::{BUSY, Effect, INCARNATION, LIMITS, ME, Outside, Step, default_route, header};
 

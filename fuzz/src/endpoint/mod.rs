@@ -5,11 +5,12 @@ mod servers;
 mod streams;
 
 use partisan_proto::config::{HyParViewConfig, OnDemandConfig, Secret};
+use partisan_proto::driver::mailbox::Load;
 use partisan_proto::endpoint::Harness;
 use partisan_proto::interface::Server;
-use partisan_proto::processes::mailbox::Load;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Duration, ExitReason, ProcessName, Target};
+use partisan_proto::types::Target;
+use partisan_proto::{Duration, ExitReason, ProcessName};
 
 use self::servers::CountingProtocol;
 use self::streams::Streamer;

@@ -6,7 +6,8 @@ use partisan_proto::processes::behaviour::supervisor::{Ask, Child, Place, Restar
 use partisan_proto::processes::behaviour::{
     AsyncContext, AsyncServerProcess, ChildSpec, ServerRef, Supervisor, SupervisorProcess,
 };
-use partisan_proto::{Duration, ExitReason, NodeName, Target};
+use partisan_proto::types::Target;
+use partisan_proto::{Duration, ExitReason, NodeName};
 use serde::{Deserialize, Serialize};
 
 const TIMEOUT: Option<Duration> = Some(Duration::from_secs(1));

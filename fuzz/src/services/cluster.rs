@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use arbitrary::Arbitrary;
 use bytes::Bytes;
 use partisan_proto::config::{ClientServerConfig, ManagerConfig, OnDemandConfig};
+use partisan_proto::driver::host::Service;
 use partisan_proto::endpoint::{EndpointEvent, Network};
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::messaging::interposition::Passing;
@@ -14,7 +15,6 @@ use partisan_proto::processes::behaviour::{
 use partisan_proto::processes::groups::{
     GroupCall, GroupReply, GroupServer, MemberReply, MemberRequest, Value,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{HostRequest, KeyRouter, KeyedCall, KeyedOptions};
 use partisan_proto::processes::leases::{
     FenceRequest, LeaseCall, LeaseOptions, LeaseReply, LeaseServer,
@@ -23,10 +23,10 @@ use partisan_proto::processes::topics::{
     TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
 };
 use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::Target;
 use partisan_proto::wire::{Frame, encode};
 use partisan_proto::{
     ChannelId, Command, Contact, Duration, ExitReason, NodeId, NodeName, ProcessId, ProcessName,
-    Target,
 };
 
 use super::nonsense::{MAX_PAYLOADS, Tap};

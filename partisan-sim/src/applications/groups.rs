@@ -4,13 +4,13 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use partisan_proto::driver::host::Service;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
 };
 use partisan_proto::processes::groups::{
     GROUP_SERVER, GroupCall, GroupChange, GroupReply, GroupServer,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::types::read_whole;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Service;
 use partisan_proto::processes::behaviour::Pending;
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};

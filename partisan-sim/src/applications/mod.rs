@@ -36,7 +36,8 @@ use partisan_proto::config::{HandlerOptions, StoreConfig};
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::behaviour::{Protocol, ServerRef};
-use partisan_proto::{Config, Duration, HandlerName, ProcessName};
+use partisan_proto::types::HandlerName;
+use partisan_proto::{Config, Duration, ProcessName};
 
 use crate::check::{Violation, ViolationKind, broadcast};
 use crate::run::workload::Load;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use partisan_proto::interface::ProcessAct;
 use partisan_proto::processes::behaviour::{
     GenServer, ServerProcess, ServerRef, StoreAnswer, StoreQuestion,
 };
 use partisan_proto::processes::{Effect, Solo};
-use partisan_proto::types::{ProcessId, ReplyTo};
+use partisan_proto::types::{CloseReason, Instance, ProcessId, ReplyTo, Serial, Target};
 use partisan_proto::{
-    Broadcast, Channels, CloseReason, Duration, ExitReason, Incarnation, Instance, NodeId,
-    NodeSpec, ProcessAct, Send, Serial, Signal, Target,
+    Broadcast, Channels, Duration, ExitReason, Incarnation, NodeId, NodeSpec, Send, Signal,
 };
 
 use super::actors::{Counter, SLOTS, Silo, SiloCall, SiloOptions, SiloReply, Task};

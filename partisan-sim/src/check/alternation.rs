@@ -1,8 +1,8 @@
 //! Checks that up and down notifications strictly alternate, for each node and each channel.
 
-use partisan_proto::types::MAX_CHANNELS;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Action, ChannelId, Epoch, Incarnation, NodeId, Notification};
+use partisan_proto::types::{Epoch, MAX_CHANNELS};
+use partisan_proto::{Action, ChannelId, Incarnation, NodeId, Notification};
 
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};

@@ -1,8 +1,9 @@
 //! Checks that every message sent on a connection is delivered, unless the connection closes.
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
-use partisan_proto::{Action, Command, ConnectionId, Event, Instant};
+use partisan_proto::{Action, Command, Event, Instant};
 
 use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};

@@ -7,12 +7,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use partisan_proto::config::{BroadcastConfig, ManagerConfig, StoreConfig};
+use partisan_proto::interface::{BroadcastTimer, Merged, Question, QuestionId, Response, Timer};
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::types::{HandlerId, HandlerName, Instance, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{
-    Action, BroadcastTimer, Duration, Event, HandlerId, HandlerName, Instance, Instant, Merged,
-    MessageId, Node, NodeId, Question, QuestionId, Response, Timer,
-};
+use partisan_proto::{Action, Duration, Event, Instant, Node, NodeId};
 
 use super::payloads::Notice;
 use super::{Checker, Violation, ViolationKind};

@@ -1,7 +1,8 @@
 //! Every command gets exactly one reply.
 
+use partisan_proto::types::Ticket;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Action, Instant, Ticket};
+use partisan_proto::{Action, Instant};
 
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use partisan_proto::config::ManagerConfig;
-use partisan_proto::{Action, Address, Host, NodeSpec, Notification};
+use partisan_proto::types::Host;
+use partisan_proto::{Action, Address, NodeSpec, Notification};
 
 use super::{Checker, Violation, ViolationKind, mesh};
 use crate::network::cluster_address;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_proto::{Node, NodeId, Timer};
+use partisan_proto::interface::Timer;
+use partisan_proto::{Node, NodeId};
 
 use super::{Checker, Violation, ViolationKind, mesh};
 use crate::measure::Overlay;

@@ -1,8 +1,9 @@
 //! Checks that an ordering key maps to one lane (invariant 10 in `ARCHITECTURE.md`).
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
-use partisan_proto::{Action, ChannelId, ConnectionId};
+use partisan_proto::{Action, ChannelId};
 
 use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};

@@ -1,6 +1,7 @@
 //! Checks invariants that involve only a single node.
 
-use partisan_proto::{Action, Node, Timer};
+use partisan_proto::interface::Timer;
+use partisan_proto::{Action, Node};
 
 use super::{Checker, Violation, ViolationKind};
 use crate::world::node_host::NodeHost;

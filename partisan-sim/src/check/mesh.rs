@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use partisan_proto::{ConnectionId, Node, Timer};
+use partisan_proto::Node;
+use partisan_proto::interface::Timer;
+use partisan_proto::types::ConnectionId;
 
 use super::{Violation, ViolationKind, broadcast};
 use crate::world::World;

@@ -1,8 +1,9 @@
 //! Checks that nodes close their connections to unresponsive peers.
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
-use partisan_proto::{Action, ConnectionId, Instant};
+use partisan_proto::{Action, Instant};
 
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};

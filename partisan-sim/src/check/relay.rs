@@ -1,11 +1,11 @@
 //! Properties of relayed messages and of every other message of the workload: see
 //! [`partisan_proto::messaging::relay`].
 
+use partisan_proto::interface::Delivery;
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame, RelayHeader, RelayId, RelayedFrame};
-use partisan_proto::{
-    Action, Answer, Command, ConnectionId, Delivery, Event, NodeId, Notification,
-};
+use partisan_proto::{Action, Answer, Command, Event, NodeId, Notification};
 
 use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};

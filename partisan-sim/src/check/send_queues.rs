@@ -1,8 +1,9 @@
 //! Checks that nodes respect the backpressure of their connections.
 
+use partisan_proto::Action;
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::wire::Frame;
-use partisan_proto::{Action, ConnectionId};
 
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};
@@ -64,10 +65,9 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use partisan_proto::types::{CloseReason, HandlerId, Instance, MessageId};
     use partisan_proto::wire::BroadcastMessage;
-    use partisan_proto::{
-        CloseReason, HandlerId, Incarnation, Instance, Instant, MessageId, NodeId,
-    };
+    use partisan_proto::{Incarnation, Instant, NodeId};
 
     use super::*;
 

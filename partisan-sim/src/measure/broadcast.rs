@@ -13,7 +13,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::rc::Rc;
 
-use partisan_proto::{Action, BroadcastCounters, Duration, Instant, MessageId, Node};
+use partisan_proto::messaging::broadcast::BroadcastCounters;
+use partisan_proto::types::MessageId;
+use partisan_proto::{Action, Duration, Instant, Node};
 
 use super::Overlay;
 use crate::network::latency::Latency;

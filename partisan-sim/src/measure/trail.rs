@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use partisan_proto::{Action, Instant, MessageId};
+use partisan_proto::types::MessageId;
+use partisan_proto::{Action, Instant};
 
 use crate::world::{Checker, Happened, Step, Violation, World};
 

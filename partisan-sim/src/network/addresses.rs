@@ -1,7 +1,8 @@
 //! Node addresses: hosts that nodes have swapped, and a DNS name that resolves to any live node.
 
+use partisan_proto::types::Host;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::{Address, Duration, Host};
+use partisan_proto::{Address, Duration};
 
 use super::{FIRST_PORT, Network, address};
 use crate::draw::{Label, draw, scale};

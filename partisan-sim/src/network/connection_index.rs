@@ -1,6 +1,6 @@
 //! A compact map from a node's connection IDs to slots in the network's connection table.
 
-use partisan_proto::ConnectionId;
+use partisan_proto::types::ConnectionId;
 
 use super::link::Side;
 

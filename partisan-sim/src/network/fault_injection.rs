@@ -1,6 +1,7 @@
 //! Fault injection for connections: crashes, cuts and partitions, and their healing.
 
-use partisan_proto::{CloseReason, Duration, Instant};
+use partisan_proto::types::CloseReason;
+use partisan_proto::{Duration, Instant};
 
 use super::link::{EndState, Link, LinkRef, Side, Signal};
 use super::{Bandwidth, Network};

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use partisan_proto::types::{CloseReason, ConnectionId};
 use partisan_proto::wire::Frame;
-use partisan_proto::{Address, CloseReason, ConnectionId, Duration, Instant};
+use partisan_proto::{Address, Duration, Instant};
 
 /// A generational index into the network's connection table. It goes stale when its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +83,7 @@ pub enum Signal {
     #[doc(alias = "SYN-ACK")]
     Answer(LinkRef),
     /// The current address failed, so the next one is tried.
-    NextAddress(LinkRef, partisan_proto::OpenError),
+    NextAddress(LinkRef, partisan_proto::types::OpenError),
     /// A frame reaches the end opposite to `from`.
     Arrive {
         /// The connection.

@@ -21,10 +21,9 @@ pub use link::{LinkRef, Parcel, Side, Signal};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use partisan_proto::types::{CloseReason, ConnectionId, Host, OpenError};
 use partisan_proto::wire::Frame;
-use partisan_proto::{
-    Address, CloseReason, ConnectionId, Duration, Event, Host, Instant, OpenError,
-};
+use partisan_proto::{Address, Duration, Event, Instant};
 
 use self::active_faults::ActiveFaults;
 use self::addresses::HostMap;

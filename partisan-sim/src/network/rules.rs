@@ -5,9 +5,10 @@
 
 use std::fmt;
 
+use partisan_proto::Instant;
 use partisan_proto::messaging::interposition;
+use partisan_proto::types::ConnectionId;
 use partisan_proto::wire::Frame;
-use partisan_proto::{ConnectionId, Instant};
 
 /// A frame that is about to be sent through the network.
 #[derive(Debug)]

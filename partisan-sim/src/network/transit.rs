@@ -1,7 +1,8 @@
 //! Frames in flight: sending, delivery, stalls and their release, and the closing of connections.
 
+use partisan_proto::types::{CloseReason, ConnectionId};
 use partisan_proto::wire::Frame;
-use partisan_proto::{CloseReason, ConnectionId, Duration, Event, Instant};
+use partisan_proto::{Duration, Event, Instant};
 
 use super::link::{EndState, Held, LinkRef, Side, Signal};
 use super::{NO_NODE, Network};
@@ -453,7 +454,7 @@ impl Network {
         match state {
             EndState::Open => Some((node, Event::Closed { connection, reason })),
             EndState::Dialing => {
-                let error = partisan_proto::OpenError::Refused;
+                let error = partisan_proto::types::OpenError::Refused;
                 Some((node, Event::OpenFailed { connection, error }))
             }
             EndState::Closed => None,

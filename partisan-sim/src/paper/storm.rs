@@ -8,7 +8,8 @@
 //! messages, it recovers them by anti-entropy instead.
 
 use partisan_proto::config::{BroadcastConfig, CacheConfig};
-use partisan_proto::{BroadcastCounters, Config, Duration};
+use partisan_proto::messaging::broadcast::BroadcastCounters;
+use partisan_proto::{Config, Duration};
 
 use super::experiment::Experiment;
 use super::findings::{Findings, Gate};

@@ -1,7 +1,7 @@
 //! The HTML page of a report, and its parts.
 
 use partisan_proto::Duration;
-use partisan_proto::config::duration_text;
+use partisan_proto::config::{ManagerConfig, StrategyConfig, duration_text};
 use serde_json::Value;
 
 use super::STYLE;
@@ -80,31 +80,18 @@ pub(super) fn manager_name(scenario: &Scenario) -> String {
     if let Some(overlay) = scenario.overlay {
         return overlay.name.into();
     }
-    let value = serde_json::to_value(&scenario.manager).unwrap_or_default();
-    let name = match &value {
-        Value::String(name) => name.as_str(),
-        Value::Object(fields) => fields.keys().next().map_or("", String::as_str),
-        _ => "",
+    let name = match &scenario.manager {
+        ManagerConfig::Pluggable(pluggable) => match pluggable.strategy {
+            StrategyConfig::ScampV1(_) => "SCAMP, version 1",
+            StrategyConfig::ScampV2(_) => "SCAMP, version 2",
+            _ => "Full mesh",
+        },
+        ManagerConfig::HyParView(_) => "HyParView",
+        ManagerConfig::ClientServer(_) => "Client and server",
+        ManagerConfig::Static(_) => "Static",
+        _ => "Custom",
     };
-    match name {
-        "pluggable" => strategy_name(&value),
-        "hyparview" | "hypar-view" | "hy-par-view" => "HyParView".into(),
-        "client-server" => "Client and server".into(),
-        name => name[..name.len().min(1)].to_uppercase() + name.get(1..).unwrap_or_default(),
-    }
-}
-
-fn strategy_name(manager: &Value) -> String {
-    let strategy = &manager["pluggable"]["strategy"];
-    let name = match strategy {
-        Value::Object(fields) => fields.keys().next().map_or("", String::as_str),
-        strategy => strategy.as_str().unwrap_or_default(),
-    };
-    match name {
-        "scamp-v1" => "SCAMP, version 1".into(),
-        "scamp-v2" => "SCAMP, version 2".into(),
-        _ => "Full mesh".into(),
-    }
+    name.into()
 }
 
 /// A card with the parameters of the scenario and every key of the configuration.

@@ -3,8 +3,10 @@
 use std::fmt::Debug;
 
 use partisan_proto::config::ManagerConfig;
+use partisan_proto::membership::Manager;
+use partisan_proto::types::ConfigError;
 use partisan_proto::wire::{ControlMessage, Custom};
-use partisan_proto::{ConfigError, Manager, Node, NodeOptions};
+use partisan_proto::{Node, NodeOptions};
 
 use super::Scenario;
 use crate::world::trace::ShowMessage;

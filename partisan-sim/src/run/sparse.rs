@@ -9,10 +9,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time;
 
+use partisan_proto::interface::{Change, Context, Timer};
+use partisan_proto::membership::Manager;
+use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::wire::{ControlMessage, Digest, Gossip};
 use partisan_proto::{
-    Address, Answer, Change, Command, Config, Context, Duration, Incarnation, Instance, Instant,
-    Manager, Member, NodeId, NodeName, NodeSpec, Ticket, Timer,
+    Address, Answer, Command, Config, Duration, Incarnation, Instant, Member, NodeId, NodeName,
+    NodeSpec,
 };
 
 use crate::draw::{Label, Stream};

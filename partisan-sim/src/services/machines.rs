@@ -91,7 +91,8 @@ impl Simulation {
         E: fmt::Display,
     {
         let name = NodeName::new(name).unwrap_or_else(|error| panic!("`{name}`: {error}"));
-        let listen = Address { host: partisan_proto::Host::Ip([0, 0, 0, 0].into()), port: PORT };
+        let listen =
+            Address { host: partisan_proto::types::Host::Ip([0, 0, 0, 0].into()), port: PORT };
         let id = name.id();
         let settings =
             Settings::new(name).listen([listen]).state_dir("state").driver(self.driver());

@@ -3,11 +3,10 @@
 //!
 //! Responses are delayed. As injected faults, some are failures and some never come.
 
+use partisan_proto::interface::{Delivery, ExchangeResult, Merged, Question, QuestionId, Response};
+use partisan_proto::types::Ticket;
 use partisan_proto::wire::Destination;
-use partisan_proto::{
-    Broadcast, ChannelId, Command, Delivery, Duration, Event, ExchangeResult, Merged, NodeId,
-    Question, QuestionId, Response, Send, Ticket,
-};
+use partisan_proto::{Broadcast, ChannelId, Command, Duration, Event, NodeId, Send};
 
 use super::{Happening, World};
 use crate::draw::{Label, between, draw};

@@ -1,9 +1,10 @@
 //! Faults between a node and its driver: crashes in the middle of a step, and driver bugs that
 //! tests plant.
 
+use partisan_proto::interface::Timer;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Destination;
-use partisan_proto::{Action, Duration, Instant, Outbox, Timer};
+use partisan_proto::{Action, Duration, Instant, Outbox};
 
 use super::{Restart, World};
 use crate::network::Death;

@@ -1,10 +1,11 @@
 //! Interposers of simulated nodes. They work as over TCP, but with virtual time.
 
+use partisan_proto::Event;
 use partisan_proto::messaging::interposition::{
     DELAYED_MESSAGES, Fate, Interposer, Kind, Passage, Passing, Side,
 };
+use partisan_proto::types::ConnectionId;
 use partisan_proto::wire::Frame;
-use partisan_proto::{ConnectionId, Event};
 
 use super::{Happening, World};
 

@@ -54,13 +54,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use partisan_proto::process_host::Spawnable;
-use partisan_proto::processes::mailbox::Load;
-use partisan_proto::types::CallError;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::driver::process_host::Spawnable;
+use partisan_proto::membership::Manager;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::types::{CallError, ConfigError, HandlerId, Serial, Tag, Ticket};
 use partisan_proto::{
-    Address, Config, ConfigError, Event, HandlerId, Instant, Manager, NodeId, NodeName,
-    NodeOptions, Outbox, ProcessId, ProcessName, Serial, Tag, Ticket,
+    Address, Config, Event, Instant, NodeId, NodeName, NodeOptions, Outbox, ProcessId, ProcessName,
 };
 
 use crate::network::{Network, NetworkOptions, Signal};

@@ -3,15 +3,12 @@
 //! implemented as a server.
 
 use bytes::Bytes;
-use partisan_proto::interface::{Server, SpawnOptions};
+use partisan_proto::interface::{ProcessAct, Question, QuestionId, Server, SpawnOptions};
 use partisan_proto::processes::behaviour::{
     AnswerError, Protocol, ServerRef, StoreProtocol, StoreQuestion,
 };
-use partisan_proto::types::CallError;
-use partisan_proto::{
-    Command, Duration, Event, HandlerId, HandlerName, ProcessAct, ProcessName, Question,
-    QuestionId, Serial, Signal,
-};
+use partisan_proto::types::{CallError, HandlerId, HandlerName, Serial};
+use partisan_proto::{Command, Duration, Event, ProcessName, Signal};
 
 use super::World;
 

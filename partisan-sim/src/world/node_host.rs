@@ -9,12 +9,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::interface::{Delivery, ExchangeId, QuestionId};
+use partisan_proto::membership::Manager;
 use partisan_proto::messaging::interposition::Interposers;
+use partisan_proto::types::{ConfigError, Tag, Ticket};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
-    Address, Answer, CommandError, Config, ConfigError, Contact, Delivery, Event, ExchangeId,
-    Incarnation, Instant, Manager, Node, NodeName, NodeOptions, Notification, QuestionId, Tag,
-    Ticket,
+    Address, Answer, CommandError, Config, Contact, Event, Incarnation, Instant, Node, NodeName,
+    NodeOptions, Notification,
 };
 
 use crate::world::process_host::Processes;

@@ -7,13 +7,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::driver::process_host::{HostCounters, HostOptions, ProcessHost};
 use partisan_proto::interface::SpawnOptions;
-use partisan_proto::process_host::{HostCounters, HostOptions, ProcessHost};
 use partisan_proto::processes::Actor;
-use partisan_proto::processes::mailbox::Load;
-use partisan_proto::types::Failure;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::{Duration, Instant, Node, Serial};
+use partisan_proto::types::{Failure, Serial};
+use partisan_proto::{Duration, Instant, Node};
 
 use crate::world::ReplyCallback;
 

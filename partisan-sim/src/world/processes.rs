@@ -1,12 +1,12 @@
 //! Drives the process hosts of simulated nodes, and schedules the steps of their processes.
 
-use partisan_proto::built_in;
+use partisan_proto::driver::built_in;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::driver::process_host::{HostEvent, ProcessHost, Spawnable};
 use partisan_proto::interface::{Request, Servant, SpawnOptions};
-use partisan_proto::process_host::{HostEvent, ProcessHost, Spawnable};
 use partisan_proto::processes::Actor;
-use partisan_proto::processes::mailbox::Load;
-use partisan_proto::types::Failure;
-use partisan_proto::{Action, Command, Duration, Instant, Node, ProcessId, ProcessName, Serial};
+use partisan_proto::types::{Failure, Serial};
+use partisan_proto::{Action, Command, Duration, Instant, Node, ProcessId, ProcessName};
 
 use super::process_host::{Function, ProcessTraffic, Processes, Program};
 use super::{Checker, Happening, Violation, World};

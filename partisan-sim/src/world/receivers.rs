@@ -7,9 +7,11 @@
 use std::collections::VecDeque;
 use std::iter;
 
-use partisan_proto::processes::mailbox::Load;
+use partisan_proto::driver::mailbox::Load;
+use partisan_proto::interface::Delivery;
+use partisan_proto::types::Ticket;
 use partisan_proto::wire::Destination;
-use partisan_proto::{Action, Command, Delivery, Event, Send, Ticket};
+use partisan_proto::{Action, Command, Event, Send};
 
 use super::World;
 

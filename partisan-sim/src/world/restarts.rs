@@ -1,6 +1,7 @@
 //! Restarts under changed conditions: clock skew, new addresses, or lost persisted state.
 
-use partisan_proto::{Address, Command, Contact, Duration, Ticket};
+use partisan_proto::types::Ticket;
+use partisan_proto::{Address, Command, Contact, Duration};
 
 use super::{FIRST_MILLISECOND, Restart, World};
 use crate::network::{address, cluster_address};

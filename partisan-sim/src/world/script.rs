@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::interface::{Delivery, Snapshot};
+use partisan_proto::types::{HandlerId, HandlerName, Ticket};
 use partisan_proto::wire::{Destination, PartitionId};
 use partisan_proto::{
-    Answer, Broadcast, ChannelId, Command, CommandError, Config, Contact, Delivery, Duration,
-    HandlerId, HandlerName, Incarnation, Instant, Node, NodeOptions, NodeSpec, Notification,
-    Outbox, Send, Snapshot, Ticket,
+    Answer, Broadcast, ChannelId, Command, CommandError, Config, Contact, Duration, Incarnation,
+    Instant, Node, NodeOptions, NodeSpec, Notification, Outbox, Send,
 };
 
 use super::{Happened, World, tls};

@@ -1,12 +1,13 @@
 //! One step: a node handles an event, and the world performs the actions that the node requests.
 
 use bytes::BytesMut;
-use partisan_proto::process_host::HOST_TICKET;
-use partisan_proto::types::Compression;
+use partisan_proto::connections::ConnectionInfo;
+use partisan_proto::driver::process_host::HOST_TICKET;
+use partisan_proto::interface::{QuestionId, Timer};
+use partisan_proto::types::{Compression, ConnectionId, Serial, Ticket};
 use partisan_proto::wire::{self, COMPRESS_FROM, Decoded, Frame};
 use partisan_proto::{
-    Action, ChannelOptions, ConnectionId, ConnectionInfo, Event, Instant, NodeId, Notification,
-    Outbox, QuestionId, Serial, Signal, Ticket, Timer,
+    Action, ChannelOptions, Event, Instant, NodeId, Notification, Outbox, Signal,
 };
 
 use super::{Happening, Violation, ViolationKind, Wire, World};

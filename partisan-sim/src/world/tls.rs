@@ -3,8 +3,9 @@
 
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
 use partisan_proto::interface::TlsBinding;
+use partisan_proto::types::ConnectionId;
 use partisan_proto::wire::{Frame, Hello};
-use partisan_proto::{ConnectionId, Duration, Event, Node};
+use partisan_proto::{Duration, Event, Node};
 use sha2::{Digest, Sha256};
 
 use super::World;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::interface::{ExchangeResult, Fetched};
 use partisan_proto::processes::behaviour::{StoreAnswer, StoreProtocol, StoreQuestion};
+use partisan_proto::types::MessageId;
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{ExchangeResult, Fetched, MessageId};
 
 use crate::api::Node;
 use crate::api::behaviour::ServerHandle;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::processes::client::{Request, ServiceError};
-use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{Duration, ProcessId, Target};
+use partisan_proto::types::{CallError, Failure, Target};
+use partisan_proto::{Duration, ProcessId};
 use tokio::runtime::Handle;
 use tokio::task::coop;
 

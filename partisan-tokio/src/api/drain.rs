@@ -1,8 +1,7 @@
 //! Draining: moving the keyed servers off a host that keeps running.
 
-use partisan_proto::Target;
 use partisan_proto::processes::keyed::{HostRequest, KeyedOptions};
-use partisan_proto::types::read_whole;
+use partisan_proto::types::{Target, read_whole};
 
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};

@@ -16,8 +16,8 @@ use partisan_proto::processes::groups::{
     NAME_PATIENCE, ValueError,
 };
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::{CallError, Failure, NameError, read_whole};
-use partisan_proto::{ProcessId, ProcessName, Target};
+use partisan_proto::types::{CallError, Failure, NameError, Target, read_whole};
+use partisan_proto::{ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;

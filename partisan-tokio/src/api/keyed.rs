@@ -9,11 +9,11 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::driver::services::{Locations, SharedLocations};
 use partisan_proto::processes::behaviour::{Engine, Messages, Protocol};
 use partisan_proto::processes::client::{self, ServiceError};
 use partisan_proto::processes::keyed::{
-    CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations,
-    MAX_KEY, SharedLocations,
+    CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, MAX_KEY,
 };
 use partisan_proto::types::{CallError, Failure, NotWritten, ProcessId};
 use tokio::task::coop::consume_budget;

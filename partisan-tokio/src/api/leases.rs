@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::TryFutureExt;
+use partisan_proto::driver::services::Clocks;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::client::{self, Request, ServiceError};
 use partisan_proto::processes::leases::{
-    Clocks, FENCE_STORE, LEASE_SERVER, LeaseOptions, LeaseServer, MAX_LEASES,
+    FENCE_STORE, LEASE_SERVER, LeaseOptions, LeaseServer, MAX_LEASES,
 };
 use partisan_proto::types::NameError;
 use partisan_proto::{NodeId, ProcessId, ProcessName};

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::connections::{ConnectionInfo, PeerInfo};
+use partisan_proto::membership::{JoinInfo, Views};
+use partisan_proto::types::Instance;
 use partisan_proto::{
-    Address, Answer, ChannelId, Command, CommandError, ConnectionInfo, Contact, Instance, JoinInfo,
-    Member, NodeId, NodeName, NodeSpec, PeerInfo, Views,
+    Address, Answer, ChannelId, Command, CommandError, Contact, Member, NodeId, NodeName, NodeSpec,
 };
 
 use crate::api::Node;

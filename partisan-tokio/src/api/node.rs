@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use partisan_proto::{
-    Answer, ChannelId, Command, Config, Instance, LabelId, NodeId, NodeName, NodeSpec,
-};
+use partisan_proto::types::{Instance, LabelId};
+use partisan_proto::{Answer, ChannelId, Command, Config, NodeId, NodeName, NodeSpec};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::driver::Driver;

@@ -1,7 +1,7 @@
 //! Overviews: snapshots of the application's activity on a node, for operators.
 
 use bytes::Bytes;
-use partisan_proto::built_in::{FULL_OVERVIEW, OVERVIEW};
+use partisan_proto::driver::built_in::{FULL_OVERVIEW, OVERVIEW};
 use partisan_proto::processes::overview::Overview;
 use partisan_proto::types::{CallError, Failure};
 

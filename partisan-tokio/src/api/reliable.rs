@@ -1,7 +1,8 @@
 //! Acknowledged messages, which are retransmitted until the receiver acknowledges them.
 
 use bytes::Bytes;
-use partisan_proto::{Answer, Command, CommandError, LabelId, SendReliable};
+use partisan_proto::types::LabelId;
+use partisan_proto::{Answer, Command, CommandError, SendReliable};
 
 use crate::api::Node;
 use crate::driver::reliable::DeliveryHandle;

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::built_in::{IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS};
-use partisan_proto::interface::{Call, Server};
+use partisan_proto::driver::built_in::{
+    IS_ALIVE, PROCESS_INFO, PROCESSES, SPAWN, SpawnRequest, WHEREIS,
+};
+use partisan_proto::driver::call::SharedCallers;
+use partisan_proto::interface::{Call, ProcessAct, Server};
 use partisan_proto::processes::behaviour::supervisor::Place;
-use partisan_proto::processes::call::SharedCallers;
 use partisan_proto::types::{Failure, RequestId, write_whole};
-use partisan_proto::{ExitReason, NodeId, ProcessAct, ProcessId, ProcessName};
+use partisan_proto::{ExitReason, NodeId, ProcessId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -48,7 +50,7 @@ pub fn spawn_place<T: Serialize + ?Sized>(
 }
 
 /// Builds a remote spawn request. With `held`, the process does not start until it is released: see
-/// [`RemoteSpawn`](partisan_proto::built_in::RemoteSpawn).
+/// [`RemoteSpawn`](partisan_proto::driver::built_in::RemoteSpawn).
 fn spawn_request(
     spawnable: &str,
     argument: &(impl Serialize + ?Sized),

@@ -9,12 +9,12 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::connections::RecordFrame;
-use partisan_proto::interface::{Lane, Share};
-use partisan_proto::messaging::fast_path::Fence;
-use partisan_proto::types::append;
+use partisan_proto::driver::fast_path::Fence;
+use partisan_proto::driver::queues::{RecordFrame, Share};
+use partisan_proto::interface::Lane;
+use partisan_proto::types::{Target, append};
 use partisan_proto::wire::{AppHeader, Destination};
-use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName, Target};
+use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -311,7 +311,7 @@ impl Node {
     /// keeps that ahead of what this task sends next, with any handle.
     pub(crate) async fn queue_cast(
         &self,
-        actor: Option<partisan_proto::Serial>,
+        actor: Option<partisan_proto::types::Serial>,
         send: partisan_proto::Send,
     ) -> bool {
         let permit = self.driver.operations.room(send.payload.len()).await;

@@ -11,7 +11,7 @@ impl Node {
     /// Shuts the node down gracefully without leaving the cluster, so that it can rejoin later.
     ///
     /// The node stops being ready, hands off its shards, and stops its processes in a defined
-    /// [order](partisan_proto::processes::host::Stop). Then it flushes its send queues, notifies
+    /// [order](partisan_proto::driver::host::Stop). Then it flushes its send queues, notifies
     /// its peers, and waits for all its tasks, each within the configured deadlines. A second call
     /// waits for the first one to finish.
     pub async fn shutdown(&self) {

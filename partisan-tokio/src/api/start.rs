@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use partisan_proto::{ConfigError, Manager, NodeOptions};
+use partisan_proto::NodeOptions;
+use partisan_proto::membership::Manager;
+use partisan_proto::types::ConfigError;
 
 use super::Node;
 use super::simulated::WeakNode;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use partisan_proto::built_in::{self, TAGS, Tags};
-use partisan_proto::types::SpecError;
+use partisan_proto::NodeId;
+use partisan_proto::driver::built_in::{self, TAGS, Tags};
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{NodeId, Tag};
+use partisan_proto::types::{SpecError, Tag};
 
 use crate::api::Node;
 

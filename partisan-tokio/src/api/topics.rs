@@ -9,10 +9,11 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{FutureExt, Stream, StreamExt};
+use partisan_proto::driver::services::{CopyWay, WaitingCopy};
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::topics::{
-    CopyWay, REQUEST_PATIENCE, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal,
-    TopicServer, WaitingCopy, WhenFull,
+    REQUEST_PATIENCE, TopicCall, TopicCounts, TopicEvent, TopicName, TopicRefusal, TopicServer,
+    WhenFull,
 };
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::wire::{AppHeader, Destination};

@@ -4,8 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use partisan_proto::Address;
 use partisan_proto::config::duration_text;
-use partisan_proto::{Address, ConfigError};
+use partisan_proto::types::ConfigError;
 use serde::{Deserialize, Serialize};
 
 use crate::config::file::SettingsFile;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use partisan_proto::config::Secret;
 use partisan_proto::processes::leases::LeaseOptions;
-use partisan_proto::{Address, Config, NodeName, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Address, Config, NodeName};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

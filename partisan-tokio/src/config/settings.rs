@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use partisan_proto::{Address, Config, Host, NodeName, Tag};
+use partisan_proto::types::{Host, Tag};
+use partisan_proto::{Address, Config, NodeName};
 use serde::{Deserialize, Serialize};
 
 use crate::config::discovery::DiscoveryConfig;

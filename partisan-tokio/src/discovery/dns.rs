@@ -14,8 +14,9 @@ use hickory_resolver::config::{
 use hickory_resolver::net::{NetError, runtime::TokioRuntimeProvider};
 use hickory_resolver::proto::rr::{Name, RData, Record};
 use hickory_resolver::system_conf::read_system_conf;
+use partisan_proto::types::Host;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::{Address, Contact, Host};
+use partisan_proto::{Address, Contact};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

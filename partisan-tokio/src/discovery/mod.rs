@@ -43,7 +43,7 @@
 //! Discovery does not authenticate anyone: only a shared secret or certificates keep unauthorized
 //! nodes out.
 //!
-//! The core decides what to join and when: see [`partisan_proto::membership::discovery`].
+//! The core decides what to join and when: see [`partisan_proto::driver::discovery`].
 
 mod dns;
 mod file;
@@ -73,7 +73,7 @@ use crate::io::Machine;
 use crate::types::error::StartError;
 
 /// The maximum number of addresses in one lookup result. Any further ones are ignored.
-pub const MAX_FOUND: usize = partisan_proto::membership::discovery::MAX_FOUND;
+pub const MAX_FOUND: usize = partisan_proto::driver::discovery::MAX_FOUND;
 
 /// The result of a provider's lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,15 +19,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use partisan_proto::interface::TlsBinding;
-use partisan_proto::messaging::broadcast::{Burst, Pace};
-use partisan_proto::processes::mailbox::INBOX_GRACE;
+use partisan_proto::connections::PeerInfo;
+use partisan_proto::driver::mailbox::INBOX_GRACE;
+use partisan_proto::driver::queues::{Burst, Pace};
+use partisan_proto::interface::{ExchangeInfo, QuestionId, Response, TlsBinding};
+use partisan_proto::membership::{JoinInfo, Views};
+use partisan_proto::messaging::broadcast::BroadcastTree;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::types::{
+    CloseReason, ConfigError, ConnectionId, HandlerId, Instance, OpenError, Ticket,
+};
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
-    Action, Address, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError,
-    ConfigError, ConnectionId, Event, ExchangeInfo, HandlerId, Instance, Instant, JoinInfo, NodeId,
-    OpenError, Outbox, PeerInfo, QuestionId, Response, Ticket, Views,
+    Action, Address, Answer, Broadcast, Command, CommandError, Event, Instant, NodeId, Outbox,
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};

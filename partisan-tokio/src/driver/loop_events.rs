@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError};
 use partisan_proto::wire::{DecodeError, Decoded, Frames};
-use partisan_proto::{ChannelId, CloseReason, ConnectionId, Event, OpenError};
+use partisan_proto::{ChannelId, Event};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 

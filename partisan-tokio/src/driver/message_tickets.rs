@@ -1,6 +1,7 @@
 //! Tracks the pending commands that send a message, until the core replies to them.
 
-use partisan_proto::{Answer, CommandError, Ticket};
+use partisan_proto::types::Ticket;
+use partisan_proto::{Answer, CommandError};
 use slab::Slab;
 
 use super::event_loop::Reply;

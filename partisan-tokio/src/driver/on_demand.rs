@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use partisan_proto::interface::Receivers;
-use partisan_proto::process_host::HOST_TICKET;
+use partisan_proto::driver::process_host::HOST_TICKET;
+use partisan_proto::driver::queues::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::types::{ConnectionId, Serial, Ticket};
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{Command, CommandError, ConnectionId, Event, NodeId, Send, Serial, Ticket};
+use partisan_proto::{Command, CommandError, Event, NodeId, Send};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;

@@ -16,8 +16,9 @@ use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::overview::{Mailboxes, Overview, Receiver};
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::Serial;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{ExitReason, Instant, ProcessId, Serial};
+use partisan_proto::{ExitReason, Instant, ProcessId};
 
 use crate::driver::Driver;
 use crate::driver::calls::keyed::KeyedStats;

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use partisan_proto::interface::LeaseStatus;
-use partisan_proto::processes::client::Downs;
+use partisan_proto::driver::services::Downs;
+use partisan_proto::interface::{Delivery, LeaseStatus};
+use partisan_proto::types::{CloseReason, ConnectionId};
 use partisan_proto::wire::Frame;
-use partisan_proto::{Action, CloseReason, ConnectionId, Delivery, Event, Notification};
+use partisan_proto::{Action, Event, Notification};
 use tracing::Instrument;
 
 use crate::driver::calls::Ended;

@@ -4,7 +4,9 @@
 use std::mem;
 use std::sync::Arc;
 
-use partisan_proto::{Action, ChannelId, ConnectionId, NodeId, Notification, Routes};
+use partisan_proto::interface::Routes;
+use partisan_proto::types::ConnectionId;
+use partisan_proto::{Action, ChannelId, NodeId, Notification};
 
 use super::event_loop::EventLoop;
 use super::view::{Connections, Members, Published};

@@ -8,14 +8,14 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock, Weak};
 
+use partisan_proto::driver::services::{Downs, Draft};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol,
 };
-use partisan_proto::processes::client::Downs;
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::overview::Overview;
-use partisan_proto::processes::topics::{Draft, TopicName, TopicServer};
+use partisan_proto::processes::topics::{TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Command, ExitReason, Instant};

@@ -8,17 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use partisan_proto::built_in::Tags;
+use partisan_proto::connections::Counters;
+use partisan_proto::driver::built_in::Tags;
+use partisan_proto::driver::host::{HostStatus, ReportLimit};
+use partisan_proto::driver::queues::HeldSenders;
 use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::driver::services::{NodeNames, RttEstimator};
-use partisan_proto::interface::HeldSenders;
-use partisan_proto::processes::host::HostStatus;
-use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::processes::keyed::SharedLimits;
-use partisan_proto::{
-    CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
-    Serial,
-};
+use partisan_proto::types::{CloseReason, Instance, Serial};
+use partisan_proto::{Config, Instant, NodeId, NodeName, Notification, ProcessId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;

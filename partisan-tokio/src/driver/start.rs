@@ -7,9 +7,10 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
 use partisan_proto::driver::readiness::Readiness;
+use partisan_proto::membership::Manager;
+use partisan_proto::types::ConfigError;
 use partisan_proto::{
-    Address, Config, ConfigError, Instant, Manager, NodeName, NodeOptions, NodeSpec, Notification,
-    Outbox,
+    Address, Config, Instant, NodeName, NodeOptions, NodeSpec, Notification, Outbox,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;

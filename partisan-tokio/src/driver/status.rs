@@ -1,10 +1,11 @@
 //! What the event loop reports for metrics and health checks.
 
+use partisan_proto::connections::PeerInfo;
 use partisan_proto::driver::readiness::{NotReady, Readiness};
 use partisan_proto::interface::LeaseStatus;
 use partisan_proto::messaging::broadcast::BroadcastFlow;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Instant, NodeId, PeerInfo};
+use partisan_proto::{Instant, NodeId};
 
 /// A snapshot of the core's health.
 #[derive(Debug)]

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{ChannelId, ConnectionId, NodeId};
+use partisan_proto::{ChannelId, NodeId};
 
 use crate::driver::connections::Connection;
 use crate::types::id_hasher::BuildIdHasher;

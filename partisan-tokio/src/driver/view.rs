@@ -3,12 +3,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use partisan_proto::interface::PeerRoutes;
+use partisan_proto::connections::ConnectionInfo;
+use partisan_proto::interface::{PeerRoutes, Routes};
 use partisan_proto::types::shared_map::SharedMap;
+use partisan_proto::types::{ConnectionId, Instance};
 use partisan_proto::wire::PartitionId;
-use partisan_proto::{
-    ChannelId, ConnectionId, ConnectionInfo, Instance, Member, NodeId, NodeSpec, Routes,
-};
+use partisan_proto::{ChannelId, Member, NodeId, NodeSpec};
 
 use super::connections::Connection;
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::Either;
+use partisan_proto::driver::services::Clocks;
 use partisan_proto::processes::behaviour::TimeOfDay;
-use partisan_proto::processes::leases::Clocks;
-use partisan_proto::types::Seed;
+use partisan_proto::types::{OpenError, Seed};
 use partisan_proto::wire::Destination;
-use partisan_proto::{Address, NodeName, OpenError};
+use partisan_proto::{Address, NodeName};
 
 use super::SteadyClock;
 use super::files::disk::Disk;

@@ -151,7 +151,7 @@ impl Components {
 }
 
 const fn is_host_name(address: &Address) -> bool {
-    matches!(address.host, partisan_proto::Host::Name(_))
+    matches!(address.host, partisan_proto::types::Host::Name(_))
 }
 
 async fn serve(node: &Node, options: &HttpOptions) -> Result<HttpServer, ServiceError> {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::{fmt, io};
 
-use partisan_proto::Tag;
+use partisan_proto::types::Tag;
 use thiserror::Error;
 
 use crate::api::leases::LeaseError;

@@ -9,7 +9,8 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, Secret,
     StaticConfig, StrategyConfig,
 };
-use partisan_proto::{Address, ClusterName, NodeName, Tag};
+use partisan_proto::types::{ClusterName, Tag};
+use partisan_proto::{Address, NodeName};
 use serde::Deserialize;
 use serde::de::value::{Error, StrDeserializer};
 

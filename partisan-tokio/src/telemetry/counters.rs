@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use partisan_proto::Counters;
+use partisan_proto::connections::Counters;
 
 use crate::driver::shared::NodeCounters;
 

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::slice;
 use std::time::{Duration, UNIX_EPOCH};
 
-use partisan_proto::RoundTrips;
-use partisan_proto::processes::call::{CallCounters, ServerKind};
+use partisan_proto::connections::RoundTrips;
+use partisan_proto::driver::call::{CallCounters, ServerKind};
 use partisan_proto::processes::overview::Overview;
 
 use super::counters;

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use partisan_proto::types::{NameError, NotWritten, SpecError};
-use partisan_proto::{Address, CommandError, ConfigError};
+use partisan_proto::types::{ConfigError, NameError, NotWritten, SpecError};
+use partisan_proto::{Address, CommandError};
 use thiserror::Error;
 
 use crate::types::discovery_error::DiscoveryError;

@@ -9,8 +9,9 @@ use crate::support::{
 };
 use bytes::Bytes;
 use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreConfig};
+use partisan_proto::interface::Fetched;
+use partisan_proto::types::{HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{Fetched, HandlerName, MessageId};
 use partisan_tokio::{
     Broadcast, BroadcastHandler, Broadcasts, CommandError, Config, DriverConfig, HandlerError,
     Input, LocalCluster, Node, NodeError, Overflow, ReceivedBroadcast, SendError, SendOptions,

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::Input;
-use partisan_proto::types::{CallError, Failure, ReplyTo};
-use partisan_proto::{Config, Duration, ExitReason, ProcessName, Signal, Target};
+use partisan_proto::types::{CallError, Failure, ReplyTo, Target};
+use partisan_proto::{Config, Duration, ExitReason, ProcessName, Signal};
 use partisan_tests::{Cluster, LONG_TIMEOUT, Probe};
 
 use crate::scenarios::NO_TRAP_EXIT;

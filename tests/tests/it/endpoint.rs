@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::Secret;
+use partisan_proto::interface::Snapshot;
 use partisan_proto::processes::behaviour::ServerRef;
 use partisan_proto::wire::Destination;
-use partisan_proto::{Contact, SendReliable, Snapshot};
+use partisan_proto::{Contact, SendReliable};
 use partisan_tokio::{EncryptionMode, Node, SendOptions, Settings};
 
 use example::{Counter, Driver};

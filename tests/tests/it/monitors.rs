@@ -1,7 +1,7 @@
 //! Monitors: the cases of Partisan's `partisan_monitor_SUITE`, in the simulator and over TCP.
 
-use partisan_proto::types::MAX_REASON;
-use partisan_proto::{Config, ExitReason, ProcessId, ProcessName, Signal, Target};
+use partisan_proto::types::{MAX_REASON, Target};
+use partisan_proto::{Config, ExitReason, ProcessId, ProcessName, Signal};
 use partisan_tests::{Cluster, Probe, Restart};
 
 use crate::scenarios::NO_TRAP_EXIT;

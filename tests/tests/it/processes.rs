@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{
-    CommandError, Config, Duration, ExitReason, ProcessName, Reference, Signal, Target,
-};
+use partisan_proto::types::{Reference, Target};
+use partisan_proto::{CommandError, Config, Duration, ExitReason, ProcessName, Signal};
 use partisan_tests::{Cluster, Probe};
 
 use crate::scenarios::{NO_TRAP_EXIT, TRAP_EXIT};

@@ -6,7 +6,8 @@ use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Init, Next, Protocol, ServerRef,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{ExitReason, ProcessId, Target};
+use partisan_proto::types::Target;
+use partisan_proto::{ExitReason, ProcessId};
 use partisan_sim::World;
 
 /// The inputs of a probe, in order.

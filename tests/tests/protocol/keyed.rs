@@ -3,12 +3,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use partisan_proto::driver::host::Service;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{
     Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
 };

@@ -183,7 +183,7 @@ impl Incoming {
     }
 
     /// Whether this sequence number was already used for a message with different content.
-    pub(super) fn is_sequence_reused(&mut self, sequence: u64, content_hash: u64) -> bool {
+    pub(super) fn check_reuse(&mut self, sequence: u64, content_hash: u64) -> bool {
         let repeated = self.content_hashes.get(sequence).is_some_and(|known| known != content_hash);
         if repeated {
             self.orders.clear();
@@ -312,7 +312,7 @@ impl Incoming {
 
     /// Records the application's identifier of a message to deliver. Returns whether it is new
     /// among the last `limit` identifiers.
-    pub(super) fn is_new_id(&mut self, id: Option<u128>, limit: usize) -> bool {
+    pub(super) fn record_id(&mut self, id: Option<u128>, limit: usize) -> bool {
         id.is_none_or(|id| self.ids.add(id, limit))
     }
 
@@ -390,7 +390,7 @@ impl Incoming {
 
     /// Records a message of a monotonic channel, and returns whether it is the newest for its
     /// place. If `limit` places are already tracked, evicts the least recently updated one.
-    pub(super) fn is_newest(
+    pub(super) fn record_newest(
         &mut self,
         header: &NewestHeader,
         content_hash: u64,

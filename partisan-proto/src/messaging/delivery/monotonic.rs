@@ -123,7 +123,7 @@ impl Deliveries {
             return self.counters.refused += 1;
         }
 
-        if incoming.is_newest(&header, content_hash, cx.now, limit) {
+        if incoming.record_newest(&header, content_hash, cx.now, limit) {
             self.counters.delivered += 1;
             let from = from.node;
             let relayed = false;

@@ -82,7 +82,7 @@ impl Deliveries {
         }
         let class = match incoming.classify(sequence, max_ahead) {
             // Different content under a known sequence number is a new message, not a duplicate.
-            ArrivalClass::Known if incoming.is_sequence_reused(sequence, content_hash) => {
+            ArrivalClass::Known if incoming.check_reuse(sequence, content_hash) => {
                 ArrivalClass::New
             }
             class => class,
@@ -232,7 +232,7 @@ impl Deliveries {
 
     /// Records the application's identifier of a message. Returns whether no earlier message had
     /// it.
-    pub(super) fn is_new_id(
+    pub(super) fn record_id(
         &mut self,
         cx: &mut Context<'_>,
         from: Instance,
@@ -240,7 +240,7 @@ impl Deliveries {
     ) -> bool {
         let limit = cx.config.delivery.max_ids;
         id.is_none()
-            || self.incoming_of(cx, from).is_none_or(|incoming| incoming.is_new_id(id, limit))
+            || self.incoming_of(cx, from).is_none_or(|incoming| incoming.record_id(id, limit))
     }
 
     /// Handles a relayed message or acknowledgement.
@@ -298,7 +298,7 @@ impl Deliveries {
             return false;
         }
 
-        if incoming.as_mut().is_none_or(|known| known.is_new_id(terms.id, limit)) {
+        if incoming.as_mut().is_none_or(|known| known.record_id(terms.id, limit)) {
             self.counters.delivered += 1;
             cx.act(Action::Deliver(delivery));
         } else {

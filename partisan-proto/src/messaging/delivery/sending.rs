@@ -92,7 +92,7 @@ impl Deliveries {
         if !cx.has_receiver(&destination) {
             return cx.reply(ticket, Err(CommandError::NoReceiver(from)));
         }
-        if self.is_new_id(cx, cx.me.instance, id) {
+        if self.record_id(cx, cx.me.instance, id) {
             let relayed = false;
             cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
         }

@@ -18,11 +18,13 @@ use super::CallRoute;
 use super::chunks::QueuedChunks;
 use super::followers::{Follower, follower_bytes};
 use super::missed::Withdrawals;
-use super::pacer::Pacer;
+use super::pacer::{PROBE_OWNER, Pacer};
 use super::wait::{Limit, Wait};
 use crate::interface::Share;
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, Failure, Instant, ReplyTo, Serial, TraceParent};
+use crate::types::{
+    Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial, TraceParent,
+};
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
 /// The queue position of the reply to a probe. That reply overtakes all other frames and ignores
@@ -183,6 +185,12 @@ impl Outgoing {
     /// Creates a message that never expires and is never shed.
     pub(super) const fn exempt(address: ReplyTo, message: CallMessage) -> Self {
         Self { address, message, wait: Wait::EXEMPT }
+    }
+
+    /// Wraps a message or a signal for `peer`. It belongs to no call.
+    pub(super) fn follower(peer: NodeId, follower: Follower) -> Self {
+        let wait = Wait { is_of_library: follower.share == Share::Library, ..Wait::EXEMPT };
+        Self { address: no_call(peer), message: CallMessage::Follower(follower), wait }
     }
 
     /// Builds the frame. `timeout` is the remaining time that a request carries; the outer `None`
@@ -408,4 +416,10 @@ impl Backlog {
         }
         Some(outgoing)
     }
+}
+
+/// An address at `peer` that no call has.
+pub(super) const fn no_call(peer: NodeId) -> ReplyTo {
+    let request = RequestId { owner: PROBE_OWNER, number: 0 };
+    ReplyTo { node: peer, birth: Incarnation::NONE, request }
 }

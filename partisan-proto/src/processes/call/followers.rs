@@ -9,12 +9,11 @@
 
 use core::hash::{Hash, Hasher};
 
-use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
-use super::pacer::PROBE_OWNER;
+use super::backlog::{FRAME_OVERHEAD, Outgoing};
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_request, is_control_server};
-use crate::types::{Incarnation, ReplyTo, RequestId, Serial};
+use crate::types::Serial;
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 
 /// A `Node` accepts no more messages or signals for a lane while this many bytes of the same
@@ -109,12 +108,7 @@ impl<D: CallDriver> Calls<D> {
             return Some(frame);
         }
 
-        // A follower belongs to no call, so it gets a placeholder address.
-        let request = RequestId { owner: PROBE_OWNER, number: 0 };
-        let address = ReplyTo { node: route.peer, birth: Incarnation::NONE, request };
-        let mut outgoing =
-            Outgoing::exempt(address, CallMessage::Follower(Follower { frame, share }));
-        outgoing.wait.is_of_library = share == Share::Library;
+        let outgoing = Outgoing::follower(route.peer, Follower { frame, share });
         table.defer(now, route, outgoing);
         drop(table);
         self.0.on_blocked(route);

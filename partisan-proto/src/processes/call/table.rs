@@ -5,11 +5,10 @@ use alloc::vec::Vec;
 use core::hash::Hasher;
 use core::mem;
 
-use super::backlog::{Backlog, CallMessage, Outgoing};
+use super::backlog::{Backlog, CallMessage, Outgoing, no_call};
 use super::callers::{CopiedCall, EndedRequest};
 use super::counters::AtomicCounters;
 use super::open::{OpenCall, OpenCalls};
-use super::pacer::PROBE_OWNER;
 use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
 use super::wait::{Stage, Wait};
@@ -17,10 +16,7 @@ use super::{CallCounters, CallRoute, Deadline};
 use crate::config::CallConfig;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
-use crate::types::{
-    CallError, Duration, Failure, Incarnation, Instant, NodeId, ReplyTo, RequestId, Serial,
-    TraceParent,
-};
+use crate::types::{CallError, Duration, Failure, Instant, NodeId, ReplyTo, Serial, TraceParent};
 
 /// The table remembers between this many and twice this many abandoned requests from peers. The
 /// reply to an older one is sent anyway, and the peer drops it.
@@ -201,14 +197,12 @@ impl<C> CallTable<C> {
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
 
-        // The deadline of a probe competes with those of the calls, under a placeholder address.
-        let request = RequestId { owner: PROBE_OWNER, number: 0 };
-        let probes = self.backlog.pacers.iter().filter_map(|(route, pacer)| {
-            Some((
-                pacer.deadline()?,
-                ReplyTo { node: route.peer, birth: Incarnation::NONE, request },
-            ))
-        });
+        // The deadline of a probe competes with those of the calls.
+        let probes = self
+            .backlog
+            .pacers
+            .iter()
+            .filter_map(|(route, pacer)| Some((pacer.deadline()?, no_call(route.peer))));
         probes.chain(self.open.first_deadline()).min()
     }
 

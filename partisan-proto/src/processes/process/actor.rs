@@ -509,7 +509,9 @@ impl<'a> ActorContext<'a> {
         lane: Lane,
     ) -> u64 {
         let number = self.number();
-        self.handlers().into_iter().for_each(|handlers| handlers.plan(number));
+        if let Some(handlers) = self.handlers() {
+            handlers.plan(number);
+        }
         self.act(ProcessAct::Call { number, server, payload, timeout, lane });
         number
     }

@@ -453,7 +453,7 @@ impl Processes {
         from: Instance,
         message: ProcessMessage,
     ) {
-        if self.order.is_new(from.node) {
+        if self.order.record_signal(from.node) {
             self.handle(cx, transport, from, message);
         }
     }

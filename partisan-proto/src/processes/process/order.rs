@@ -167,7 +167,7 @@ impl SignalOrder {
 
     /// Whether a peer's next signal is new rather than a duplicate. `None` if no `Repeat` has
     /// announced it.
-    fn is_announced_new(&mut self, node: NodeId, lane: Option<ConnectionId>) -> Option<bool> {
+    fn record_announced(&mut self, node: NodeId, lane: Option<ConnectionId>) -> Option<bool> {
         let (series, place) = self.announced.remove(&(node, lane))?;
         // Signals of older series are already handled, but their copies may arrive late on a slow
         // lane.
@@ -176,8 +176,8 @@ impl SignalOrder {
     }
 
     /// Whether a peer's next signal on the membership channel is new rather than a duplicate.
-    pub(super) fn is_new(&mut self, node: NodeId) -> bool {
-        self.is_announced_new(node, None).unwrap_or(true)
+    pub(super) fn record_signal(&mut self, node: NodeId) -> bool {
+        self.record_announced(node, None).unwrap_or(true)
     }
 }
 
@@ -356,7 +356,7 @@ impl Processes {
 
         // Drop duplicates. A retransmitted signal was numbered by the preceding `Repeat`; any other
         // signal takes the next sequence number of the connection's series.
-        if let Some(is_new) = self.order.is_announced_new(node, Some(connection)) {
+        if let Some(is_new) = self.order.record_announced(node, Some(connection)) {
             if !is_new {
                 return;
             }

@@ -180,7 +180,7 @@ impl KeyedProcess {
     /// begins in the same step only if the clocks show that the last lease check is still valid.
     #[inline]
     fn take_due_inputs(&mut self, cx: &mut ActorContext<'_>) {
-        while self.can_take_input(cx) {
+        while self.try_admit_input(cx) {
             let is_checked = self.kind.options.clocks.read().is_some_and(|reading| {
                 let tenure = &self.activity().tenure;
                 let (steady, _) = reading;
@@ -197,8 +197,8 @@ impl KeyedProcess {
 
     /// Whether a deferred input is due, and admission control lets its handler begin now.
     #[inline]
-    fn can_take_input(&mut self, cx: &mut ActorContext<'_>) -> bool {
-        self.has_due_input() && (!self.is_paced() || self.can_begin(cx))
+    fn try_admit_input(&mut self, cx: &mut ActorContext<'_>) -> bool {
+        self.has_due_input() && (!self.is_paced() || self.try_begin(cx))
     }
 
     #[inline]
@@ -583,7 +583,7 @@ impl Actor for KeyedProcess {
                 self.take(cx, input, can_begin);
             }
             (None, None) => {
-                if self.can_take_input(cx) {
+                if self.try_admit_input(cx) {
                     self.begin_due_input(cx);
                 }
                 self.check_work(cx);
@@ -607,7 +607,7 @@ impl Actor for KeyedProcess {
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         if self.is_waiting() && self.check_tenure(cx) {
-            if self.can_continue(cx) {
+            if self.try_continue(cx) {
                 self.step(cx, |server, cx| server.resume(cx, task));
             }
             self.settle(cx);

@@ -39,7 +39,7 @@ impl<T: Ord> Agenda<T> {
     /// Takes a task that is due. If none is, makes sure that a timer wakes the actor for the next.
     pub(super) fn take(&mut self, cx: &mut ActorContext<'_>) -> Option<T> {
         let (due, _) = self.tasks.first()?;
-        if !self.alarm.is_due(cx, *due) {
+        if !self.alarm.poll(cx, *due) {
             return None;
         }
         self.tasks.pop_first().map(|(_, task)| task)
@@ -47,8 +47,14 @@ impl<T: Ord> Agenda<T> {
 }
 
 impl Alarm {
-    /// Returns whether `time` has come. If not, makes sure that the timer fires no later than that.
-    pub(super) fn is_due(&mut self, cx: &mut ActorContext<'_>, time: Instant) -> bool {
+    /// Returns whether `time` has come. If not, sets the alarm for it.
+    pub(super) fn poll(&mut self, cx: &mut ActorContext<'_>, time: Instant) -> bool {
+        self.set(cx, time);
+        time <= cx.now()
+    }
+
+    /// Makes sure that the timer fires no later than `time`, if that is in the future.
+    pub(super) fn set(&mut self, cx: &mut ActorContext<'_>, time: Instant) {
         let now = cx.now();
         let armed = self.0.filter(|(at, _)| *at > now);
         if time > now && armed.is_none_or(|(at, _)| time < at) {
@@ -57,6 +63,5 @@ impl Alarm {
             }
             self.0 = Some((time, cx.send_at(time, cx.me(), Bytes::new())));
         }
-        time <= now
     }
 }

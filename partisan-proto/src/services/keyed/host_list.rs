@@ -262,7 +262,7 @@ impl HostList {
     /// Sends the broadcasts that are due.
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, me: &mut Presence) {
         let now = cx.now();
-        if self.enlist_at.take_if(|at| self.alarm.is_due(cx, *at)).is_some() {
+        if self.enlist_at.take_if(|at| self.alarm.poll(cx, *at)).is_some() {
             self.directory.enlist(cx, Service::Keyed);
             // Only the group server has ended, but others take that for the death of this router.
             if self.was_enlisted {
@@ -271,7 +271,7 @@ impl HostList {
             }
         }
 
-        let is_asking = self.ask_at.take_if(|at| self.alarm.is_due(cx, *at)).is_some();
+        let is_asking = self.ask_at.take_if(|at| self.alarm.poll(cx, *at)).is_some();
         if is_asking {
             self.news.extend(self.listing(me.router.node));
         }
@@ -281,11 +281,10 @@ impl HostList {
             self.broadcast(cx, kind, news);
         }
 
-        if self.list_due(me.router.node).is_some_and(|at| self.alarm.is_due(cx, at)) {
+        if self.list_due(me.router.node).is_some_and(|at| self.alarm.poll(cx, at)) {
             self.on_list(now);
             self.broadcast(cx, NewsKind::List, self.listings().collect());
-            // Called only to set the alarm.
-            self.alarm.is_due(cx, now + LIST_INTERVAL);
+            self.alarm.set(cx, now + LIST_INTERVAL);
         }
     }
 

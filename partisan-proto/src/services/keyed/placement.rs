@@ -184,7 +184,7 @@ impl Placement {
             (Role::CutOff, _) => return Err(self.standing.cause()),
             _ => return Err(KeyedError::NotRunning),
         };
-        if owner != me && !self.is_asked_for_long(cx.now(), shard) {
+        if owner != me && !self.record_lookup(cx.now(), shard) {
             let is_lower = score(owner, shard) < score(me, shard);
             return if is_lower { Ok(owner) } else { Err(KeyedError::NotRunning) };
         }
@@ -266,7 +266,7 @@ impl Placement {
         {
             self.standing.run(cx, kind.options.router_name());
         }
-        self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.is_due(cx, *at));
+        self.serves_until.take_if(|at| self.shards.is_empty() || self.alarm.poll(cx, *at));
 
         let previous_role = self.peers.me.role;
         let role = self.role(cx);
@@ -344,7 +344,7 @@ impl Placement {
 
     /// Records a lookup for another host's shard. Returns whether such lookups have persisted for
     /// [`AGREEMENT_TIMEOUT`].
-    fn is_asked_for_long(&mut self, now: Instant, shard: ShardId) -> bool {
+    fn record_lookup(&mut self, now: Instant, shard: ShardId) -> bool {
         let (first, last) = self.asked.entry(shard).or_insert((now, now));
         if now.since(mem::replace(last, now)) > AGREEMENT_TIMEOUT {
             *first = now;

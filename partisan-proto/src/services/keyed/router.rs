@@ -275,13 +275,13 @@ impl KeyRouter {
 
         self.drains.drain(..).for_each(|reply_to| answer(cx, reply_to, &true));
         if let Some((notice, since)) = self.notice
-            && (notice == Notice::HandOver || self.can_go(cx, since))
+            && (notice == Notice::HandOver || self.poll_departure(cx, since))
         {
             self.notice = None;
             Notice::confirm(cx);
         }
 
-        if self.ending_since.is_some_and(|since| self.can_go(cx, since)) {
+        if self.ending_since.is_some_and(|since| self.poll_departure(cx, since)) {
             let keys = self.restarts.count() + self.requests.restarts();
             if keys > 0 {
                 cx.report(Report::TimersDropped { kind: self.options.kind().into(), keys });
@@ -295,7 +295,7 @@ impl KeyRouter {
     fn poll_admission(&mut self, cx: &mut ActorContext<'_>) {
         let Some(admission) = self.kind.as_ref().map(|kind| &kind.admission) else { return };
         if let Some(next_poll) = admission.poll(cx) {
-            self.alarm.is_due(cx, next_poll);
+            self.alarm.set(cx, next_poll);
         }
 
         let shed = self.counts.shed_by_limit();
@@ -330,7 +330,7 @@ impl KeyRouter {
 
     /// Whether a router without shards may leave: its peers know of it and its calls have finished,
     /// or those waits have timed out. Otherwise sets a timer.
-    fn can_go(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
+    fn poll_departure(&mut self, cx: &mut ActorContext<'_>, since: Instant) -> bool {
         let Some(placement) = &self.placement else { return true };
         let rtt = cx.rtt();
         let latest = since + rtt.dial(PEERS_TIMEOUT).min(CALLS_TIMEOUT);
@@ -345,7 +345,7 @@ impl KeyRouter {
             (true, true) => CALLS_TIMEOUT,
             (true, false) => LAST_CALLS_TIMEOUT,
         };
-        self.alarm.is_due(cx, known.max(since + for_calls))
+        self.alarm.poll(cx, known.max(since + for_calls))
     }
 }
 

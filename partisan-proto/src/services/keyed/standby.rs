@@ -145,7 +145,7 @@ impl Standby {
         }
 
         if !self.is_hosting || self.is_on_probation(now) {
-            self.alarm.is_due(cx, now + POLL_INTERVAL);
+            self.alarm.set(cx, now + POLL_INTERVAL);
         }
         self.is_hosting
     }

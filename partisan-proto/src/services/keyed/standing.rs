@@ -83,8 +83,7 @@ impl Standing {
     pub(super) fn run(&mut self, cx: &mut ActorContext<'_>, unheld: &ProcessName) {
         let delay =
             if self.is_suspected || self.has_failed { SHORT_INTERVAL } else { LONG_INTERVAL };
-        if self.check.is_none()
-            && self.checked_at.is_none_or(|at| self.alarm.is_due(cx, at + delay))
+        if self.check.is_none() && self.checked_at.is_none_or(|at| self.alarm.poll(cx, at + delay))
         {
             let call = LeaseCall::Holder(unheld.clone());
             self.check = LeaseServer::on(cx.me().node).call(cx, &call, None).ok();

@@ -144,7 +144,7 @@ impl Progress {
 
     /// Whether a copy that has waited for a dial since `since` should be relayed instead. Once one
     /// copy has timed out, the following ones are relayed without waiting.
-    pub(super) fn is_dial_slow(&mut self, now: Instant, rtt: Rtt, since: Instant) -> bool {
+    pub(super) fn check_slow_dial(&mut self, now: Instant, rtt: Rtt, since: Instant) -> bool {
         self.slow_dial_at.take_if(|at| now.since(*at) >= BACKPRESSURE_TIMEOUT);
         if now.since(since) >= rtt.dial(RELAY_TIMEOUT) {
             self.slow_dial_at.get_or_insert(now);

@@ -132,7 +132,7 @@ impl TopicServer {
             // A publication must not overtake the queued ones of its topic.
             TopicCall::Publish(publication)
                 if self.queue.waiting_for(&publication.topic) == 0
-                    && self.can_publish(cx, &publication.topic) =>
+                    && self.poll_receivers(cx, &publication.topic) =>
             {
                 self.publish(cx, &publication);
                 return Ok(Some(TopicReply::Done));

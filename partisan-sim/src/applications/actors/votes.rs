@@ -82,7 +82,8 @@ impl Votes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::{Incarnation, NodeId, Serial};
+    use partisan_proto::types::Serial;
+    use partisan_proto::{Incarnation, NodeId};
 
     const LEASE: Duration = Duration::from_secs(10);
 

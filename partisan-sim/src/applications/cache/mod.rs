@@ -19,7 +19,8 @@ pub use server::{Cache, CacheCall, CacheCast, CacheReply, Database, LIMIT, Limit
 pub use trial::Trial;
 
 use partisan_proto::config::HandlerOptions;
-use partisan_proto::{Config, HandlerName, ProcessName};
+use partisan_proto::types::HandlerName;
+use partisan_proto::{Config, ProcessName};
 
 /// The name of the server on each node, of the group of all caches, and of their broadcast handler.
 pub const NAME: &str = "cache";

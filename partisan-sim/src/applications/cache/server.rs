@@ -8,8 +8,9 @@ use partisan_proto::processes::behaviour::{
     ServerProcess, ServerRef,
 };
 use partisan_proto::processes::groups::{GroupCall, GroupReply, GroupServer};
+use partisan_proto::types::HandlerId;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Broadcast, Duration, ExitReason, HandlerId, Instant, ProcessId, ProcessName};
+use partisan_proto::{Broadcast, Duration, ExitReason, Instant, ProcessId, ProcessName};
 use serde::{Deserialize, Serialize};
 
 use super::{handler_name, server_name};

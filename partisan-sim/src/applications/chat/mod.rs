@@ -19,7 +19,8 @@ mod trial;
 pub use room::{ChatCall, ChatReply, Line, MAX_LINES, MAX_MEMBERS, MAX_TEXT, MAX_WAITING, Room};
 pub use trial::Trial;
 
-use partisan_proto::{Config, HandlerName, ProcessName};
+use partisan_proto::types::HandlerName;
+use partisan_proto::{Config, ProcessName};
 
 /// The name of the server on each node, and of the handler of its broadcasts.
 pub const NAME: &str = "chat";

@@ -6,8 +6,8 @@ use partisan_proto::processes::behaviour::{
     StoreQuestion,
 };
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::types::read_whole;
-use partisan_proto::{Broadcast, Duration, HandlerId, ProcessId, Signal};
+use partisan_proto::types::{HandlerId, read_whole};
+use partisan_proto::{Broadcast, Duration, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::{handler_name, server_name};

@@ -32,7 +32,8 @@ pub use replica::{Key, Limits, Refusal, Replica, Step};
 pub use server::{Kv, KvCall, KvCast, KvReply, Subject, Update};
 pub use trial::Trial;
 
-use partisan_proto::{Config, HandlerName, ProcessName};
+use partisan_proto::types::HandlerName;
+use partisan_proto::{Config, ProcessName};
 
 /// The name of the server on each node, and of the handler of its broadcasts.
 pub const NAME: &str = "kv";

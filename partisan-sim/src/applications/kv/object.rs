@@ -124,7 +124,8 @@ impl Object {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::{Incarnation, NodeId, Serial};
+    use partisan_proto::types::Serial;
+    use partisan_proto::{Incarnation, NodeId};
     use proptest::prelude::*;
 
     fn writer(number: u64) -> ProcessId {

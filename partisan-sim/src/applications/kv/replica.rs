@@ -268,7 +268,8 @@ fn digest(key: &[u8], object: &Object) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::{Incarnation, NodeId, Serial};
+    use partisan_proto::types::Serial;
+    use partisan_proto::{Incarnation, NodeId};
     use proptest::prelude::*;
 
     fn writer(number: u64) -> ProcessId {

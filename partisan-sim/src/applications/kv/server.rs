@@ -6,8 +6,8 @@ use partisan_proto::processes::behaviour::{
     StoreQuestion,
 };
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::read_whole;
-use partisan_proto::{Broadcast, Duration, HandlerId, Instance, ProcessId, Signal};
+use partisan_proto::types::{HandlerId, Instance, read_whole};
+use partisan_proto::{Broadcast, Duration, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::object::{Context, Dot, Object};

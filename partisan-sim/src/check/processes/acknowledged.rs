@@ -2,9 +2,8 @@
 //! expire early.
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::{
-    Action, Answer, Command, CommandError, Event, Instance, Instant, NodeId, Ticket,
-};
+use partisan_proto::types::{Instance, Ticket};
+use partisan_proto::{Action, Answer, Command, CommandError, Event, Instant, NodeId};
 
 use super::id;
 use super::said::{EQUAL, Parcel, Said};

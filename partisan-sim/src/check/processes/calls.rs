@@ -1,12 +1,10 @@
 //! Checks that every call completes exactly once, with its own result.
 
 use bytes::Bytes;
-use partisan_proto::interface::{Lane, Server};
+use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::{CallError, Failure, RequestId};
-use partisan_proto::{
-    Action, Duration, Event, ExitReason, Instant, ProcessAct, Serial, Signal, Target,
-};
+use partisan_proto::types::{CallError, Failure, RequestId, Serial, Target};
+use partisan_proto::{Action, Duration, Event, ExitReason, Instant, Signal};
 
 use super::said::answer_to;
 use super::{Truth, id, local};

@@ -1,7 +1,8 @@
 //! Checks causal delivery against vector clocks that cover every incarnation of every node.
 
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, Node, NodeId, Ticket};
+use partisan_proto::types::{Instance, Ticket};
+use partisan_proto::{Action, Answer, Command, Event, Instant, Node, NodeId};
 
 use super::id;
 use super::said::{Parcel, Said};

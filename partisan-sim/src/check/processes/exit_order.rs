@@ -2,13 +2,12 @@
 
 use std::collections::VecDeque;
 
-use partisan_proto::interface::Lane;
-use partisan_proto::types::Reference;
+use partisan_proto::interface::{Lane, ProcessAct};
 use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::{ConnectionId, Reference};
 use partisan_proto::wire::{ControlMessage, Frame, ProcessAt, ProcessMessage, TargetAt};
 use partisan_proto::{
-    Action, ChannelId, Command, ConnectionId, Event, ExitReason, Node, NodeId, ProcessAct,
-    ProcessId, Signal,
+    Action, ChannelId, Command, Event, ExitReason, Node, NodeId, ProcessId, Signal,
 };
 
 use super::said::{Note, Said};
@@ -103,7 +102,7 @@ impl ExitOrder {
     ) {
         let from = cause.node;
         let Some(to) = peer_of(world, from, connection) else { return };
-        if !self.series.is_new((from, to), connection, message) {
+        if !self.series.record((from, to), connection, message) {
             return;
         }
 
@@ -302,9 +301,10 @@ impl Checker for ExitOrder {
 mod tests {
     use std::sync::Arc;
 
-    use partisan_proto::interface::Send;
+    use partisan_proto::interface::{Delivery, Send};
+    use partisan_proto::types::{Serial, Ticket};
     use partisan_proto::wire::Destination;
-    use partisan_proto::{Config, Delivery, Duration, Serial, Ticket};
+    use partisan_proto::{Config, Duration};
 
     use super::super::said::Road;
     use super::*;

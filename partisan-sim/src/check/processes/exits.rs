@@ -1,8 +1,10 @@
 //! Checks that every exit signal has a cause: a process exit, an explicit `exit` call (Erlang's
 //! `exit/2`), or a lost session.
 
+use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::ordered::OrderedSet;
-use partisan_proto::{Action, Event, ExitReason, ProcessAct, ProcessId, Serial, Signal, Target};
+use partisan_proto::types::{Serial, Target};
+use partisan_proto::{Action, Event, ExitReason, ProcessId, Signal};
 
 use super::{Truth, id, local, may_be};
 use crate::check::{Checker, Violation, ViolationKind};

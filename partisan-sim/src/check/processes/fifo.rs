@@ -6,11 +6,10 @@
 
 use std::cmp::Ordering;
 
+use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::types::{MonitorId, Reference};
-use partisan_proto::{
-    Action, Event, ExitReason, Incarnation, NodeId, ProcessAct, ProcessId, Signal, Target,
-};
+use partisan_proto::types::{MonitorId, Reference, Target};
+use partisan_proto::{Action, Event, ExitReason, Incarnation, NodeId, ProcessId, Signal};
 
 use super::said::{Note, Road, Said};
 use crate::check::{Checker, Violation, ViolationKind};

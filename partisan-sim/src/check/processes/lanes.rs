@@ -1,7 +1,8 @@
 //! Records which connections were lost or overloaded, and when.
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Action, ConnectionId, NodeId};
+use partisan_proto::{Action, NodeId};
 
 use super::id;
 use crate::world::{Happened, Step, World};

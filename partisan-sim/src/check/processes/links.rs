@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use partisan_proto::{Node, ProcessId, Serial};
+use partisan_proto::types::Serial;
+use partisan_proto::{Node, ProcessId};
 
 use crate::check::{Violation, ViolationKind};
 use crate::world::World;

@@ -35,10 +35,11 @@ pub use references::References;
 use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 
+use partisan_proto::interface::ProcessAct;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
+use partisan_proto::types::{ConnectionId, Serial, Target, Ticket};
 use partisan_proto::{
-    Action, Command, ConnectionId, Event, ExitReason, Incarnation, Node, NodeId, Notification,
-    ProcessAct, ProcessId, Serial, Signal, Target, Ticket,
+    Action, Command, Event, ExitReason, Incarnation, Node, NodeId, Notification, ProcessId, Signal,
 };
 
 use self::lanes::Lanes;

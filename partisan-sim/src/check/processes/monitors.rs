@@ -1,13 +1,10 @@
 //! Checks that every monitor fires exactly once, with the correct reason.
 
-use partisan_proto::interface::Lane;
+use partisan_proto::interface::{Lane, ProcessAct};
 use partisan_proto::processes::Input;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::types::{MonitorId, Reference};
-use partisan_proto::{
-    Action, ChannelId, Command, Event, ExitReason, NodeId, ProcessAct, ProcessId, Serial, Signal,
-    Target, Ticket,
-};
+use partisan_proto::types::{MonitorId, Reference, Serial, Target, Ticket};
+use partisan_proto::{Action, ChannelId, Command, Event, ExitReason, NodeId, ProcessId, Signal};
 
 use super::said::{Note, Road, Said};
 use super::{Truth, TruthState, id, local};

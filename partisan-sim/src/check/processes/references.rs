@@ -1,7 +1,8 @@
 //! A message for a process reaches that process only.
 
+use partisan_proto::ProcessId;
 use partisan_proto::processes::Input;
-use partisan_proto::{ProcessId, Reference};
+use partisan_proto::types::Reference;
 
 use super::said::{Note, Said};
 use crate::check::{Checker, Violation, ViolationKind};

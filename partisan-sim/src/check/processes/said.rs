@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use partisan_proto::interface::Lane;
-use partisan_proto::types::ReplyTo;
-use partisan_proto::{ChannelId, ProcessId, ProcessName, Reference};
+use partisan_proto::types::{Reference, ReplyTo};
+use partisan_proto::{ChannelId, ProcessId, ProcessName};
 use serde::{Deserialize, Serialize};
 
 /// The payload of the reliable messages that are deliberately identical.

@@ -1,6 +1,6 @@
 //! Distinguishes new signals from those that a node retransmits after a lane has closed.
 
-use partisan_proto::ConnectionId;
+use partisan_proto::types::ConnectionId;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::ProcessMessage;
 
@@ -25,7 +25,7 @@ impl SignalSeries {
     }
 
     /// Records a signal that a node transmits. Returns `false` for retransmissions and markers.
-    pub(super) fn is_new(
+    pub(super) fn record(
         &mut self,
         (from, to): (usize, usize),
         connection: ConnectionId,
@@ -75,8 +75,8 @@ mod tests {
         let mut series = SignalSeries::default();
         for _ in 0..2 {
             series.on_start(0);
-            assert!(!series.is_new((0, 1), connection, &start));
-            assert!(series.is_new((0, 1), connection, &signal));
+            assert!(!series.record((0, 1), connection, &start));
+            assert!(series.record((0, 1), connection, &signal));
         }
     }
 }

@@ -11,11 +11,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::process_host::{HostEvent, HostOptions, ProcessHost};
+use partisan_proto::driver::process_host::{HostEvent, HostOptions, ProcessHost};
+use partisan_proto::interface::Snapshot;
+use partisan_proto::types::{CloseReason, ConnectionId, OpenError, Tag};
 use partisan_proto::wire::StableHasher;
 use partisan_proto::{
-    Action, Address, CloseReason, Config, ConnectionId, Event, Incarnation, Instant, Node,
-    NodeOptions, NodeSpec, OpenError, Outbox, Snapshot, Tag,
+    Action, Address, Config, Event, Incarnation, Instant, Node, NodeOptions, NodeSpec, Outbox,
 };
 
 use super::packet::{Link, Packet, decode};

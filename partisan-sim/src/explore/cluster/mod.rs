@@ -17,7 +17,8 @@ pub use task::{Load, Task};
 use std::sync::Arc;
 
 use partisan_proto::config::{ManagerConfig, StaticConfig, StaticPeer};
-use partisan_proto::{Config, Duration, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Duration};
 
 use self::host::Setup;
 use self::promises::FinalState;

@@ -5,12 +5,12 @@ use std::fmt;
 use bytes::Bytes;
 use clap::ValueEnum;
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::driver::process_host::ProcessHost;
 use partisan_proto::interface::SpawnOptions;
-use partisan_proto::process_host::ProcessHost;
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::{HandlerId, HandlerName, Serial, Target, Ticket};
 use partisan_proto::{
-    Broadcast, Command, Contact, Duration, Event, ExitReason, HandlerId, HandlerName, Instant,
-    ProcessName, SendReliable, Serial, Target, Ticket,
+    Broadcast, Command, Contact, Duration, Event, ExitReason, Instant, ProcessName, SendReliable,
 };
 
 use crate::network::address;

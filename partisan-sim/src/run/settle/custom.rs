@@ -1,6 +1,7 @@
 //! Recovery of a custom overlay: it must reconnect, pass its own check, and heal itself.
 
-use partisan_proto::{Duration, Ticket};
+use partisan_proto::Duration;
+use partisan_proto::types::Ticket;
 
 use super::{
     IDLE_PERIOD, OPERATOR_INTERVAL, PARTITION_DURATION, RECOVERY_TIMEOUT, has_half_open_connection,

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use partisan_proto::{Answer, ChannelId, Duration, ProcessId, Ticket};
+use partisan_proto::types::Ticket;
+use partisan_proto::{Answer, ChannelId, Duration, ProcessId};
 
 use crate::check::processes::{Truth, links};
 use crate::check::{Violation, ViolationKind};

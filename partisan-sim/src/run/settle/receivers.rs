@@ -1,8 +1,9 @@
 //! Checks backpressure: a paused receiver blocks only its own senders, no message is lost, and its
 //! mailbox stays within its bound.
 
+use partisan_proto::types::Epoch;
 use partisan_proto::wire::Destination;
-use partisan_proto::{ChannelId, Command, Duration, Epoch, Send};
+use partisan_proto::{ChannelId, Command, Duration, Send};
 
 use super::messages::exchanges;
 use crate::check::{Violation, ViolationKind};

@@ -5,12 +5,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::Actor;
-use partisan_proto::types::Failure;
+use partisan_proto::types::{Failure, LabelId, LabelName, Reference, Target, Ticket};
 use partisan_proto::wire::Destination;
-use partisan_proto::{
-    ChannelId, Command, Duration, Instant, LabelId, LabelName, ProcessId, Reference, Send,
-    SendReliable, Target, Ticket,
-};
+use partisan_proto::{ChannelId, Command, Duration, Instant, ProcessId, Send, SendReliable};
 
 use super::deed::{Aim, Deed, Parcel, Said, answer_to, draw_operation, name};
 use super::worker::{Worker, function_name};

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use partisan_proto::interface::{NodeFilter, Server, SpawnOptions};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::ReplyTo;
-use partisan_proto::{ChannelId, Duration, ExitReason, ProcessId, ProcessName, Reference, Signal};
+use partisan_proto::types::{Reference, ReplyTo};
+use partisan_proto::{ChannelId, Duration, ExitReason, ProcessId, ProcessName, Signal};
 
 use super::deed::{Deed, Ending, FUNCTION, Manner, Note, Road, Said, answer_to, name};
 

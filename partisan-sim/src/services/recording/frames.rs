@@ -1,9 +1,9 @@
 //! Extracts the application-level content of frames and of node-local messages.
 
+use partisan_proto::NodeId;
 use partisan_proto::processes::description::{Meaning, MessageKind, Payload};
-use partisan_proto::types::ReplyTo;
+use partisan_proto::types::{ReplyTo, Serial};
 use partisan_proto::wire::{BroadcastMessage, Destination, Frame, ProcessMessage, TargetAt};
-use partisan_proto::{NodeId, Serial};
 
 use super::processes::Receiver;
 use super::values::show_bytes;

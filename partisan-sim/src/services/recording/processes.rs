@@ -3,14 +3,13 @@
 use std::collections::VecDeque;
 
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::driver::host::{Service, is_service};
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::description::Description;
-use partisan_proto::processes::host::{Service, is_service};
 use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::{HandlerId, HandlerName, Serial};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
-use partisan_proto::{
-    Config, ExitReason, HandlerId, HandlerName, Incarnation, NodeId, ProcessId, ProcessName, Serial,
-};
+use partisan_proto::{Config, ExitReason, Incarnation, NodeId, ProcessId, ProcessName};
 
 use crate::picture::sequence::Category;
 use crate::services::service_faults::BULK_SINK;

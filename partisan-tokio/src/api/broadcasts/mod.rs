@@ -11,11 +11,10 @@ pub use crate::driver::broadcasts::subscription::{
 
 use bytes::Bytes;
 use partisan_proto::config::StoreConfig;
-use partisan_proto::types::write_whole;
-use partisan_proto::{
-    Answer, BroadcastTree, Command, CommandError, ExchangeInfo, ExchangeSelector, HandlerId,
-    MessageId,
-};
+use partisan_proto::interface::{ExchangeInfo, ExchangeSelector};
+use partisan_proto::messaging::broadcast::BroadcastTree;
+use partisan_proto::types::{HandlerId, MessageId, write_whole};
+use partisan_proto::{Answer, Command, CommandError};
 use serde::Serialize;
 
 use crate::api::Node;

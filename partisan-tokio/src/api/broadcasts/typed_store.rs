@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::NodeId;
+use partisan_proto::interface::{ExchangeResult, Fetched};
+use partisan_proto::types::{MessageId, read_whole, write_whole};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{ExchangeResult, Fetched, MessageId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

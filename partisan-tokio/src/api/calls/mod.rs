@@ -1,6 +1,6 @@
 //! Calls to processes and functions, from processes and from any other code.
 //!
-//! See [`partisan_proto::processes::call`] for the guarantees.
+//! See [`partisan_proto::driver::call`] for the guarantees.
 
 pub(crate) mod collection;
 pub(crate) mod error;
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, Server};
-use partisan_proto::types::write_whole;
-use partisan_proto::{ChannelId, NodeId, ProcessName, Target};
+use partisan_proto::types::{Target, write_whole};
+use partisan_proto::{ChannelId, NodeId, ProcessName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

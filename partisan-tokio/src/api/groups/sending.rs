@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use partisan_proto::processes::groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient, SendOutcome};
+use partisan_proto::driver::services::{Fanout, OFFER_PATIENCE, RECHECK, Recipient};
+use partisan_proto::processes::groups::SendOutcome;
 use partisan_proto::types::write_whole;
 use partisan_proto::wire::Destination;
 use serde::Serialize;

@@ -14,10 +14,10 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use partisan_proto::processes::behaviour::Report;
-use partisan_proto::processes::host::{
+use partisan_proto::driver::host::{
     Dispatcher, Intake, Runner, Scope, Step, catch_panic, caught, is_service,
 };
+use partisan_proto::processes::behaviour::Report;
 use partisan_proto::processes::keyed::KeyedError;
 use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_proto::processes::{self, Actor, Effect};
@@ -366,7 +366,7 @@ impl ActorTask {
                 !state.is_gone() && !state.must_end() && self.runner.output().is_idle();
             if !is_running
                 || !matches!(self.runner.intake(), Intake::All)
-                || !self.process.has_entry()
+                || !self.process.prefetch()
             {
                 return;
             }

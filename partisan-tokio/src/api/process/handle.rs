@@ -7,14 +7,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, Server};
+use partisan_proto::driver::call::{ServerKind, Serving};
+use partisan_proto::driver::mailbox::Revoked;
+use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, ProcessAct, Server};
 use partisan_proto::processes::Actor;
-use partisan_proto::processes::call::{ServerKind, Serving};
-use partisan_proto::processes::mailbox::Revoked;
-use partisan_proto::types::{TimerId, write_whole};
-use partisan_proto::{
-    Answer, Command, ExitReason, NodeId, ProcessAct, ProcessId, ProcessName, Signal, Target,
-};
+use partisan_proto::types::{Target, TimerId, write_whole};
+use partisan_proto::{Answer, Command, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -181,7 +179,7 @@ impl Process {
     }
 
     /// Like [`Process::poll_entry`], without registering a waker.
-    pub(crate) fn has_entry(&mut self) -> bool {
+    pub(crate) fn prefetch(&mut self) -> bool {
         if self.prefetched.is_empty() {
             let waker = None;
             self.state.mailbox.take(&mut self.prefetched, Load::default(), waker);

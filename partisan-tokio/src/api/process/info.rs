@@ -1,6 +1,7 @@
 //! Information about a process.
 
-use partisan_proto::{ProcessId, ProcessName, Reference};
+use partisan_proto::types::Reference;
+use partisan_proto::{ProcessId, ProcessName};
 use serde::{Deserialize, Serialize};
 
 /// Information about a process (`process_info/1`).

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::Signal;
-use partisan_proto::processes::call::SharedCallers;
+use partisan_proto::driver::call::SharedCallers;
 use partisan_proto::types::{Failure, ReplyTo, TraceParent, write_whole};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

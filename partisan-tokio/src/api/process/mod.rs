@@ -51,7 +51,7 @@
 //! **Exit.** A process exits when its code returns or panics, when it is killed, or when it
 //! receives an exit signal that it does not trap. In the last two cases its task is dropped at its
 //! current await point. When the node shuts down, it stops its processes in a defined
-//! [order](partisan_proto::processes::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
+//! [order](partisan_proto::driver::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
 //! exits get a signal first, and are killed after
 //! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace).
 //!
@@ -129,8 +129,9 @@ use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::types::MonitorId;
-use partisan_proto::{ExitReason, ProcessAct, ProcessId, ProcessName, Serial};
+use partisan_proto::interface::ProcessAct;
+use partisan_proto::types::{MonitorId, Serial};
+use partisan_proto::{ExitReason, ProcessId, ProcessName};
 use tokio::sync::oneshot;
 
 use crate::api::Node;

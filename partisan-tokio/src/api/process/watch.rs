@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use partisan_proto::interface::{Lane, NodeFilter};
-use partisan_proto::{
-    CloseReason, ExitReason, Instance, NodeSpec, ProcessAct, Serial, Signal, Target,
-};
+use partisan_proto::interface::{Lane, NodeFilter, ProcessAct};
+use partisan_proto::types::{CloseReason, Instance, Serial, Target};
+use partisan_proto::{ExitReason, NodeSpec, Signal};
 use tokio::sync::oneshot;
 
 use super::{Input, Process, SpawnOptions};

@@ -10,12 +10,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::ExitReason;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::streams::{ChunkQueue, OutgoingStream, Piece, PiecePool, Progress};
 use partisan_proto::processes::{self, Actor, ActorContext};
-use partisan_proto::types::write_whole;
-use partisan_proto::{ExitReason, Target};
+use partisan_proto::types::{Target, write_whole};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio::sync::{mpsc, oneshot};

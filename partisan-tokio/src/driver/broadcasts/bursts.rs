@@ -4,8 +4,9 @@
 //! shared batch, the [`Burst`]. The loop passes the whole burst to the core, then publishes a new
 //! pace: fill another burst, or send single commands, which may meet backpressure.
 
-use partisan_proto::messaging::broadcast::{Burst, Pace};
-use partisan_proto::{Broadcast, MessageId};
+use partisan_proto::Broadcast;
+use partisan_proto::driver::queues::{Burst, Pace};
+use partisan_proto::types::MessageId;
 use tokio::sync::Notify;
 
 use crate::driver::Driver;

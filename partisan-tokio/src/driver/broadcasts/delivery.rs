@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use partisan_proto::interface::SubscriberState;
-use partisan_proto::messaging::broadcast::Pace;
+use partisan_proto::driver::queues::Pace;
+use partisan_proto::interface::{Delivery, SubscriberState};
+use partisan_proto::types::{ConnectionId, HandlerId};
 use partisan_proto::wire::{BroadcastMessage, Decoded, Destination, Frame, Frames};
-use partisan_proto::{ConnectionId, Delivery, HandlerId};
 
 use crate::driver::Driver;
 use crate::driver::connections::PeerLane;

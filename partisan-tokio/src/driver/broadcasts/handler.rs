@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::BroadcastConfig;
-use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{
-    Event, ExchangeId, ExchangeResult, Fetched, HandlerId, Instance, Merged, MessageId, NodeSpec,
-    Question, QuestionId, Response,
+use partisan_proto::interface::{
+    ExchangeId, ExchangeResult, Fetched, Merged, Question, QuestionId, Response,
 };
+use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::{HandlerId, Instance, MessageId};
+use partisan_proto::wire::BroadcastMessage;
+use partisan_proto::{Event, NodeSpec};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
@@ -267,7 +268,7 @@ impl fmt::Display for CallFailure {
 
 impl Responder {
     /// Whether to log a failed merge. Retries would otherwise log each message dozens of times.
-    fn is_log_due(&mut self) -> bool {
+    fn take_log_turn(&mut self) -> bool {
         let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if is_due {
             self.logged_at = Some(Instant::now());
@@ -389,7 +390,7 @@ async fn query_store(
                 Some(Some(Ok(true))) => Merged::New,
                 Some(Some(Ok(false))) => Merged::Stale,
                 Some(Some(Err(error))) => {
-                    if responder.is_log_due() {
+                    if responder.take_log_turn() {
                         tracing::error!(handler = %responder.name, %error, "merge failed");
                     }
                     Merged::Failed

@@ -12,11 +12,12 @@ use std::vec::Drain;
 use bytes::Bytes;
 use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
+use partisan_proto::driver::mailbox::{Load, Subscription};
 use partisan_proto::interface::SubscriberState;
-use partisan_proto::processes::mailbox::{Load, Subscription};
 use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::{HandlerId, HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{HandlerId, HandlerName, Instant, MessageId, NodeId};
+use partisan_proto::{Instant, NodeId};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop::poll_proceed;
@@ -415,7 +416,8 @@ impl Subscriptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::{Incarnation, Instance};
+    use partisan_proto::Incarnation;
+    use partisan_proto::types::Instance;
 
     fn subscriptions(messages: usize) -> Arc<Subscriptions> {
         let config = DriverConfig { mailbox_messages: messages, ..DriverConfig::default() };

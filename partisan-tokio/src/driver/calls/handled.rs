@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use partisan_proto::Instant;
-use partisan_proto::processes::call::ServerKind;
+use partisan_proto::driver::call::ServerKind;
 
 /// The maximum number of kinds that get their own metrics.
 const MAX_KINDS: usize = 100;

@@ -2,12 +2,12 @@
 
 use std::mem;
 
-use partisan_proto::interface::Call;
-use partisan_proto::messaging::fast_path::is_of_call;
-use partisan_proto::processes::call::{CallRoute, Calls, Deadline};
-use partisan_proto::types::RequestId;
+use partisan_proto::driver::call::{CallRoute, Calls, Deadline};
+use partisan_proto::driver::fast_path::is_of_call;
+use partisan_proto::interface::{Call, ProcessAct};
+use partisan_proto::types::{ConnectionId, RequestId, Serial};
 use partisan_proto::wire::Frame;
-use partisan_proto::{ConnectionId, Event, ExitReason, ProcessAct, Serial};
+use partisan_proto::{Event, ExitReason};
 
 use super::{CallAdapter, Caller, on_frame};
 use crate::driver::event_loop::EventLoop;

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use partisan_proto::Instant;
-use partisan_proto::processes::keyed::{KeyedError, Locations};
+use partisan_proto::driver::services::Locations;
+use partisan_proto::processes::keyed::KeyedError;
 use partisan_proto::processes::overview::{CallStats, Keyed};
 
 use crate::types::sync::Mutex;

@@ -22,12 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::processes::call::{
+use partisan_proto::NodeId;
+use partisan_proto::driver::call::{
     CallDriver, CallRoute, Calls, Serving, SharedCallers, Turn, follower_bytes,
 };
-use partisan_proto::types::{CallError, Failure, ReplyTo, TraceParent};
+use partisan_proto::interface::ProcessAct;
+use partisan_proto::types::{CallError, Failure, ReplyTo, Serial, TraceParent};
 use partisan_proto::wire::{Frame, ProcessMessage, ServerAt};
-use partisan_proto::{NodeId, ProcessAct, Serial};
 
 pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};

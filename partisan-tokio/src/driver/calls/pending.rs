@@ -8,10 +8,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::driver::call::{CallDriver, Calls, Deadline};
 use partisan_proto::interface::{Call, Lane, Request, Servant, Server};
-use partisan_proto::processes::call::{CallDriver, Calls, Deadline};
-use partisan_proto::types::{CallError, ReplyTo, RequestId};
-use partisan_proto::{Serial, Target};
+use partisan_proto::types::{CallError, ReplyTo, RequestId, Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 

@@ -6,15 +6,16 @@ use std::ops::DerefMut;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::interface::{Lane, Request, Servant, Share};
-use partisan_proto::processes::call::{
+use partisan_proto::driver::call::{
     CallDriver, CallRoute, CallTable, Calls, Deadline, follower_bytes,
 };
-use partisan_proto::types::{CallError, Failure, ReplyTo, RequestId, TraceParent};
-use partisan_proto::wire::{Frame, ServerAt};
-use partisan_proto::{
-    Action, CommandError, ConnectionId, Instance, Instant, NodeId, Serial, Signal,
+use partisan_proto::driver::queues::Share;
+use partisan_proto::interface::{Lane, Request, Servant};
+use partisan_proto::types::{
+    CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
+use partisan_proto::wire::{Frame, ServerAt};
+use partisan_proto::{Action, CommandError, Instant, NodeId, Signal};
 
 use super::shard::{OutcomeSender, Shard};
 use crate::driver::Driver;

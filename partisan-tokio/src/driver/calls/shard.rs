@@ -10,10 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use partisan_proto::Instance;
 use partisan_proto::config::CallConfig;
-use partisan_proto::processes::call::{CallSlot, CallTable};
-use partisan_proto::types::{CallError, RequestId};
+use partisan_proto::driver::call::{CallSlot, CallTable};
+use partisan_proto::types::{CallError, Instance, RequestId};
 use tokio::sync::oneshot;
 
 use super::Caller;

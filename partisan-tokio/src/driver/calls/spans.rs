@@ -8,10 +8,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use partisan_proto::Serial;
-use partisan_proto::processes::call::{HandlerObserver, ServerKind};
+use partisan_proto::driver::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::{RequestId, TraceParent};
+use partisan_proto::types::{RequestId, Serial, TraceParent};
 use tracing::field::Empty;
 use tracing::{Instrument, Metadata, Span, debug_span, info_span};
 

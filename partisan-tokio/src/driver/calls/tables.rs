@@ -6,10 +6,10 @@ use std::time::Duration;
 use std::{array, iter};
 
 use partisan_proto::config::CallConfig;
-use partisan_proto::interface::Lane;
-use partisan_proto::processes::call::{CallCounters, CallRoute, Deadline};
-use partisan_proto::types::{ReplyTo, RequestId};
-use partisan_proto::{Instance, Instant, NodeId, Routes, Serial};
+use partisan_proto::driver::call::{CallCounters, CallRoute, Deadline};
+use partisan_proto::interface::{Lane, Routes};
+use partisan_proto::types::{Instance, ReplyTo, RequestId, Serial};
+use partisan_proto::{Instant, NodeId};
 
 use super::shard::Shard;
 use crate::types::sync::Mutex;

@@ -3,7 +3,7 @@
 use std::io::IoSlice;
 
 use bytes::Bytes;
-use partisan_proto::connections::RecordFrame;
+use partisan_proto::driver::queues::RecordFrame;
 use partisan_proto::wire::{self, AppHeader, Frame};
 use tokio::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use partisan_proto::CloseReason;
+use partisan_proto::types::CloseReason;
 use partisan_proto::wire::{ControlMessage, Frame, RenewedCertificate};
 use tracing::Instrument;
 

@@ -24,9 +24,10 @@ pub(crate) use serve::serve;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use partisan_proto::messaging::fast_path::Progress;
-use partisan_proto::processes::mailbox::Sender;
-use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
+use partisan_proto::driver::fast_path::Progress;
+use partisan_proto::driver::mailbox::Sender;
+use partisan_proto::types::{ConnectionId, Epoch};
+use partisan_proto::{ChannelId, NodeId};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::config::driver::DriverConfig;

@@ -12,11 +12,10 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 
-use partisan_proto::CloseReason;
-use partisan_proto::connections::HEARD_EVERY;
-use partisan_proto::messaging::fast_path::{ReceiveOrder, ReceivePath};
-use partisan_proto::processes::mailbox::{Arrival, Patience};
-use partisan_proto::types::{DecodeError, TlsError};
+use partisan_proto::driver::fast_path::{ReceiveOrder, ReceivePath};
+use partisan_proto::driver::mailbox::{Arrival, Patience};
+use partisan_proto::driver::queues::HEARD_EVERY;
+use partisan_proto::types::{CloseReason, DecodeError, TlsError};
 use partisan_proto::wire::{
     self, BroadcastMessage, ControlMessage, Decoded, Frame, Frames, Hello, MIN_FRAME_LIMIT,
     ReliableRun,

@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
+use partisan_proto::types::{CloseReason, HandlerId};
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frames, ReliableRun};
-use partisan_proto::{CloseReason, HandlerId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Connection, Driver};
@@ -109,7 +109,7 @@ mod tests {
     use std::time::Duration;
 
     use partisan_proto::ChannelId;
-    use partisan_proto::interface::Share;
+    use partisan_proto::driver::queues::Share;
     use partisan_proto::wire::{self, FRAME_PREFIX, Frame, ReliableHeader};
 
     use crate::LocalCluster;

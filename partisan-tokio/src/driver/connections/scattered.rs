@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use partisan_proto::Serial;
-use partisan_proto::connections::RecordFrame;
+use partisan_proto::driver::queues::RecordFrame;
+use partisan_proto::types::Serial;
 use partisan_proto::wire::Destination;
 
 use crate::driver::messaging::mailboxes::Arrived;

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
-use partisan_proto::CloseReason;
-use partisan_proto::connections::tls::Greeting;
-use partisan_proto::types::TlsError;
+use partisan_proto::driver::tls::Greeting;
+use partisan_proto::types::{CloseReason, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -222,8 +221,9 @@ mod tests {
     use crate::driver::messaging::interception::Interception;
     use crate::driver::messaging::mailboxes::Mailboxes;
     use partisan_proto::messaging::interposition::{Passing, Verdict};
+    use partisan_proto::types::{ConnectionId, Epoch};
     use partisan_proto::wire::{self, Accept, ControlMessage, Decoded, Frame, ReliableHeader};
-    use partisan_proto::{ChannelId, ConnectionId, Epoch, NodeId};
+    use partisan_proto::{ChannelId, NodeId};
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::mpsc;

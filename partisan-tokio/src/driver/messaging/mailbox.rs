@@ -12,7 +12,7 @@ mod signals;
 
 pub(crate) use entry::{Entry, Taken};
 pub(crate) use flow::NodeFlow;
-pub(crate) use partisan_proto::processes::mailbox::Load;
+pub(crate) use partisan_proto::driver::mailbox::Load;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -25,12 +25,12 @@ use std::task::{Context, Poll, Waker, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::MutexGuard;
+use partisan_proto::driver::mailbox::{Admission, Arrival};
 use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::processes::Offer;
-use partisan_proto::processes::mailbox::{Admission, Arrival};
-use partisan_proto::types::{Failure, ReplyTo};
+use partisan_proto::types::{Failure, HandlerId, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
-use partisan_proto::{ChannelId, HandlerId, NodeId, Serial, Signal};
+use partisan_proto::{ChannelId, NodeId, Signal};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::coop;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use partisan_proto::connections::RecordFrame;
+use partisan_proto::driver::host::{Directory, NameRefused};
+use partisan_proto::driver::mailbox::{Admission, Arrival, Load};
+use partisan_proto::driver::queues::{Receivers, RecordFrame};
 use partisan_proto::driver::services::{EventRun, RunMailboxes};
-use partisan_proto::interface::Receivers;
 use partisan_proto::processes::Offer;
-use partisan_proto::processes::host::{Directory, NameRefused};
-use partisan_proto::processes::mailbox::{Admission, Arrival, Load};
 use partisan_proto::processes::overview::{self, Receiver};
+use partisan_proto::types::{Serial, Target};
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
-use partisan_proto::{ChannelId, Incarnation, Instant, NodeId, ProcessName, Serial, Target};
+use partisan_proto::{ChannelId, Incarnation, Instant, NodeId, ProcessName};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::connections::PeerLane;
@@ -338,7 +338,7 @@ pub(crate) fn name_error(name: &str, refused: NameRefused) -> NodeError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use partisan_proto::Epoch;
+    use partisan_proto::types::Epoch;
 
     fn mailboxes(messages: usize, bytes: usize) -> Arc<Mailboxes> {
         let config = DriverConfig {

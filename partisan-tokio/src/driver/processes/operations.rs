@@ -10,9 +10,10 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use parking_lot::ReentrantMutex;
-use partisan_proto::interface::Call;
-use partisan_proto::messaging::fast_path::Fence;
-use partisan_proto::{Answer, Command, CommandError, ProcessAct, ProcessName, Serial};
+use partisan_proto::driver::fast_path::Fence;
+use partisan_proto::interface::{Call, ProcessAct};
+use partisan_proto::types::Serial;
+use partisan_proto::{Answer, Command, CommandError, ProcessName};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::order::{InFlight, Sender};

@@ -5,13 +5,13 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use partisan_proto::built_in::{Release, RemoteSpawn};
-use partisan_proto::interface::SpawnOptions;
-use partisan_proto::processes::host::caught;
+use partisan_proto::driver::built_in::{Release, RemoteSpawn};
+use partisan_proto::driver::host::caught;
+use partisan_proto::interface::{ProcessAct, SpawnOptions};
 use partisan_proto::types::ordered::OrderedMap;
+use partisan_proto::types::{Serial, Target, Ticket};
 use partisan_proto::{
-    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessId, ProcessName,
-    Serial, Signal, Target, Ticket,
+    Answer, Command, CommandError, Event, ExitReason, Instant, ProcessId, ProcessName, Signal,
 };
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};

@@ -7,9 +7,11 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use partisan_proto::built_in::RemoteSpawn;
-use partisan_proto::processes::host::panic_text;
-use partisan_proto::{ExitReason, ProcessAct, ProcessId, Serial, interface};
+use partisan_proto::driver::built_in::RemoteSpawn;
+use partisan_proto::driver::host::panic_text;
+use partisan_proto::interface::{self, ProcessAct};
+use partisan_proto::types::Serial;
+use partisan_proto::{ExitReason, ProcessId};
 use tokio::sync::oneshot;
 
 use super::operations::OperationSender;

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use partisan_proto::{CommandError, ProcessId, Serial, Signal};
+use partisan_proto::types::Serial;
+use partisan_proto::{CommandError, ProcessId, Signal};
 use tokio::sync::oneshot;
 
 use crate::driver::messaging::mailbox::{MailboxQueue, NodeFlow};

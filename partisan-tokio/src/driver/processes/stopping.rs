@@ -5,9 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
+use partisan_proto::driver::host::{Stop, StopStep};
+use partisan_proto::interface::ProcessAct;
 use partisan_proto::processes::behaviour::Report;
-use partisan_proto::processes::host::{Stop, StopStep};
-use partisan_proto::{Command, ExitReason, ProcessAct, ProcessId, Serial, Signal};
+use partisan_proto::types::Serial;
+use partisan_proto::{Command, ExitReason, ProcessId, Signal};
 use tokio::sync::oneshot;
 
 use super::OperationSender;

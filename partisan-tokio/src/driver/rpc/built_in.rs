@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use partisan_proto::built_in::{self, RemoteSpawn, Served, SpawnRequest};
+use partisan_proto::driver::built_in::{self, RemoteSpawn, Served, SpawnRequest};
 use partisan_proto::interface::{Request, Servant};
 use partisan_proto::types::{Failure, ReplyTo};
 use partisan_proto::{CommandError, ProcessName};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use partisan_proto::processes::call::ServerKind;
-use partisan_proto::processes::host::{catch_as_failure, catch_panic};
+use partisan_proto::driver::call::ServerKind;
+use partisan_proto::driver::host::{catch_as_failure, catch_panic};
 use partisan_proto::types::{Failure, MAX_REASON, NotWritten, ReasonBytes, ReplyTo, write_whole};
 use partisan_proto::{ExitReason, ProcessName};
 use serde::Serialize;

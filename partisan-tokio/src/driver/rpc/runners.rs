@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use partisan_proto::processes::call::{ServerKind, Serving};
-use partisan_proto::types::{Failure, ReplyTo};
-use partisan_proto::{ExitReason, ProcessName, Serial};
+use partisan_proto::driver::call::{ServerKind, Serving};
+use partisan_proto::types::{Failure, ReplyTo, Serial};
+use partisan_proto::{ExitReason, ProcessName};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::interface::Snapshot;
 use partisan_proto::types::SnapshotError;
-use partisan_proto::{Incarnation, NodeId, Snapshot};
+use partisan_proto::{Incarnation, NodeId};
 use tokio::sync::Mutex;
 use tokio::task::{JoinError, JoinHandle};
 use tracing::Instrument;

@@ -7,8 +7,9 @@ use std::net::{SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
+use partisan_proto::Address;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Address, Host, OpenError};
+use partisan_proto::types::{Host, OpenError};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};

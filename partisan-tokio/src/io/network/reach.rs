@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use partisan_proto::{Address, Host, NodeName};
+use partisan_proto::types::Host;
+use partisan_proto::{Address, NodeName};
 
 use crate::io::network::interfaces;
 use crate::io::network::resolve::resolve;

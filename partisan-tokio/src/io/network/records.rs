@@ -1,7 +1,8 @@
 //! The DNS records through which nodes can be discovered.
 
 use hickory_resolver::proto::rr::Name;
-use partisan_proto::{Address, Host};
+use partisan_proto::Address;
+use partisan_proto::types::Host;
 
 use crate::types::discovery_error::DiscoveryError;
 

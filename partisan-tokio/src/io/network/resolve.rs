@@ -4,7 +4,8 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-use partisan_proto::{Address, Host};
+use partisan_proto::Address;
+use partisan_proto::types::Host;
 use tokio::sync::{Semaphore, oneshot};
 
 /// Limits the number of concurrent lookups in this process.

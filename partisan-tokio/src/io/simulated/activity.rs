@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use partisan_proto::interface::Request;
 use partisan_proto::processes::Actor;
-use partisan_proto::types::{CallError, ReplyTo};
+use partisan_proto::types::{CallError, ReplyTo, Serial};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    Config, ExitReason, Incarnation, NodeId, Notification, ProcessId, ProcessName, Serial,
+    Config, ExitReason, Incarnation, NodeId, Notification, ProcessId, ProcessName,
 };
 
 use super::{SimulatedNetwork, State, TaskKind};

@@ -21,8 +21,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::types::{Random, Seed};
-use partisan_proto::{Address, Host, NodeId, NodeName};
+use partisan_proto::types::{Host, Random, Seed};
+use partisan_proto::{Address, NodeId, NodeName};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 

@@ -4,7 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use partisan_proto::{NodeId, Serial};
+use partisan_proto::NodeId;
+use partisan_proto::types::Serial;
 
 use super::{Disturbance, SimulatedNetwork};
 use crate::types::sync::Mutex;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use partisan_proto::ConfigError;
 use partisan_proto::config::duration_text;
+use partisan_proto::types::ConfigError;
 use serde::{Deserialize, Serialize};
 
 use crate::types::error::StartError;

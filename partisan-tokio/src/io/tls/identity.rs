@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use partisan_proto::NodeName;
-use partisan_proto::connections::tls::anonymous_key;
+use partisan_proto::driver::tls::anonymous_key;
 use partisan_proto::types::TlsError;
 use rustls::Error;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};

@@ -1,6 +1,6 @@
 //! TLS 1.3 encryption, authenticated by certificates or shared secrets.
 //!
-//! [`partisan_proto::connections::tls`] implements the handshake rules. Nodes with a secret need no
+//! [`partisan_proto::driver::tls`] implements the handshake rules. Nodes with a secret need no
 //! certificates. This module adds CA-issued certificates: it loads, verifies and reloads them.
 
 mod config;

@@ -1,8 +1,8 @@
 //! Key stretching for shared secrets, at startup and when a secret is rotated.
 
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
-use partisan_proto::connections::tls::stretch;
-use partisan_proto::{ClusterName, ConfigError};
+use partisan_proto::driver::tls::stretch;
+use partisan_proto::types::{ClusterName, ConfigError};
 
 use super::config::EncryptionMode;
 use super::session::Tls;

@@ -3,9 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
-use partisan_proto::connections::tls::{self, Credentials, Greeting};
+use partisan_proto::NodeName;
+use partisan_proto::driver::tls::{self, Credentials, Greeting};
+use partisan_proto::types::CloseReason;
 use partisan_proto::wire::Role;
-use partisan_proto::{CloseReason, NodeName};
 use rustls::crypto::CryptoProvider;
 use tokio::io::BufReader;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};

@@ -1,7 +1,7 @@
 //! Certificate verification against the trusted CAs and their CRLs.
 
 use partisan_proto::NodeName;
-use partisan_proto::connections::tls::CertificateCheck;
+use partisan_proto::driver::tls::CertificateCheck;
 use partisan_proto::types::TlsError;
 use partisan_proto::wire::Role;
 use rustls::crypto::WebPkiSupportedAlgorithms;

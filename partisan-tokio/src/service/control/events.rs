@@ -1,7 +1,7 @@
 //! Formats a node's events for its console and for `partisan ctl monitor`.
 
-use partisan_proto::CloseReason;
 use partisan_proto::processes::groups::RosterEvent;
+use partisan_proto::types::CloseReason;
 
 use crate::{Node, NodeEvent, NodeId, NodeName, Notification};
 

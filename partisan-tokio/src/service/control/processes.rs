@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use partisan_proto::processes::call::{CallCounters, ServerKind};
+use partisan_proto::driver::call::{CallCounters, ServerKind};
 
 use super::requests::{CallRow, ProcessRow};
 use crate::{Node, NodeName, ProcessName, Reference};

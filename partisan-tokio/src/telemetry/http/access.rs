@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request, StatusCode};
-use partisan_proto::{Host, NodeSpec};
+use partisan_proto::NodeSpec;
+use partisan_proto::types::Host;
 
 /// The status and message with which a request is rejected.
 pub(super) type Refused = (StatusCode, String);

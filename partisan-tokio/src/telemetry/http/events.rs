@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use partisan_proto::types::CloseReason;
 use partisan_proto::types::ordered::OrderedSet;
-use partisan_proto::{CloseReason, NodeId, Notification};
+use partisan_proto::{NodeId, Notification};
 use tokio::time::Instant;
 
 use crate::api::Node;

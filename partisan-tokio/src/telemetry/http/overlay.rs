@@ -1,6 +1,6 @@
 //! The node's broadcast tree, as reported by the node and its peers, for the live page.
 
-use partisan_proto::built_in::{BROADCAST_TREE, TreePart};
+use partisan_proto::driver::built_in::{BROADCAST_TREE, TreePart};
 use partisan_proto::{NodeId, NodeName};
 use serde::Serialize;
 

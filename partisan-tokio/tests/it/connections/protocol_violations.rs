@@ -4,11 +4,12 @@ use crate::support::{
     DEADLINE, LONG_TIMEOUT, RawPeer, cluster_name, config, eventually, name, next_broadcast,
     notified, pair, settings, skip, soon,
 };
+use partisan_proto::types::{Epoch, HandlerId, Instance, MessageId, Refusal};
 use partisan_proto::wire::{
     BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, PartitionMessage,
     RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
 };
-use partisan_proto::{Epoch, HandlerId, Incarnation, Instance, MessageId, NodeId, Refusal};
+use partisan_proto::{Incarnation, NodeId};
 use partisan_tokio::{Node, Notification, Overflow, SendOptions};
 
 /// Checks that the two nodes work as before, over the same session.

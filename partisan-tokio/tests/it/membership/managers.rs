@@ -7,12 +7,12 @@ use crate::support::{
     DEADLINE, contact, next_broadcast, notified, pair, settings, soon, tcp_config,
 };
 use partisan_proto::config::{ManagerConfig, PluggableConfig};
+use partisan_proto::interface::{Change, Context, Question, QuestionId, Response, Timer};
 use partisan_proto::membership::pluggable::Pluggable;
+use partisan_proto::membership::{Manager, Views};
+use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::wire::ControlMessage;
-use partisan_proto::{
-    Change, Command, Context, Instance, Manager, Member, NodeSpec, Question, QuestionId, Response,
-    Ticket, Timer, Views,
-};
+use partisan_proto::{Command, Member, NodeSpec};
 use partisan_tokio::{
     Config, CostOracle, Node, NodeId, Notification, Overflow, SendOptions, Settings, Tag,
 };

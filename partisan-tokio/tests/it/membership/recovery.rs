@@ -4,8 +4,10 @@
 use std::time::Duration;
 
 use crate::support::{DEADLINE, cluster_name, contact, notified, reserved_address, settings, soon};
+use partisan_proto::Notification;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
-use partisan_proto::{CloseReason, ClusterName, DialError, JoinError, Notification, Refusal};
+use partisan_proto::interface::DialError;
+use partisan_proto::types::{CloseReason, ClusterName, JoinError, Refusal};
 use partisan_tokio::{Address, Node, Settings};
 
 /// Small enough that each node is a neighbor of all others.

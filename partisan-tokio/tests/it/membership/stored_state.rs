@@ -53,7 +53,7 @@ async fn a_membership_that_another_manager_wrote_is_renamed_and_kept() {
     let before = stored(directory.path(), config()).await;
     let state = file(directory.path(), "n2@127.0.0.1", "state");
     let bytes = fs::read(&state).unwrap();
-    let before_restart = partisan_proto::Snapshot::decode(&bytes).unwrap().incarnation;
+    let before_restart = partisan_proto::interface::Snapshot::decode(&bytes).unwrap().incarnation;
 
     let node = Node::start(before.clone().config(Config { manager: hyparview, ..config() }));
     let node = node.await.unwrap();

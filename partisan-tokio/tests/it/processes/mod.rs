@@ -15,8 +15,9 @@ use crate::support::{
     trapping,
 };
 use bytes::Bytes;
-use partisan_proto::processes::{Actor, ActorContext};
-use partisan_proto::{CloseReason, Incarnation, Serial, processes};
+use partisan_proto::Incarnation;
+use partisan_proto::processes::{self, Actor, ActorContext};
+use partisan_proto::types::{CloseReason, Serial};
 use partisan_tokio::{
     AliasUntil, CallOptions, CommandError, DriverConfig, ExitReason, Input, Lane, MonitorOptions,
     Node, NodeChange, NodeError, NodeFilter, Process, ProcessId, Reference, SendError, SendOptions,

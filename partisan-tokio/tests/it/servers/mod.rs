@@ -9,12 +9,13 @@ use std::time::Duration;
 use crate::support::{
     DEADLINE, exit_reason, failed, me, named, pair, simulated_pair, soon, start, start_simulated,
 };
+use partisan_proto::Signal;
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerProcess, ServerRef, Status,
     TraceEvent,
 };
-use partisan_proto::{Serial, Signal};
+use partisan_proto::types::Serial;
 use partisan_tokio::{
     CallError, ExitReason, Failure, Input, Node, ProcessId, RequestError, ServerHandle,
     ServerStartError, StartOptions, StopError,

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use crate::support::counter::{Counter, Ends};
 use crate::support::{DEADLINE, eventually, named, pair, soon, start};
-use partisan_proto::Serial;
 use partisan_proto::processes::behaviour::supervisor::{self, Child, ChildInfo, Strategy};
 use partisan_proto::processes::behaviour::{
     ChildSpec, ServerProcess, Supervisor, SupervisorProcess,
 };
+use partisan_proto::types::Serial;
 use partisan_tokio::{ExitReason, ProcessId, ServerHandle, ServerStartError};
 use tokio::sync::mpsc;
 

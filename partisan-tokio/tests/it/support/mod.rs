@@ -10,7 +10,7 @@ pub mod proxy;
 
 use std::time::Duration;
 
-use partisan_proto::Epoch;
+use partisan_proto::types::Epoch;
 use partisan_proto::wire::{self, Confirm, ControlMessage, Decoded, Frame, Hello};
 use partisan_tokio::messaging::{Broadcast, Broadcasts, ReceivedBroadcast};
 use partisan_tokio::{

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use partisan_proto::Snapshot;
+use partisan_proto::interface::Snapshot;
 use partisan_tokio::NodeName;
 use serde_json::Value;
 

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use partisan_proto::types::TlsError;
+use partisan_proto::Incarnation;
+use partisan_proto::interface::DialError;
+use partisan_proto::types::{CloseReason, Refusal, TlsError};
 use partisan_proto::wire::{self, Decoded, Frame};
-use partisan_proto::{CloseReason, DialError, Incarnation, Refusal};
 use partisan_tokio::{
     Address, Channels, Config, Contact, EventStream, Node, NodeEvent, Notification, SendOptions,
     Settings, TlsConfig,

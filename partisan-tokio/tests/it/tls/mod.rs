@@ -5,8 +5,9 @@ mod certificates;
 mod files;
 
 use partisan_proto::config::Secret;
+use partisan_proto::interface::DialError;
+use partisan_proto::types::{CloseReason, Refusal};
 use partisan_proto::wire::{FEATURE_TLS, Frame, Hello};
-use partisan_proto::{CloseReason, DialError, Refusal};
 use partisan_tokio::{
     Config, EncryptionMode, Node, Notification, Overflow, SendOptions, Settings, TlsConfig,
 };

@@ -10,7 +10,8 @@ use partisan_proto::config::{
     ClientServerConfig, HandlerOptions, ManagerConfig, OwnTrees, PluggableConfig, ScampConfig,
     StaticConfig, StrategyConfig,
 };
-use partisan_proto::{Config, Duration, HandlerName, MessageId, NodeId, Tag};
+use partisan_proto::types::{HandlerName, MessageId, Tag};
+use partisan_proto::{Config, Duration, NodeId};
 use partisan_tests::{Cluster, Restart, with_channels};
 
 on_both! {

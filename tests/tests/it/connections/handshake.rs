@@ -2,9 +2,8 @@
 //! does not affect other nodes.
 
 use partisan_proto::config::Secret;
-use partisan_proto::{
-    ChannelId, ClusterName, CommandError, Config, JoinError, Notification, Refusal,
-};
+use partisan_proto::types::{ClusterName, JoinError, Refusal};
+use partisan_proto::{ChannelId, CommandError, Config, Notification};
 use partisan_tests::{Cluster, LONG_TIMEOUT, Tcp, over_tcp};
 
 on_both! {

@@ -4,8 +4,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use partisan_proto::types::ConnectionId;
 use partisan_proto::wire::Frame;
-use partisan_proto::{Answer, ChannelId, ConnectionId};
+use partisan_proto::{Answer, ChannelId};
 use partisan_sim::Verdict;
 use partisan_tests::{Cluster, Simulated, simulated, with_channels};
 

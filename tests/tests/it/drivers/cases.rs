@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use partisan_proto::built_in::{self, SpawnRequest};
+use partisan_proto::driver::built_in::{self, SpawnRequest};
 use partisan_proto::interface::Server;
 use partisan_proto::processes::{ActorContext, Input};
-use partisan_proto::types::{read_whole, write_whole};
-use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
+use partisan_proto::types::{Target, read_whole, write_whole};
+use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

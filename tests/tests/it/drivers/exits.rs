@@ -6,7 +6,8 @@ use std::task::Context;
 
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Duration, ExitReason, NodeId, Signal, Target};
+use partisan_proto::types::Target;
+use partisan_proto::{Duration, ExitReason, NodeId, Signal};
 
 use super::Case;
 use super::scripted::{Log, Scripted, Steps, name};

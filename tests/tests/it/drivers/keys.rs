@@ -1,18 +1,18 @@
 //! The test case for keyed servers.
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Service;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Never, Next, Pending, Protocol, ServerProcess,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{
     Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
 };
 use partisan_proto::processes::leases::LeaseOptions;
 use partisan_proto::processes::{ActorContext, Input};
-use partisan_proto::types::{read_whole, write_whole};
-use partisan_proto::{Duration, NodeId, Signal, Target};
+use partisan_proto::types::{Target, read_whole, write_whole};
+use partisan_proto::{Duration, NodeId, Signal};
 
 use super::scripted::{Log, Scripted, name};
 use super::{Case, DEADLINE};

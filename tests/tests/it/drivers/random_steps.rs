@@ -11,9 +11,8 @@ use std::sync::{Arc, LazyLock, Mutex};
 use bytes::Bytes;
 use partisan_proto::interface::{Alias, SpawnOptions};
 use partisan_proto::processes::{ActorContext, Input};
-use partisan_proto::{
-    Broadcast, Duration, ExitReason, HandlerId, NodeId, ProcessId, Serial, Signal, Target,
-};
+use partisan_proto::types::{HandlerId, Serial, Target};
+use partisan_proto::{Broadcast, Duration, ExitReason, NodeId, ProcessId, Signal};
 use partisan_sim::tier;
 
 use super::overlays::Overlay;

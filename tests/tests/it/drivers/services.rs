@@ -1,14 +1,14 @@
 //! The cases for long-lived monitors, groups, cluster names and topics.
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Service;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::behaviour::ServerRef;
 use partisan_proto::processes::groups::{GroupCall, GroupReply, GroupServer};
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use partisan_proto::processes::{ActorContext, Input};
-use partisan_proto::types::{read_whole, write_whole};
-use partisan_proto::{ChannelId, Duration, ExitReason, NodeId, Signal, Target};
+use partisan_proto::types::{Target, read_whole, write_whole};
+use partisan_proto::{ChannelId, Duration, ExitReason, NodeId, Signal};
 
 use super::Case;
 use super::overlays::IDLE;

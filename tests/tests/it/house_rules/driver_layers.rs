@@ -99,7 +99,8 @@ fn only_the_io_layer_distinguishes_real_from_simulated_io() {
 
 #[test]
 fn an_upward_import_is_detected_in_every_path_form() {
-    let lib = "pub use api::{\n    Node,\n};\npub use io::Disk;\npub use partisan_proto::Tag;";
+    let lib =
+        "pub use api::{\n    Node,\n};\npub use io::Disk;\npub use partisan_proto::types::Tag;";
     let complaints =
         |text| upward_imports(&Source::new(&format!("{DRIVER}driver/x.rs"), text), lib);
 

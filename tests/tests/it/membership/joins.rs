@@ -1,8 +1,9 @@
 //! Joins of one node through another, and failed joins.
 
+use partisan_proto::interface::DialError;
+use partisan_proto::types::{CloseReason, JoinError, Refusal};
 use partisan_proto::{
-    Answer, ChannelId, CloseReason, Command, CommandError, Config, Contact, DialError, Duration,
-    JoinError, NodeName, Notification, Refusal,
+    Answer, ChannelId, Command, CommandError, Config, Contact, Duration, NodeName, Notification,
 };
 use partisan_tests::{Cluster, LONG_TIMEOUT, Restart, with_channels};
 

@@ -7,10 +7,10 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig, XBotConfig,
 };
+use partisan_proto::types::{JoinError, Refusal, Tag};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    Answer, ChannelId, Command, CommandError, Config, Contact, Duration, JoinError, Notification,
-    Refusal, Send, Tag,
+    Answer, ChannelId, Command, CommandError, Config, Contact, Duration, Notification, Send,
 };
 use partisan_tests::{Cluster, LONG_TIMEOUT, Simulated, is_down, is_joined};
 

@@ -2,7 +2,8 @@
 //! dropped.
 
 use partisan_proto::config::{ClientServerConfig, ManagerConfig};
-use partisan_proto::{Answer, Command, CommandError, Config, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Answer, Command, CommandError, Config};
 use partisan_tests::{Asked, Cluster, Restart};
 
 on_both_and_with_faults! {

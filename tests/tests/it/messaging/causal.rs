@@ -1,8 +1,9 @@
 //! Causal order by labels, in the simulator and over TCP.
 
 use partisan_proto::messaging::interposition::{Kind, Passing, Side, Verdict};
+use partisan_proto::types::{LabelId, LabelName};
 use partisan_proto::wire::Destination;
-use partisan_proto::{Answer, Command, Config, Duration, LabelId, LabelName, NodeId};
+use partisan_proto::{Answer, Command, Config, Duration, NodeId};
 use partisan_tests::{Cluster, Restart};
 
 on_both_and_with_faults! {

@@ -1,11 +1,11 @@
 //! Every combination of options of a message works or is refused with a typed error.
 
 use bytes::Bytes;
-use partisan_proto::types::Compression;
+use partisan_proto::types::{Compression, LabelId, LabelName};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    Answer, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError, Config,
-    LabelId, LabelName, Send, SendReliable,
+    Answer, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError, Config, Send,
+    SendReliable,
 };
 use partisan_tests::{Answered, Cluster};
 

@@ -7,9 +7,10 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig,
 };
+use partisan_proto::types::Tag;
 use partisan_proto::wire::{Destination, PartitionId, RelayFailure};
 use partisan_proto::{
-    Answer, ChannelId, Command, CommandError, Config, Duration, Notification, Send, Tag,
+    Answer, ChannelId, Command, CommandError, Config, Duration, Notification, Send,
 };
 use partisan_tests::{Cluster, Restart};
 

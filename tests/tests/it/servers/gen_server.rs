@@ -7,8 +7,8 @@ use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerProcess, ServerRef,
 };
 use partisan_proto::processes::{ActorContext, Solo};
-use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{ExitReason, ProcessName, Target};
+use partisan_proto::types::{CallError, Failure, Target};
+use partisan_proto::{ExitReason, ProcessName};
 use partisan_tokio::{
     CallOptions, Node, NodeName, RequestError, ServerHandle, ServerStartError, Settings,
     StartOptions, StopError,

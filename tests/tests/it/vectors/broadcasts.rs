@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use partisan_proto::types::Bounded;
+use partisan_proto::Incarnation;
+use partisan_proto::types::{Bounded, HandlerId, Instance, MessageId};
 use partisan_proto::wire::{
     Announcement, BroadcastMessage, ControlMessage, Frame, Graft, Heartbeat, Holdings,
     PlumtreeMessage, Range, Subject, TreeId, Wanted,
 };
-use partisan_proto::{HandlerId, Incarnation, Instance, MessageId};
 
 use super::{Vector, control, spec};
 

@@ -4,12 +4,12 @@
 use std::fs;
 use std::sync::Arc;
 
-use partisan_proto::built_in::{self, Description, Served, SpawnRequest, TreePart};
-use partisan_proto::interface::{Lane, SpawnOptions};
-use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::driver::built_in::{self, Description, Served, SpawnRequest, TreePart};
+use partisan_proto::interface::{Lane, ProcessAct, SpawnOptions};
+use partisan_proto::types::{Serial, Tag, Ticket, read_whole, write_whole};
 use partisan_proto::{
     Command, Config, Event, Incarnation, Instant, Node, NodeId, NodeOptions, NodeSpec, Outbox,
-    ProcessAct, ProcessId, ProcessName, Serial, Tag, Ticket,
+    ProcessId, ProcessName,
 };
 
 fn name(text: &str) -> ProcessName {

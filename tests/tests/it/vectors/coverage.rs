@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use bytes::BytesMut;
+use partisan_proto::ExitReason;
+use partisan_proto::types::Refusal;
 use partisan_proto::wire::{
     ControlMessage, Declined, Decoded, Destination, DisconnectReason, FlowMessage, Frame,
     GoodbyeReason, Gossip, HyParViewMessage, PartitionMessage, PlumtreeMessage, Priority,
     ProcessMessage, RelayMessage, RelayedFrame, Role, ScampMessage, ServerAt, StarMessage,
     TargetAt, TreeId, decode, encode,
 };
-use partisan_proto::{ExitReason, Refusal};
 
 use super::vectors;
 

@@ -2,12 +2,12 @@
 //!
 //! All other vectors contain messages as 0.1.0 writes them.
 
-use partisan_proto::types::RequestId;
+use partisan_proto::types::{Refusal, RequestId, Serial};
 use partisan_proto::wire::{
     Bounded, Confirm, ControlMessage, Custom, FEATURE_TLS, FlowMessage, Frame, Hello, LeaseMessage,
     OnDemandMessage, ReceiverId, RenewedCertificate, RequestHeader, Role, ServerAt,
 };
-use partisan_proto::{Duration, Incarnation, NodeId, Refusal, Serial};
+use partisan_proto::{Duration, Incarnation, NodeId};
 
 use super::{Vector, control, hello};
 

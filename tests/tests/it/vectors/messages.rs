@@ -1,12 +1,12 @@
 //! Vectors of relayed messages, acknowledged messages and injected partitions.
 
-use partisan_proto::types::Bounded;
+use partisan_proto::types::{Bounded, Instance, LabelId, LabelName};
 use partisan_proto::wire::{
     Acknowledgement, CausalHeader, ControlMessage, Dependency, Destination, Elsewhere, Frame,
     InOrder, NewestHeader, PartitionId, PartitionMessage, RelayFailure, RelayHeader, RelayId,
     RelayMessage, RelayNotice, RelayedFrame, ReliableHeader, Terms,
 };
-use partisan_proto::{Incarnation, Instance, LabelId, LabelName, NodeId};
+use partisan_proto::{Incarnation, NodeId};
 
 use super::processes::AT;
 use super::{Vector, control, spec};

@@ -22,13 +22,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use partisan_proto::types::{ClusterName, Epoch, Tag};
 use partisan_proto::wire::{
     ControlMessage, Decoded, Destination, Frame, Hello, Role, StableHasher, VersionRange, decode,
     encode,
 };
-use partisan_proto::{
-    ChannelName, ChannelOptions, Channels, ClusterName, Epoch, Incarnation, NodeName, NodeSpec, Tag,
-};
+use partisan_proto::{ChannelName, ChannelOptions, Channels, Incarnation, NodeName, NodeSpec};
 
 /// The name of the file, a description of the frame, and the frame.
 type Vector = (&'static str, &'static str, Frame);

@@ -1,11 +1,11 @@
 //! Vectors of signals between processes, and of calls.
 
-use partisan_proto::types::{Failure, MonitorId, RequestId};
+use partisan_proto::types::{Failure, MonitorId, RequestId, Serial};
 use partisan_proto::wire::{
     ControlMessage, Destination, Frame, ProcessAt, ProcessMessage, ReplyHeader, RequestHeader,
     ServerAt, TargetAt,
 };
-use partisan_proto::{ChannelName, ExitReason, Incarnation, ProcessName, Serial};
+use partisan_proto::{ChannelName, ExitReason, Incarnation, ProcessName};
 
 use super::{Vector, control};
 

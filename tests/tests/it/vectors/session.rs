@@ -1,9 +1,10 @@
 //! Vectors of the handshake and of sessions: first frames, plain messages, pings and goodbyes.
 
+use partisan_proto::Incarnation;
+use partisan_proto::types::{Epoch, Refusal};
 use partisan_proto::wire::{
     Accept, Confirm, ControlMessage, Destination, Frame, GoodbyeReason, Hello, Refuse, Role,
 };
-use partisan_proto::{Epoch, Incarnation, Refusal};
 
 use super::{Vector, control, hello, spec};
 

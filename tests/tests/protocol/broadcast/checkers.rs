@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::config::{BroadcastConfig, HandlerOptions, OwnTrees};
+use partisan_proto::types::{HandlerId, HandlerName, MessageId};
 use partisan_proto::wire::{
     BroadcastMessage, ControlMessage, Destination, Frame, Heartbeat, PlumtreeMessage,
 };
-use partisan_proto::{Action, Config, Duration, HandlerId, HandlerName, MessageId};
+use partisan_proto::{Action, Config, Duration};
 use partisan_sim::check::broadcast::{self, Ledger, Watch, crooked, leak, problem};
 use partisan_sim::check::{self, Checker, ViolationKind};
 use partisan_sim::run::workload::{Notice, Work};

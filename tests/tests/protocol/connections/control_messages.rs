@@ -4,10 +4,11 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig,
 };
+use partisan_proto::driver::mailbox::Load;
 use partisan_proto::endpoint::{EndpointEvent, Network};
-use partisan_proto::processes::mailbox::Load;
+use partisan_proto::types::Tag;
 use partisan_proto::wire::{ControlMessage, Destination, Frame, StarMessage};
-use partisan_proto::{ChannelId, Config, Contact, Duration, Notification, Send, Tag};
+use partisan_proto::{ChannelId, Config, Contact, Duration, Notification, Send};
 use partisan_sim::Death;
 
 use crate::setup::{count_frames, watched};

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use partisan_proto::config::{
     ClientServerConfig, ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig,
 };
-use partisan_proto::{Config, Duration, Notification, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Duration, Notification};
 use partisan_sim::{World, WorldOptions, tier};
 
 use crate::setup::{pings_in_a_minute, watched};

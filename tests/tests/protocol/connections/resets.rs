@@ -6,7 +6,8 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig,
     StrategyConfig,
 };
-use partisan_proto::{Config, Duration, Notification, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Duration, Notification};
 use partisan_sim::{Cut, World, tier};
 
 use crate::setup::watched;

@@ -9,10 +9,10 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 
 use partisan_proto::config::{ManagerConfig, StaticConfig};
+use partisan_proto::driver::host::Service;
 use partisan_proto::processes::groups::{
     GroupCall, GroupReply, GroupServer, MemberChange, MemberRequest, Value,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::wire::{FEATURE_DIRECT_NEWS, Frame};
 use partisan_proto::{Config, Duration, NodeId, ProcessId, ProcessName};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use partisan_proto::config::{
     ClientServerConfig, ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig,
 };
-use partisan_proto::types::{JoinError, Refusal};
-use partisan_proto::{CommandError, Config, Duration, Incarnation, Notification, Tag};
+use partisan_proto::types::{JoinError, Refusal, Tag};
+use partisan_proto::{CommandError, Config, Duration, Incarnation, Notification};
 use partisan_sim::check::{self, mesh};
 use partisan_sim::{Death, Restart, World, WorldOptions, tier};
 

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
-use partisan_proto::{
-    CloseReason, ClusterName, CommandError, Config, Duration, JoinError, Misbehaviour, Refusal,
-};
+use partisan_proto::types::{CloseReason, ClusterName, JoinError, Misbehaviour, Refusal};
+use partisan_proto::{CommandError, Config, Duration};
 use partisan_sim::check::mesh;
 use partisan_sim::{Death, Restart, World};
 

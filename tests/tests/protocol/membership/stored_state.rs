@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use partisan_proto::config::{ClientServerConfig, ManagerConfig};
 use partisan_proto::interface::Snapshot;
+use partisan_proto::types::Ticket;
 use partisan_proto::wire::{Entry, Presence};
 use partisan_proto::{
     Action, Channels, Command, Config, Duration, Event, Incarnation, Instant, Node, NodeOptions,
-    NodeSpec, Outbox, Ticket,
+    NodeSpec, Outbox,
 };
 
 const FIRST: Incarnation = Incarnation(1);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use partisan_proto::config::{ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig};
+use partisan_proto::types::{LabelId, LabelName, Ticket};
 use partisan_proto::{
-    Answer, ChannelName, ChannelOptions, Channels, Command, Config, Duration, LabelId, LabelName,
-    SendReliable, Ticket,
+    Answer, ChannelName, ChannelOptions, Channels, Command, Config, Duration, SendReliable,
 };
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;

@@ -7,11 +7,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::types::{CloseReason, ConnectionId, HandlerId, HandlerName, OpenError, Ticket};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    Action, Address, Answer, Broadcast, ChannelId, CloseReason, Command, Config, ConnectionId,
-    Contact, Duration, Event, HandlerId, HandlerName, Incarnation, Instant, Node, NodeName,
-    NodeOptions, NodeSpec, OpenError, Outbox, SendReliable, Ticket,
+    Action, Address, Answer, Broadcast, ChannelId, Command, Config, Contact, Duration, Event,
+    Incarnation, Instant, Node, NodeName, NodeOptions, NodeSpec, Outbox, SendReliable,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

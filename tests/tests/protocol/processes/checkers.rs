@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::config::DeliveryConfig;
-use partisan_proto::interface::{Lane, Server};
+use partisan_proto::interface::{Lane, ProcessAct, Server};
 use partisan_proto::processes::Input;
-use partisan_proto::types::{CallError, Failure};
+use partisan_proto::types::{CallError, CloseReason, Failure, Instance, Serial, Target, Ticket};
 use partisan_proto::wire::{ControlMessage, Destination, Frame, ProcessAt, ProcessMessage};
 use partisan_proto::{
-    Action, ChannelId, ChannelName, ChannelOptions, Channels, CloseReason, Command, CommandError,
-    Config, Duration, Event, ExitReason, Instance, ProcessAct, ProcessId, ProcessName,
-    SendReliable, Serial, Signal, Target, Ticket,
+    Action, ChannelId, ChannelName, ChannelOptions, Channels, Command, CommandError, Config,
+    Duration, Event, ExitReason, ProcessId, ProcessName, SendReliable, Signal,
 };
 use partisan_sim::check::processes::{
     self, Acknowledged, Monitors, NodeNews, Outcomes, Truth, links,

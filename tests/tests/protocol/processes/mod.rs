@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::built_in::{self, SpawnRequest};
+use partisan_proto::driver::built_in::{self, SpawnRequest};
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::processes::behaviour::{AnswerError, Protocol, ServerRef};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::{CallError, Failure, read_whole, write_whole};
+use partisan_proto::types::{CallError, Failure, Serial, Target, read_whole, write_whole};
 use partisan_proto::wire::Destination;
 use partisan_proto::{
-    ChannelId, Command, Duration, ExitReason, ProcessId, ProcessName, Send, Serial, Signal, Target,
+    ChannelId, Command, Duration, ExitReason, ProcessId, ProcessName, Send, Signal,
 };
 use partisan_sim::check;
 use partisan_sim::world::process_host::SWEEP_MAILBOX;

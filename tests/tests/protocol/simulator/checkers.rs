@@ -3,13 +3,16 @@
 
 use bytes::Bytes;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
+use partisan_proto::interface::{Change, Context, Timer};
+use partisan_proto::membership::{Manager, Views};
+use partisan_proto::types::{Instance, Ticket};
 use partisan_proto::wire::{
     ControlMessage, DisconnectReason, Frame, Gossip, HyParViewMessage, NeighborAccept, PartitionId,
     RelayFailure, RelayHeader, RelayMessage,
 };
 use partisan_proto::{
-    Action, Address, Change, ChannelId, Command, Config, Contact, Context, Duration, Incarnation,
-    Instance, Manager, Member, NodeId, NodeName, NodeSpec, Notification, Ticket, Timer, Views,
+    Action, Address, ChannelId, Command, Config, Contact, Duration, Incarnation, Member, NodeId,
+    NodeName, NodeSpec, Notification,
 };
 use partisan_sim::check::{self, Violation, ViolationKind, hyparview, mesh};
 use partisan_sim::run::workload::Work;
@@ -277,8 +280,8 @@ impl Manager for Broken {
         let joined = Notification::MemberJoined { spec: spec.clone(), incarnation };
         let left = Notification::MemberLeft { node };
         let instance = Instance { node, incarnation };
-        let epoch = partisan_proto::Epoch(1);
-        let reason = partisan_proto::CloseReason::Broken;
+        let epoch = partisan_proto::types::Epoch(1);
+        let reason = partisan_proto::types::CloseReason::Broken;
         let up = Notification::NodeUp { instance, spec, epoch };
         let down = Notification::NodeDown { instance, epoch, reason };
         let id = PartitionId { origin: node, incarnation, number: 1 };

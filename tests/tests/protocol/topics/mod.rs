@@ -22,10 +22,10 @@ use partisan_proto::processes::topics::{
     TOPIC_SERVER, TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::{HandlerId, Serial};
 use partisan_proto::wire::Frame;
 use partisan_proto::{
-    Broadcast, ChannelId, Duration, ExitReason, HandlerId, Instant, ProcessId, ProcessName, Serial,
-    Signal,
+    Broadcast, ChannelId, Duration, ExitReason, Instant, ProcessId, ProcessName, Signal,
 };
 use partisan_sim::applications::{Application, ask_all, broken, groups, process};
 use partisan_sim::check::broadcast;

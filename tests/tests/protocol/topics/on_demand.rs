@@ -1,9 +1,10 @@
 //! Publications that travel over sessions on demand.
 
+use partisan_proto::Config;
 use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message, Missed};
+use partisan_proto::types::HandlerId;
 use partisan_proto::wire::Frame;
-use partisan_proto::{Config, HandlerId};
 use partisan_sim::{InFlight, World};
 
 use super::restarts::{events, publish, subscribed_with};

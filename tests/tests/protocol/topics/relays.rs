@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig, StaticConfig};
+use partisan_proto::driver::host::Service;
 use partisan_proto::processes::groups::GROUP_SERVER;
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Notification};

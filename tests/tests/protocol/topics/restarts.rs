@@ -3,15 +3,16 @@
 use std::rc::Rc;
 
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};
+use partisan_proto::driver::host::Service;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::behaviour::ServerRef;
 use partisan_proto::processes::groups::{
     GROUP_HANDLER, GroupNews, GroupServer, Place, RecordChange, RecordPart, RecordState, ServerRun,
 };
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::TopicEvent::{self, Gap, Message, Missed};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Broadcast, Config, HandlerId, ProcessId};
+use partisan_proto::types::HandlerId;
+use partisan_proto::{Broadcast, Config, ProcessId};
 use partisan_sim::{Cut, Restart, World, WorldOptions};
 
 use super::{RESTART, SECOND, Topic, Trial, topic_server};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use partisan_proto::HandlerName;
+use partisan_proto::types::HandlerName;
 use partisan_tokio::messaging::Broadcast;
 use partisan_tokio::{Config, Node, Overflow, ProcessId, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;

@@ -6,17 +6,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Service;
+use partisan_proto::driver::mailbox::{Load, Subscription};
 use partisan_proto::endpoint::Network;
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::messaging::interposition::{Kind as Shown, Passing, Side, Verdict};
-use partisan_proto::processes::host::Service;
-use partisan_proto::processes::mailbox::{Load, Subscription};
 use partisan_proto::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::{HandlerId, HandlerName};
 use partisan_proto::wire::Destination;
-use partisan_proto::{
-    Broadcast, ChannelId, Contact, HandlerId, HandlerName, Instant, ProcessId, Send, SendReliable,
-};
+use partisan_proto::{Broadcast, ChannelId, Contact, Instant, ProcessId, Send, SendReliable};
 
 use super::QUEUE;
 use crate::memory::PROBE;

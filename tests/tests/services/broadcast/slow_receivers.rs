@@ -7,8 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::interface::Fetched;
+use partisan_proto::types::MessageId;
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{Fetched, MessageId};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{Broadcast, BroadcastHandler, HandlerError, Overflow};

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::Broadcast;
 use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreConfig};
 use partisan_proto::endpoint::{EndpointEvent, Network};
+use partisan_proto::interface::{Fetched, Merged, Question, QuestionId, Response};
+use partisan_proto::types::{HandlerId, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{
-    Broadcast, Fetched, HandlerId, Merged, MessageId, Question, QuestionId, Response,
-};
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;

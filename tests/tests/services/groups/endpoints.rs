@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Service;
+use partisan_proto::driver::mailbox::Load;
 use partisan_proto::endpoint::Network;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::Input;
@@ -10,13 +12,11 @@ use partisan_proto::processes::behaviour::{Protocol, ServerRef};
 use partisan_proto::processes::groups::{
     GroupCall, GroupNews, GroupReply, GroupServer, RecordPart, RecordState, ServerRun,
 };
-use partisan_proto::processes::host::Service;
-use partisan_proto::processes::mailbox::Load;
 use partisan_proto::processes::topics::{
     TopicCall, TopicEvent, TopicName, TopicReply, TopicServer, WhenFull,
 };
-use partisan_proto::types::write_behind;
-use partisan_proto::{ChannelId, Command, Contact, ProcessId, ProcessName, Serial, Target};
+use partisan_proto::types::{Serial, Target, write_behind};
+use partisan_proto::{ChannelId, Command, Contact, ProcessId, ProcessName};
 
 use crate::support::SECOND;
 

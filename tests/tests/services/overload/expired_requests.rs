@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use partisan_proto::processes::call::ServerKind;
+use partisan_proto::driver::call::ServerKind;
 use partisan_sim::services::Simulation;
 use partisan_tokio::{CallOptions, Input, Node, Process, SpawnOptions};
 

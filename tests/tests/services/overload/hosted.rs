@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use partisan_proto::driver::call::ServerKind;
 use partisan_proto::endpoint::Network;
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, Caller, Event, GenStatem, Initial, Protocol,
     ServerRef, StatemProcess, Timeout, Transition,
 };
-use partisan_proto::processes::call::ServerKind;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Contact, Signal};
 use partisan_tokio::RequestError;

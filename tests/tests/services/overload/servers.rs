@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use partisan_proto::processes::call::ServerKind;
+use partisan_proto::driver::call::ServerKind;
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};

@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use partisan_proto::config::{HandlerOptions, HyParViewConfig, StoreConfig};
+use partisan_proto::interface::{ExchangeSelector, Fetched};
+use partisan_proto::types::{HandlerName, MessageId};
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{ExchangeSelector, Fetched, HandlerName, MessageId};
 use partisan_sim::applications::kv::{Kv, Limits};
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
 use partisan_sim::tier;

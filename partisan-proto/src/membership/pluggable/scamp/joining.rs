@@ -37,7 +37,7 @@ impl Scamp {
 
     /// Returns true, once, if a subscription through a seed has reached too few views. That happens
     /// if the seed has just started itself, and so knows no node to pass the copies to.
-    pub(super) fn has_subscription_failed(&mut self, now: Instant) -> bool {
+    pub(super) fn take_subscription_failure(&mut self, now: Instant) -> bool {
         now.since(self.last_subscribed) >= self.period / 2
             && core::mem::take(&mut self.is_subscription_unchecked)
             && !self.is_in_enough_views()

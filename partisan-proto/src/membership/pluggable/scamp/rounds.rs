@@ -69,7 +69,7 @@ impl Scamp {
 
         let isolation_timeout = self.period.saturating_mul(self.config.window);
         let isolated = cx.now.since(self.last_heartbeat) >= isolation_timeout
-            || self.has_subscription_failed(cx.now);
+            || self.take_subscription_failure(cx.now);
         let lease = self.config.lease;
         // Renew now if the lease would expire before the next period. Zero means no lease.
         let expiring =

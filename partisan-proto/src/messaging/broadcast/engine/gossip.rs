@@ -31,7 +31,9 @@ impl Engine {
             && self.accept(cx, from)
             && !is_draining(cx, from);
         let bytes = application_bytes(cx, messages);
-        self.flow.link_mut(from).into_iter().for_each(|link| link.on_payloads(bytes));
+        if let Some(link) = self.flow.link_mut(from) {
+            link.on_payloads(bytes);
+        }
         self.repair.on_payloads(from, bytes);
         self.receive_runs(cx, from, messages, is_link);
     }

@@ -47,7 +47,9 @@ impl Engine {
             }
             Change::RoundTrip { node, span } => {
                 self.repair.on_round_trip(node, span);
-                self.flow.link_mut(node).into_iter().for_each(|link| link.on_round_trip(span));
+                if let Some(link) = self.flow.link_mut(node) {
+                    link.on_round_trip(span);
+                }
             }
             Change::LaneOpened { node } => self.flow.send_unsent(cx, &mut self.log, node),
             Change::LaneClosed { node, .. } => self.on_lane_closed(cx, node),

@@ -40,7 +40,9 @@ impl Engine {
             PlumtreeMessage::Graft(graft) => self.on_graft(cx, from, &graft),
             PlumtreeMessage::IHave(list) => {
                 cx.counters.announcements += list.len() as u64;
-                self.flow.link_mut(from).into_iter().for_each(|link| link.on_ihaves(&list));
+                if let Some(link) = self.flow.link_mut(from) {
+                    link.on_ihaves(&list);
+                }
                 for ihave in list {
                     self.check_own_number(cx, ihave.id.origin, ihave.id.sequence);
                     let path = path(&self.trees, &self.flow, ihave.id.origin);

@@ -196,7 +196,7 @@ impl Link {
         }
 
         if meter.is_skipped {
-            meter.is_skipped = !meter.has_recovered(demand) && (demand.is_behind || is_stalled);
+            meter.is_skipped = !meter.track_recovery(demand) && (demand.is_behind || is_stalled);
             return false;
         }
 
@@ -238,7 +238,7 @@ impl Meter {
 
     /// Whether the link of a skipped neighbor has carried the minimum rate for [`GRACE`]. A neighbor
     /// that was only suspended might otherwise never catch up with senders that no longer wait.
-    fn has_recovered(&mut self, demand: Demand) -> bool {
+    fn track_recovery(&mut self, demand: Demand) -> bool {
         let (span, bytes) = &mut self.recovery;
         let owed = bytes_in(demand.elapsed, demand.min_link_rate);
         // A neighbor that responds, and itself waits for a consumer, cannot show that its link is fast.

@@ -125,7 +125,9 @@ impl Repair {
         let is_expected = seen.get(origin).is_some_and(|seen| seen.first_missing().is_some());
         if !is_expected && self.missing.get_mut(origin).is_some_and(|gap| gap.wait.is_none()) {
             for node in self.missing.remove(origin) {
-                self.sources.get_mut(&node).into_iter().for_each(|source| source.offers -= 1);
+                if let Some(source) = self.sources.get_mut(&node) {
+                    source.offers -= 1;
+                }
             }
         }
     }

@@ -195,7 +195,9 @@ impl Repair {
             }
         }
 
-        seen.get_mut(origin).into_iter().for_each(|seen| seen.on_revealed(highest, None));
+        if let Some(seen) = seen.get_mut(origin) {
+            seen.on_revealed(highest, None);
+        }
         self.missing.set_due_by(origin, cx.now);
     }
 

@@ -16,20 +16,24 @@ use crate::types::HandlerId;
 use crate::types::{CloseReason, Duration};
 
 /// The node that runs 0.1.2.
-const OLD: NodeId = NodeId::from_u64(5);
+const OLD: NodeId = NodeId::from_u64(OLD_PEER);
+const OLD_PEER: u64 = 5;
+const NEW_PEER: u64 = 9;
+const WITH_VALUES: bool = true;
+const WITHOUT_VALUES: bool = false;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a server that is connected to `peer` and has finished its catch-up, and the records of
 /// the old server, whose record it has received. With `has_values`, that record announces values.
 fn greeted(peer: u64, has_values: bool) -> (Server, Records) {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
-    let mut old = records(5);
+    let mut old = records(OLD_PEER);
     connect(&mut server, peer);
     server.advance(5 * SECOND);
     server.take_effects();
-    old.change(at(0), &change("a", process(5, 7), true));
+    old.change(at(0), &change("a", process(OLD_PEER, 7), true));
     if has_values {
-        old.renew(at(0), values_name(OLD), process(5, 1));
+        old.renew(at(0), values_name(OLD), process(OLD_PEER, 1));
     }
     greet(&mut server, &mut old);
     (server, old)
@@ -67,7 +71,7 @@ fn own_state(server: &Server, beats: u64) -> RecordState {
 
 #[test]
 fn a_joining_non_neighbor_gets_a_short_offer_and_then_full_comparisons() {
-    let (mut server, old) = greeted(9, false);
+    let (mut server, old) = greeted(NEW_PEER, WITHOUT_VALUES);
     let from = server.me().node;
     let offer =
         GroupNews::Compare { from, known: vec![own_state(&server, 1)], all: false, mutual: true };
@@ -81,7 +85,7 @@ fn a_joining_non_neighbor_gets_a_short_offer_and_then_full_comparisons() {
 
 #[test]
 fn the_owner_is_asked_for_its_values_at_once_and_again() {
-    let (mut server, old) = greeted(9, true);
+    let (mut server, old) = greeted(NEW_PEER, WITH_VALUES);
     let asked = ValuesRequest { server: old.state(OLD).unwrap().server, known: 2, after: 0 };
     let request = MemberMessage::AskValues(asked).write();
     assert_eq!(sent(&mut server, Duration::ZERO).0, core::slice::from_ref(&request));
@@ -92,7 +96,7 @@ fn the_owner_is_asked_for_its_values_at_once_and_again() {
 
 #[test]
 fn a_request_for_values_gets_a_reply_in_the_released_format() {
-    let (mut server, _) = greeted(9, false);
+    let (mut server, _) = greeted(NEW_PEER, WITHOUT_VALUES);
     let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
     server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
 
@@ -111,12 +115,13 @@ fn a_request_for_values_gets_a_reply_in_the_released_format() {
 
 #[test]
 fn a_former_peer_gets_a_heartbeat_even_after_a_graceful_disconnect() {
-    let (mut server, mut old) = greeted(5, false);
-    connect(&mut server, 9);
+    let (mut server, mut old) = greeted(OLD_PEER, WITHOUT_VALUES);
+    connect(&mut server, NEW_PEER);
     sent(&mut server, SECOND);
 
-    // The old node disconnects, and then proves that it is alive. Node 9 remains a neighbor.
-    server.signal(Signal::NodeDown { instance: instance(5), reason: CloseReason::NotWanted });
+    // The old node disconnects, and then proves that it is alive. The new peer remains a neighbor.
+    server
+        .signal(Signal::NodeDown { instance: instance(OLD_PEER), reason: CloseReason::NotWanted });
     server.advance(SECOND / 4);
     greet(&mut server, &mut old);
 
@@ -129,7 +134,7 @@ fn a_former_peer_gets_a_heartbeat_even_after_a_graceful_disconnect() {
 /// directly.
 #[test]
 fn a_hub_compares_with_an_old_server_in_every_round() {
-    let (mut server, _) = greeted(5, false);
+    let (mut server, _) = greeted(OLD_PEER, WITHOUT_VALUES);
     for node in [server.me().node, OLD] {
         server.signal(Signal::Reach(crate::interface::ReachNews::StarServer(node)));
     }

@@ -81,7 +81,7 @@ impl Wait {
 }
 
 impl KeyedProcess {
-    /// Whether inputs must pass [`KeyedProcess::can_begin`].
+    /// Whether inputs must pass [`KeyedProcess::try_begin`].
     #[inline]
     pub(super) fn is_paced(&self) -> bool {
         self.kind.admission.is_active()
@@ -100,7 +100,7 @@ impl KeyedProcess {
     pub(super) fn take_paced(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let number = if let Input::Signal(signal) = &input { signal.number() } else { None };
         let is_awaited = self.server.as_ref().zip(number).is_some_and(|(it, n)| it.awaits(n));
-        if is_awaited && !self.can_continue(cx) {
+        if is_awaited && !self.try_continue(cx) {
             self.pacing.wait(cx.now()).signals.push_back(input);
         } else {
             self.step(cx, |server, cx| server.handle_later(cx, input));
@@ -109,7 +109,7 @@ impl KeyedProcess {
 
     /// Whether the behavior may take its due input now. If not, something wakes the server later.
     #[cold]
-    pub(super) fn can_begin(&mut self, cx: &mut ActorContext<'_>) -> bool {
+    pub(super) fn try_begin(&mut self, cx: &mut ActorContext<'_>) -> bool {
         // Starts and stops have been admitted as a whole.
         if self.phase != Phase::Running || self.activity().stop_cause().is_some() {
             self.end_wait(cx);
@@ -155,7 +155,7 @@ impl KeyedProcess {
             return true;
         }
 
-        if self.is_admitted(cx, request.is_some(), arrived) {
+        if self.try_admit(cx, request.is_some(), arrived) {
             return true;
         }
 
@@ -183,12 +183,7 @@ impl KeyedProcess {
     }
 
     /// Gets a ticket for the due input if it needs one, and then a turn in the time slice.
-    fn is_admitted(
-        &mut self,
-        cx: &mut ActorContext<'_>,
-        is_request: bool,
-        arrived: Instant,
-    ) -> bool {
+    fn try_admit(&mut self, cx: &mut ActorContext<'_>, is_request: bool, arrived: Instant) -> bool {
         let admission = &self.kind.admission;
         let wait = self.pacing.wait(cx.now());
 
@@ -215,7 +210,7 @@ impl KeyedProcess {
         if wait.ticket.is_some() || is_nested {
             priority = Priority::High;
         }
-        self.pacing.has_turn = admission.can_run(cx, priority, &mut wait.place);
+        self.pacing.has_turn = admission.try_run(cx, priority, &mut wait.place);
         self.pacing.has_turn
     }
 
@@ -233,7 +228,7 @@ impl KeyedProcess {
 
     /// Whether a handler that has begun may use the thread now.
     #[inline]
-    pub(super) fn can_continue(&mut self, cx: &mut ActorContext<'_>) -> bool {
+    pub(super) fn try_continue(&mut self, cx: &mut ActorContext<'_>) -> bool {
         if self.is_preempted() {
             return false;
         }
@@ -242,7 +237,7 @@ impl KeyedProcess {
         let mut place = None;
         if is_free
             || self.work.handler.is_none()
-            || admission.can_run(cx, Priority::High, &mut place)
+            || admission.try_run(cx, Priority::High, &mut place)
         {
             return true;
         }
@@ -258,7 +253,7 @@ impl KeyedProcess {
             if !self.has_due_input() {
                 self.end_wait(cx);
             }
-        } else if self.kind.admission.can_run(cx, Priority::High, &mut wait.place) {
+        } else if self.kind.admission.try_run(cx, Priority::High, &mut wait.place) {
             let signals = mem::take(&mut wait.signals);
             self.pacing.wait = None;
             self.pacing.has_turn = true;

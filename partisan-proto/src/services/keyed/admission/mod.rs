@@ -258,7 +258,7 @@ impl Admission {
 
     /// Whether a server may use its thread now. If not, `place` becomes its place in the queue, and
     /// it asks again when it gets [`ADMITTED`].
-    pub(super) fn can_run(
+    pub(super) fn try_run(
         &self,
         cx: &mut ActorContext<'_>,
         priority: Priority,
@@ -266,10 +266,10 @@ impl Admission {
     ) -> bool {
         let server = cx.me().serial;
         let fresh = Place { priority, since: cx.now(), id: server.0 };
-        self.update(cx, |_, state, _| state.slice.can_run(server, fresh, place))
+        self.update(cx, |_, state, _| state.slice.try_run(server, fresh, place))
     }
 
-    /// Releases a place that [`Admission::can_run`] has assigned.
+    /// Releases a place that [`Admission::try_run`] has assigned.
     pub(super) fn cancel_run(&self, place: Place) {
         self.state.lock().slice.queue.remove(place);
     }

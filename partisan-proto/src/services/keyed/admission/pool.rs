@@ -110,7 +110,9 @@ impl Pool {
     /// Forgets a kind that has no tickets left.
     pub(super) fn leave(&mut self, kind: usize) {
         self.methods.retain(|id, _| id.kind != kind);
-        self.kinds.get_mut(kind).into_iter().for_each(|member| *member = Member::default());
+        if let Some(member) = self.kinds.get_mut(kind) {
+            *member = Member::default();
+        }
         self.update_limit();
     }
 

@@ -657,7 +657,7 @@ fn an_exhausted_time_slice_pauses_all_servers_until_it_is_renewed() {
     let mut places = [None; 100];
     let mut run = |slice: &mut TimeSlice, id: u64| {
         let can_run =
-            slice.can_run(Serial(id), place(Priority::Normal, id), &mut places[id as usize]);
+            slice.try_run(Serial(id), place(Priority::Normal, id), &mut places[id as usize]);
         if can_run {
             slice.charge(ms(5 * id)..ms(5 * id + 5));
         }
@@ -684,7 +684,7 @@ fn coarse_timers_do_not_pause_a_light_load() {
     let mut slice = TimeSlice::default();
     // Timers fire 16 ms late, and handlers run for 5 ms between two of them.
     for tick in (0..100).map(|number| ms(16 * number)) {
-        assert!(slice.can_run(Serial(1), place(Priority::Normal, 1), &mut None));
+        assert!(slice.try_run(Serial(1), place(Priority::Normal, 1), &mut None));
         slice.charge(tick..tick + ms(5));
         slice.poll(Instant::ZERO + tick + ms(16), Instant::ZERO + tick, &mut Vec::new());
     }

@@ -56,7 +56,7 @@ impl TimeSlice {
     }
 
     /// Whether a server may run. If not, it is queued at its earlier `place`, or else at `fresh`.
-    pub(super) fn can_run(
+    pub(super) fn try_run(
         &mut self,
         server: Serial,
         fresh: Place,

@@ -28,14 +28,17 @@ fn probed(answer: Result<Presence, CallError>) -> Solo<KeyRouter> {
     solo
 }
 
-/// A router that has found the server `process(2, 7)` for these calls of the key `a`.
+/// The serial numbers of the processes on the remote host.
+const ROUTER: u64 = 1;
+const SHARD: u64 = 5;
+const SERVER: u64 = 7;
+
+/// A router that has found the [`SERVER`] for these calls of the key `a`.
 fn located<const N: usize>() -> (Solo<KeyRouter>, [ReplyTo; N]) {
     let mut solo = probed(Ok(host(2)));
     answer_call(&mut solo, Ok(host(2)));
     let requests = [(); N].map(|()| call(&mut solo, "a"));
-    // The remote router (serial 1) names the shard (5), which confirms and then names the server
-    // (7).
-    for (asked, found) in [(1, 5), (5, 5), (5, 7)] {
+    for (asked, found) in [(ROUTER, SHARD), (SHARD, SHARD), (SHARD, SERVER)] {
         let target = answer_call(&mut solo, Ok(Found::Ok(process(2, found))));
         assert_eq!(target, process(2, asked).into());
     }
@@ -93,7 +96,7 @@ fn concurrent_requests_share_a_lookup_and_later_ones_need_none() {
     let (mut solo, _) = located::<3>();
     call(&mut solo, "a");
     let targets: Vec<_> = calls(&mut solo).into_iter().map(|(_, target, _)| target).collect();
-    assert_eq!(targets, vec![process(2, 7).into(); 4]);
+    assert_eq!(targets, vec![process(2, SERVER).into(); 4]);
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn a_router_tells_whether_its_call_to_a_server_is_open() {
     assert!(!has_call(&mut solo, 7));
 
     // The tag, and the server's node, incarnation and serial.
-    assert_eq!(write_has_call(process(2, 7))[..], [8, 2, 1, 7]);
+    assert_eq!(write_has_call(process(2, SERVER))[..], [8, 2, 1, 7]);
 }
 
 #[test]
@@ -135,10 +138,10 @@ fn no_request_goes_to_a_node_that_leaves() {
     let (mut solo, _) = located::<1>();
     answer_call(&mut solo, Ok(9_u8));
 
-    // The router asks the shard (5) again, but does not call the server (7) that it names.
+    // The router asks the shard again, but does not call the server that it names.
     solo.request(Question::Tell(Presence { version: 2, role: Role::Leaving, ..host(2) }).write());
     call(&mut solo, "a");
-    assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, 7)))), process(2, 5).into());
+    assert_eq!(answer_call(&mut solo, Ok(Found::Ok(process(2, SERVER)))), process(2, SHARD).into());
     assert_eq!(calls(&mut solo), []);
 }
 

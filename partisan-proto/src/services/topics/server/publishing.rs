@@ -126,7 +126,7 @@ impl TopicServer {
                 // A dial shows no progress, so its time must not count as a stall.
                 let can_relay = when_full == Some(WhenFull::Miss)
                     && (routes.is_at_session_limit(node)
-                        || peer.progress.is_dial_slow(now, rtt, since));
+                        || peer.progress.check_slow_dial(now, rtt, since));
                 if !can_relay {
                     return CopyWay::Direct;
                 }
@@ -175,7 +175,7 @@ impl TopicServer {
     }
 
     /// Whether the server may send the next publication of a topic.
-    pub(super) fn can_publish(&mut self, cx: &ActorContext<'_>, topic: &TopicName) -> bool {
+    pub(super) fn poll_receivers(&mut self, cx: &ActorContext<'_>, topic: &TopicName) -> bool {
         let mut can_publish = self.is_ready;
         // Poll every node without an early exit, so that their stall timeouts run concurrently.
         for receiver in self.audiences.receivers(topic) {
@@ -192,7 +192,7 @@ impl TopicServer {
     }
 
     /// Sends, relays or skips the copy for each node with a subscriber. The caller must have
-    /// checked [`TopicServer::can_publish`].
+    /// checked [`TopicServer::poll_receivers`].
     pub(super) fn publish(&mut self, cx: &mut ActorContext<'_>, publication: &Publication) {
         let now = cx.now();
         self.audiences.publish(cx, publication, |receiver| {
@@ -207,7 +207,7 @@ impl TopicServer {
     fn publish_queued(&mut self, cx: &mut ActorContext<'_>, topic: &TopicName) {
         let Some(mut queue) = self.queue.by_topic.remove(topic) else { return };
         while !queue.is_empty()
-            && self.can_publish(cx, topic)
+            && self.poll_receivers(cx, topic)
             && let Some((publication, caller)) = queue.pop_front()
         {
             self.queue.count -= 1;

@@ -3,7 +3,8 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use partisan_proto::{CloseReason, Incarnation};
+use partisan_proto::Incarnation;
+use partisan_proto::types::CloseReason;
 use partisan_tokio::{EventStream, Node, NodeEvent, NodeId, Notification, View};
 use tokio::task::JoinSet;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use partisan_proto::Snapshot;
+use partisan_proto::interface::Snapshot;
 use partisan_tokio::{
     ChannelId, ChannelName, ChannelOptions, Channels, Config, Node, NodeId, NodeName, Settings,
     View,

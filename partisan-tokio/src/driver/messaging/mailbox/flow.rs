@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use partisan_proto::Event;
-use partisan_proto::processes::mailbox::{FlowControl, SharedFlow};
+use partisan_proto::driver::mailbox::{FlowControl, SharedFlow};
 use tokio::sync::mpsc;
 
 use crate::types::sync::Mutex;

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
+use partisan_proto::driver::host::{Queued, urgent_signal};
 use partisan_proto::processes::Actor;
-use partisan_proto::processes::host::{Queued, urgent_signal};
 
 use super::{Entry, MailboxQueue};
 

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use partisan_proto::interface::SpawnOptions;
+use partisan_proto::types::Target;
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{ChannelId, Command, Config, Duration, Send, Target};
+use partisan_proto::{ChannelId, Command, Config, Duration, Send};
 use partisan_sim::network::rules::{InFlight, Verdict};
 use partisan_sim::tier;
 use partisan_tests::{Cluster, Simulated};

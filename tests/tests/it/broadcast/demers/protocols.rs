@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Duration, NodeId, ProcessName, Signal, Target};
+use partisan_proto::types::Target;
+use partisan_proto::{Duration, NodeId, ProcessName, Signal};
 
 /// A rumor, identified by a number.
 pub(super) type Rumor = u8;

@@ -12,8 +12,9 @@ use partisan_proto::config::ManagerConfig;
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::behaviour::{Messages, ServerRef};
 use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::Target;
 use partisan_proto::{
-    ChannelId, ChannelOptions, Channels, Config, Duration, ExitReason, ProcessId, Target,
+    ChannelId, ChannelOptions, Channels, Config, Duration, ExitReason, ProcessId,
 };
 
 use super::scripted::{Log, Scripted, describe};

@@ -9,10 +9,11 @@ use partisan_proto::config::{ClientServerConfig, ManagerConfig};
 use partisan_proto::interface::{Lane, Send, SpawnOptions};
 use partisan_proto::processes::topics::TOPIC_SERVER;
 use partisan_proto::processes::{ActorContext, Input};
+use partisan_proto::types::{Serial, Target};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{
     ChannelId, ChannelOptions, Channels, Command, CommandError, Config, Duration, ExitReason,
-    Incarnation, NodeId, ProcessId, Serial, Target,
+    Incarnation, NodeId, ProcessId,
 };
 use partisan_sim::world::node_name;
 use partisan_sim::{Cut, Latency, NetworkOptions, Restart, Verdict, World, WorldOptions, check};

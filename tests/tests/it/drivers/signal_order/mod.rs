@@ -15,8 +15,8 @@ use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
+use partisan_proto::driver::mailbox::Load;
 use partisan_proto::interface::Lane;
-use partisan_proto::processes::mailbox::Load;
 use partisan_proto::wire::Frame;
 use partisan_proto::{ChannelId, ChannelOptions, Channels, Config, Duration, NodeId};
 use partisan_sim::services::{Simulation, Sweep};

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use partisan_proto::interface::{Lane, SpawnOptions};
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::types::{CallError, Failure};
-use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal, Target};
+use partisan_proto::types::{CallError, Failure, Target};
+use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, Signal};
 
 use super::ROUNDS;
 use super::history::{History, Kind};

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use example::RING;
 use partisan_proto::config::ManagerConfig;
 use partisan_proto::endpoint::{Endpoint, EndpointOptions, Network};
+use partisan_proto::interface::Snapshot;
+use partisan_proto::types::ConfigError;
 use partisan_proto::wire::{ControlMessage, FEATURE_CUSTOM, Frame};
-use partisan_proto::{
-    Config, ConfigError, Contact, Duration, Node, NodeOptions, NodeSpec, Snapshot,
-};
+use partisan_proto::{Config, Contact, Duration, Node, NodeOptions, NodeSpec};
 use partisan_sim::check::{self, ViolationKind};
 use partisan_sim::explore::{Order, Scope, cluster, explore};
 use partisan_sim::picture::report::Recording;

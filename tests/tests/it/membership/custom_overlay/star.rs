@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use partisan_proto::interface::{Change, Context, Timer};
 use partisan_proto::membership::joining::Joining;
+use partisan_proto::membership::{JoinInfo, Manager};
+use partisan_proto::types::{CloseReason, ConfigError, Instance, Ticket};
 use partisan_proto::wire::ControlMessage;
-use partisan_proto::{
-    Answer, Change, CloseReason, Command, CommandError, ConfigError, Context, Instance, JoinInfo,
-    Manager, Member, NodeId, NodeOptions, Notification, Ticket, Timer,
-};
+use partisan_proto::{Answer, Command, CommandError, Member, NodeId, NodeOptions, Notification};
 
 #[derive(Debug)]
 pub(crate) struct Star {

@@ -11,7 +11,8 @@ use partisan_proto::config::{
     ClientServerConfig, HyParViewConfig, ManagerConfig, PluggableConfig, ScampConfig, StaticConfig,
     StrategyConfig,
 };
-use partisan_proto::{Config, Duration, Tag};
+use partisan_proto::types::Tag;
+use partisan_proto::{Config, Duration};
 use partisan_sim::{Restart, World, WorldOptions, check};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
+use partisan_proto::driver::host::Service;
 use partisan_proto::endpoint::{EndpointEvent, Network};
 use partisan_proto::interface::SpawnOptions;
-use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::KeyRouter;
 use partisan_proto::processes::leases::LeaseOptions;
 use partisan_proto::{Answer, Command, Contact, NodeName};

@@ -1,7 +1,8 @@
 //! Contacts that do not belong to the cluster: those of another one, those that have left, and
 //! those with another manager.
 
-use partisan_proto::{CloseReason, Notification, Refusal};
+use partisan_proto::Notification;
+use partisan_proto::types::{CloseReason, Refusal};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{Node, NodeEvent};

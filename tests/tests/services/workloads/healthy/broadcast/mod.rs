@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use partisan_proto::interface::Fetched;
+use partisan_proto::types::MessageId;
 use partisan_proto::wire::BroadcastMessage;
-use partisan_proto::{Fetched, MessageId};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{Broadcast, BroadcastHandler, HandlerError, Overflow};
 
