@@ -35,6 +35,23 @@ jobs:
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
           PARTISAN_DEPLOYMENTS: required
 
+  # The two commands of the README. Neither system can run `.ci/run`.
+  readme:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install stable --profile minimal
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo run --bin partisan -- demo
+      - run: cargo test --workspace
+
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest

@@ -130,7 +130,7 @@ pub mod queues {
             FLUSH_DEADLINE, HEARD_EVERY, LaneShares, Overflow, Pending, QueueGauge, QueueLimits,
             RecordFrame,
         },
-        interface::{HeldSenders, Receivers, Room, Share},
+        interface::{HeldSenders, Receivers, Room, Share, SubscriberState},
         messaging::broadcast::{Burst, Pace},
         wire::detach,
     };

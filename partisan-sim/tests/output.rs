@@ -36,6 +36,9 @@ fn help_into_a_full_output_fails() {
 #[test]
 fn a_report_shows_each_stage_on_a_terminal() {
     // `script`, of util-linux, runs the program on a pseudoterminal.
+    if Command::new("script").arg("--version").output().is_err() {
+        return partisan_test_features::skip_test("`script` is not installed");
+    }
     let report = "\"$PROGRAM\" report --seed 1 --nodes 3 --for 2s --output /dev/null";
     let mut command = Command::new("script");
     command.args(["-qec", report, "/dev/null"]).env("PROGRAM", PROGRAM).env("TERM", "xterm");

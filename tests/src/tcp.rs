@@ -111,6 +111,8 @@ pub fn tcp_config(mut config: Config) -> Config {
 #[must_use]
 pub fn unique_cluster_name() -> ClusterName {
     static NEXT: AtomicU64 = AtomicU64::new(0);
+    // Every test over TCP comes here before it opens a socket.
+    partisan_test_features::raise_open_file_limit();
     let name = format!("test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     ClusterName::new(&name).expect("a valid name")
 }

@@ -14,6 +14,9 @@ use super::rpc::Form;
 use super::term::{Term, TermError};
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeName, OpenError, Ticket};
 
+/// What each part of a term counts, besides its content.
+const TERM_OVERHEAD: usize = 40;
+
 /// An input to the node. The node accepts events in any order.
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -414,7 +417,7 @@ impl Message {
 
         let mut size = 0;
         while let Some(term) = pending.pop() {
-            size += size_of::<Term>();
+            size += TERM_OVERHEAD;
             match term {
                 Term::Tuple(terms) | Term::List(terms) | Term::ImproperList(terms) => {
                     pending.extend(terms.iter())

@@ -58,7 +58,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// A run of 3 to 14 nodes with all faults, in which nodes send, broadcast, join and leave.
 pub(crate) fn scenario(seed: u64) -> Scenario {
-    let nodes = 3 + seed as usize % 12;
+    let nodes = 3 + (seed % 12) as usize;
     let faults = FaultClass::every();
     Scenario { seed, nodes, faults, load: Load::Churn, bootstrap: None, ..RING.scenario() }
 }

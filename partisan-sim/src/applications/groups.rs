@@ -125,7 +125,7 @@ impl Trial {
         let here: Vec<_> = ledger.joined.iter().filter(|(_, it)| it.node == id).cloned().collect();
         drop(ledger);
 
-        if let Some(entry) = here.get(random as usize % here.len().max(1)) {
+        if let Some(entry) = here.get((random % here.len().max(1) as u64) as usize) {
             let joins = false;
             self.join_or_leave(world, node, entry.clone(), joins);
         }

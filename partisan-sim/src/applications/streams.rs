@@ -75,7 +75,7 @@ struct StreamParams {
 impl StreamParams {
     /// Consecutive streams cycle through a narrow, the default and a wide window.
     fn window(&self) -> StreamWindow {
-        let pieces = [1, WINDOW, 4 * WINDOW][self.stream as usize % 3];
+        let pieces = [1, WINDOW, 4 * WINDOW][(self.stream % 3) as usize];
         StreamWindow::new(pieces * MAX_PIECE).expect("within the limits")
     }
 
@@ -105,7 +105,7 @@ impl Application for Trial {
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         // Different digits of `random` select the receiver, the length and the receiver's speed.
-        let to = random as usize % world.hosts().len();
+        let to = (random % world.hosts().len() as u64) as usize;
         let random = random / 64;
         let id = world.hosts()[to].name().id();
         let length = [0, 1, 3_000, 60_000][random as usize % 4] + random / 4 % 1_000;

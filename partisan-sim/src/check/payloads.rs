@@ -172,7 +172,7 @@ mod tests {
             let bytes = notice.write();
             assert_eq!(Notice::read(&bytes), Some(notice));
 
-            let place = number as usize % bytes.len();
+            let place = (number % bytes.len() as u64) as usize;
             let mut changed = bytes.to_vec();
             changed[place] ^= 1;
             assert_eq!(Notice::read(&changed), None, "byte {place} of {number}");

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// The CPU time of all threads of this process, including time in the kernel.
 pub(crate) fn cpu() -> Duration {
-    read_clock(ClockId::ProcessCPUTime)
+    read_clock(Clock::Process)
 }
 
 /// The CPU time of this thread, including time in the kernel.
 pub(crate) fn thread_cpu() -> Duration {
-    read_clock(ClockId::ThreadCPUTime)
+    read_clock(Clock::Thread)
 }
 
 /// The resident memory of this process in bytes; 0 on systems without `/proc`.
@@ -24,8 +22,25 @@ pub(crate) fn peak_memory(process_id: u32) -> u64 {
     read_status(&process_id.to_string(), "VmHWM:")
 }
 
-fn read_clock(clock: ClockId) -> Duration {
+#[derive(Clone, Copy)]
+enum Clock {
+    Process,
+    Thread,
+}
+
+#[cfg(unix)]
+fn read_clock(clock: Clock) -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
+    let clock = match clock {
+        Clock::Process => ClockId::ProcessCPUTime,
+        Clock::Thread => ClockId::ThreadCPUTime,
+    };
     Duration::try_from(clock_gettime(clock)).expect("a time after the start")
+}
+
+#[cfg(not(unix))]
+fn read_clock(_: Clock) -> Duration {
+    panic!("this benchmark reads CPU times, so run it on Linux or macOS")
 }
 
 fn read_status(process: &str, field: &str) -> u64 {

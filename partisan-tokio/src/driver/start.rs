@@ -137,9 +137,12 @@ async fn addresses(
     if !configured.is_empty() {
         return Ok((configured, Vec::new()));
     }
-    let bound = listeners.iter().filter_map(|listener| listener.local_addr().ok());
-    let bound: Vec<Address> = bound.map(Address::from).collect();
+    let bound = Vec::from_iter(listeners.iter().filter_map(|listener| {
+        let address = listener.local_addr().ok()?.into();
+        Some(reach::Bound { address, is_ipv6_only: listener.is_ipv6_only() })
+    }));
     let advertised = reach::advertised(name, &bound).await?;
+    let bound = Vec::from_iter(bound.into_iter().map(|socket| socket.address));
     let derived = reach::derived(&advertised, &bound);
     Ok((advertised, derived))
 }

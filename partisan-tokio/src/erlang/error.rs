@@ -7,6 +7,8 @@ use partisan_proto::erlang::term::ConvertError;
 use partisan_proto::erlang::{CommandError, SpecError};
 use thiserror::Error;
 
+use crate::types::error::advice_for;
+
 /// Why a node did not start. Nothing of it is left running.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -15,7 +17,10 @@ pub enum StartError {
     #[error("{0}")]
     Spec(#[from] SpecError),
     /// The listener could not be bound to this address.
-    #[error("cannot listen at {address}: {error}; use a free port and an address of this machine")]
+    #[error(
+        "cannot listen at {address}: {error}; {}",
+        advice_for(error, "use a free port and an address of this machine")
+    )]
     Bind {
         /// The address.
         address: SocketAddr,

@@ -11,6 +11,9 @@ use tokio::sync::{Notify, mpsc};
 use super::mailbox::Received;
 use super::settings::Settings;
 
+/// What a message counts, besides the memory that it owns.
+const MESSAGE_OVERHEAD: usize = 248;
+
 /// The event loop's end. It pushes only what the node delivers, and the node delivers nothing to a
 /// full mailbox.
 #[derive(Clone, Debug)]
@@ -43,7 +46,7 @@ pub(super) fn channel() -> (Sender, Receiver) {
 
 impl Sender {
     pub(super) fn push(&self, received: Received, heap_size: usize) {
-        let size = size_of::<Received>() + heap_size;
+        let size = MESSAGE_OVERHEAD + heap_size;
         self.fill.messages.fetch_add(1, SeqCst);
         self.fill.bytes.fetch_add(size, SeqCst);
         // An error means that the name is about to be unregistered.

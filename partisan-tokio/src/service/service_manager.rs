@@ -216,7 +216,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn startup_is_reported_after_a_timeout_even_if_the_node_is_not_ready() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = partisan_test_features::socket_dir();
         let path = directory.path().join("notify");
         let systemd = UnixDatagram::bind(&path).unwrap();
         systemd.set_nonblocking(true).unwrap();

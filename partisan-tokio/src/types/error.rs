@@ -8,6 +8,7 @@ use partisan_proto::{Address, CommandError};
 use thiserror::Error;
 
 use crate::types::discovery_error::DiscoveryError;
+use crate::types::local_address::LocalAddress;
 
 /// Why a node did not start. Nothing of the node is left running.
 #[derive(Debug, Error)]
@@ -59,7 +60,10 @@ pub enum StartError {
         address: Address,
     },
     /// The operating system refuses to listen at this address.
-    #[error("cannot listen at {address}: {error}; use an address of this machine")]
+    #[error(
+        "cannot listen at {address}: {error}; {}",
+        advice_for(error, "use an address of this machine")
+    )]
     Bind {
         /// The address.
         address: Address,
@@ -67,19 +71,20 @@ pub enum StartError {
         error: io::Error,
     },
     /// The node listens on all interfaces, and no address was found that it could advertise to
-    /// other nodes.
+    /// other nodes. The message lists the addresses that the machine has when it is formatted.
     #[error(
         "{address} means every interface, which other nodes cannot dial, and the host part of the \
          node's name does not resolve, nor does this machine have exactly one address to choose; \
-         set `advertise` to the address at which other nodes reach this one"
+         set `advertise` to the address at which other nodes reach this one{}",
+        candidates(&LocalAddress::all())
     )]
     NothingToAdvertise {
         /// The address bound.
         address: Address,
     },
     /// The state directory or file cannot be used.
-    #[error("the state in {} cannot be used: {error}; check the directory's permissions",
-        path.display())]
+    #[error("the state in {} cannot be used: {error}; {}",
+        path.display(), advice_for(error, "check the directory's permissions"))]
     State {
         /// The file or directory.
         path: PathBuf,
@@ -209,5 +214,48 @@ impl SendError {
     #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Command(CommandError::QueueFull(_)))
+    }
+}
+
+/// Whether the process or the system has no file descriptor left.
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    // `ERROR_TOO_MANY_OPEN_FILES` and `WSAEMFILE`, or `ENFILE` and `EMFILE`.
+    let codes = if cfg!(windows) { [4, 10_024] } else { [23, 24] };
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
+}
+
+/// Returns the `usual` advice for a failed operation, unless a lack of descriptors caused it.
+pub(crate) fn advice_for(error: &io::Error, usual: &'static str) -> &'static str {
+    if is_out_of_descriptors(error) {
+        "no file descriptor is free, so raise the limit on open files (`ulimit -n`)"
+    } else {
+        usual
+    }
+}
+
+/// Lists the addresses from which a user can choose one to advertise.
+fn candidates(local: &[LocalAddress]) -> String {
+    let routable = local.iter().filter(|local| local.is_routable());
+    match Vec::from_iter(routable.map(ToString::to_string)).join(", ") {
+        list if list.is_empty() => list,
+        list => format!(" (this machine has {list})"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_candidates_to_advertise_are_listed_with_their_interfaces() {
+        let local = [("en0", "192.168.1.7"), ("en0", "fe80::1"), ("utun3", "10.8.0.2")].map(
+            |(name, ip)| LocalAddress {
+                interface: name.into(),
+                index: None,
+                ip: ip.parse().unwrap(),
+            },
+        );
+        assert_eq!(candidates(&local), " (this machine has 192.168.1.7 on en0, 10.8.0.2 on utun3)");
+        assert_eq!(candidates(&local[1..2]), "");
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod discovery_error;
 pub(crate) mod error;
 pub(crate) mod excerpt;
 pub(crate) mod id_hasher;
+pub(crate) mod local_address;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;
 pub(crate) mod send_gate;

@@ -31,6 +31,8 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
 
+/// What a queued message counts, besides its content.
+const MESSAGE_OVERHEAD: usize = 48;
 /// The reserved name to which each [`Order`] is addressed.
 const ORDERS: &str = "partisan.leases";
 /// The maximum bytes of messages queued for the lease server. Further requests get an empty reply.
@@ -232,7 +234,7 @@ impl Leasing {
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
         match self.server.as_mut().filter(|server| server.bytes < MAX_QUEUED_BYTES) {
             Some(server) => {
-                server.bytes += size_of::<(NodeId, LeaseMessage)>() + message.content.len();
+                server.bytes += MESSAGE_OVERHEAD + message.content.len();
                 server.messages.push((from, message));
                 server.deliver(cx);
             }

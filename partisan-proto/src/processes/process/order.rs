@@ -391,10 +391,9 @@ impl Processes {
                 let mut lanes = self.order.sent.iter_mut();
                 let found = lanes.find(|((to, _), sent)| *to == node && sent.number == series);
                 if let Some((_, sent)) = found {
-                    let acked = place.saturating_sub(sent.acked) as usize;
-                    let acked = acked.min(sent.unacked.len());
-                    sent.unacked.drain(..acked);
-                    sent.acked += acked as u64;
+                    let acked = place.saturating_sub(sent.acked).min(sent.unacked.len() as u64);
+                    sent.unacked.drain(..acked as usize);
+                    sent.acked += acked;
                 }
             }
 

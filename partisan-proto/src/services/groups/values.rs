@@ -22,6 +22,8 @@ use super::{MAX_VALUE_BYTES, Place, Value};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
+/// What a value counts in an answer, besides its bytes and the name of its group.
+const VALUE_OVERHEAD: usize = 56;
 /// A soft limit on the size of an answer, in bytes. The last value may exceed it.
 const MAX_ANSWER_BYTES: usize = 32 << 10;
 
@@ -165,7 +167,7 @@ impl Values {
             }
 
             let value = self.get(member)?.clone();
-            *bytes += size_of::<MemberValue>() + group.as_str().len() + value.len();
+            *bytes += VALUE_OVERHEAD + group.as_str().len() + value.len();
             values.push((*number, MemberValue { group, process: process.serial, joined, value }));
         }
         Some(NodeValues { node, asked, last, values })

@@ -9,7 +9,7 @@ use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::StopCause;
 use crate::services::leases::Offset;
-use crate::types::sync::{AtomicBool, AtomicU8, AtomicUsize};
+use crate::types::sync::{AtomicBool, AtomicU8, AtomicUsize, AtomicWide};
 use crate::types::{Duration, Instant, NodeId};
 
 /// Represents `None` in an atomic that holds a time in milliseconds.
@@ -24,7 +24,7 @@ pub(super) struct Tenure {
     /// Whether no suspend was noticed since the last renewal.
     is_trusted: AtomicBool,
     /// The [`Offset`] of the clocks at that renewal.
-    offset: AtomicUsize,
+    offset: AtomicWide,
 }
 
 /// State shared between a server and its shard. Times are milliseconds since the [`Tenure`] began.
@@ -39,7 +39,7 @@ pub(super) struct Activity {
     /// [`NO_TIME`] while the caller of a begun request waits.
     awaited_until: AtomicUsize,
     /// One bit for each node that has located the server and not called it yet. Nodes may share a bit.
-    expected: AtomicUsize,
+    expected: AtomicWide,
     has_handler: AtomicBool,
     is_kept: AtomicBool,
     gate: AtomicU8,
@@ -62,7 +62,7 @@ pub(super) enum Gate {
 impl Tenure {
     pub(super) fn new(now: Instant) -> Self {
         let length = AtomicUsize::new(0);
-        let offset = AtomicUsize::new(0);
+        let offset = AtomicWide::zero();
         Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
     }
 
@@ -98,7 +98,9 @@ impl Tenure {
     /// Records the offset between the wall and monotonic clocks at a renewal. `None` marks the
     /// tenure as untrusted, because the machine may have been suspended.
     pub(super) fn trust(&self, offset: Option<Offset>) {
-        offset.into_iter().for_each(|Offset(offset)| self.offset.store(offset, Release));
+        if let Some(Offset(offset)) = offset {
+            self.offset.store(offset, Release);
+        }
         self.is_trusted.store(offset.is_some(), Release);
     }
 
@@ -131,7 +133,7 @@ impl Activity {
             overdue_for: AtomicUsize::new(NO_TIME),
             busy_since: AtomicUsize::new(now),
             awaited_until: AtomicUsize::new(now),
-            expected: AtomicUsize::new(0),
+            expected: AtomicWide::zero(),
             has_handler: AtomicBool::new(false),
             is_kept: AtomicBool::new(false),
             gate: AtomicU8::new(Gate::Open as u8),
@@ -219,14 +221,14 @@ impl Activity {
 
     /// Records that `node` has located the server, so its call may be in flight.
     pub(super) fn expect(&self, node: NodeId) {
-        self.expected.fetch_or(bit_of(node), Relaxed);
+        self.expected.set_bits(bit_of(node), Relaxed);
     }
 
     /// Records that a request from `node` has arrived.
     #[inline]
     pub(super) fn on_arrival(&self, node: NodeId) {
         if self.expects_callers() {
-            self.expected.fetch_and(!bit_of(node), Relaxed);
+            self.expected.clear_bits(bit_of(node), Relaxed);
         }
     }
 
@@ -293,8 +295,8 @@ impl Gate {
 }
 
 /// The bit of a node in [`Activity::expected`].
-fn bit_of(node: NodeId) -> usize {
-    1 << (node.as_u64() % u64::from(usize::BITS))
+fn bit_of(node: NodeId) -> u64 {
+    1 << (node.as_u64() % u64::from(u64::BITS))
 }
 
 #[cfg(test)]

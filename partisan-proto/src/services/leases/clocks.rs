@@ -4,7 +4,7 @@ use crate::processes::ActorContext;
 use crate::types::{Duration, Instant};
 
 /// How far the wall clock may drift from the monotonic clock before that counts as a suspend.
-const TOLERANCE_MILLIS: usize = 20;
+const TOLERANCE_MILLIS: u64 = 20;
 /// How long the reading of both clocks may take.
 const MAX_READING_TIME: Duration = Duration::from_millis(5);
 
@@ -22,10 +22,9 @@ pub struct Clocks {
     trusted_from: Instant,
 }
 
-/// How far the wall clock is ahead of the monotonic clock, in milliseconds. It wraps, so that it fits into an
-/// `AtomicUsize` on every target.
+/// How far the wall clock is ahead of the monotonic clock, in milliseconds. It wraps if it is behind.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Offset(pub(crate) usize);
+pub(crate) struct Offset(pub(crate) u64);
 
 /// The time of day without its backward jumps. Unlike the monotonic clock it goes on during a suspend, so it
 /// tells the lease server how old its votes may be.
@@ -63,7 +62,7 @@ impl Timestamp {
     /// Whether the monotonic clock has missed some of the time since an earlier moment.
     pub(super) fn has_jumped_since(self, earlier: Self) -> bool {
         let missed = self.since(earlier).saturating_sub(self.monotonic.since(earlier.monotonic));
-        missed > Duration::from_millis(TOLERANCE_MILLIS as u64)
+        missed > Duration::from_millis(TOLERANCE_MILLIS)
     }
 }
 
@@ -100,7 +99,7 @@ impl Clocks {
 impl Offset {
     #[inline]
     pub(crate) fn of((monotonic, wall): (Duration, Duration)) -> Self {
-        let millis = |span: Duration| span.as_millis() as usize;
+        let millis = |span: Duration| span.as_millis() as u64;
         Self(match wall.checked_sub(monotonic) {
             Some(ahead) => millis(ahead),
             None => millis(monotonic.saturating_sub(wall)).wrapping_neg(),

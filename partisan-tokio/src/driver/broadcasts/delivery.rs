@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use partisan_proto::driver::queues::Pace;
-use partisan_proto::interface::{Delivery, SubscriberState};
+use partisan_proto::driver::queues::SubscriberState;
+use partisan_proto::interface::Delivery;
 use partisan_proto::types::{ConnectionId, HandlerId};
 use partisan_proto::wire::{BroadcastMessage, Decoded, Destination, Frame, Frames};
 

@@ -158,6 +158,7 @@ fn sync_directory(_: &Path) -> io::Result<()> {
 
 /// Whether the file system cannot sync directories, as with some network and shared file systems.
 /// The content is still written, but a power failure may roll it back.
+#[cfg(unix)]
 fn is_sync_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
@@ -358,6 +359,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn a_file_system_that_cannot_sync_directories_is_accepted() {
         // EINVAL, EOPNOTSUPP and ENOSYS are the errors of such file systems; EIO is a real failure.
         for refused in [rustix::io::Errno::INVAL, rustix::io::Errno::OPNOTSUPP] {

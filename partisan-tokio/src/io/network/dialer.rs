@@ -218,10 +218,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         try_dial(&[format!("localhost:{port}")]).await.unwrap();
-        if let Ok(listener) = TcpListener::bind("[::1]:0").await {
-            let open = listener.local_addr().unwrap().to_string();
-            try_dial(&[open]).await.unwrap();
-        }
+
+        let Ok(listener) = TcpListener::bind("[::1]:0").await else {
+            return partisan_test_features::skip_test("this machine has no IPv6");
+        };
+        try_dial(&[listener.local_addr().unwrap().to_string()]).await.unwrap();
     }
 
     #[tokio::test]

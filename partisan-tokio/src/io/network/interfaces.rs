@@ -3,29 +3,18 @@
 
 use std::net::IpAddr;
 
-/// An address of an interface that is up and not the loopback interface.
-#[derive(Clone, Debug)]
-struct LocalAddress {
-    interface: String,
-    /// The interface index, which is also the IPv6 scope ID.
-    index: Option<u32>,
-    ip: IpAddr,
-}
+use crate::types::local_address::LocalAddress;
 
 /// The addresses at which other machines reach this one, one for each address family. They belong
 /// to the interface with the default route, or else to the only interface. Empty when there are
 /// several interfaces and no default route.
 pub(crate) fn reachable() -> Vec<IpAddr> {
-    choose(&local(), default_interface().as_deref())
+    choose(&LocalAddress::all(), default_interface().as_deref())
 }
 
 /// Whether any interface has this address, or `None` if the system does not tell.
 pub(crate) fn has(ip: IpAddr) -> Option<bool> {
-    #[cfg(unix)]
-    let all = if_addrs::get_if_addrs().ok().map(|all| all.into_iter().map(|found| found.ip()));
-    #[cfg(not(unix))]
-    let all = None::<std::iter::Empty<IpAddr>>;
-    all.map(|mut all| all.any(|found| found == ip))
+    if_addrs::get_if_addrs().ok().map(|all| all.iter().any(|found| found.ip() == ip))
 }
 
 /// The scope IDs of the interfaces to try for a link-local address without a zone.
@@ -34,7 +23,7 @@ pub(super) fn scopes() -> Vec<u32> {
         IpAddr::V6(ip) if ip.is_unicast_link_local() => local.index,
         _ => None,
     };
-    let mut scopes: Vec<u32> = local().into_iter().filter_map(scope).collect();
+    let mut scopes: Vec<u32> = LocalAddress::all().into_iter().filter_map(scope).collect();
     scopes.sort_unstable();
     scopes.dedup();
     scopes
@@ -43,11 +32,7 @@ pub(super) fn scopes() -> Vec<u32> {
 /// Picks the first IPv4 and IPv6 address of the `default` interface, or else of the only one.
 /// Link-local addresses do not count.
 fn choose(local: &[LocalAddress], default: Option<&str>) -> Vec<IpAddr> {
-    let routable = |local: &&LocalAddress| match local.ip {
-        IpAddr::V4(ip) => !ip.is_link_local(),
-        IpAddr::V6(ip) => !ip.is_unicast_link_local(),
-    };
-    let all: Vec<&LocalAddress> = local.iter().filter(routable).collect();
+    let all: Vec<&LocalAddress> = local.iter().filter(|local| local.is_routable()).collect();
 
     let sole_interface =
         all.first().filter(|first| all.iter().all(|local| local.interface == first.interface));
@@ -61,25 +46,6 @@ fn choose(local: &[LocalAddress], default: Option<&str>) -> Vec<IpAddr> {
         .into_iter()
         .chain(chosen_ips().find(IpAddr::is_ipv6))
         .collect()
-}
-
-#[cfg(unix)]
-fn local() -> Vec<LocalAddress> {
-    let all = if_addrs::get_if_addrs().unwrap_or_default();
-    // The loopback interface can have other addresses too, such as that of a load balancer.
-    let is_loopback = |index| all.iter().any(|found| found.index == index && found.is_loopback());
-    let used = all.iter().filter(|found| found.is_oper_up() && !is_loopback(found.index));
-    used.map(|found| LocalAddress {
-        interface: found.name.clone(),
-        index: found.index,
-        ip: found.ip(),
-    })
-    .collect()
-}
-
-#[cfg(not(unix))]
-fn local() -> Vec<LocalAddress> {
-    Vec::new()
 }
 
 /// The interface with the default route for IPv4, on systems with `/proc/net/route`.

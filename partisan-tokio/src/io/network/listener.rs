@@ -8,7 +8,7 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::resolve::resolve;
-use crate::types::error::StartError;
+use crate::types::error::{StartError, is_out_of_descriptors};
 
 /// How many ports are tried to find one that is free for all records of a name.
 const MAX_PORTS_TRIED: usize = 32;
@@ -23,6 +23,7 @@ pub(crate) async fn bind(
     for address in addresses {
         let found = resolve(address.clone()).await.unwrap_or_default();
         if found.is_empty() {
+            check_descriptors(address)?;
             return Err(StartError::Unresolved { address: address.clone() });
         }
         groups.push((address, found));
@@ -49,6 +50,17 @@ pub(crate) async fn bind(
         })?);
     }
     Ok(listeners)
+}
+
+/// Fails if no file descriptor is free. A lookup of names or interfaces then finds nothing, and
+/// does not say why.
+pub(super) fn check_descriptors(address: &Address) -> Result<(), StartError> {
+    match TcpSocket::new_v4() {
+        Err(error) if is_out_of_descriptors(&error) => {
+            Err(StartError::Bind { address: address.clone(), error })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Binds all local `targets` to the same port. Fails if none can be bound or the port is in use.
@@ -123,6 +135,8 @@ pub(crate) fn bind_socket(
 
 #[cfg(test)]
 mod tests {
+    use partisan_test_features::skip_test;
+
     use super::*;
 
     fn targets(texts: &[&str]) -> Vec<SocketAddr> {
@@ -132,7 +146,7 @@ mod tests {
     #[tokio::test]
     async fn both_families_share_one_port() {
         if std::net::TcpListener::bind("[::1]:0").is_err() {
-            return;
+            return skip_test("this machine has no IPv6");
         }
         for texts in [["127.0.0.1:0", "[::1]:0"], ["[::]:0", "0.0.0.0:0"]] {
             let found = targets(&texts);

@@ -7,36 +7,53 @@ use partisan_proto::types::Host;
 use partisan_proto::{Address, NodeName};
 
 use crate::io::network::interfaces;
+use crate::io::network::listener::check_descriptors;
 use crate::io::network::resolve::resolve;
 use crate::types::error::StartError;
 
 /// How often a node checks that its machine still has the addresses that it derived.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The address of a listening socket.
+#[derive(Clone, Debug)]
+pub(crate) struct Bound {
+    pub(crate) address: Address,
+    /// Whether it refuses IPv4, as a socket on `[::]` does on Windows, or beside one on `0.0.0.0`.
+    pub(crate) is_ipv6_only: bool,
+}
+
 /// The addresses to advertise for a node that listens on `bound`.
 pub(crate) async fn advertised(
     name: &NodeName,
-    bound: &[Address],
+    bound: &[Bound],
 ) -> Result<Vec<Address>, StartError> {
     let mut advertised = Vec::new();
-    for address in bound.iter().cloned() {
-        if address.is_dialable() {
-            advertised.push(address);
-            continue;
+    let mut has_replaced_wildcard = false;
+    for socket in bound {
+        if socket.address.is_dialable() {
+            advertised.push(socket.address.clone());
+        } else {
+            let found = for_wildcard(name, socket).await;
+            has_replaced_wildcard |= !found.is_empty();
+            advertised.extend(found);
         }
-        let found = for_wildcard(name, &address).await;
-        if found.is_empty() {
-            return Err(StartError::NothingToAdvertise { address });
-        }
-        advertised.extend(found);
     }
-    Ok(advertised)
+
+    // With a socket for each address family, the machine needs an address of only one.
+    match bound.iter().find(|socket| !socket.address.is_dialable()) {
+        Some(Bound { address, .. }) if !has_replaced_wildcard => {
+            check_descriptors(address)?;
+            Err(StartError::NothingToAdvertise { address: address.clone() })
+        }
+        _ => Ok(advertised),
+    }
 }
 
 /// The addresses to advertise for a wildcard address such as 0.0.0.0: the host part of the node's
 /// name if it resolves, or else this machine's externally reachable addresses.
-async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
-    let port = bound.port;
+async fn for_wildcard(name: &NodeName, bound: &Bound) -> Vec<Address> {
+    let port = bound.address.port;
+    let is_refused = |ip: IpAddr| ip.is_ipv4() && bound.is_ipv6_only;
     let mut found = Vec::new();
     let mut is_loopback_only = false;
     if let Some(host) = name.host() {
@@ -49,16 +66,16 @@ async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
             // added.
             is_loopback_only = matches!(&address.host, Host::Name(name) if &**name != "localhost")
                 && records.iter().all(|record| record.ip().is_loopback());
-            if !records.is_empty() {
+            if !records.iter().all(|record| is_refused(record.ip())) {
                 found.push(address);
             }
         }
     }
 
     if found.is_empty() || is_loopback_only {
-        // A socket on 0.0.0.0 accepts only IPv4, while one on [::] may accept both families.
-        let is_ipv4_only = matches!(bound.host, Host::Ip(IpAddr::V4(_)));
-        let local = interfaces::reachable().into_iter().filter(|ip| ip.is_ipv4() || !is_ipv4_only);
+        let is_ipv4_only = matches!(bound.address.host, Host::Ip(IpAddr::V4(_)));
+        let is_accepted = |ip: &IpAddr| !is_refused(*ip) && (ip.is_ipv4() || !is_ipv4_only);
+        let local = interfaces::reachable().into_iter().filter(is_accepted);
         found.extend(local.map(|ip| Address { host: Host::Ip(ip), port }));
     }
     found
@@ -104,6 +121,23 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_socket_that_refuses_ipv4_is_not_advertised_with_an_ipv4_address() {
+        let name = NodeName::new("a@192.0.2.1").unwrap();
+        let socket =
+            |text: &str, is_ipv6_only| Bound { address: text.parse().unwrap(), is_ipv6_only };
+        let ipv4_ports = async |bound: &[Bound]| {
+            let all = advertised(&name, bound).await.unwrap_or_default().into_iter();
+            Vec::from_iter(
+                all.filter(|it| matches!(it.host, Host::Ip(IpAddr::V4(_)))).map(|it| it.port),
+            )
+        };
+
+        assert_eq!(ipv4_ports(&[socket("[::]:6", false)]).await, [6]);
+        assert!(ipv4_ports(&[socket("[::]:6", true)]).await.is_empty());
+        assert_eq!(ipv4_ports(&[socket("0.0.0.0:4", false), socket("[::]:6", true)]).await, [4]);
+    }
 
     #[test]
     fn only_addresses_in_place_of_wildcards_are_derived() {

@@ -85,6 +85,13 @@ impl Listener {
         }
     }
 
+    /// Whether this is an IPv6 socket that refuses IPv4 connections.
+    pub(crate) fn is_ipv6_only(&self) -> bool {
+        let Self::Tcp(listener) = self else { return false };
+        listener.local_addr().is_ok_and(|address| address.is_ipv6())
+            && socket2::SockRef::from(listener).only_v6().unwrap_or_default()
+    }
+
     /// Accepts a connection. `tcp_timeout` is the idle time before TCP keep-alive probes begin.
     ///
     /// Errors, such as too many open files or a connection that is closed already, are counted in

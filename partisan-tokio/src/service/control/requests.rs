@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::overview::{KeyedDetails, Overview, Role};
 
 /// The maximum size of a request in bytes, excluding its newline.
+#[cfg(unix)]
 pub(super) const MAX_REQUEST_SIZE: usize = 64 << 10;
 
 /// A control request. The node that receives it is called the local node below.

@@ -4,6 +4,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 
+use partisan_test_features::socket_dir;
 use serde_json::{Value, json};
 
 use crate::support::program::{Process, errors, output};
@@ -17,7 +18,7 @@ async fn ctl_shows_a_service_that_has_no_control_socket() {
     let contact = chat.a.spec().addresses()[0].to_string();
     let cluster = cluster_name();
     let asking = tokio::task::spawn_blocking(move || {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = socket_dir();
         let flags = ["--cluster", cluster.as_str(), "--join", &contact];
         let mut node = Process::start(directory.path(), "ops", &flags);
         node.await_answer(&["shards"], "rooms  b@127.0.0.1  client");
@@ -55,7 +56,7 @@ async fn ctl_shows_a_service_that_has_no_control_socket() {
 
 #[test]
 fn ctl_names_the_command_that_an_older_node_does_not_support() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let path = directory.path().join("old.sock");
     let listener = UnixListener::bind(&path).unwrap();
     let old = std::thread::spawn(move || {

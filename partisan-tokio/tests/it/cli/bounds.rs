@@ -3,11 +3,13 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use partisan_test_features::socket_dir;
+
 use crate::support::program::{Process, errors, output, partisan};
 
 #[test]
 fn an_invalid_input_line_gets_a_short_error_and_the_next_line_is_executed() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
 
     // The error is printed before the line ends.
@@ -29,7 +31,7 @@ fn an_invalid_input_line_gets_a_short_error_and_the_next_line_is_executed() {
 
 #[test]
 fn a_node_that_starts_on_a_full_disk_still_locks_its_state() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let state = directory.path().to_str().unwrap();
     let arguments = ["node", "--name", "a@127.0.0.1", "--state-dir", state];
     // With this limit every write to a file fails.
@@ -49,7 +51,7 @@ fn a_node_that_starts_on_a_full_disk_still_locks_its_state() {
 #[test]
 #[cfg(target_os = "linux")]
 fn ctl_fails_when_it_cannot_write_its_output() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let a = Process::start(directory.path(), "a", &[]);
 
     for words in [&["members"][..], &["health", "--json"]] {
@@ -63,7 +65,7 @@ fn ctl_fails_when_it_cannot_write_its_output() {
 
 #[test]
 fn a_missing_certificate_exits_with_the_retryable_code_1() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let settings = directory.path().join("a.toml");
     let late = directory.path().join("late.pem");
     let text = format!("[tls]\ncertificate = {late:?}\nkey = {late:?}\nauthority = {late:?}\n");
@@ -72,4 +74,23 @@ fn a_missing_certificate_exits_with_the_retryable_code_1() {
     let ended = output(&["node", "--name", "a", "--config", settings.to_str().unwrap()]);
     assert_eq!(ended.status.code(), Some(1), "{}", errors(&ended));
     assert!(errors(&ended).contains("late.pem"), "{}", errors(&ended));
+}
+
+#[test]
+fn a_start_without_free_descriptors_names_that_cause() {
+    let directory = socket_dir();
+    let mut all_errors = String::new();
+    // With each higher limit, a later step of the start runs out.
+    for limit in 8..24 {
+        let mut limited = Command::new("sh");
+        limited.args(["-c", &format!(r#"ulimit -n {limit}; echo quit | "$@""#), "sh"]);
+        limited.arg(env!("CARGO_BIN_EXE_partisan")).envs(crate::support::tcp_variables());
+        limited.args(["node", "--name", "a", "--listen", "localhost:0", "--state-dir"]);
+        all_errors += &errors(&limited.arg(directory.path()).output().unwrap());
+    }
+
+    assert!(all_errors.contains("raise the limit on open files"), "{all_errors}");
+    for wrong in ["address of this machine", "does not resolve", "permissions"] {
+        assert!(!all_errors.contains(wrong), "{all_errors}");
+    }
 }

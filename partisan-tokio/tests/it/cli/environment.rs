@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Stdio;
 
+use partisan_test_features::socket_dir;
 use partisan_tokio::{Settings, SettingsFile};
 use toml::Value;
 
@@ -47,7 +48,7 @@ fn every_key_of_the_settings_file_has_a_variable() {
 }
 
 fn read(file: &str, variables: &[(&str, &str)]) -> Result<SettingsFile, String> {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let path = directory.path().join("p.toml");
     fs::write(&path, file).unwrap();
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
@@ -105,7 +106,7 @@ fn an_invalid_value_is_reported_with_the_name_of_its_variable() {
 
 #[test]
 fn a_node_runs_from_its_environment_alone() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let cluster = format!("shop-{}", cluster_name());
     let a = Process::start(directory.path(), "a", &["--cluster", &cluster]);
     let socket = directory.path().join("b.sock");
@@ -142,7 +143,7 @@ fn wrong_variables_are_explained_by_the_program() {
 
 #[test]
 fn an_empty_secret_is_logged_as_an_error_and_shown_in_the_overview() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let socket = directory.path().join("a.sock");
     let mut command = partisan(&["node", "--name", "a"]);
     command.env("PARTISAN_SECRET", "").env("PARTISAN_CONTROL", &socket);

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
+use partisan_test_features::socket_dir;
 use serde_json::Value;
 
 use crate::support::program::{DEADLINE, Process, errors, partisan};
@@ -12,7 +13,7 @@ use crate::support::reserved_address;
 
 #[test]
 fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     // A node that never had a cluster does not count as isolated, so it is healthy.
     assert!(a.ctl(&["health"]).status.success());
@@ -40,7 +41,7 @@ fn the_exit_code_tells_whether_a_node_is_healthy_or_ready() {
 
 #[test]
 fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let missing = format!("file:{}", directory.path().join("missing").display());
     let gone = reserved_address().to_string();
     let unreached = format!("the contact at {gone} cannot be reached");
@@ -59,7 +60,7 @@ fn a_node_that_finds_no_peer_logs_the_reason_at_startup_and_is_not_ready() {
 
 #[test]
 fn a_monitor_prints_events_until_the_node_stops() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--roster"]);
     a.await_line("roster: a@127.0.0.1 joined");
     let mut monitor = partisan(&["ctl", "monitor", "--json", "--control"])
@@ -101,7 +102,7 @@ fn a_monitor_prints_events_until_the_node_stops() {
 #[test]
 #[ignore = "long tier"]
 fn a_slow_monitor_is_notified_of_missed_events() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let settings = directory.path().join("a.toml");
     fs::write(&settings, "[driver]\nevent_queue = 1\n").unwrap();
     let mut a = Process::start(directory.path(), "a", &["--config", settings.to_str().unwrap()]);

@@ -1,5 +1,6 @@
 //! The log of a node: as JSON, with levels that change while it runs.
 
+use partisan_test_features::socket_dir;
 use serde_json::Value;
 
 use crate::support::program::{Process, errors, partisan};
@@ -10,7 +11,7 @@ fn json(line: &str) -> Value {
 
 #[test]
 fn each_line_of_a_json_log_has_a_time_a_level_and_the_node() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--log-format", "json"]);
     let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
 
@@ -33,7 +34,7 @@ fn each_line_of_a_json_log_has_a_time_a_level_and_the_node() {
 
 #[test]
 fn the_level_of_the_log_changes_while_the_node_runs() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--log-format", "json"]);
     let level = |a: &Process, new: &[&str]| {
         let output = a.ctl(&[&["log"], new].concat());
@@ -61,7 +62,7 @@ fn a_wrong_level_in_the_environment_is_explained() {
 
 #[test]
 fn a_level_that_is_raised_later_shows_the_chosen_components_with_names() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--log-components", "connections"]);
     let b = Process::start(directory.path(), "b", &["--join", &a.address()]);
     a.await_members(&[("a@127.0.0.1", "self"), ("b@127.0.0.1", "connected")]);

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use partisan_test_features::socket_dir;
 use serde_json::Value;
 
 use crate::support::program::{Process, errors};
@@ -16,7 +17,7 @@ fn names(node: &Process, filter: &[&str]) -> Vec<String> {
 
 #[test]
 fn members_are_filtered_by_tags_that_can_change_at_runtime() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let settings = directory.path().join("b.toml");
     fs::write(&settings, "tags = ['role=db', 'ssd']\n").unwrap();
     let mut a = Process::start(directory.path(), "a", &["--tag", "role=web"]);

@@ -24,6 +24,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use partisan_proto::config::{HandlerOptions, ManagerConfig};
+use partisan_test_features::socket_dir;
 use partisan_tokio::Settings;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -66,7 +67,7 @@ fn all_checks_of_the_demo_pass() {
 
 #[test]
 fn a_killed_node_comes_back_at_another_address() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let [mut a, mut b, mut c] = start_three_nodes(&directory);
     let old = c.address();
     c.await_stored(directory.path(), 3);
@@ -92,7 +93,7 @@ fn a_killed_node_comes_back_at_another_address() {
 
 #[test]
 fn ctl_makes_a_node_leave_and_shut_down_gracefully() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let [mut a, mut b, mut c] = start_three_nodes(&directory);
     assert!(c.ctl(&["leave"]).status.success());
     a.await_members(&states(0, "")[..2]);
@@ -110,7 +111,7 @@ fn ctl_makes_a_node_leave_and_shut_down_gracefully() {
 
 #[test]
 fn commands_from_a_pipe_are_executed_and_messages_are_printed() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     let mut b = Process::start(directory.path(), "b", &[]);
     b.type_line(&format!("join {}", a.address()));
@@ -134,7 +135,7 @@ fn commands_from_a_pipe_are_executed_and_messages_are_printed() {
 
 #[test]
 fn a_node_retires_although_its_client_does_not_wait_for_the_reply() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut node = Process::start(directory.path(), "a", &[]);
 
     let mut stream = std::os::unix::net::UnixStream::connect(&node.socket).unwrap();
@@ -145,7 +146,7 @@ fn a_node_retires_although_its_client_does_not_wait_for_the_reply() {
 
 #[test]
 fn sigterm_causes_a_graceful_shutdown() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut node = Process::start(directory.path(), "a", &[]);
     node.signal("TERM");
     assert_eq!(node.await_exit(), Some(0));
@@ -154,7 +155,7 @@ fn sigterm_causes_a_graceful_shutdown() {
 
 #[test]
 fn the_control_socket_is_private_and_replaced_only_if_its_node_has_exited() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut first = Process::start(directory.path(), "a", &[]);
     let mode = fs::metadata(&first.socket).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
@@ -176,7 +177,7 @@ fn the_control_socket_is_private_and_replaced_only_if_its_node_has_exited() {
 
 #[test]
 fn a_request_that_is_too_long_or_invalid_is_refused() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let node = Process::start(directory.path(), "a", &[]);
     for (request, expected) in [
         ("nonsense\n".to_owned(), "no request"),
@@ -195,7 +196,7 @@ fn a_request_that_is_too_long_or_invalid_is_refused() {
 
 #[test]
 fn invalid_flags_and_settings_get_an_explanation_and_an_exit_code() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     let file = |name: &str, text: &str| {
@@ -309,7 +310,7 @@ fn the_commented_managers_in_the_example_are_valid() {
 
 #[test]
 fn a_broadcast_reaches_another_process_and_its_tree_is_shown() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--manager", "hyparview"]);
     let contact = a.address();
     let joining = ["--manager", "hyparview", "--join", &contact];
@@ -338,7 +339,7 @@ fn a_broadcast_reaches_another_process_and_its_tree_is_shown() {
 
 #[test]
 fn clients_reach_each_other_through_a_server() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let star = |tag: &'static str| ["--manager", "client-server", "--tag", tag];
     let mut server = Process::start(directory.path(), "a", &star("server"));
     let contact = server.address();
@@ -364,7 +365,7 @@ fn clients_reach_each_other_through_a_server() {
 
 #[test]
 fn a_join_in_progress_is_listed_with_its_failure() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let closed = reserved_address();
     let mut a = Process::start(directory.path(), "a", &[]);
     a.await_answer(&["joins"], "no joins in progress");
@@ -378,7 +379,7 @@ fn a_join_in_progress_is_listed_with_its_failure() {
 
 #[test]
 fn an_injected_partition_is_shown_and_resolved() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     let contact = a.address();
     let mut b = Process::start(directory.path(), "b", &["--join", &contact]);
@@ -418,7 +419,7 @@ fn an_injected_partition_is_shown_and_resolved() {
 #[test]
 fn ctl_shows_the_processes_names_and_calls_of_any_node() {
     use partisan_tokio::{Contact, Node, NodeName, ProcessName, Settings, SpawnOptions};
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     let contact = Contact::at(a.address().parse().unwrap());
     let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -448,7 +449,7 @@ fn ctl_shows_the_processes_names_and_calls_of_any_node() {
 #[test]
 #[ignore = "long tier"]
 fn an_unread_stdout_blocks_neither_the_node_nor_its_shutdown() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let socket = directory.path().join("a.sock");
     let child = partisan(&["node", "--name", "a", "--control"])
         .arg(&socket)
@@ -471,7 +472,7 @@ fn an_unread_stdout_blocks_neither_the_node_nor_its_shutdown() {
 
 #[test]
 fn sighup_reloads_the_settings() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &[]);
     a.signal("HUP");
     a.await_line("there is no settings file");
@@ -490,7 +491,7 @@ fn sighup_reloads_the_settings() {
 
 #[test]
 fn the_settings_file_sets_contacts_the_control_socket_and_the_secret() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     fs::write(at("secret"), "\u{feff}0123456789abcdef\r\n").unwrap();
     let mut a = Process::start(directory.path(), "a", &["--secret-file", &at("secret")]);
@@ -514,7 +515,7 @@ fn the_settings_file_sets_contacts_the_control_socket_and_the_secret() {
 
 #[test]
 fn a_node_serves_http_only_for_the_hosts_in_its_settings_file() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let file = directory.path().join("a.toml");
     fs::write(&file, "http = '127.0.0.1:0'\nhttp_hosts = ['a.example']\n").unwrap();
     let mut a = Process::start(directory.path(), "a", &["--config", file.to_str().unwrap()]);
@@ -531,8 +532,9 @@ fn a_node_serves_http_only_for_the_hosts_in_its_settings_file() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn the_control_socket_works_at_a_path_of_any_length() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let deep = directory.path().join("a-long-name-of-a-directory".repeat(4));
     fs::create_dir(&deep).unwrap();
     let node = Process::start(&deep, "a", &[]);
@@ -545,7 +547,7 @@ fn the_control_socket_works_at_a_path_of_any_length() {
 
 #[test]
 fn a_node_continues_when_it_is_started_a_second_time_by_mistake() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let state = directory.path().to_str().unwrap();
     let first = Process::start(directory.path(), "a", &["--state-dir", state]);
     let second = output(&["node", "--name", "a@127.0.0.1", "--state-dir", state]);

@@ -4,12 +4,14 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use partisan_test_features::socket_dir;
+
 use crate::support::program::{Process, partisan};
 use crate::support::reserved_address;
 
 #[test]
 fn sighup_reconfigures_the_control_socket_http_and_discovery() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let a = Process::start(directory.path(), "a", &[]);
     let port = reserved_address();
@@ -54,7 +56,7 @@ fn sighup_reconfigures_the_control_socket_http_and_discovery() {
 #[test]
 #[ignore = "long tier"]
 fn a_cluster_changes_its_secret_without_a_restart() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     let write = |name: &str, text: &str| fs::write(at(name), text).unwrap();
     let [old, new] = ["an old shared secret", "a new shared secret"];
@@ -101,7 +103,7 @@ fn a_cluster_changes_its_secret_without_a_restart() {
 
 #[test]
 fn http_rebinds_to_an_overlapping_address_and_survives_a_failed_bind() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let file = directory.path().join("a.toml");
     let address = reserved_address();
     let write = |host| fs::write(&file, format!("http = '{host}:{}'", address.port())).unwrap();

@@ -1,5 +1,6 @@
 //! `partisan ctl roster`, the roster's events, and the tags of a member that does not answer.
 
+use partisan_test_features::socket_dir;
 use serde_json::{Value, json};
 
 use crate::support::program::{Process, errors};
@@ -11,7 +12,7 @@ fn ask(node: &Process, command: &[&str]) -> Value {
 
 #[test]
 fn the_roster_lists_nodes_with_their_current_tags() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let flags = ["--roster", "--manager", "hyparview"];
     let mut a = Process::start(directory.path(), "a", &flags);
     let contact = a.address();
@@ -33,7 +34,7 @@ fn the_roster_lists_nodes_with_their_current_tags() {
 
 #[test]
 fn a_node_without_the_roster_names_the_setting_and_the_flag() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let node = Process::start(directory.path(), "a", &[]);
 
     let error = errors(&node.ctl(&["roster"]));
@@ -44,7 +45,7 @@ fn a_node_without_the_roster_names_the_setting_and_the_flag() {
 #[test]
 fn a_member_that_does_not_answer_keeps_its_last_tags() {
     for roster in [&[][..], &["--roster"]] {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = socket_dir();
         let mut a = Process::start(directory.path(), "a", roster);
         let contact = a.address();
         let flags = [roster, &["--join", &contact, "--tag", "role=primary"]].concat();
@@ -65,7 +66,7 @@ fn a_member_that_does_not_answer_keeps_its_last_tags() {
 
 #[test]
 fn a_restarted_member_does_not_get_the_tags_of_its_last_run() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let mut a = Process::start(directory.path(), "a", &["--roster"]);
     let contact = a.address();
     let mut b =

@@ -6,6 +6,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
+use partisan_test_features::socket_dir;
+
 use crate::support::authority::{Authority, host};
 use crate::support::program::{Process, errors, partisan};
 use crate::support::reserved_address;
@@ -26,7 +28,7 @@ fn free_port() -> String {
 
 #[test]
 fn no_output_of_a_running_node_contains_the_secret() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let file = directory.path().join("a.toml");
     let port = free_port();
     fs::write(&file, format!("[config]\nsecret = '{SECRET}'\n")).unwrap();
@@ -56,7 +58,7 @@ fn no_output_of_a_running_node_contains_the_secret() {
 
 #[test]
 fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let secret = "c0ffee".repeat(10);
     let file = directory.path().join("secret");
     fs::write(&file, &secret).unwrap();
@@ -83,7 +85,7 @@ fn errors_do_not_echo_a_secret_given_in_the_wrong_setting() {
 #[test]
 #[ignore = "long tier"]
 fn the_configured_secret_file_must_exist_unless_a_flag_overrides_it() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let at = |file: &str| directory.path().join(file).to_str().unwrap().to_owned();
     fs::write(at("a.toml"), format!("secret_file = '{}'\n", at("missing"))).unwrap();
     fs::write(at("b.toml"), format!("secret_file = '{}'\n", at("secret"))).unwrap();

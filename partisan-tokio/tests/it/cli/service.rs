@@ -4,6 +4,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use partisan_test_features::socket_dir;
+
 use crate::support::program::{DEADLINE, Process, errors, output, partisan};
 use crate::support::reserved_address;
 
@@ -29,7 +31,7 @@ impl Manager {
 
 #[test]
 fn the_service_manager_is_notified_when_a_node_is_ready_reloads_and_stops() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let contact = reserved_address().to_string();
     let name = format!("partisan-test-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).unwrap();
@@ -73,7 +75,7 @@ fn completions_manual_pages_and_the_version_are_printed() {
     let page = output(&["man"]);
     assert!(String::from_utf8_lossy(&page.stdout).contains(".TH partisan 1"), "{}", errors(&page));
 
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let pages = directory.path().to_str().unwrap();
     assert!(output(&["man", pages]).status.success());
     let page = std::fs::read_to_string(directory.path().join("partisan-node.1")).unwrap();

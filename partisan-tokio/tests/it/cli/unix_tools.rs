@@ -2,6 +2,8 @@
 
 use std::process::Stdio;
 
+use partisan_test_features::socket_dir;
+
 use crate::support::program::{Process, errors, output, partisan};
 
 const PRINTING: [&[&str]; 6] = [
@@ -37,6 +39,9 @@ fn a_full_output_fails_a_command_with_a_message() {
 #[cfg(target_os = "linux")]
 fn the_prompt_runs_all_lines_that_arrive_in_one_read() {
     // `script`, of util-linux, runs the node on a pseudoterminal.
+    if std::process::Command::new("script").arg("--version").output().is_err() {
+        return partisan_test_features::skip_test("`script` is not installed");
+    }
     let mut command = std::process::Command::new("script");
     command.args(["-qec", "exec \"$PROGRAM\" node --name a@127.0.0.1", "/dev/null"]);
     command.env("PROGRAM", env!("CARGO_BIN_EXE_partisan")).env("TERM", "xterm");
@@ -56,7 +61,7 @@ fn a_failed_join_says_that_it_continues_and_remove_ends_it() {
     // The listener never answers a handshake.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let node = Process::start(directory.path(), "a", &[]);
     let is_joining = || String::from_utf8(node.ctl(&["joins"]).stdout).unwrap().contains(&address);
 

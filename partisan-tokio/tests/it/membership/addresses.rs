@@ -4,6 +4,7 @@ use crate::support::{
     DEADLINE, LONG_TIMEOUT, address, eventually, fully_connected, notified, reserved_address,
     settings, skip, soon, start,
 };
+use partisan_test_features::skip_test;
 use partisan_tokio::{Address, Contact, Node, Notification, SendOptions, StartError};
 
 #[tokio::test]
@@ -12,8 +13,9 @@ async fn a_node_that_listens_on_all_interfaces_finds_an_address_to_advertise() {
     let everywhere = settings("a").listen([address("0.0.0.0:0")]);
     let a = match Node::start(everywhere).await {
         Ok(node) => node,
-        // This machine has no network.
-        Err(StartError::NothingToAdvertise { .. }) => return,
+        Err(StartError::NothingToAdvertise { .. }) => {
+            return skip_test("this machine has no network, or several");
+        }
         Err(error) => panic!("{error}"),
     };
 
@@ -54,7 +56,7 @@ fn link_local() -> Option<(std::net::Ipv6Addr, String)> {
 
 #[tokio::test]
 async fn a_link_local_address_is_reached_with_its_zone_and_without() {
-    let Some((ip, zone)) = link_local() else { return };
+    let Some((ip, zone)) = link_local() else { return skip_test("no link-local address is known") };
     let zoned = settings("a@127.0.0.1").listen([address(&format!("[{ip}%{zone}]:0"))]);
     let a = Node::start(zoned).await.unwrap();
     let advertised = a.spec().addresses()[0].clone();

@@ -1,10 +1,11 @@
 //! Peer discovery through DNS and contact files.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::process::Command;
 
 use partisan_proto::config::HyParViewConfig;
+use partisan_test_features::skip_test;
 use partisan_tokio::discovery::{ContactFile, Discover, Discovering, Dns};
 use partisan_tokio::{
     Contact, DiscoveryConfig, HealthError, Node, NodeEvent, Notification, Settings,
@@ -20,6 +21,11 @@ const NAME: &str = "store.example.";
 
 fn ip(last: u8) -> IpAddr {
     [127, 0, 0, last].into()
+}
+
+/// Whether nodes can share a port at different loopback addresses. On macOS they cannot.
+fn has_loopback_range() -> bool {
+    TcpListener::bind((ip(2), 0)).is_ok()
 }
 
 /// The settings of a node at 127.0.0.`last`.
@@ -44,6 +50,9 @@ fn connects(count: usize) -> impl Fn(&View) -> bool {
 
 #[tokio::test]
 async fn nodes_that_start_concurrently_with_only_a_dns_name_form_one_cluster() {
+    if !has_loopback_range() {
+        return skip_test("the loopback interface has only 127.0.0.1");
+    }
     let server = DnsServer::start().await;
     let port = reserved_address().port();
     server.host(NAME, (2..=7).map(ip));
@@ -78,6 +87,9 @@ async fn a_worker_joins_each_seed_that_joins_nobody() {
 
 #[tokio::test]
 async fn clusters_merge_when_a_dns_record_changes_to_list_both() {
+    if !has_loopback_range() {
+        return skip_test("the loopback interface has only 127.0.0.1");
+    }
     let server = DnsServer::start().await;
     let port = reserved_address().port();
     server.host(NAME, [ip(2)]);
@@ -109,7 +121,7 @@ async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
         })
         .await
     };
-    let first = Node::start(at(2, port)).await.unwrap();
+    let first = start("first@127.0.0.1").await;
     let _discovery = first.discover(vec![contact(&first)]);
     ready(&first).await;
     let unnamed = start("unnamed@127.0.0.1").await;
@@ -117,13 +129,13 @@ async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
     ready(&unnamed).await;
 
     let node = start("a@127.0.0.1").await;
-    let later = Contact::at(SocketAddr::from((ip(3), port)).into());
+    let later = Contact::at(SocketAddr::from((ip(1), port)).into());
     let mut events = node.events();
     let _discovery = node.discover(vec![later]);
     assert_eq!(node.ready().await, Err(HealthError::Alone));
     notified(&mut events, |event| matches!(event, Notification::DialFailed { .. })).await;
     assert_eq!(node.ready().await, Err(HealthError::Alone));
-    let _later = Node::start(at(3, port)).await.unwrap();
+    let _later = Node::start(at(1, port)).await.unwrap();
     ready(&node).await;
     assert_eq!(node.members().len(), 2);
 }
@@ -132,7 +144,7 @@ async fn a_node_with_discovery_is_ready_once_it_has_found_its_cluster() {
 async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itself() {
     let server = DnsServer::start().await;
     let port = reserved_address().port();
-    let settings = at(2, port).discovery(by_name(&server, port));
+    let settings = at(1, port).discovery(by_name(&server, port));
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
 
     let first = soon(events.next()).await;
@@ -142,7 +154,7 @@ async fn a_node_whose_lookups_fail_is_not_ready_until_a_lookup_returns_only_itse
         assert!(reason.contains(NAME) && reason.contains("does not exist"), "{reason}");
     }
 
-    server.host(NAME, [ip(2)]);
+    server.host(NAME, [ip(1)]);
     soon(async {
         while node.ready().await.is_err() {
             poll_delay().await;

@@ -13,6 +13,7 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use partisan_test_features::socket_dir;
 use partisan_tokio::{
     HealthError, LeaseOptions, Service, ServiceError, ServiceOptions, Settings, SettingsFile,
     SimulatedNetwork,
@@ -211,7 +212,7 @@ async fn sessions_on_demand_default_to_enabled_if_the_overlay_needs_them() {
 
 #[tokio::test]
 async fn a_failed_start_leaves_nothing_running() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let settings = crate::support::settings("a").state_dir(directory.path());
     let text = format!("leases.single_node = true\nhttp = '{}'", taken.local_addr().unwrap());

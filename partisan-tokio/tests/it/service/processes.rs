@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use partisan_test_features::socket_dir;
 use partisan_tokio::{Service, ServiceOptions};
 use serde::Deserialize;
 
@@ -81,7 +82,7 @@ fn a_service_applies_its_file_and_its_variables_and_obeys_ctl_and_signals() {
     if has_served() {
         return;
     }
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     fs::write(at("secret"), "0123456789abcdef").unwrap();
     let write = |tag: &str, length: &str, word: &str| {
@@ -136,7 +137,7 @@ fn signals_end_a_service_whose_application_hangs() {
         return;
     }
 
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let start = |step, grace| {
         let word = ("PARTISAN_APP_WORD", "x");
         let variables = [word, ("PARTISAN_APP_HANGS_IN", step), ("PARTISAN_STOP_GRACE", grace)];
@@ -164,7 +165,7 @@ fn the_deadline_or_a_further_signal_ends_a_blocked_process() {
         return;
     }
 
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let start = |place, deadline| {
         let variables = [
             ("PARTISAN_APP_WORD", "x"),

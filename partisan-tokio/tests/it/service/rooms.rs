@@ -5,6 +5,8 @@ mod example;
 
 use std::time::Instant;
 
+use partisan_test_features::socket_dir;
+
 use super::processes::{IS_CHILD, child};
 use crate::support::program::{DEADLINE, POLL_INTERVAL, Process};
 
@@ -29,7 +31,7 @@ fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
         return example::main().unwrap();
     }
 
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let journal = directory.path().join("journal");
     let start = |number: usize, contact: &str| {
         let variables = [

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use partisan_test_features::socket_dir;
 use partisan_tokio::KeyedError;
 use partisan_tokio::behaviour::interface;
 use partisan_tokio::prelude::*;
@@ -122,7 +123,7 @@ fn only_the_new_method_fails_and_only_on_old_hosts() {
     let tally = Arc::new(Tally::default());
     runtime.spawn(call_forever(old, new, Arc::clone(&tally)));
 
-    let directory = tempfile::tempdir().unwrap();
+    let directory = socket_dir();
     let contact = voter.node().spec().addresses()[0].to_string();
     let start = |number: usize, version| {
         let variables = [("PARTISAN_JOIN", &*contact), (VERSION, version)];

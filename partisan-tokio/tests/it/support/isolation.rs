@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use partisan_test_features::raise_open_file_limit;
 use partisan_tokio::{ClusterName, Config, DriverConfig};
 use socket2::{Domain, Socket, Type};
 
@@ -13,6 +14,7 @@ pub const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The default configuration, with the test's own cluster name and long timeouts.
 pub fn tcp_config() -> Config {
+    raise_open_file_limit();
     let mut config = Config { cluster: cluster_name(), ..Config::default() };
     config.connections.dial_timeout = LONG_TIMEOUT;
     config.connections.handshake_timeout = LONG_TIMEOUT;
@@ -22,6 +24,7 @@ pub fn tcp_config() -> Config {
 
 /// The same settings as environment variables, for a node in a child process.
 pub fn tcp_variables() -> [(&'static str, String); 4] {
+    raise_open_file_limit();
     let timeout = || format!("{}s", LONG_TIMEOUT.as_secs());
     [
         ("PARTISAN_CLUSTER", cluster_name().to_string()),
