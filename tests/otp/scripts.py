@@ -4,6 +4,7 @@
 so each has one right trace.
 """
 import random
+import re
 import sys
 
 kind = sys.argv[1]
@@ -44,7 +45,12 @@ def machine():
         sends = some(lambda: pick("c C m"), 0, 3)
         return "C" + sends[1:] if "C" in sends else sends
 
-    return f"{pick('0 1')} {pick('0 1')}|{some(row, 3, 16, ';')}|{some(step, 6, 6, ';')}"
+    rows = some(row, 3, 16, ";")
+    if kind == "server" and has_system:
+        # A system request restarts the timeout. If another timeout had set it, it would tie with a step.
+        first, *later = re.split("(?=t[12])", rows, maxsplit=1)
+        rows = first + "".join(it[:2] + re.sub("t[12]", "k", it[2:]) for it in later)
+    return f"{pick('0 1')} {pick('0 1')}|{rows}|{some(step, 6, 6, ';')}"
 
 
 def tree():

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::driver::host::PROCESS_GRACE;
+
 pub use super::control::overlay::{HANDLER, name};
 pub use super::control::perform::perform;
 #[cfg(unix)]
@@ -32,7 +34,10 @@ pub async fn start<T>(
     on_start: impl FnOnce(&Node, EventStream) -> T,
 ) -> Result<(Service, Host, T), ServiceError> {
     let limits = &plan.settings.driver;
-    let configured = limits.process_grace.saturating_add(limits.shutdown_grace);
+    // Behind a stuck child, its siblings get a second grace period. `FIXED_PHASES` has the default one.
+    let extension = limits.process_grace.saturating_sub(PROCESS_GRACE);
+    let processes = limits.process_grace.saturating_add(extension);
+    let configured = processes.saturating_add(limits.shutdown_grace);
     let deadline = configured.saturating_add(plan.stop_grace).saturating_add(FIXED_PHASES);
     plan.options = plan.options.exit_within(deadline);
     let (service, started) = Service::launch(plan, operator, on_start).await?;

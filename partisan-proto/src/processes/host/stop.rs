@@ -35,8 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// 2. The node asks its processes to exit. A supervisor stops its children itself, in reverse
 ///    order. Library servers keep running, so they renew leases and release those of holders that
 ///    have exited. A process that outlasts the grace period is killed. A supervised actor may finish
-///    its handler until the deadline of phase 1. That wait extends this phase at the expense of the
-///    next one, so that earlier siblings keep their time.
+///    its handler until shortly before the deadline of phase 1. That wait extends this phase at the
+///    expense of the next one, so that earlier siblings keep their time.
 /// 3. The library servers exit, within five seconds.
 /// 4. Queued requests, replies and broadcasts are sent, within one second.
 /// 5. The node sends its goodbye. A node that retires leaves its cluster right before that.
@@ -49,6 +49,9 @@ pub struct Stop {
     grace: Duration,
     /// The deadline that all handlers share.
     handlers_end_at: Instant,
+    /// When supervisors stop waiting for handlers. It is earlier by the reserve of the library
+    /// servers, so that siblings can still have a whole grace period.
+    supervised_end_at: Instant,
     until: Instant,
     phase: Phase,
     /// The processes that must exit in the current phase.
@@ -106,6 +109,7 @@ impl Stop {
         Self {
             grace,
             handlers_end_at: now + grace,
+            supervised_end_at: now + (grace - services_reserve(grace)),
             until: now + max_in_flight_wait(grace),
             phase: Phase::InFlight,
             running: OrderedSet::new(),
@@ -166,7 +170,7 @@ impl Stop {
             return false;
         };
         let is_intercepted = self.phase == Phase::Processes
-            && now < self.handlers_end_at
+            && now < self.supervised_end_at
             && self.is_child(supervisor, *child)
             && can_finish(child.serial);
         if is_intercepted {
@@ -237,14 +241,16 @@ impl Stop {
     /// When [`Stop::poll`] must be called at the latest.
     #[must_use]
     pub const fn wake_at(&self) -> Instant {
-        let next_poll = match self.next_poll {
-            None if self.supervised.is_waiting() => Some(self.handlers_end_at),
-            next_poll => next_poll,
-        };
-        match next_poll {
-            Some(at) if at.as_nanos() < self.until.as_nanos() => at,
-            _ => self.until,
+        let mut at = self.until;
+        if let Some(next_poll) = self.next_poll
+            && next_poll.as_nanos() < at.as_nanos()
+        {
+            at = next_poll;
         }
+        if self.supervised.is_waiting() && self.supervised_end_at.as_nanos() < at.as_nanos() {
+            at = self.supervised_end_at;
+        }
+        at
     }
 
     /// Returns the next step. The driver must perform it completely before it polls again.
@@ -264,9 +270,8 @@ impl Stop {
 
         let extended = self.until + self.supervised.take_wait(now);
         if self.phase == Phase::Processes {
-            self.until =
-                extended.min(self.handlers_end_at + max_overrun(self.grace)).max(self.until);
-            self.supervised.end_turns(now, |process| self.running.contains(&process));
+            self.until = extended.min(self.supervised_end_at + self.grace).max(self.until);
+            self.supervised.end_turns(now);
         }
 
         while let Some(process) = self.pending_exit_requests.pop_front() {
@@ -276,11 +281,15 @@ impl Stop {
         }
 
         // Kill the processes whose handlers have outlasted the grace period.
-        if now >= self.handlers_end_at {
-            let in_flight = self.handlers.as_mut().and_then(Vec::pop).map(|(process, _)| process);
-            if let Some(process) = in_flight.or_else(|| self.supervised.first_finishing()) {
-                return Some(StopStep::Kill(process));
-            }
+        if now >= self.supervised_end_at
+            && let Some(process) = self.supervised.first_finishing()
+        {
+            return Some(StopStep::Kill(process));
+        }
+        if now >= self.handlers_end_at
+            && let Some((process, _)) = self.handlers.as_mut().and_then(Vec::pop)
+        {
+            return Some(StopStep::Kill(process));
         }
 
         let is_late = now >= self.until;
@@ -297,8 +306,9 @@ impl Stop {
             Phase::InFlight | Phase::Processes => {
                 // Subtract the time spent waiting for handlers, so that it does not extend the whole
                 // shutdown.
-                let overrun = now.since(self.handlers_end_at).min(max_overrun(self.grace));
-                (Phase::Services, SERVICES_TIMEOUT.min(self.grace).saturating_sub(overrun))
+                let overrun = now.since(self.handlers_end_at);
+                let left = SERVICES_TIMEOUT.min(self.grace).saturating_sub(overrun);
+                (Phase::Services, left.max(services_reserve(self.grace)))
             }
             Phase::Services => (Phase::Unsent, UNSENT_TIMEOUT),
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
@@ -321,10 +331,9 @@ impl Stop {
     }
 }
 
-/// How long after the deadline of handlers a process may still run. The library servers keep a
-/// twentieth of their time, which is enough to notify peers.
-fn max_overrun(grace: Duration) -> Duration {
-    grace.min(SERVICES_TIMEOUT) * 19 / 20
+/// The time that the library servers keep in any case. It is enough to notify peers.
+fn services_reserve(grace: Duration) -> Duration {
+    grace.min(SERVICES_TIMEOUT) / 20
 }
 
 /// How long the work in flight may delay the shutdown of the other processes.

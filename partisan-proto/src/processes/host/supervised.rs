@@ -1,6 +1,7 @@
 //! Follows how supervisors stop their children during the shutdown of a node.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, Serial};
@@ -14,6 +15,8 @@ pub(super) struct SupervisedStops {
     waits_since: Option<Instant>,
     /// The children for which their earlier siblings wait, and since when.
     turns: OrderedMap<Serial, (Turn, Instant)>,
+    /// The turns whose children have exited since the last [`Self::end_turns`].
+    ended: Vec<(Turn, Instant)>,
     /// The top supervisor of each nested one.
     tops: OrderedMap<Serial, Serial>,
     /// For each tree, by its top supervisor, the longest such wait that has ended.
@@ -45,6 +48,7 @@ impl SupervisedStops {
 
     pub(super) fn on_ended(&mut self, process: Serial) {
         self.finishing.remove(&process);
+        self.ended.extend(self.turns.remove(&process));
     }
 
     /// How long supervisors have waited for finishing children since the last call.
@@ -71,10 +75,8 @@ impl SupervisedStops {
     }
 
     /// Ends the turns of the children that no longer run.
-    pub(super) fn end_turns(&mut self, now: Instant, is_running: impl Fn(Serial) -> bool) {
-        loop {
-            let ended = self.turns.keys().copied().find(|process| !is_running(*process));
-            let Some((turn, since)) = ended.and_then(|it| self.turns.remove(&it)) else { return };
+    pub(super) fn end_turns(&mut self, now: Instant) {
+        for (turn, since) in self.ended.drain(..) {
             let took = now.since(since);
             if self.longest.get(&turn.top).is_none_or(|longest| took > longest.took) {
                 self.longest.insert(turn.top, Turn { took, ..turn });
@@ -84,7 +86,8 @@ impl SupervisedStops {
 
     /// Ends all turns, and returns the longest of each tree.
     pub(super) fn take_longest(&mut self, now: Instant) -> impl Iterator<Item = Turn> + use<> {
-        self.end_turns(now, |_| false);
+        self.ended.extend(core::mem::take(&mut self.turns).into_iter().map(|(_, turn)| turn));
+        self.end_turns(now);
         core::mem::take(&mut self.longest).into_iter().map(|(_, turn)| turn)
     }
 }

@@ -301,8 +301,8 @@ fn a_hung_handler_neither_shortens_other_grace_periods_nor_extends_the_shutdown(
 const SUPERVISOR: Serial = Serial(1);
 
 /// A shutdown that has asked its supervisor of the children 2 and 3 to exit. Process 9 is a service.
-fn stop_of_a_tree() -> Stop {
-    let mut stop = Stop::new(NOW, SECOND * 5);
+fn stop_of_a_tree(grace: Duration) -> Stop {
+    let mut stop = Stop::new(NOW, grace);
     stop.add(SUPERVISOR, Role::Unsupervised);
     stop.add(Serial(2), Role::ChildOf(SUPERVISOR));
     stop.add(Serial(3), Role::ChildOf(SUPERVISOR));
@@ -317,7 +317,7 @@ fn exit(child: u64, reason: ExitReason) -> ProcessAct {
 
 #[test]
 fn only_a_supervisors_shutdown_signal_to_a_child_that_can_finish_is_intercepted() {
-    let mut stop = stop_of_a_tree();
+    let mut stop = stop_of_a_tree(SECOND * 5);
     let shutdown = exit(3, ExitReason::Shutdown);
     assert!(!stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Kill), |_| true));
     assert!(!stop.intercept(NOW, process(1, 2), &shutdown, |_| true));
@@ -329,8 +329,16 @@ fn only_a_supervisors_shutdown_signal_to_a_child_that_can_finish_is_intercepted(
 }
 
 #[test]
-fn the_wait_for_a_childs_handler_extends_its_siblings_time_but_not_the_shutdown() {
-    let mut stop = stop_of_a_tree();
+fn a_stuck_child_leaves_its_siblings_a_whole_grace_period() {
+    let kills = kills_behind_a_stuck_child;
+    assert_eq!(kills(SECOND * 5), [(3, 4_750), (1, 9_750), (2, 9_750), (9, 10_000)]);
+    assert_eq!(kills(SECOND * 30), [(3, 29_750), (1, 59_750), (2, 59_750), (9, 60_000)]);
+    assert_eq!(kills(SECOND), [(3, 950), (1, 1_950), (2, 1_950), (9, 2_000)]);
+}
+
+/// Each process that a shutdown kills, with the time in milliseconds.
+fn kills_behind_a_stuck_child(grace: Duration) -> Vec<(u64, u128)> {
+    let mut stop = stop_of_a_tree(grace);
     assert!(stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| true));
 
     let mut now = NOW;
@@ -343,15 +351,14 @@ fn the_wait_for_a_childs_handler_extends_its_siblings_time_but_not_the_shutdown(
                 stop.on_ended(process);
                 kills.push((process.0, now.since(NOW).as_millis()));
             }
-            Some(StopStep::Goodbye) => break,
+            Some(StopStep::Goodbye) => return kills,
         }
     }
-    assert_eq!(kills, [(3, 5_000), (1, 9_750), (2, 9_750), (9, 10_000)]);
 }
 
 #[test]
 fn a_used_up_grace_period_is_blamed_on_the_slowest_child() {
-    let mut stop = stop_of_a_tree();
+    let mut stop = stop_of_a_tree(SECOND * 5);
     let stopping = |child: &str, serial| Report::ChildStopping {
         child: child.into(),
         process: process(1, serial),

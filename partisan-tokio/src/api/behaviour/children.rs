@@ -77,7 +77,7 @@ impl fmt::Debug for Placeholder {
 /// To stop the child, the supervisor cancels the task and waits until it is dropped, so a task that
 /// blocks its thread delays the supervisor. With [`ChildSpec::trap_exit`], the task receives
 /// [`Signal::Exit`] instead, and must then return that signal's reason. If the supervisor itself is
-/// killed, its restart waits up to 5 s for its old tasks to be dropped.
+/// killed, its parent waits up to 5 s for the old tasks to be dropped before it restarts it.
 pub fn task_child<A, F, Fut>(id: impl Into<String>, run: F) -> ChildSpec
 where
     A: DeserializeOwned + Send + 'static,

@@ -13,7 +13,7 @@ use partisan_tokio::process::Process;
 use partisan_tokio::{ExitReason, Node};
 
 use super::children;
-use crate::support::{DEADLINE, eventually, named, start};
+use crate::support::{DEADLINE, eventually, named, soon, start};
 
 /// Counts the holders of something exclusive, such as a port.
 #[derive(Debug, Default)]
@@ -152,21 +152,42 @@ async fn a_task_that_is_killed_while_it_starts_does_not_meet_its_successor() {
     assert_eq!(port.overlaps(), 0);
 }
 
+/// A child whose first server hangs in its drop, until the sender is dropped.
+fn hanging_child(port: &Arc<Port>) -> (ChildSpec, mpsc::Sender<()>) {
+    let (release, released) = mpsc::channel();
+    let mut hanging = Holder::new(port, DEADLINE);
+    hanging.release.0 = released;
+
+    let first = std::sync::Mutex::new(Some(hanging));
+    let port = Arc::clone(port);
+    let holder = ChildSpec::new("holder", move || {
+        let first = first.lock().unwrap().take();
+        AsyncServerProcess::of_async(first.unwrap_or_else(|| Holder::new(&port, SLOW_DROP)))
+    });
+    (holder.name(named("holder")), release)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_supervisor_answers_while_a_restart_waits_for_a_drop() {
+    let node = start("a@127.0.0.1").await;
+    let port = Arc::default();
+    let (holder, release) = hanging_child(&port);
+    let top = node.start_supervisor(tolerant(Strategy::OneForOne).child(holder)).await.unwrap();
+    let top = top.with_timeout(DEADLINE);
+
+    kill(&node, "holder").await;
+    soon(async { while !children(&top).await[0].restarting {} }).await;
+    drop(release);
+    eventually(|| port.starts() == 2).await;
+    assert_eq!(port.overlaps(), 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "waits for 5 s of real time"]
 async fn a_drop_that_hangs_delays_only_the_successor_and_not_for_good() {
     let node = start("a@127.0.0.1").await;
-    let port = Arc::<Port>::default();
-    let (release, released) = mpsc::channel();
-    let mut hanging = Holder::new(&port, DEADLINE);
-    hanging.release.0 = released;
-
-    let first = std::sync::Mutex::new(Some(hanging));
-    let shared = Arc::clone(&port);
-    let holder = ChildSpec::new("holder", move || {
-        let first = first.lock().unwrap().take();
-        AsyncServerProcess::of_async(first.unwrap_or_else(|| Holder::new(&shared, SLOW_DROP)))
-    });
+    let port = Arc::default();
+    let (holder, release) = hanging_child(&port);
     let top = tolerant(Strategy::OneForOne).child(holder).child(idle("sibling"));
     let top = node.start_supervisor(top).await.unwrap().with_timeout(DEADLINE);
 

@@ -6,10 +6,10 @@ use partisan_tokio::behaviour::supervisor::{Shutdown, Strategy};
 use partisan_tokio::behaviour::{
     AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Protocol, ServerHandle, Supervisor,
 };
-use partisan_tokio::{ExitReason, Node};
+use partisan_tokio::{ExitReason, Node, Settings, SimulatedNetwork};
 use tokio::time::Instant;
 
-use crate::support::{named, pass, start_simulated};
+use crate::support::{name, named, pass, simulated_driver};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -40,9 +40,15 @@ fn sleeper(id: &str) -> ChildSpec {
     ChildSpec::new(id, || AsyncServerProcess::of_async(Sleeper)).name(named(id))
 }
 
+/// A node with the default grace periods.
+async fn start() -> Node {
+    let driver = simulated_driver(&SimulatedNetwork::new(1));
+    Node::start(Settings::new(name("a@127.0.0.1")).driver(driver)).await.unwrap()
+}
+
 /// A node with a supervisor whose child is in a handler that never ends.
 async fn stuck(shutdown: Shutdown) -> (Node, ServerHandle<Supervisor>) {
-    let node = start_simulated("a@127.0.0.1").await;
+    let node = start().await;
     let top = Supervisor::new(Strategy::OneForOne).child(sleeper("stuck").shutdown(shutdown));
     let top = node.start_supervisor(top).await.unwrap();
     node.server::<Sleeper>((node.id(), named("stuck"))).cast(&HOUR).await;
@@ -62,7 +68,7 @@ async fn while_the_node_runs_a_child_that_does_not_trap_exits_ends_at_once() {
 async fn at_a_shutdown_the_childs_own_limit_applies_before_the_shared_deadline() {
     // The supervisor is asked to stop after 2.5 s.
     for (shutdown, tenths) in
-        [(Shutdown::Kill, 25), (Shutdown::After(SECOND), 35), (Shutdown::Infinity, 50)]
+        [(Shutdown::Kill, 25), (Shutdown::After(SECOND), 35), (Shutdown::Infinity, 47)]
     {
         let (node, _top) = stuck(shutdown).await;
         let began = Instant::now();
@@ -73,7 +79,7 @@ async fn at_a_shutdown_the_childs_own_limit_applies_before_the_shared_deadline()
 
 #[tokio::test(start_paused = true)]
 async fn a_child_that_uses_up_the_grace_period_causes_a_warning() {
-    let node = start_simulated("a@127.0.0.1").await;
+    let node = start().await;
     let slow = sleeper("slow").trap_exit().shutdown(Shutdown::Infinity);
     let top = Supervisor::new(Strategy::OneForOne).child(sleeper("store")).child(slow);
     node.start_supervisor(top).await.unwrap();

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::children::Key;
 use super::{ChildError, Place};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo};
+use crate::types::{Duration, ExitReason, ProcessId, ReplyTo};
 
 /// A change in progress. The supervisor runs only one change at a time.
 #[derive(Debug)]
@@ -81,7 +81,6 @@ pub(super) enum Awaited {
     /// The drop of a child's predecessor, which is checked again when the timer fires.
     Drop {
         key: Key,
-        since: Instant,
         timer: u64,
     },
     /// The exit of the process that holds a child's registered name, or the timeout of that wait.

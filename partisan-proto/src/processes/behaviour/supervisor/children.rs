@@ -27,8 +27,10 @@ pub(super) struct ChildEntry {
     pub(super) process: Option<ProcessId>,
     /// When its last successfully started process exited.
     pub(super) ended_at: Option<Instant>,
-    /// When that process started. `None` once the backoff has considered its run.
-    started_at: Option<Instant>,
+    /// When its last process started.
+    started_at: Instant,
+    /// Its longest run since the last delay of the backoff, whatever has ended that run.
+    longest_run: Option<Duration>,
     /// The last delay of the backoff, without jitter.
     backoff: Duration,
     /// The timer of a pending restart.
@@ -60,7 +62,8 @@ impl Children {
             args,
             process: None,
             ended_at: None,
-            started_at: None,
+            started_at: Instant::ZERO,
+            longest_run: None,
             backoff: Duration::ZERO,
             restart_timer: None,
             owner,
@@ -91,7 +94,7 @@ impl Children {
     pub(super) fn set_running(&mut self, key: Key, process: ProcessId, now: Instant) {
         if let Some(entry) = self.known.get_mut(&key) {
             entry.process = Some(process);
-            entry.started_at = Some(now);
+            entry.started_at = now;
             entry.restart_timer = None;
             self.running.insert(process, key);
         }
@@ -119,8 +122,7 @@ impl Children {
     /// Advances a child's backoff, and returns the delay of its next restart.
     pub(super) fn next_backoff(&mut self, key: Key, backoff: &Backoff) -> Duration {
         let Some(entry) = self.known.get_mut(&key) else { return Duration::ZERO };
-        let run = entry.started_at.take().zip(entry.ended_at);
-        entry.backoff = backoff.next(entry.backoff, run.map(|(start, end)| end.since(start)));
+        entry.backoff = backoff.next(entry.backoff, entry.longest_run.take());
         entry.backoff
     }
 
@@ -130,6 +132,7 @@ impl Children {
         let entry = self.known.get_mut(&key)?;
         entry.process = None;
         entry.ended_at = Some(now);
+        entry.longest_run = entry.longest_run.max(Some(now.since(entry.started_at)));
         Some(key)
     }
 

@@ -98,9 +98,9 @@ impl SupervisorEngine {
                 && let Awaited::Nothing = change.awaited
             {
                 match change.steps.pop_front() {
-                    Some(Step::Start(key)) => self.start_after_drop(cx, key, cx.now()),
+                    Some(Step::Start(key)) => self.start_after_drop(cx, key),
                     Some(Step::Delay(keys, delay)) => {
-                        self.schedule(cx, Retry::Backoff(keys), delay)
+                        self.schedule(cx, Retry::Delayed(keys), delay)
                     }
                     Some(Step::Stop(keys)) => self.stop_children(cx, &keys),
                     Some(Step::End(reason)) => return ControlFlow::Break(reason),
@@ -562,8 +562,8 @@ impl SupervisorEngine {
             return self.waiting.push_back(Waiting::Retry { timer: number, retry });
         }
         match self.change.as_mut().map(|change| &mut change.awaited) {
-            Some(&mut Awaited::Drop { key, since, timer }) if timer == number => {
-                self.start_after_drop(cx, key, since);
+            Some(&mut Awaited::Drop { key, timer }) if timer == number => {
+                self.start_after_drop(cx, key);
             }
             Some(Awaited::Stops { timers, .. }) => {
                 if let Some(process) = timers.remove(&number) {

@@ -8,9 +8,11 @@
 use alloc::string::String;
 use alloc::sync::{Arc, Weak};
 
-use super::change::Awaited;
+use super::Strategy;
+use super::change::{Awaited, Purpose};
 use super::children::{Key, Owner};
 use super::engine::SupervisorEngine;
+use super::restart::Retry;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Report, envelope};
 use crate::processes::host::HostStatus;
@@ -19,6 +21,8 @@ use crate::types::{Duration, Instant};
 
 /// How long a start waits for the predecessor to be dropped.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this long, a restart that concerns no sibling lets the supervisor go on with other work.
+const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(100);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -43,24 +47,45 @@ enum Lineage {
 pub(super) struct Lifelines {
     /// The lifeline of the supervisor itself, if it is a child.
     pub(super) own: Option<Lifeline>,
-    latest: OrderedMap<Lineage, Weak<Option<Lifeline>>>,
+    latest: OrderedMap<Lineage, Predecessor>,
     /// The size of `latest` after dropped lifelines were last removed.
     pruned_len: usize,
 }
 
+/// The latest process of a lineage.
+#[derive(Debug)]
+struct Predecessor {
+    lifeline: Weak<Option<Lifeline>>,
+    created_at: Instant,
+    /// The start of the wait for its drop.
+    awaited_since: Option<Instant>,
+}
+
 impl Lifelines {
-    fn is_held(&self, lineage: &Lineage) -> bool {
-        self.latest.get(lineage).is_some_and(|lifeline| lifeline.strong_count() > 0)
+    /// How long the drop of a predecessor has been due, or `None` if it is dropped. `ended_at` is the
+    /// last exit of the child, which does not cover a failed start.
+    fn wait_for(
+        &mut self,
+        lineage: &Lineage,
+        ended_at: Option<Instant>,
+        now: Instant,
+    ) -> Option<Duration> {
+        let predecessor =
+            self.latest.get_mut(lineage).filter(|it| it.lifeline.strong_count() > 0)?;
+        let ended_at = ended_at.filter(|at| *at > predecessor.created_at);
+        Some(now.since(*predecessor.awaited_since.get_or_insert(ended_at.unwrap_or(now))))
     }
 
-    fn add(&mut self, lineage: Lineage) -> Lifeline {
+    fn add(&mut self, lineage: Lineage, now: Instant) -> Lifeline {
         if self.latest.len() > 2 * self.pruned_len {
-            self.latest.retain(|_, lifeline| lifeline.strong_count() > 0);
+            self.latest.retain(|_, it| it.lifeline.strong_count() > 0);
             self.pruned_len = self.latest.len();
         }
-        let lifeline = Lifeline(Arc::new(self.own.clone()));
-        self.latest.insert(lineage, Arc::downgrade(&lifeline.0));
-        lifeline
+
+        let held = Lifeline(Arc::new(self.own.clone()));
+        let lifeline = Arc::downgrade(&held.0);
+        self.latest.insert(lineage, Predecessor { lifeline, created_at: now, awaited_since: None });
+        held
     }
 }
 
@@ -68,23 +93,35 @@ impl SupervisorEngine {
     /// The lifeline for the next process of a child. `None` if the driver never drops late.
     pub(super) fn new_lifeline(&mut self, cx: &ActorContext<'_>, key: Key) -> Option<Lifeline> {
         let drops_late = cx.status.as_ref().is_some_and(HostStatus::drops_late);
-        drops_late.then(|| self.lifelines.add(self.lineage(key)))
+        drops_late.then(|| self.lifelines.add(self.lineage(key), cx.now()))
     }
 
-    /// Starts a child once its predecessor is dropped. The wait for that began at `since`.
-    pub(super) fn start_after_drop(&mut self, cx: &mut ActorContext<'_>, key: Key, since: Instant) {
-        let waited = cx.now().since(since);
-        if self.lifelines.is_held(&self.lineage(key)) {
-            if waited < DROP_TIMEOUT {
-                let interval = waited.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-                let delay = interval.min(DROP_TIMEOUT - waited);
-                let timer = cx.send_after(delay, cx.me(), envelope::timer());
-                return self.set_awaited(Awaited::Drop { key, since, timer });
-            }
-            cx.report(Report::PredecessorLingers { child: self.id_of(key), waited });
-        }
+    /// Starts a child once its predecessor is dropped.
+    pub(super) fn start_after_drop(&mut self, cx: &mut ActorContext<'_>, key: Key) {
         self.set_awaited(Awaited::Nothing);
+        let ended_at = self.children.get(key).and_then(|child| child.ended_at);
+        match self.lifelines.wait_for(&self.lineage(key), ended_at, cx.now()) {
+            Some(waited) if waited < DROP_TIMEOUT => return self.check_later(cx, key, waited),
+            Some(waited) => {
+                cx.report(Report::PredecessorLingers { child: self.id_of(key), waited })
+            }
+            None => {}
+        }
         self.start(cx, key);
+    }
+
+    fn check_later(&mut self, cx: &mut ActorContext<'_>, key: Key, waited: Duration) {
+        let delay = waited.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL).min(DROP_TIMEOUT - waited);
+        let is_restart = self.change.as_ref().is_some_and(|it| it.purpose == Purpose::Restart);
+        let is_alone =
+            matches!(self.spec.strategy, Strategy::OneForOne | Strategy::SimpleOneForOne);
+
+        if is_restart && is_alone && waited >= MAX_BLOCKING_WAIT {
+            self.schedule(cx, Retry::Delayed([key].into()), delay);
+        } else {
+            let timer = cx.send_after(delay, cx.me(), envelope::timer());
+            self.set_awaited(Awaited::Drop { key, timer });
+        }
     }
 
     fn lineage(&self, key: Key) -> Lineage {

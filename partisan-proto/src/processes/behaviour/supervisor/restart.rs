@@ -18,8 +18,9 @@ pub(super) enum Retry {
     Counted(Key),
     /// No place was reachable. The next attempt does not count.
     Uncounted(Key),
-    /// The backoff of these children has ended. Their restart was counted when it began.
-    Backoff(Vec<Key>),
+    /// These children have waited for a backoff, or for the drop of a predecessor. Their restart was
+    /// counted when it began.
+    Delayed(Vec<Key>),
 }
 
 impl SupervisorEngine {
@@ -77,7 +78,7 @@ impl SupervisorEngine {
             Retry::Counted(key) | Retry::Uncounted(key) => {
                 self.children.set_restarting(*key, timer)
             }
-            Retry::Backoff(keys) => {
+            Retry::Delayed(keys) => {
                 keys.iter().for_each(|key| self.children.set_restarting(*key, timer));
             }
         }
@@ -92,7 +93,7 @@ impl SupervisorEngine {
                 self.restart_uncounted(cx, key);
             }
             Retry::Counted(_) | Retry::Uncounted(_) => {}
-            Retry::Backoff(mut keys) => {
+            Retry::Delayed(mut keys) => {
                 keys.retain(|key| self.children.end_wait(*key, timer));
                 if !cx.is_node_stopping() {
                     self.begin_change(Purpose::Restart, keys.into_iter().map(Step::Start));

@@ -60,6 +60,20 @@ fn a_stable_run_resets_the_delay_and_a_short_one_does_not() {
 }
 
 #[test]
+fn a_stable_run_resets_the_delay_even_if_a_sibling_ends_it() {
+    let mut tree = started(with_backoff(Strategy::OneForAll));
+    for (runs_for, child, expected) in
+        [(0, "b", 100), (0, "b", 200), (800, "a", 100), (0, "b", 100)]
+    {
+        tree.advance(runs_for);
+        tree.exit_child(child, boom());
+        tree.settle();
+        tree.log();
+        assert_jittered(next_delay(&mut tree), expected);
+    }
+}
+
+#[test]
 fn siblings_stop_before_the_delay_and_start_after_it() {
     let mut tree = started(with_backoff(Strategy::OneForAll));
     tree.exit_child("b", boom());
