@@ -30,8 +30,11 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
         env:
+          # Fails instead of skipping the tests under the conditions of a laptop.
+          PARTISAN_LAPTOP: required
           # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
           PARTISAN_DEPLOYMENTS: required
 

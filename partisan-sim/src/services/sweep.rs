@@ -105,6 +105,8 @@ struct Mode {
     records: bool,
     /// Whether every frame is recorded, to compare two runs.
     compares: bool,
+    /// When the recording ends, if before the run does.
+    end: Option<Duration>,
 }
 
 /// A test, and the state that all its runs share.
@@ -339,13 +341,11 @@ where
     }
 
     fn explain(&self, Finding { seed, mut verdict, differs }: Finding) -> Failure {
-        let mut run = match differs {
+        let run = match differs {
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
-        // A run continues after it has diverged, but nothing later can be the cause.
         let end = if verdict.kind == FailureKind::Difference { verdict.at } else { Duration::MAX };
-        run.recording.truncate(end);
         let builder = ReportBuilder::new(&run.recording);
         let faults = run.simulation.0.faults.injected_until(end);
         let selection = (self.sweep.lines, &self.sweep.filter);
@@ -357,7 +357,7 @@ where
 
     /// Shrinks the faults to a minimal set that still fails, and records a run with only those.
     fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
-        let recorded = |only| self.replay(seed, Mode { only, records: true, compares: false });
+        let recorded = |only| self.replay(seed, Mode { only, records: true, ..Mode::default() });
         let with_all_faults = recorded(None);
         let fails = |kept: &[usize]| {
             let mode = Mode { only: Some(kept.to_vec()), ..Mode::default() };
@@ -374,7 +374,8 @@ where
     /// Replays a nondeterministic seed, and adds the first diverging frame to the verdict. Returns
     /// a replay that reproduces the verdict's failure, if any does.
     fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
-        let recorded = || self.replay(seed, Mode { only: None, records: true, compares: true });
+        let recorded =
+            || self.replay(seed, Mode { records: true, compares: true, ..Mode::default() });
         let is_failure = verdict.kind != FailureKind::Difference;
         let repeats =
             |run: &Run| run.verdict.as_ref().is_some_and(|other| other.kind == verdict.kind);
@@ -409,7 +410,11 @@ where
                 verdict.at = at;
             }
         }
-        best
+        if is_failure {
+            return best;
+        }
+        // Nothing after the difference can be its cause, and it would evict what came before.
+        self.replay(seed, Mode { records: true, end: Some(verdict.at), ..Mode::default() })
     }
 
     /// Runs the failed seed again.
@@ -441,7 +446,7 @@ where
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
         let simulation = runtime.block_on(async { Simulation::new(seed, faults, failure_tx) });
         let has_library = self.sweep.has_library || self.sweep.filter.asks_for_library();
-        let scope = Scope { has_library, compares: mode.compares };
+        let scope = Scope { has_library, compares: mode.compares, end: mode.end };
         if mode.records {
             simulation.0.recorder.begin(simulation.network(), scope);
         }

@@ -1,9 +1,10 @@
 //! The errors of starting a node and of using a running one.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
-use partisan_proto::types::{ConfigError, NameError, NotWritten, SpecError};
+use partisan_proto::types::{ConfigError, Host, NameError, NotWritten, SpecError};
 use partisan_proto::{Address, CommandError};
 use thiserror::Error;
 
@@ -76,7 +77,7 @@ pub enum StartError {
         "{address} means every interface, which other nodes cannot dial, and the host part of the \
          node's name does not resolve, nor does this machine have exactly one address to choose; \
          set `advertise` to the address at which other nodes reach this one{}",
-        candidates(&LocalAddress::all())
+        candidates(&LocalAddress::all(), address)
     )]
     NothingToAdvertise {
         /// The address bound.
@@ -133,6 +134,15 @@ pub enum StartError {
     /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
+    /// The node listens on `[::]`, which on this system refuses IPv4, and it has no IPv6 address.
+    #[error(
+        "{address} accepts only IPv6 on this system, but the node has only an IPv4 address to \
+         advertise; listen on 0.0.0.0"
+    )]
+    Ipv6Only {
+        /// The address bound.
+        address: Address,
+    },
 }
 
 /// Why a command to a running node failed.
@@ -234,8 +244,9 @@ pub(crate) fn advice_for(error: &io::Error, usual: &'static str) -> &'static str
 }
 
 /// Lists the addresses from which a user can choose one to advertise.
-fn candidates(local: &[LocalAddress]) -> String {
-    let routable = local.iter().filter(|local| local.is_routable());
+fn candidates(local: &[LocalAddress], bound: &Address) -> String {
+    let is_ipv4_only = matches!(bound.host, Host::Ip(IpAddr::V4(_)));
+    let routable = local.iter().filter(|it| it.is_routable() && (it.ip.is_ipv4() || !is_ipv4_only));
     match Vec::from_iter(routable.map(ToString::to_string)).join(", ") {
         list if list.is_empty() => list,
         list => format!(" (this machine has {list})"),
@@ -248,14 +259,18 @@ mod tests {
 
     #[test]
     fn the_candidates_to_advertise_are_listed_with_their_interfaces() {
-        let local = [("en0", "192.168.1.7"), ("en0", "fe80::1"), ("utun3", "10.8.0.2")].map(
+        let bound = "0.0.0.0:1".parse().unwrap();
+        let local = [("en0", "192.168.1.7"), ("en0", "fd00::1"), ("utun3", "10.8.0.2")].map(
             |(name, ip)| LocalAddress {
                 interface: name.into(),
                 index: None,
                 ip: ip.parse().unwrap(),
             },
         );
-        assert_eq!(candidates(&local), " (this machine has 192.168.1.7 on en0, 10.8.0.2 on utun3)");
-        assert_eq!(candidates(&local[1..2]), "");
+        assert_eq!(
+            candidates(&local, &bound),
+            " (this machine has 192.168.1.7 on en0, 10.8.0.2 on utun3)"
+        );
+        assert_eq!(candidates(&local[1..2], &bound), "");
     }
 }

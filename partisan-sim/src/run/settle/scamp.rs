@@ -35,7 +35,7 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    if outdated_nodes(world) != outdated {
+    if outdated.iter().any(|node| has_obeyed_old_removal(world, *node)) {
         rejoin(world, &departed);
     }
     report_violations(world, &departed);
@@ -64,6 +64,12 @@ fn outdated_nodes(world: &World) -> Vec<usize> {
         host.env.has_stored_birth && host.node().is_some_and(is_behind)
     };
     world.live().filter(is_outdated).collect()
+}
+
+/// Whether a node that was outdated has learned of its earlier run, and has left the overlay.
+fn has_obeyed_old_removal(world: &World, node: usize) -> bool {
+    !outdated_nodes(world).contains(&node)
+        && scamp::parts(world).iter().any(|component| component.iter().eq([&node]))
 }
 
 /// Acts as an operator: repeatedly joins the overlay's components to each other, and removes the

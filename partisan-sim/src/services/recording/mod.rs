@@ -47,6 +47,8 @@ pub(super) struct Scope {
     pub(super) has_library: bool,
     /// Whether it stores every frame, for [`Recording::first_difference`].
     pub(super) compares: bool,
+    /// It ignores the events after this time.
+    pub(super) end: Option<Duration>,
 }
 
 /// A shared handle to the recording. It is empty if the run is not recorded or has finished.
@@ -168,11 +170,6 @@ impl Recording {
         text: String,
     ) {
         self.add(at, EventKind::Happened { node, category, text });
-    }
-
-    /// Removes the events after this time.
-    pub(super) fn truncate(&mut self, end: Duration) {
-        self.events.truncate(self.events.partition_point(|event| event.at <= end));
     }
 
     /// Returns the first frame of each run at which the two diverge, or `None` for a run that has
@@ -299,7 +296,7 @@ impl Recording {
         }
         let number = self.add_copy(at, (from, to), &content);
         let copies = vec![(to, None)];
-        Some(number.unwrap_or_else(|| self.add(at, EventKind::Sent { from, content, copies })))
+        number.or_else(|| self.add(at, EventKind::Sent { from, content, copies }))
     }
 
     /// Merges a copy of a message, such as one of a publication, into the event of an earlier copy
@@ -331,7 +328,12 @@ impl Recording {
     }
 
     /// Appends an event, evicts the oldest ones beyond the limits, and returns the event's number.
-    fn add(&mut self, at: Duration, what: EventKind) -> usize {
+    /// Returns `None` if the scope has ended.
+    fn add(&mut self, at: Duration, what: EventKind) -> Option<usize> {
+        if self.scope.end.is_some_and(|end| at > end) {
+            return None;
+        }
+
         self.bytes += what.stored_bytes();
         self.events.push_back(Event { at, what, conditions: self.active_faults.conditions() });
         self.arrivals = 0;
@@ -339,6 +341,6 @@ impl Recording {
             self.bytes -= self.events.pop_front().map_or(0, |event| event.what.stored_bytes());
             self.dropped += 1;
         }
-        self.dropped + self.events.len() - 1
+        Some(self.dropped + self.events.len() - 1)
     }
 }

@@ -1,6 +1,6 @@
 //! The addresses that a node advertises to other nodes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use partisan_proto::types::Host;
@@ -27,57 +27,87 @@ pub(crate) async fn advertised(
     name: &NodeName,
     bound: &[Bound],
 ) -> Result<Vec<Address>, StartError> {
+    let wildcards = Vec::from_iter(bound.iter().filter(|socket| !socket.address.is_dialable()));
+    let candidates =
+        if wildcards.is_empty() { Vec::new() } else { candidates(name, &wildcards).await };
+
     let mut advertised = Vec::new();
-    let mut has_replaced_wildcard = false;
     for socket in bound {
         if socket.address.is_dialable() {
             advertised.push(socket.address.clone());
         } else {
-            let found = for_wildcard(name, socket).await;
-            has_replaced_wildcard |= !found.is_empty();
-            advertised.extend(found);
+            let accepted = candidates.iter().filter(|candidate| socket.accepts(candidate));
+            let port = socket.address.port;
+            advertised.extend(accepted.map(|it| Address { host: it.host.clone(), port }));
         }
     }
 
     // With a socket for each address family, the machine needs an address of only one.
-    match bound.iter().find(|socket| !socket.address.is_dialable()) {
-        Some(Bound { address, .. }) if !has_replaced_wildcard => {
-            check_descriptors(address)?;
-            Err(StartError::NothingToAdvertise { address: address.clone() })
+    let has_replaced_wildcard = advertised.len() > bound.len() - wildcards.len();
+    let Some(first) = wildcards.first().filter(|_| !has_replaced_wildcard) else {
+        return Ok(advertised);
+    };
+    let address = first.address.clone();
+    if first.is_ipv6_only && !candidates.is_empty() {
+        return if advertised.is_empty() {
+            Err(StartError::Ipv6Only { address })
+        } else {
+            Ok(advertised)
+        };
+    }
+    check_descriptors(&address)?;
+    Err(StartError::NothingToAdvertise { address })
+}
+
+/// A host that may take the place of a wildcard address such as 0.0.0.0.
+struct Candidate {
+    host: Host,
+    has_ipv6: bool,
+    /// Whether it comes from an interface, and not from the node's name.
+    is_local: bool,
+}
+
+impl Bound {
+    fn accepts(&self, candidate: &Candidate) -> bool {
+        match self.address.host {
+            // A gateway may translate a name's IPv6 address.
+            Host::Ip(IpAddr::V4(_)) => !(candidate.has_ipv6 && candidate.is_local),
+            _ => candidate.has_ipv6 || !self.is_ipv6_only,
         }
-        _ => Ok(advertised),
     }
 }
 
-/// The addresses to advertise for a wildcard address such as 0.0.0.0: the host part of the node's
-/// name if it resolves, or else this machine's externally reachable addresses.
-async fn for_wildcard(name: &NodeName, bound: &Bound) -> Vec<Address> {
-    let port = bound.address.port;
-    let is_refused = |ip: IpAddr| ip.is_ipv4() && bound.is_ipv6_only;
+/// The host part of the node's name if it resolves and a socket accepts it, or else this machine's
+/// externally reachable addresses.
+async fn candidates(name: &NodeName, wildcards: &[&Bound]) -> Vec<Candidate> {
     let mut found = Vec::new();
-    let mut is_loopback_only = false;
     if let Some(host) = name.host() {
         let host = host.parse().map_or_else(|_| Host::Name(host.into()), Host::Ip);
-        let address = Address { host, port };
-        if address.is_dialable() {
-            let records = resolve(address.clone()).await.unwrap_or_default();
-            // Many systems resolve their own host name to the loopback interface, and other
-            // machines may not be able to resolve it at all. So the addresses of this machine are
-            // added.
-            is_loopback_only = matches!(&address.host, Host::Name(name) if &**name != "localhost")
-                && records.iter().all(|record| record.ip().is_loopback());
-            if !records.iter().all(|record| is_refused(record.ip())) {
-                found.push(address);
+        let address = Address { host, port: wildcards[0].address.port };
+        let records = match address.is_dialable() {
+            true => resolve(address.clone()).await.unwrap_or_default(),
+            false => Vec::new(),
+        };
+        // Many systems resolve their own host name to the loopback interface, and other machines
+        // may not be able to resolve it at all. So the addresses of this machine are added.
+        let is_loopback_only = matches!(&address.host, Host::Name(name) if &**name != "localhost")
+            && records.iter().all(|record| record.ip().is_loopback());
+
+        if !records.is_empty() {
+            let has_ipv6 = records.iter().any(SocketAddr::is_ipv6);
+            found.push(Candidate { host: address.host, has_ipv6, is_local: false });
+            if !is_loopback_only && wildcards.iter().any(|socket| socket.accepts(&found[0])) {
+                return found;
             }
         }
     }
 
-    if found.is_empty() || is_loopback_only {
-        let is_ipv4_only = matches!(bound.address.host, Host::Ip(IpAddr::V4(_)));
-        let is_accepted = |ip: &IpAddr| !is_refused(*ip) && (ip.is_ipv4() || !is_ipv4_only);
-        let local = interfaces::reachable().into_iter().filter(is_accepted);
-        found.extend(local.map(|ip| Address { host: Host::Ip(ip), port }));
-    }
+    let local = interfaces::reachable().into_iter();
+    found.extend(local.map(|ip| Candidate {
+        host: Host::Ip(ip),
+        has_ipv6: ip.is_ipv6(),
+        is_local: true,
+    }));
     found
 }
 
@@ -127,16 +157,18 @@ mod tests {
         let name = NodeName::new("a@192.0.2.1").unwrap();
         let socket =
             |text: &str, is_ipv6_only| Bound { address: text.parse().unwrap(), is_ipv6_only };
-        let ipv4_ports = async |bound: &[Bound]| {
-            let all = advertised(&name, bound).await.unwrap_or_default().into_iter();
-            Vec::from_iter(
-                all.filter(|it| matches!(it.host, Host::Ip(IpAddr::V4(_)))).map(|it| it.port),
-            )
-        };
+        let texts = |all: Vec<Address>| Vec::from_iter(all.iter().map(Address::to_string));
 
-        assert_eq!(ipv4_ports(&[socket("[::]:6", false)]).await, [6]);
-        assert!(ipv4_ports(&[socket("[::]:6", true)]).await.is_empty());
-        assert_eq!(ipv4_ports(&[socket("0.0.0.0:4", false), socket("[::]:6", true)]).await, [4]);
+        let dual_stack = advertised(&name, &[socket("[::]:6", false)]).await;
+        assert_eq!(texts(dual_stack.unwrap()), ["192.0.2.1:6"]);
+        let both = advertised(&name, &[socket("0.0.0.0:4", false), socket("[::]:6", true)]).await;
+        assert_eq!(texts(both.unwrap()), ["192.0.2.1:4"]);
+
+        // The result depends on whether this machine has an IPv6 address.
+        match advertised(&name, &[socket("[::]:6", true)]).await {
+            Ok(all) => assert!(matches!(all[..], [Address { host: Host::Ip(IpAddr::V6(_)), .. }])),
+            Err(error) => assert!(matches!(error, StartError::Ipv6Only { .. }), "{error}"),
+        }
     }
 
     #[test]

@@ -167,7 +167,7 @@ impl Engine {
         // Without credit nothing is late or lost. Only messages below the acknowledgment can still arrive.
         let mut path = path(&self.trees, &self.flow, origin);
         if let (0, _) = self.flow.credit(cx, &self.log, origin) {
-            if path.is_paced || !self.repair.is_history_offered(self.log.seen(), origin) {
+            if path.is_paced || !self.repair.check_history_offered(self.log.seen(), origin) {
                 return self.repair.postpone(cx, origin);
             }
             path.is_paced = true;

@@ -33,7 +33,7 @@ impl FlowControl {
         let mut not_found = Vec::new();
         let mut in_transit = Vec::new();
         for wanted @ &Wanted { id, .. } in all {
-            if self.is_in_flight(cx, from, id) {
+            if self.check_in_flight(cx, from, id) {
                 in_transit.push(id);
             } else if let Some((handler, hops, len)) = log.cache().describe(id)
                 && !cx.handlers.is_library(handler)
@@ -103,7 +103,7 @@ impl FlowControl {
         let Some(cursor) = self.cursor(node, origin) else { return };
         let first_sent = |(first, last)| cursor.sent.first_from(first).filter(|it| *it <= last);
         let Some(sequence) = wanted.iter().find_map(first_sent) else { return };
-        let is_in_flight = self.is_in_flight(cx, node, MessageId { origin, sequence });
+        let is_in_flight = self.check_in_flight(cx, node, MessageId { origin, sequence });
         match self.cursor(node, origin) {
             Some(cursor) if is_in_flight => wanted.remove_all(&cursor.sent),
             Some(cursor) => cursor.sent.remove_all(wanted),
@@ -112,7 +112,7 @@ impl FlowControl {
     }
 
     /// Whether a message that a neighbor requests was sent to it, and is probably still on its way.
-    fn is_in_flight(&mut self, cx: &Env<'_>, node: NodeId, id: MessageId) -> bool {
+    fn check_in_flight(&mut self, cx: &Env<'_>, node: NodeId, id: MessageId) -> bool {
         let config = &cx.config.broadcast;
         let rate = config.min_link_rate / self.links.len().max(1) as u64;
         let Some(link) = self.links.get_mut(&node) else { return false };

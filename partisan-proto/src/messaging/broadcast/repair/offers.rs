@@ -102,7 +102,7 @@ impl Repair {
     }
 
     /// Whether a neighbor offers a message that this node lacks, but no longer waits for.
-    pub(crate) fn is_history_offered(&mut self, seen: &Seen, origin: Instance) -> bool {
+    pub(crate) fn check_history_offered(&mut self, seen: &Seen, origin: Instance) -> bool {
         let first =
             self.missing.get_mut(origin).and_then(|gap| gap.first_offered(seen.numbers(origin)));
         first.is_some_and(|first| first <= seen.received(origin))

@@ -73,7 +73,7 @@ impl Lifelines {
         let predecessor =
             self.latest.get_mut(lineage).filter(|it| it.lifeline.strong_count() > 0)?;
         let ended_at = ended_at.filter(|at| *at > predecessor.created_at);
-        Some(now.since(*predecessor.awaited_since.get_or_insert(ended_at.unwrap_or(now))))
+        Some(now.since(*predecessor.awaited_since.get_or_insert_with(|| ended_at.unwrap_or(now))))
     }
 
     fn add(&mut self, lineage: Lineage, now: Instant) -> Lifeline {
