@@ -148,10 +148,13 @@ fn open_locked(path: &Path) -> io::Result<Option<File>> {
 #[cfg(windows)]
 fn open_locked(path: &Path) -> io::Result<Option<File>> {
     use std::os::windows::fs::OpenOptionsExt;
-    /// The error code when another process has opened the file without sharing it.
+    /// The error code when another process has opened the file for writing.
     const SHARING_VIOLATION: i32 = 32;
+    /// A refused node may still read which process holds the lock.
+    const FILE_SHARE_READ: u32 = 1;
+
     let mut options = OpenOptions::new();
-    match options.write(true).create(true).truncate(false).share_mode(0).open(path) {
+    match options.write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ).open(path) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.raw_os_error() == Some(SHARING_VIOLATION) => Ok(None),
         Err(error) => Err(error),

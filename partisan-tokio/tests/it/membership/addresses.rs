@@ -55,6 +55,7 @@ fn link_local() -> Option<(std::net::Ipv6Addr, String)> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "it reads the addresses from /proc")]
 async fn a_link_local_address_is_reached_with_its_zone_and_without() {
     let Some((ip, zone)) = link_local() else { return skip_test("no link-local address is known") };
     let zoned = settings("a@127.0.0.1").listen([address(&format!("[{ip}%{zone}]:0"))]);

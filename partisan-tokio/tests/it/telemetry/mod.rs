@@ -237,6 +237,7 @@ fn a_node_whose_event_loop_hangs_is_not_live() {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "Windows does not remove the directory of a locked file")]
 async fn a_node_that_cannot_store_its_membership_is_not_healthy() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");

@@ -29,6 +29,7 @@ mod calls;
 mod fan_out;
 mod messaging;
 mod plan;
+mod regressions;
 mod run;
 mod situation;
 mod streams;
@@ -69,33 +70,11 @@ fn messages_to_groups_arrive() {
     sweep(Way::Group, fan_out::group);
 }
 
-/// The calls wait for a slow link for longer than the idle timeout of their servers.
-#[test]
-#[ignore = "long tier"]
-fn a_keyed_server_waits_for_the_call_that_started_it() {
-    sweep_seeds(Way::Keyed, 290_159..290_160, calls::keyed);
-}
-
-/// Thousands of messages to other nodes overtake those on a slow path.
-#[test]
-#[ignore = "long tier"]
-fn a_relayed_message_arrives_however_many_overtake_it() {
-    sweep_seeds(Way::Group, 160_138..160_139, fan_out::group);
-}
-
 fn sweep(way: Way, play: impl AsyncFn(Arc<Run>) -> Outcome + Sync) {
     if !way.is_selected() {
         return;
     }
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick_with_nightly(0..1, 0..4, 0..100));
-    sweep_seeds(way, seeds, play);
-}
-
-fn sweep_seeds(
-    way: Way,
-    seeds: std::ops::Range<u64>,
-    play: impl AsyncFn(Arc<Run>) -> Outcome + Sync,
-) {
     sweep_plans(|seed| Plan::draw(way, seed), seeds, play);
 }
 
@@ -109,18 +88,7 @@ fn sweep_plans(
         ledger.note(format!("{plan:?}"));
         let outcome = async {
             let run = Run::start(&simulation, plan, ledger.clone()).await?;
-            let r = play(run.clone()).await;
-            let c = Vec::from_iter(run.nodes.iter().map(|n| {
-                let c = n.counters().protocol.broadcast;
-                (c.payloads, c.duplicates, c.skipped, c.missed)
-            }));
-            eprintln!(
-                "DEBUG {} {:?}\n   {:?} {c:?}",
-                simulation.seed(),
-                run.plan,
-                run.observer().situation
-            );
-            r
+            play(run).await
         };
         let outcome = outcome.await.map_err(|error| error.to_string());
         ledger.check_ok("the cluster forms, and its receivers start", outcome);

@@ -15,7 +15,7 @@ use crate::support::{SECOND, ms, range};
 
 /// The lowest bandwidth of an ordinary link, in bytes per second. With its headers, a broadcast
 /// still has the 256 kB/s at which senders wait for a link.
-const MIN_BANDWIDTH: u64 = 320_000;
+pub(super) const MIN_BANDWIDTH: u64 = 320_000;
 /// The bandwidth of a clearly slow link.
 const SLOW_BANDWIDTH: u64 = 64_000;
 /// A simulated connection has at most this many bytes in flight.
@@ -57,10 +57,10 @@ pub(super) enum Overlay {
 pub(super) struct Plan {
     pub(super) way: Way,
     /// Chooses among the options of a row, such as the kind of subscriber.
-    variant: usize,
+    pub(super) variant: usize,
     pub(super) overlay: Overlay,
     /// With more neighbors than this, a node of a mesh broadcasts to only some of them.
-    max_links: usize,
+    pub(super) max_links: usize,
     pub(super) nodes: usize,
     pub(super) has_sessions_on_demand: bool,
     /// Whether a handler with a store is configured, even if nothing is sent to it.
@@ -87,7 +87,7 @@ pub(super) struct Plan {
     /// The node whose links have [`SLOW_BANDWIDTH`] in both directions.
     pub(super) slow_node: Option<usize>,
     /// The node whose links have [`MIN_BANDWIDTH`] in both directions.
-    narrow_node: Option<usize>,
+    pub(super) narrow_node: Option<usize>,
     pub(super) slow_receivers: Vec<usize>,
     /// How long a slow receiver takes for each message.
     pub(super) work: Duration,
@@ -249,6 +249,36 @@ impl Plan {
             uplink: None,
             narrow_node: Some(1),
             ..Self::draw_narrow_links(seed)
+        }
+    }
+
+    /// The start of a plan that a test writes out. Node 0 sends one small message. Links and
+    /// receivers are fast, and a partial view has sessions on demand.
+    pub(super) fn plain(way: Way, overlay: Overlay, nodes: usize) -> Self {
+        Self {
+            way,
+            variant: 0,
+            overlay,
+            max_links: Config::default().broadcast.max_links,
+            nodes,
+            has_sessions_on_demand: overlay != Overlay::Mesh,
+            has_store_handler: true,
+            shrink: 1,
+            senders: vec![0],
+            has_one_target: true,
+            size: LABEL,
+            count: 1,
+            rate: None,
+            window: 16,
+            latency: ms(1),
+            bandwidth: None,
+            uplink: None,
+            slow_node: None,
+            narrow_node: None,
+            slow_receivers: Vec::new(),
+            work: Duration::ZERO,
+            stopping: Vec::new(),
+            can_split_overlay: way == Way::Broadcast,
         }
     }
 

@@ -131,7 +131,6 @@ impl Run {
         loop {
             pass(SECOND).await;
             while senders.try_join_next().map(Result::unwrap).is_some() {}
-            self.observer().on_second(&self.nodes);
             let tally = self.tally();
             if tally.progress != last_progress.0 {
                 last_progress = (tally.progress, Instant::now());

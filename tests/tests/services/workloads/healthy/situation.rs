@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use partisan_tokio::Node;
 use tokio::time::Instant;
 
 use super::tally::Message;
@@ -15,8 +14,6 @@ pub(super) struct Situation {
     pub(super) max_first_latency: Duration,
     /// The most later messages of a sender that had arrived somewhere before one of its messages.
     pub(super) max_overtaken: usize,
-    /// The most seconds in a row in which a node received duplicates of broadcasts, and nothing new.
-    pub(super) max_duplicate_seconds: u32,
     /// How many broadcasts arrived through another node.
     pub(super) forwarded: u64,
 }
@@ -34,9 +31,6 @@ struct NodeHistory {
     sent_at: Vec<Instant>,
     /// The highest number of its messages that has arrived anywhere.
     newest_arrival: usize,
-    /// Its counters of new and duplicate broadcasts a second ago.
-    counters: (u64, u64),
-    duplicate_seconds: u32,
 }
 
 impl Observer {
@@ -61,21 +55,6 @@ impl Observer {
         situation.max_latency = situation.max_latency.max(latency);
         if is_first {
             situation.max_first_latency = situation.max_first_latency.max(latency);
-        }
-    }
-
-    pub(super) fn on_second(&mut self, nodes: &[Node]) {
-        for (history, node) in self.nodes.iter_mut().zip(nodes) {
-            let counters = node.counters().protocol.broadcast;
-            let (received, duplicates) = history.counters;
-            let has_only_duplicates =
-                counters.received == received && counters.duplicates > duplicates;
-            history.counters = (counters.received, counters.duplicates);
-            history.duplicate_seconds =
-                if has_only_duplicates { history.duplicate_seconds + 1 } else { 0 };
-
-            let longest = &mut self.situation.max_duplicate_seconds;
-            *longest = history.duplicate_seconds.max(*longest);
         }
     }
 }

@@ -20,7 +20,7 @@ use partisan_tokio::messaging::{Broadcast, BroadcastHandler, HandlerError, Overf
 use super::plan::{Plan, Way};
 use super::run::{Run, STORE, Sink};
 use super::tally::{LABEL, Message};
-use super::{sweep, sweep_plans, sweep_seeds};
+use super::{sweep, sweep_plans};
 use crate::support::{Outcome, range};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ struct Store {
     sink: Sink,
 }
 
-async fn play(run: Arc<Run>) -> Outcome {
+pub(super) async fn play(run: Arc<Run>) -> Outcome {
     let waiting = Receiver::Subscriber(Overflow::Wait);
     let dropping = Receiver::Subscriber(Overflow::DropOldest);
     let kind = run.plan.variant(&[waiting, waiting, waiting, Receiver::Store, dropping]);
@@ -168,15 +168,6 @@ fn broadcasts_arrive() {
     sweep(Way::Broadcast, play);
 }
 
-/// In these seeds, the tree leads through a sender that shuts down too.
-#[test]
-#[ignore = "long tier"]
-fn broadcasts_arrive_if_their_relays_stop_with_their_senders() {
-    for seed in [70_368, 70_425, 70_456, 70_461, 200_190, 300_163, 340_602] {
-        sweep_seeds(Way::Broadcast, seed..seed + 1, play);
-    }
-}
-
 /// The nodes that stay need not be among the links of a sender, or of any node that it reaches.
 #[test]
 #[ignore = "long tier"]
@@ -193,50 +184,9 @@ fn a_link_just_above_the_minimum_rate_is_not_skipped() {
     sweep_plans(Plan::draw_narrow_links, seeds, play);
 }
 
-/// Their IHAVEs and GRAFTs carry keys, and take almost as many bytes as the messages.
-#[test]
-#[ignore = "long tier"]
-fn a_link_with_small_stored_messages_is_not_taken_for_a_slow_one() {
-    let draw = |seed| {
-        let mut plan = Plan::draw_narrow_links(seed);
-        plan.count = 100_000;
-        plan
-    };
-    for seed in [238, 245] {
-        sweep_plans(draw, seed..seed + 1, play);
-    }
-}
-
 /// Naming each of these messages in a request would take more bytes than sending it.
 #[test]
 #[ignore = "long tier"]
 fn a_backlog_of_small_broadcasts_arrives_at_the_rate_of_its_link() {
     sweep_plans(Plan::draw_long_backlog, 0..1, play);
-}
-
-/// For seconds, the stores validate no message of some origins.
-#[test]
-#[ignore = "long tier"]
-fn a_slow_store_is_not_taken_for_a_slow_link() {
-    sweep_seeds(Way::Broadcast, 80_670..80_671, play);
-}
-
-/// After a change of supplier, a link of a saturated sender carries only duplicates for seconds.
-#[test]
-#[ignore = "long tier"]
-fn a_link_with_duplicates_is_not_taken_for_a_slow_one() {
-    sweep_seeds(Way::Broadcast, 200_464..200_465, play);
-}
-
-/// Large messages wait for minutes in the send queue of a slow link.
-#[test]
-#[ignore = "long tier"]
-fn a_broadcast_in_a_send_queue_is_not_reported_as_lost() {
-    sweep_seeds(Way::Broadcast, 100_656..100_657, play);
-    // These come from a store, after their origin has gone quiet.
-    sweep_seeds(Way::Broadcast, 120_076..120_077, play);
-    // These are the first of a burst, from before their origin counts as busy.
-    sweep_seeds(Way::Broadcast, 170_061..170_062, play);
-    // These wait for a store one hop further, while the offer of a later message times out.
-    sweep_seeds(Way::Broadcast, 230_131..230_132, play);
 }
