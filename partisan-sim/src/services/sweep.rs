@@ -410,10 +410,11 @@ where
                 verdict.at = at;
             }
         }
-        if is_failure {
+        // Nothing after the difference can be its cause.
+        if is_failure || best.recording.truncate(verdict.at) {
             return best;
         }
-        // Nothing after the difference can be its cause, and it would evict what came before.
+        // The run was too long for its recording. Another one is alike up to the difference.
         self.replay(seed, Mode { records: true, end: Some(verdict.at), ..Mode::default() })
     }
 

@@ -69,6 +69,8 @@ pub struct Stop {
     handlers: Option<Vec<(Serial, u64)>>,
     /// While functions or such handlers are in flight: when to check them again.
     next_poll: Option<Instant>,
+    /// When a supervised process may have to be killed next, as of the last poll.
+    next_supervised_kill: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +122,7 @@ impl Stop {
             pending_exit_requests: VecDeque::new(),
             handlers: None,
             next_poll: None,
+            next_supervised_kill: None,
         }
     }
 
@@ -150,12 +153,13 @@ impl Stop {
         self.running.remove(&process);
         self.services.remove(&process);
         self.supervised.on_ended(process);
-        let children = self.children.range((process, Serial(0))..=(process, Serial(u64::MAX)));
-        self.pending_exit_requests.extend(children.map(|(_, child)| *child));
+        let children = Vec::from_iter(self.children_of(process));
+        self.pending_exit_requests.extend(children);
     }
 
     /// Takes over a supervisor's exit signal to its child, if that would cut a handler short.
     /// Returns whether it has: the driver then drops the act, and gets a [`StopStep::Ask`] instead.
+    /// Likewise it delays the kill of a nested supervisor by the wait for such handlers.
     /// `can_finish` says whether a process is an actor that does not trap exits.
     #[doc(hidden)]
     pub fn intercept(
@@ -165,19 +169,26 @@ impl Stop {
         act: &ProcessAct,
         can_finish: impl FnOnce(Serial) -> bool,
     ) -> bool {
-        let ProcessAct::Exit { target: Target::Process(child), reason: ExitReason::Shutdown } = act
-        else {
+        let ProcessAct::Exit { target: Target::Process(child), reason } = act else { return false };
+        if self.phase != Phase::Processes || !self.is_child(supervisor, *child) {
             return false;
-        };
-        let is_intercepted = self.phase == Phase::Processes
-            && now < self.supervised_end_at
-            && self.is_child(supervisor, *child)
-            && can_finish(child.serial);
-        if is_intercepted {
-            self.supervised.add_finishing(now, child.serial);
-            self.pending_exit_requests.push_back(child.serial);
         }
-        is_intercepted
+
+        let child = child.serial;
+        let is_supervisor = self.children_of(child).next().is_some();
+        match reason {
+            ExitReason::Kill => self.supervised.extend_timeout(now, child),
+            ExitReason::Shutdown if is_supervisor => {
+                self.supervised.begin_timeout(now, child);
+                false
+            }
+            ExitReason::Shutdown if now < self.supervised_end_at && can_finish(child) => {
+                self.supervised.add_finishing(now, child);
+                self.pending_exit_requests.push_back(child);
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Learns from a supervisor's report which child it is stopping.
@@ -194,6 +205,11 @@ impl Stop {
     #[doc(hidden)]
     pub fn take_reports(&mut self) -> Vec<(Serial, Report)> {
         core::mem::take(&mut self.reports)
+    }
+
+    fn children_of(&self, supervisor: Serial) -> impl Iterator<Item = Serial> {
+        let all = (supervisor, Serial(0))..=(supervisor, Serial(u64::MAX));
+        self.children.range(all).map(|(_, child)| *child)
     }
 
     fn is_child(&self, supervisor: ProcessId, child: ProcessId) -> bool {
@@ -247,8 +263,10 @@ impl Stop {
         {
             at = next_poll;
         }
-        if self.supervised.is_waiting() && self.supervised_end_at.as_nanos() < at.as_nanos() {
-            at = self.supervised_end_at;
+        if let Some(next_kill) = self.next_supervised_kill
+            && next_kill.as_nanos() < at.as_nanos()
+        {
+            at = next_kill;
         }
         at
     }
@@ -279,6 +297,16 @@ impl Stop {
                 return Some(StopStep::Ask(process));
             }
         }
+
+        while let Some(supervisor) = self.supervised.pop_overdue(now) {
+            if self.running.contains(&supervisor) {
+                return Some(StopStep::Kill(supervisor));
+            }
+        }
+        self.next_supervised_kill = match self.supervised.is_waiting() {
+            true => Some(self.supervised_end_at),
+            false => self.supervised.next_timeout(),
+        };
 
         // Kill the processes whose handlers have outlasted the grace period.
         if now >= self.supervised_end_at

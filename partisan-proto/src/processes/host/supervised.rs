@@ -13,6 +13,13 @@ pub(super) struct SupervisedStops {
     finishing: OrderedSet<Serial>,
     /// The start of the wait for those children that [`Self::take_wait`] has not returned yet.
     waits_since: Option<Instant>,
+    /// The sum of what it has returned.
+    waited: Duration,
+    /// For each nested supervisor that is stopping, the total wait when its parent asked it to.
+    waited_before: OrderedMap<Serial, Duration>,
+    /// The nested supervisors whose shutdown timeout has expired only because of that wait. Each is
+    /// killed at its time plus `waited`.
+    overdue: OrderedSet<(Instant, Serial)>,
     /// The children for which their earlier siblings wait, and since when.
     turns: OrderedMap<Serial, (Turn, Instant)>,
     /// The turns whose children have exited since the last [`Self::end_turns`].
@@ -55,7 +62,39 @@ impl SupervisedStops {
     pub(super) fn take_wait(&mut self, now: Instant) -> Duration {
         let since = self.waits_since.take();
         self.waits_since = (!self.finishing.is_empty()).then_some(now);
-        since.map_or(Duration::ZERO, |since| now.since(since))
+        let wait = since.map_or(Duration::ZERO, |since| now.since(since));
+        self.waited += wait;
+        wait
+    }
+
+    /// Records that a nested supervisor's shutdown timeout begins.
+    pub(super) fn begin_timeout(&mut self, now: Instant, supervisor: Serial) {
+        self.waited_before.insert(supervisor, self.total_wait(now));
+    }
+
+    /// Extends that timeout, which has just expired, by the wait for handlers. Returns `false` if
+    /// there was no such wait.
+    pub(super) fn extend_timeout(&mut self, now: Instant, supervisor: Serial) -> bool {
+        let before = self.waited_before.remove(&supervisor);
+        let Some(before) = before.filter(|before| *before < self.total_wait(now)) else {
+            return false;
+        };
+        self.overdue.insert((Instant::ZERO + now.since(Instant::ZERO + before), supervisor));
+        true
+    }
+
+    /// When the next extended timeout expires.
+    pub(super) fn next_timeout(&self) -> Option<Instant> {
+        self.overdue.first().filter(|_| !self.is_waiting()).map(|(at, _)| *at + self.waited)
+    }
+
+    pub(super) fn pop_overdue(&mut self, now: Instant) -> Option<Serial> {
+        self.next_timeout().filter(|at| *at <= now)?;
+        self.overdue.pop_first().map(|(_, supervisor)| supervisor)
+    }
+
+    fn total_wait(&self, now: Instant) -> Duration {
+        self.waited + self.waits_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Records that `supervisor` has begun to stop the child `child`, which runs as `process`.

@@ -357,6 +357,24 @@ fn kills_behind_a_stuck_child(grace: Duration) -> Vec<(u64, u128)> {
 }
 
 #[test]
+fn the_wait_for_a_handler_does_not_count_toward_the_timeout_of_a_nested_supervisor() {
+    let mut stop = stop_of_a_tree(SECOND * 5);
+    stop.add(Serial(4), Role::ChildOf(Serial(3)));
+    assert!(!stop.intercept(NOW, process(1, 1), &exit(3, ExitReason::Shutdown), |_| false));
+    assert!(stop.intercept(NOW, process(1, 3), &exit(4, ExitReason::Shutdown), |_| true));
+    assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(Serial(4))));
+
+    // The timeout of one second expires during a wait of three.
+    assert!(stop.intercept(NOW + SECOND, process(1, 1), &exit(3, ExitReason::Kill), |_| false));
+    assert_eq!(stop.poll(NOW + SECOND, false), None);
+    stop.on_ended(Serial(4));
+    assert_eq!(stop.poll(NOW + SECOND * 3, false), None);
+
+    assert_eq!(stop.wake_at(), NOW + SECOND * 4);
+    assert_eq!(stop.poll(stop.wake_at(), false), Some(StopStep::Kill(Serial(3))));
+}
+
+#[test]
 fn a_used_up_grace_period_is_blamed_on_the_slowest_child() {
     let mut stop = stop_of_a_tree(SECOND * 5);
     let stopping = |child: &str, serial| Report::ChildStopping {

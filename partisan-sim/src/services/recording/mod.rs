@@ -172,6 +172,12 @@ impl Recording {
         self.add(at, EventKind::Happened { node, category, text });
     }
 
+    /// Removes the events after this time. Returns `false` if earlier ones were evicted.
+    pub(super) fn truncate(&mut self, end: Duration) -> bool {
+        self.events.truncate(self.events.partition_point(|event| event.at <= end));
+        self.dropped == 0
+    }
+
     /// Returns the first frame of each run at which the two diverge, or `None` for a run that has
     /// no more frames.
     pub(super) fn first_difference<'a>(&'a self, other: &'a Self) -> [Option<&'a SentFrame>; 2] {

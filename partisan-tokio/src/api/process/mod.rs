@@ -76,8 +76,9 @@
 //! Next, processes end, within a `driver.process_grace` of their own. The node keeps renewing
 //! leases, and releases each as soon as its holder has ended.
 //!
-//! - A supervisor ends its children in reverse order, each as below, and restarts none. Their
-//!   handlers must finish within the first grace period, and that wait extends this one.
+//! - A supervisor ends its children in reverse order, each as below, and restarts none. If one
+//!   does not trap exits, its handler must finish within the first grace period, and that wait
+//!   extends this one.
 //! - A process that traps exits gets an exit signal.
 //! - Any other actor finishes its running handler, flushes its output and ends. Its queued requests
 //!   fail with `Exited(Shutdown)`.
