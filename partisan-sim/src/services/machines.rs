@@ -200,7 +200,7 @@ impl Simulation {
         let Some(machine) = machines.iter_mut().find(is_down) else { return };
 
         let name = machine.settings.name.clone();
-        let span = error_span!(target: SPANS, parent: &self.0.span, "machine", %name);
+        let span = error_span!(target: SPANS, parent: &*self.0.span, "machine", %name);
         let running = span.in_scope(|| (machine.program)(machine.settings.clone()));
         let running = running.instrument(span);
         // `pausable` is called inside the task, because the network assigns addresses to machines

@@ -55,6 +55,7 @@ pub use service_faults::ServiceFault;
 pub use sweep::Sweep;
 pub use test_server::TestServer;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -88,8 +89,8 @@ struct Inner {
     rushes: Rushes,
     frames: Arc<AtomicU64>,
     recorder: Recorder,
-    /// The span of the run.
-    span: Span,
+    /// The span of the run. It never changes, so a panic cannot leave it inconsistent.
+    span: AssertUnwindSafe<Span>,
 }
 
 impl Simulation {
@@ -110,7 +111,7 @@ impl Simulation {
             faults,
             rushes: Rushes::default(),
             recorder: Recorder::default(),
-            span: Span::current(),
+            span: AssertUnwindSafe(Span::current()),
         }))
     }
 
