@@ -134,15 +134,6 @@ pub enum StartError {
     /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
-    /// The node listens on `[::]`, which on this system refuses IPv4, and found no IPv6 address.
-    #[error(
-        "{address} accepts only IPv6 on this system, and the node found no IPv6 address to \
-         advertise; also listen on 0.0.0.0, or set `advertise`"
-    )]
-    Ipv6Only {
-        /// The address bound.
-        address: Address,
-    },
 }
 
 /// Why a command to a running node failed.

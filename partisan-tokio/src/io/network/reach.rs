@@ -49,11 +49,12 @@ pub(crate) async fn advertised(
     };
     let address = first.address.clone();
     if first.is_ipv6_only && !candidates.is_empty() {
-        return if advertised.is_empty() {
-            Err(StartError::Ipv6Only { address })
-        } else {
-            Ok(advertised)
-        };
+        // The node can still dial its peers.
+        tracing::error!(
+            "{address} accepts only IPv6 on this system, and the node found no IPv6 address to \
+             advertise, so no peer can dial it there; also listen on 0.0.0.0, or set `advertise`"
+        );
+        return Ok(advertised);
     }
     check_descriptors(&address)?;
     Err(StartError::NothingToAdvertise { address })
@@ -165,10 +166,8 @@ mod tests {
         assert_eq!(texts(both.unwrap()), ["192.0.2.1:4"]);
 
         // The result depends on whether this machine has an IPv6 address.
-        match advertised(&name, &[socket("[::]:6", true)]).await {
-            Ok(all) => assert!(matches!(all[..], [Address { host: Host::Ip(IpAddr::V6(_)), .. }])),
-            Err(error) => assert!(matches!(error, StartError::Ipv6Only { .. }), "{error}"),
-        }
+        let alone = advertised(&name, &[socket("[::]:6", true)]).await.unwrap();
+        assert!(alone.iter().all(|it| matches!(it.host, Host::Ip(IpAddr::V6(_)))), "{alone:?}");
     }
 
     #[test]
