@@ -43,3 +43,8 @@ pub struct Seventh;
 #[cfg(feature = "released-programs")]
 #[doc = include_str!("../released/programs/0.1.7/snippets.md")]
 pub struct Eighth;
+
+/// The examples in all documentation of 0.1.8, if they differ from those above.
+#[cfg(feature = "released-programs")]
+#[doc = include_str!("../released/programs/0.1.8/snippets.md")]
+pub struct Ninth;

@@ -213,6 +213,18 @@ mod eighth {
     mod turnstile;
 }
 
+/// The examples of 0.1.8 whose code no earlier release has.
+#[rustfmt::skip]
+#[path = "../../../released/programs/0.1.8"]
+mod ninth {
+    #[path = "partisan-tokio/examples/calls.rs"]
+    mod calls;
+    #[path = "partisan-tokio/examples/monitors.rs"]
+    mod monitors;
+    #[path = "partisan-sim/examples/ring/main.rs"]
+    mod ring;
+}
+
 use std::path::Path;
 
 use partisan_sim::services::Sweep;
