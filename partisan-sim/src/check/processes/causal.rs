@@ -210,3 +210,45 @@ impl Checker for Causality {
         self.tickets.retain(|(of, _), _| *of != node);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use partisan_proto::Duration;
+
+    use super::*;
+    use crate::WorldOptions;
+
+    /// Node 0 sends two messages before it has a session, and node 1 gets only the second. Returns
+    /// the predecessors that are a violation, and how many would justify a timeout.
+    fn skip_first(first_to: usize, fails_before: bool, fails_after: bool) -> (Vec<u64>, usize) {
+        let mut world = World::new(WorldOptions::default());
+        world.add_nodes(3);
+        let mut checker = Causality::default();
+        for (number, to) in [(1, first_to), (2, 1)] {
+            let parcel =
+                Parcel { from: 0, life: 1, to: to as u32, label: Some(0), order: None, number };
+            checker.on_send(&world, 0, (Ticket(number), &parcel), id(&world, to));
+        }
+
+        let acknowledged = false;
+        if fails_before {
+            checker.on_reply(0, Ticket(1), acknowledged);
+        }
+        (1..3).for_each(|node| _ = world.join(node, 0));
+        world.run_for(Duration::from_secs(5));
+        let [sender, receiver] = [0, 1].map(|node| world.hosts()[node].node().unwrap());
+        checker.resolve_receivers(sender);
+        if fails_after {
+            checker.on_reply(0, Ticket(1), acknowledged);
+        }
+        checker.on_delivery(&world, receiver.instance(), 2).unwrap()
+    }
+
+    #[test]
+    fn a_message_that_waited_for_its_session_justifies_a_timeout_only_if_it_left_and_failed() {
+        assert_eq!(skip_first(1, false, true), (vec![], 1));
+        assert_eq!(skip_first(1, false, false), (vec![1], 0), "it is still retransmitted");
+        assert_eq!(skip_first(1, true, false), (vec![], 0), "it never left");
+        assert_eq!(skip_first(2, false, true), (vec![], 0), "it was for another node");
+    }
+}

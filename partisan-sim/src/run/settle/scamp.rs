@@ -35,9 +35,7 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
     let before = world.frames();
     world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    if outdated.iter().any(|node| has_obeyed_old_removal(world, *node)) {
-        rejoin(world, &departed);
-    }
+    rejoin_outdated(world, &outdated, &departed);
     report_violations(world, &departed);
 
     let heartbeats = scamp::mean_view(world) * world.live().count() as f64;
@@ -64,6 +62,14 @@ fn outdated_nodes(world: &World) -> Vec<usize> {
         host.env.has_stored_birth && host.node().is_some_and(is_behind)
     };
     world.live().filter(is_outdated).collect()
+}
+
+/// Rejoins the nodes that have obeyed an old removal. Such a node may have been the only link
+/// between others, so this repairs the whole overlay.
+fn rejoin_outdated(world: &mut World, outdated: &[usize], departed: &[usize]) {
+    if outdated.iter().any(|node| has_obeyed_old_removal(world, *node)) {
+        rejoin(world, departed);
+    }
 }
 
 /// Whether a node that was outdated has learned of its earlier run, and has left the overlay.
@@ -133,4 +139,54 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<usize> {
         }
     }
     departed
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use partisan_proto::Config;
+
+    use super::*;
+    use crate::{Restart, WorldOptions};
+
+    /// Nodes 0 and 1 form a cluster, and node 2 is alone. One node has started from stored state that
+    /// is older than an earlier run. Returns whether the split is reported.
+    fn is_split_reported(restarted: usize, has_caught_up: bool) -> bool {
+        let manager = r#"{"pluggable": {"strategy": {"scamp-v2": {}}}}"#;
+        let config =
+            Config { manager: serde_json::from_str(manager).unwrap(), ..Config::default() };
+        let mut world = World::new(WorldOptions { config: Arc::new(config), ..Default::default() });
+        world.add_nodes(3);
+        let restart = |world: &mut World, keep_state| {
+            world.run_for(JOIN_TIMEOUT);
+            world.crash(restarted);
+            world.restart(restarted, Restart { keep_state, new_address: false });
+        };
+
+        let ahead = true;
+        world.turn_clock(restarted, !ahead, 60 * JOIN_TIMEOUT);
+        restart(&mut world, false);
+        assert!(outdated_nodes(&world).is_empty(), "a start without state is not excused");
+        restart(&mut world, true);
+        let outdated = outdated_nodes(&world);
+        assert_eq!(outdated, [restarted]);
+        if has_caught_up {
+            world.turn_clock(restarted, ahead, 60 * JOIN_TIMEOUT);
+            restart(&mut world, false);
+        }
+
+        world.join(1, 0);
+        world.run_for(JOIN_TIMEOUT);
+        rejoin_outdated(&mut world, &outdated, &[]);
+        report_violations(&mut world, &[]);
+        !world.violations().is_empty()
+    }
+
+    #[test]
+    fn only_an_outdated_node_that_has_caught_up_and_is_alone_excuses_a_split() {
+        assert!(!is_split_reported(2, true));
+        assert!(is_split_reported(2, false), "it has not learned of its earlier run");
+        assert!(is_split_reported(1, true), "another node is alone");
+    }
 }
