@@ -81,7 +81,7 @@ fn run(options: &Options) -> Outcome {
     }
 
     for scene in &scenes {
-        let runs = measure(scene, first_seed..first_seed + SEEDS)?;
+        let runs = measure(scene, first_seed..first_seed + SEEDS, None)?;
         recorded.insert(scene.name(), Row::of(&runs));
         println!("recorded {}", scene.name());
     }
@@ -104,9 +104,9 @@ fn compare(scenes: &[Scene], first_seed: u64, table: &Table, release: Option<&st
             None => recorded.changes_to(&Row::of(runs)),
         };
 
-        let mut runs = measure(scene, first_seed..first_seed + FIRST_SEEDS)?;
+        let mut runs = measure(scene, first_seed..first_seed + FIRST_SEEDS, release)?;
         if compare_runs(&runs).is_worse() {
-            runs.extend(measure(scene, first_seed + FIRST_SEEDS..first_seed + SEEDS)?);
+            runs.extend(measure(scene, first_seed + FIRST_SEEDS..first_seed + SEEDS, release)?);
         }
 
         let changes = compare_runs(&runs);
@@ -121,11 +121,11 @@ fn compare(scenes: &[Scene], first_seed: u64, table: &Table, release: Option<&st
     Ok(())
 }
 
-fn measure(scene: &Scene, seeds: Range<u64>) -> Outcome<Vec<Figures>> {
+fn measure(scene: &Scene, seeds: Range<u64>, release: Option<&str>) -> Outcome<Vec<Figures>> {
     let runs = Mutex::new(Vec::new());
     let sweep = Sweep::new(seeds).once().deadline(3600 * SECOND);
     let failure = sweep.first_failure(async |simulation| -> Outcome {
-        let figures = scene.play(simulation).await?;
+        let figures = scene.play(simulation, release.is_none()).await?;
         runs.lock().unwrap().push(figures);
         Ok(())
     });

@@ -11,7 +11,7 @@ use partisan_tokio::{
 };
 use tokio::io::AsyncWriteExt;
 
-use crate::tally::{Tally, Ticket};
+use crate::tally::{Kind, Tally, Ticket};
 use crate::{Outcome, SECOND, pass};
 
 const SERVER: &str = "probe";
@@ -20,7 +20,7 @@ const RECORD: &[u8] = b"a record";
 /// More than the default window holds.
 const RECORDS: usize = 20;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Direct {
     Message,
     Cast,
@@ -73,7 +73,7 @@ impl Probe {
             Direct::Message | Direct::Cast | Direct::Stream => to,
             Direct::Call | Direct::Monitor => self.machine,
         };
-        let ticket = self.tally().on_send(&[receiver]);
+        let ticket = self.tally().on_send(Kind::Direct(traffic), self.machine, &[receiver]);
         let on_reply = |()| self.on_arrival(ticket);
 
         let server = node.server(ServerRef::<Self>::named(peer.id(), name(SERVER)));

@@ -10,6 +10,7 @@ use crate::cluster::{Cluster, id};
 use crate::probe::Direct;
 use crate::service::{HOSTS, Traffic, room_options};
 use crate::table::Figures;
+use crate::tally::{Kind, Sent};
 use crate::{Outcome, SECOND, pass};
 
 /// The machines that send the steady mix: a host, and a client of the keyed servers.
@@ -127,7 +128,12 @@ impl Scene {
         name.to_lowercase().replace('_', "-")
     }
 
-    pub(crate) async fn play(self, simulation: Simulation) -> Outcome<Figures> {
+    /// With `checks_losses`, fails on a loss that has no [reason](Self::reason_for).
+    pub(crate) async fn play(
+        self,
+        simulation: Simulation,
+        checks_losses: bool,
+    ) -> Outcome<Figures> {
         // The seed also decides where in the protocols' periods the operation begins.
         let phase = SECOND * (simulation.seed() * 37 % 100) as u32 / 10;
         let cluster = Cluster::new(self, simulation);
@@ -144,7 +150,36 @@ impl Scene {
 
         // What takes longer than this to arrive counts as lost.
         pass(10 * SECOND).await;
+        let lost = cluster.tally().lost_messages();
+        let unexplained = lost.iter().find(|it| checks_losses && self.reason_for(it).is_none());
+        if let Some(Sent { kind, from, to, at, .. }) = unexplained {
+            let loss = format!("{kind:?} from n{from} to n{to}, {:?} before the end", at.elapsed());
+            return Err(format!(
+                "lost {loss}; mend that, or add its reason to `Scene::reason_for`"
+            )
+            .into());
+        }
         Ok(cluster.finish().await)
+    }
+
+    /// Why this scene may lose a message.
+    fn reason_for(&self, lost: &Sent) -> Option<&'static str> {
+        let has_refusals = matches!(self.overlay, Overlay::HyParView | Overlay::Star);
+        match self.operation.name {
+            "crash" | "hang" | "dead_link" | "drain_across_dead_link" | "failover_after_join" => {
+                Some("the scene injects a fault")
+            }
+            "start" if self.source == Source::Coordinator && lost.is_reported => {
+                Some("a node that joins nobody is ready while alone, and gets a `Gap` once joined")
+            }
+            "join" | "rolling_restart" | "churn" if lost.is_reported => {
+                Some("a subscription from before the join takes effect late, and gets a `Gap`")
+            }
+            "jobs" if has_refusals && lost.kind == Kind::Direct(Direct::Cast) => {
+                Some("the overlay refuses a peer after its up event, and a cast returns no error")
+            }
+            _ => None,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use partisan_tokio::{Broadcast, Overflow};
 use tokio::time::Instant;
 
 use crate::probe::Probe;
-use crate::tally::Ticket;
+use crate::tally::{Kind, Ticket};
 use crate::{Outcome, SECOND, pass};
 
 /// The first machines host the keyed servers, and are the servers of a star.
@@ -13,7 +13,7 @@ pub(crate) const HOSTS: usize = 5;
 const KEYS: u64 = 31;
 
 /// Traffic whose receivers the cluster chooses. See also [`Direct`](crate::probe::Direct).
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Traffic {
     KeyedCall,
     Publication,
@@ -77,8 +77,10 @@ impl Application {
                     let (ticket, _): (Ticket, String) = message.decode()?;
                     probe.on_arrival(ticket);
                 },
-                Some(event) = news.recv() => if let TopicEvent::Message(ticket) = event {
-                    probe.on_arrival(ticket);
+                Some(event) = news.recv() => match event {
+                    TopicEvent::Message(ticket) => probe.on_arrival(ticket),
+                    TopicEvent::Gap | TopicEvent::Missed(_) => probe.tally().on_gap(probe.machine),
+                    _ => {}
                 },
                 else => return Ok(()),
             }
@@ -93,7 +95,7 @@ impl Application {
             Traffic::KeyedCall => vec![probe.machine],
             Traffic::Publication | Traffic::Broadcast(_) => probe.others(),
         };
-        let ticket = probe.tally().on_send(&receivers);
+        let ticket = probe.tally().on_send(Kind::Routed(traffic), probe.machine, &receivers);
 
         let is_ok = match traffic {
             Traffic::KeyedCall => {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::SECOND;
+use crate::probe::Direct;
+use crate::service::Traffic;
 
 /// The number of a message.
 pub(crate) type Ticket = u64;
@@ -14,12 +16,28 @@ pub(crate) type Ticket = u64;
 pub(crate) struct Tally {
     /// The machines whose service is ready, and is expected to receive.
     serving: BTreeSet<usize>,
-    /// When each message was sent that a machine has not received yet.
-    in_flight: BTreeMap<(Ticket, usize), Instant>,
+    /// The messages that a machine has not received yet.
+    in_flight: BTreeMap<(Ticket, usize), Sent>,
     last_ticket: Ticket,
     /// The timers that have not fired yet, by server key.
     pub(crate) timers: BTreeMap<String, Instant>,
     pub(crate) counts: Counts,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Sent {
+    pub(crate) kind: Kind,
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+    pub(crate) at: Instant,
+    /// Whether the receiver's subscription has reported a loss since.
+    pub(crate) is_reported: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Kind {
+    Direct(Direct),
+    Routed(Traffic),
 }
 
 #[derive(Clone, Copy, Default)]
@@ -42,6 +60,10 @@ impl Tally {
         (self.in_flight.len() + self.timers.len()) as u64
     }
 
+    pub(crate) fn lost_messages(&self) -> Vec<Sent> {
+        self.in_flight.values().copied().collect()
+    }
+
     /// Forgets what has happened so far.
     pub(crate) fn reset(&mut self) {
         self.in_flight.clear();
@@ -55,18 +77,22 @@ impl Tally {
     /// A machine that goes down is not expected to receive the messages of its last second.
     pub(crate) fn on_down(&mut self, machine: usize) {
         self.serving.remove(&machine);
-        self.in_flight.retain(|(_, to), sent| *to != machine || sent.elapsed() > SECOND);
+        self.in_flight.retain(|(_, to), sent| *to != machine || sent.at.elapsed() > SECOND);
     }
 
     pub(crate) fn on_stopped(&mut self, began: Instant) {
         self.counts.longest_stop = self.counts.longest_stop.max(began.elapsed());
     }
 
-    pub(crate) fn on_send(&mut self, receivers: &[usize]) -> Ticket {
+    pub(crate) fn on_send(&mut self, kind: Kind, from: usize, receivers: &[usize]) -> Ticket {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
-        let now = Instant::now();
-        self.in_flight.extend(receivers.iter().map(|to| ((ticket, *to), now)));
+        let at = Instant::now();
+        self.in_flight.extend(
+            receivers
+                .iter()
+                .map(|&to| ((ticket, to), Sent { kind, from, to, at, is_reported: false })),
+        );
         ticket
     }
 
@@ -76,9 +102,16 @@ impl Tally {
         self.in_flight.retain(|(other, _), _| *other != ticket);
     }
 
+    /// A machine's subscriber has received `Gap` or `Missed`.
+    pub(crate) fn on_gap(&mut self, machine: usize) {
+        for sent in self.in_flight.values_mut().filter(|sent| sent.to == machine) {
+            sent.is_reported = sent.kind == Kind::Routed(Traffic::Publication);
+        }
+    }
+
     pub(crate) fn on_arrival(&mut self, ticket: Ticket, machine: usize) {
         if let Some(sent) = self.in_flight.remove(&(ticket, machine)) {
-            self.counts.longest_delay = self.counts.longest_delay.max(sent.elapsed());
+            self.counts.longest_delay = self.counts.longest_delay.max(sent.at.elapsed());
         }
     }
 }
