@@ -10,8 +10,10 @@
 
 mod awaited;
 mod gates;
+mod losses;
 
 pub(crate) use self::gates::Gate;
+pub(crate) use self::losses::Quota;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -44,6 +46,8 @@ pub struct Routes {
     gates: Option<Box<Gates>>,
     /// The lanes that are about to open, each with the time until which senders wait for it.
     awaited: SharedMap<LaneId, Instant>,
+    /// The destinations that have lost a message during these waits.
+    losses: SharedMap<NodeId, Arc<[(ReceiverId, Quota)]>>,
     /// Whether this node's driver handles batches of broadcasts.
     pub(crate) has_broadcast_batches: bool,
 }
@@ -219,6 +223,7 @@ impl Routes {
             held: HeldReceivers::new(),
             gates: None,
             awaited: SharedMap::new(),
+            losses: SharedMap::new(),
         }
     }
 

@@ -17,7 +17,7 @@ use crate::types::{
     CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant, NodeId,
     ReplyTo, RequestId, Serial, TraceParent,
 };
-use crate::wire::{Frame, ServerAt};
+use crate::wire::{Destination, Frame, ServerAt};
 
 /// A node's call state. The table stores `()` for each caller, because a call's reply address
 /// already identifies the process.
@@ -220,6 +220,10 @@ impl CallDriver for Step<'_, '_> {
 
     fn awaits_lane(&self, peer: NodeId, lane: Lane) -> bool {
         self.cx.routes.awaits_lane(peer, lane)
+    }
+
+    fn has_loss(&self, peer: NodeId, destination: &Destination) -> bool {
+        self.cx.routes.has_loss(peer, destination)
     }
 
     fn on_parked(&mut self, peer: NodeId) {

@@ -20,14 +20,16 @@ use super::parts::Parts;
 use crate::connections::{Need, Users};
 use crate::interface::declaration::{is_between_servers, is_publication};
 use crate::interface::{
-    Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Routes, Send,
+    Action, Answer, Broadcast, Change, Context, Lane, Notification, Quota, ReachNews, Routes, Send,
     SendReliable, Signal, Step, Timer,
 };
+use crate::processes::Losses;
 use crate::processes::envelope::as_cast;
+use crate::processes::host::Sender;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ReachError, Serial,
-    Ticket, TimerId, read_whole, write_whole,
+    ChannelId, CloseReason, CommandError, Duration, Instance, Instant, NodeId, ProcessId,
+    ReachError, Serial, Ticket, TimerId, read_whole, write_whole,
 };
 use crate::wire::{ADDRESS_HANDLER_ID, AddressAnnouncement, Frame, ProcessMessage};
 
@@ -47,7 +49,7 @@ pub(super) struct Waiting {
     queues: OrderedMap<NodeId, (VecDeque<Entry>, usize)>,
     bytes: usize,
     /// The bytes of [`Entry::Cast`] in each queue.
-    cast_bytes: OrderedMap<NodeId, usize>,
+    cast_bytes: OrderedMap<(Quota, NodeId), usize>,
     /// Causal messages, each with the time of its command. They share one queue, because each
     /// depends on the earlier ones and cannot be stamped until its receiver's incarnation is known.
     /// So one receiver without a session blocks all later messages.
@@ -55,15 +57,13 @@ pub(super) struct Waiting {
     causal_bytes: usize,
     /// See [`Node::take_lost_casts`].
     lost_casts: u64,
-    /// See [`Node::set_sender`].
-    sender: Option<Serial>,
 }
 
 #[derive(Debug)]
 enum Entry {
     Message(Send),
-    /// A cast or an actor's plain message to a member that is about to connect.
-    Cast(Send),
+    /// A message to a member that is about to connect.
+    Cast(Send, Sender),
     Signal(Lane, ProcessMessage),
     /// A placeholder for the request or reply that the call table has parked under this number.
     Call(u64, Option<Lane>),
@@ -106,28 +106,38 @@ impl Waiting {
     }
 
     /// Signals and calls have bounds of their own, so they do not count toward a member's casts.
-    fn has_room_for_cast(&self, node: NodeId) -> bool {
-        self.cast_bytes.get(&node).is_none_or(|bytes| *bytes < MAX_BYTES_PER_NODE)
-            && self.bytes < MAX_TOTAL_BYTES
+    fn has_room_for_cast(&self, node: NodeId, quota: Quota) -> bool {
+        let of_quota = self.cast_bytes.iter().filter(|((other, _), _)| *other == quota);
+        let total = match quota {
+            Quota::Casts => self.bytes,
+            _ => of_quota.map(|(_, bytes)| bytes).sum(),
+        };
+        self.cast_bytes.get(&(quota, node)).is_none_or(|bytes| *bytes < MAX_BYTES_PER_NODE)
+            && total < MAX_TOTAL_BYTES
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
         self.queues.iter().for_each(|(node, (_, bytes))| (node, bytes).hash(hasher));
+        self.cast_bytes.iter().for_each(|load| load.hash(hasher));
         self.causal.iter().for_each(|(_, ticket, _)| ticket.hash(hasher));
     }
 
     fn push(&mut self, node: NodeId, entry: Entry) {
         let size = match &entry {
-            Entry::Message(send) | Entry::Cast(send) => ENTRY_BYTES + send.payload.len(),
+            Entry::Message(send) => ENTRY_BYTES + send.payload.len(),
+            Entry::Cast(send, sender) => {
+                let size = ENTRY_BYTES + send.payload.len();
+                let quota = sender.quota(send);
+                *self.cast_bytes.entry((quota, node)).or_default() += size;
+                // The other quotas take no capacity from sessions on demand either.
+                if quota == Quota::Casts { size } else { 0 }
+            }
             Entry::Signal(..) | Entry::Call(..) => ENTRY_BYTES,
             // The driver's call table bounds these.
             Entry::Place(..) => 0,
             // There is at most one for each channel.
             Entry::Superseded(..) => 0,
         };
-        if let Entry::Cast(_) = entry {
-            *self.cast_bytes.entry(node).or_default() += size;
-        }
         let (queue, bytes) = self.queues.entry(node).or_default();
         queue.push_back(entry);
         *bytes += size;
@@ -137,8 +147,20 @@ impl Waiting {
     fn take(&mut self, node: NodeId) -> VecDeque<Entry> {
         let (queue, bytes) = self.queues.remove(&node).unwrap_or_default();
         self.bytes -= bytes;
-        self.cast_bytes.remove(&node);
+        Quota::ALL.into_iter().for_each(|quota| _ = self.cast_bytes.remove(&(quota, node)));
         queue
+    }
+
+    /// The links whose signals are queued for a node.
+    fn links(&self, node: NodeId) -> Vec<(Serial, ProcessId)> {
+        let entries = self.queues.get(&node).into_iter().flat_map(|(queue, _)| queue);
+        let links = entries.filter_map(|entry| match entry {
+            Entry::Signal(_, ProcessMessage::Link { from, to }) => {
+                Some((from.serial, ProcessId { node, birth: to.birth, serial: to.serial }))
+            }
+            _ => None,
+        });
+        links.collect()
     }
 
     /// Drops the signals of the monitors and links that have ended with a session.
@@ -158,7 +180,7 @@ impl Optional {
     pub(super) fn has_waiting_casts(&self, routes: &Routes) -> bool {
         let is_cast = |entry: &Entry| match entry {
             Entry::Message(Send { destination, payload, .. })
-            | Entry::Cast(Send { destination, payload, .. }) => {
+            | Entry::Cast(Send { destination, payload, .. }, _) => {
                 as_cast(payload).is_some() && !is_between_servers(destination, payload)
             }
             _ => false,
@@ -437,13 +459,22 @@ impl Parts<'_> {
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
         let mut lost_casts = 0;
+        let mut losses = Losses::default();
+        let links = self.optional.get_or_create(cx).waiting.links(node);
         for entry in self.optional.get_or_create(cx).waiting.take(node) {
             match entry {
                 entry if entry.awaits_lane(cx.routes, node) => {
                     self.optional.get_or_create(cx).waiting.push(node, entry)
                 }
-                Entry::Message(send) => dropped += u64::from(!send_accepted(cx, send)),
-                Entry::Cast(send) => lost_casts += u64::from(!send_accepted(cx, send)),
+                Entry::Message(send) | Entry::Cast(send, _) if send_accepted(cx, &send) => {}
+                Entry::Message(send) => {
+                    dropped += 1;
+                    losses.add(&send.destination, None);
+                }
+                Entry::Cast(send, sender) => {
+                    lost_casts += 1;
+                    losses.add(&send.destination, sender.watcher(&send));
+                }
                 Entry::Signal(lane, signal) => {
                     _ = self.optional.processes(cx).signal(cx, node, lane, signal)
                 }
@@ -455,6 +486,11 @@ impl Parts<'_> {
 
         let parts = self.optional.get_or_create(cx);
         parts.processes.set_has_queue(node, parts.waiting.queues.contains_key(&node));
+        // The session may have opened without a lane, so that the signals have taken a detour.
+        if lost_casts + dropped > 0 {
+            parts.processes.fail_monitors(cx, node, &losses);
+            parts.processes.fail_links(cx, &mut self.transport, links, &losses);
+        }
         if lost_casts > 0 {
             self.on_casts_lost(cx, node, lost_casts);
         }
@@ -566,8 +602,8 @@ impl OptionalComponents {
 
 /// Sends a message that the node has already accepted, so it bypasses backpressure from the lane
 /// and the receiver. Returns `false` if there is no lane for it.
-fn send_accepted(cx: &mut Context<'_>, send: Send) -> bool {
-    let Send { to, channel, key, destination, payload, .. } = send;
+fn send_accepted(cx: &mut Context<'_>, send: &Send) -> bool {
+    let Send { to, channel, key, destination, payload, .. } = send.clone();
     let frame = Frame::App { destination, payload };
     let lane = cx.routes.lane(to, channel, key, frame.payload_frame_len(), |_| 0);
     lane.map(|lane| cx.send_on(lane, frame)).is_ok()

@@ -3,7 +3,6 @@
 use alloc::format;
 
 use super::optional::Optional;
-use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
 use crate::connections::DiscoveryFlag;
 use crate::connections::{Need, Source};
@@ -15,7 +14,7 @@ use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
 use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
-use crate::processes::host::{Notice, is_death_report};
+use crate::processes::host::{Notice, Sender, is_death_report};
 use crate::types::log;
 use crate::types::{
     ChannelId, CommandError, ConnectionId, ExitReason, Instance, Misbehaviour, NodeId, RequestId,
@@ -284,10 +283,7 @@ impl Parts<'_> {
 
         match command {
             Command::Send(send) => {
-                let result = match ticket {
-                    HOST_TICKET => self.send_for_process(cx, self.sender(), send),
-                    _ => self.send(cx, send),
-                };
+                let result = self.send(cx, send);
                 cx.reply(ticket, result);
             }
             Command::SendReliable(send) => self.send_reliable(cx, ticket, *send),
@@ -584,6 +580,6 @@ impl Parts<'_> {
         let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
         // Best effort, as for every plain message.
-        _ = self.send_for_process(cx, Some(owner), send);
+        _ = self.send_from(cx, Sender::Actor(owner), send);
     }
 }

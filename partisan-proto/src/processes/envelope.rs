@@ -16,8 +16,6 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::interface::Send;
-use crate::interface::declaration::{is_between_servers, is_publication};
 use crate::types::{write_behind, write_stored};
 
 /// The first bytes of a cast. No UTF-8 text begins with them.
@@ -41,15 +39,6 @@ pub(super) enum RequestKind<'a> {
     System(&'a [u8]),
     /// A request that no function of this module wrote.
     Unknown,
-}
-
-impl Send {
-    /// Whether the node may queue this message of a process for a member that is about to connect.
-    /// It also considers the sender.
-    pub(crate) fn may_be_queued(&self) -> bool {
-        let Self { relay, destination, payload, .. } = self;
-        !relay && !is_between_servers(destination, payload) && !is_publication(payload)
-    }
 }
 
 pub(super) fn cast(

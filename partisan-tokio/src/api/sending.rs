@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::driver::fast_path::Fence;
+use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::queues::{RecordFrame, Share};
 use partisan_proto::interface::Lane;
-use partisan_proto::types::{Target, append};
+use partisan_proto::types::{Target, append, write_whole};
 use partisan_proto::wire::{AppHeader, Destination};
 use partisan_proto::{ChannelId, Command, CommandError, NodeId, NodeName};
 use serde::Serialize;
@@ -277,10 +278,8 @@ impl Node {
         self.before_sending(options).await;
         match self.driver.try_send(to, &options.envelope, Payload::Shared(&payload)) {
             Ok(()) => return Ok(()),
-            Err(SendBlocked::NotConnected(_)) if self.driver.may_accept_cast(to) => {
-                if Box::pin(self.queue_cast(None, options.to_send(to, payload.clone()))).await {
-                    return Ok(());
-                }
+            Err(SendBlocked::NotConnected(_)) => {
+                return Box::pin(self.queue_or_send(Sender::Task, to, payload, options)).await;
             }
             Err(blocked) if blocked.is_final(options) => return Err(to_send_error(to, blocked)),
             Err(SendBlocked::NoSession) => {
@@ -290,6 +289,42 @@ impl Node {
                 }
             }
             Err(_) => {}
+        }
+        self.send_when_possible(to, payload, options).await
+    }
+
+    /// Like [`Node::send_to`], but the core may queue the message for a member that is about to
+    /// connect.
+    pub(crate) async fn send_from<T: Serialize + ?Sized + Sync>(
+        &self,
+        sender: Sender,
+        target: Target,
+        message: &T,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let options = options.clone().with_destination(Destination::of(&target));
+        match self.send(target.node(), message, &options).await {
+            Err(SendError::Command(error)) if error.lacks_session() && !options.relay => {
+                let payload = write_whole(message).map_err(SendError::Encode)?;
+                Box::pin(self.queue_or_send(sender, target.node(), payload, &options)).await
+            }
+            result => result,
+        }
+    }
+
+    /// Handles a message that has just found no session. Unless the core queues it, this tries once
+    /// more, because the session may have opened since.
+    async fn queue_or_send(
+        &self,
+        sender: Sender,
+        to: NodeId,
+        payload: Bytes,
+        options: &SendOptions,
+    ) -> Result<(), SendError> {
+        let send = options.to_send(to, payload.clone());
+        let can_queue = sender.may_queue(&self.driver.published.load().routes, &send);
+        if can_queue && self.queue_cast(sender, send).await {
+            return Ok(());
         }
         self.send_when_possible(to, payload, options).await
     }
@@ -304,19 +339,15 @@ impl Node {
         } else if self.driver.must_delay_cast(send.to) {
             return false;
         }
-        self.queue_cast(None, send).await
+        self.queue_cast(Sender::Task, send).await
     }
 
-    /// Returns whether the core has accepted a cast, or an actor's message. Waiting for its reply
+    /// Returns whether the core has accepted a message. Waiting for its reply
     /// keeps that ahead of what this task sends next, with any handle.
-    pub(crate) async fn queue_cast(
-        &self,
-        actor: Option<partisan_proto::types::Serial>,
-        send: partisan_proto::Send,
-    ) -> bool {
+    pub(crate) async fn queue_cast(&self, sender: Sender, send: partisan_proto::Send) -> bool {
         let permit = self.driver.operations.room(send.payload.len()).await;
         let (reply, result) = oneshot::channel();
-        let operation = Operation::Cast(Box::new((actor, send)), reply);
+        let operation = Operation::Cast(Box::new((sender, send)), reply);
         permit.in_order(self.order.sender(), operation).is_ok() && result.await == Ok(true)
     }
 

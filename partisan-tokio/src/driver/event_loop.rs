@@ -502,18 +502,19 @@ impl EventLoop {
     /// Runs a command that the core replies to immediately. Its other actions stay in the outbox.
     pub(crate) fn execute(&mut self, command: Command) -> Result<(), CommandError> {
         let ticket = self.ticket();
-        self.execute_as(ticket, command)
+        let first_action = self.out.actions.len();
+        self.feed(Event::Command { ticket, command });
+        self.take_reply(ticket, first_action)
     }
 
-    pub(super) fn execute_as(
+    /// Removes the core's reply from the outbox, where it is at `first_action` or later.
+    pub(super) fn take_reply(
         &mut self,
         ticket: Ticket,
-        command: Command,
+        first_action: usize,
     ) -> Result<(), CommandError> {
-        let before = self.out.actions.len();
-        self.feed(Event::Command { ticket, command });
         let is_reply = |it: &mut _| matches!(it, Action::Reply { ticket: of, .. } if *of == ticket);
-        match self.out.actions.extract_if(before.., is_reply).next() {
+        match self.out.actions.extract_if(first_action.., is_reply).next() {
             Some(Action::Reply { result, .. }) => result.map(drop),
             _ => Ok(()),
         }

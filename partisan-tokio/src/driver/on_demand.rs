@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use partisan_proto::driver::process_host::HOST_TICKET;
+use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::queues::Receivers;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
-use partisan_proto::types::{ConnectionId, Serial, Ticket};
+use partisan_proto::types::{ConnectionId, Ticket};
 use partisan_proto::wire::{Destination, Frame};
-use partisan_proto::{Command, CommandError, Event, NodeId, Send};
+use partisan_proto::{CommandError, Event, NodeId, Send};
 use tokio::sync::OwnedMutexGuard;
 
 use super::Driver;
@@ -110,13 +110,6 @@ impl Driver {
             || self.published.load().routes.awaits_session(node) && self.calls.parked_len(node) > 0;
         while must_wait() && version.changed().await.is_ok() {}
     }
-
-    /// Whether the core may accept a cast that has just found no session with this node: that
-    /// session is about to open, or has opened since.
-    pub(crate) fn may_accept_cast(&self, node: NodeId) -> bool {
-        let routes = &self.published.load().routes;
-        routes.is_connecting(node) || routes.session(node).is_some()
-    }
 }
 
 impl EventLoop {
@@ -150,11 +143,16 @@ impl EventLoop {
         }
     }
 
-    /// Passes a cast or an actor's message to the core, which may queue it for its session.
-    pub(crate) fn cast(&mut self, actor: Option<Serial>, cast: Send) -> Result<(), CommandError> {
-        self.core.set_sender(actor);
-        // This ticket marks the commands of processes. A plain `Command::Send` is not queued.
-        let result = self.execute_as(HOST_TICKET, Command::Send(cast));
+    /// Passes a message to the core, which may queue it for its session.
+    pub(crate) fn send_from(&mut self, sender: Sender, send: Send) -> Result<(), CommandError> {
+        // Calls that were parked before this message must get their places first.
+        self.want_sessions();
+        let ticket = self.ticket();
+        let first_action = self.out.actions.len();
+        let receivers = DriverView { driver: &self.driver, connections: &self.connections };
+        self.core.send_from(self.now, ticket, sender, send, &receivers, &mut self.out);
+
+        let result = self.take_reply(ticket, first_action);
         self.perform_all();
         result
     }

@@ -5,19 +5,22 @@
 //!
 //! - An entry waits only for its own lane, and nothing waits for a lane that is open.
 //! - An entry that cannot be sent fails as it would have failed at once.
-//! - An actor's plain message is queued like a cast, because its sender gets no result. Other plain
-//!   messages, and the traffic of the library's own processes, are not queued.
-//! - A full queue applies no backpressure, because the member may be dead. A further cast is
-//!   dropped. A further signal or plain message ends the wait, so that monitors report the loss.
+//! - [`Sender`] decides which messages are queued.
+//! - A full queue applies no backpressure, because the member may be dead. A further message is
+//!   dropped, which fails the monitors, links and later calls of its destination. A further signal,
+//!   or plain message of an actor, ends the whole wait.
 //! - A signal does not need its lane, because it can take a detour. So during a session it waits
 //!   only if it could overtake something in the queue.
 
 use super::{Entry, Node, Parts};
 use crate::connections::Need;
-use crate::interface::{Answer, Context, Lane, Notification, Routes, Send};
+use crate::interface::{
+    Answer, Command, Context, Event, Lane, Notification, Outbox, Receivers, Routes, Send,
+};
 use crate::messaging::fast_path::SendPath;
-use crate::processes::envelope::as_cast;
-use crate::types::{ChannelId, CommandError, NodeId, Serial};
+use crate::processes::Losses;
+use crate::processes::host::Sender;
+use crate::types::{ChannelId, CommandError, Instant, NodeId, Ticket, log};
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
@@ -30,21 +33,40 @@ impl Node {
         self.optional.get_mut().map_or(0, |parts| core::mem::take(&mut parts.waiting.lost_casts))
     }
 
-    /// Names the actor that sends the next `Command::Send` with the host's ticket, or `None` for a
-    /// task's cast. For drivers.
-    #[doc(hidden)]
-    #[inline]
-    pub fn set_sender(&mut self, actor: Option<Serial>) {
-        if let Some(parts) = self.optional.get_mut() {
-            parts.waiting.sender = actor;
-        }
+    /// Like [`Node::handle_with`] for a [`Command::Send`], but queues the message for a member that
+    /// is about to connect, if its [`Sender`] allows that.
+    ///
+    /// If such a message is dropped, the monitors and waiting links of its destination fire, and
+    /// calls to that destination fail for the rest of the wait.
+    pub fn send_from(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        sender: Sender,
+        send: Send,
+        receivers: &dyn Receivers,
+        out: &mut Outbox,
+    ) {
+        self.now = self.now.max(now);
+        self.run(out, Some(receivers), |parts, cx| {
+            if log::is_enabled() {
+                let command = Command::Send(send.clone());
+                parts.log_event(cx, &Event::Command { ticket, command });
+            }
+            let result = match cx.me.stopping {
+                true => Err(CommandError::Stopping),
+                false => parts.send_from(cx, sender, send),
+            };
+            cx.reply(ticket, result);
+        });
+        out.wake_at = self.timers.next();
     }
 }
 
 impl Entry {
     pub(super) fn awaits_lane(&self, routes: &Routes, node: NodeId) -> bool {
         let lane = match self {
-            Self::Message(send) | Self::Cast(send) => {
+            Self::Message(send) | Self::Cast(send, _) => {
                 Some(Lane { channel: send.channel, key: send.key })
             }
             Self::Signal(lane, _) => Some(lane.of_signals()),
@@ -56,45 +78,57 @@ impl Entry {
 }
 
 impl Parts<'_> {
-    /// See [`Node::set_sender`].
-    pub(in crate::node) fn sender(&self) -> Option<Serial> {
-        self.optional.get()?.waiting.sender
-    }
-
-    /// Sends a message of a process. If its node is about to connect, queues a cast, or any message
-    /// of an application's actor.
-    pub(in crate::node) fn send_for_process(
+    /// See [`Node::send_from`].
+    pub(in crate::node) fn send_from(
         &mut self,
         cx: &mut Context<'_>,
-        actor: Option<Serial>,
+        sender: Sender,
         send: Send,
     ) -> Result<Answer, CommandError> {
         let to = send.to;
-        let path = || SendPath::of(cx.me.instance.node, to, send.channel, &cx.config.channels);
-        let is_cast = || as_cast(&send.payload).is_some();
-        let is_of_application =
-            |actor| self.optional.get().is_some_and(|it| !it.processes.is_of_library(actor));
-        let can_queue = cx.routes.is_connecting(to)
-            && send.may_be_queued()
-            && (is_cast() || actor.is_some_and(is_of_application))
-            && path() == Ok(SendPath::Lane);
-        if !can_queue {
+        if !cx.routes.is_connecting(to) {
             return self.send(cx, send);
         }
 
-        let result = self.send(cx, send.clone());
-        if !result.as_ref().is_err_and(CommandError::lacks_session) {
-            return result;
-        }
-        if !self.optional.get_or_create(cx).waiting.has_room_for_cast(to) {
-            // The actor may wait for a reply until its monitor fires.
-            if !is_cast() {
-                self.transport.connections.end_waits(cx, to);
+        let processes = self.optional.processes(cx);
+        let sender = match sender {
+            Sender::Actor(actor) if processes.is_of_library(actor) => Sender::Library,
+            Sender::Process(process) if !processes.is_watching(process, to, send.channel) => {
+                return self.send(cx, send);
             }
+            sender => sender,
+        };
+        let path = SendPath::of(cx.me.instance.node, to, send.channel, &cx.config.channels);
+        let can_queue = path == Ok(SendPath::Lane) && sender.may_queue(cx.routes, &send);
+        let result = self.send(cx, send.clone());
+        if !can_queue || !result.as_ref().is_err_and(CommandError::lacks_session) {
             return result;
         }
-        self.wait(cx, to, Entry::Cast(send), Need::Required);
+
+        if !self.optional.get_or_create(cx).waiting.has_room_for_cast(to, sender.quota(&send)) {
+            self.on_overflow(cx, sender, &send);
+            return result;
+        }
+        self.wait(cx, to, Entry::Cast(send, sender), Need::Required);
         Ok(Answer::Done)
+    }
+
+    /// Reports the loss of a message that does not fit into its queue.
+    fn on_overflow(&mut self, cx: &mut Context<'_>, sender: Sender, send: &Send) {
+        let Send { to, ref destination, .. } = *send;
+        let watcher = sender.watcher(send);
+        let is_plain_of_actor = matches!(sender, Sender::Actor(_)) && watcher.is_some();
+        if is_plain_of_actor || !cx.routes.add_loss(to, destination, sender.quota(send)) {
+            return self.transport.connections.end_waits(cx, to);
+        }
+
+        // A sending process gets the error, so it keeps its links to other destinations.
+        let parts = self.optional.get_or_create(cx);
+        let mut losses = Losses::default();
+        losses.add(destination, None);
+        parts.processes.fail_links(cx, &mut self.transport, parts.waiting.links(to), &losses);
+        losses.add(destination, watcher);
+        parts.processes.fail_monitors(cx, to, &losses);
     }
 
     /// Handles an entry that has joined the queue of a node to wait for its lane.
@@ -110,6 +144,8 @@ impl Parts<'_> {
 
     /// Sends or fails what has waited for a lane of this channel, or for the whole session.
     pub(super) fn on_wait_ended(&mut self, cx: &mut Context<'_>, node: NodeId, channel: ChannelId) {
+        cx.routes.forget_losses_unless_awaited(node);
+
         // A session on demand that is opening flushes the queue itself.
         let Some(parts) = self.optional.get_mut().filter(|_| !cx.routes.is_paused(node)) else {
             return;

@@ -11,7 +11,9 @@ use crate::interface::{Broadcast, Command, Event, ProcessAct, Send, Signal, Spaw
 use crate::node::Node;
 use crate::node::built_in::act;
 use crate::processes::behaviour::Report;
-use crate::processes::host::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place};
+use crate::processes::host::{
+    Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place, Sender,
+};
 use crate::processes::{Actor, Effect};
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 use crate::wire::Frame;
@@ -99,14 +101,12 @@ impl ProcessHost {
         self.queue_command(command);
     }
 
-    /// If the event is a message of a process, tells the node which process that is.
+    /// The sender of the oldest command of the host.
     #[inline]
-    pub(super) fn pass_sender(&self, node: &mut Node, event: &Event) {
-        if let Event::Command { ticket: HOST_TICKET, command: Command::Send(_) } = event {
-            node.set_sender(match self.awaited.front() {
-                Some(Awaited::Effect(process, _)) => Some(*process),
-                _ => None,
-            });
+    pub(super) fn sender(&self) -> Sender {
+        match self.awaited.front() {
+            Some(Awaited::Effect(process, _)) => Sender::Actor(*process),
+            _ => Sender::Library,
         }
     }
 

@@ -56,7 +56,7 @@ use self::functions::Functions;
 use self::mailboxes::{Key, Mailboxes};
 use super::Node;
 use super::built_in::RemoteSpawn;
-use crate::interface::{Action, Event, HeldSenders, Notification, Outbox};
+use crate::interface::{Action, Command, Event, HeldSenders, Notification, Outbox};
 use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::HostStatus;
 use crate::processes::host::{Catch, Place, ReportLimit, Runner, Step, Stop, catch_panic};
@@ -282,8 +282,14 @@ impl ProcessHost {
         let has_drained = matches!(event, Event::Drained { .. });
         let name = self.mailboxes.directory.changed_by(&event);
         self.pass_trace(node, &event);
-        self.pass_sender(node, &event);
-        node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
+        match event {
+            Event::Command { ticket: HOST_TICKET, command: Command::Send(send) } => {
+                let sender = self.sender();
+                let receivers = self.mailboxes.receivers(&self.options);
+                node.send_from(now, HOST_TICKET, sender, send, &receivers, out);
+            }
+            event => node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out),
+        }
         self.notify_ended_requests(node);
         self.counters.casts_lost += node.take_lost_casts();
         if let Some(name) = name {

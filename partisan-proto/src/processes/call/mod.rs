@@ -132,7 +132,7 @@ use crate::types::{
     CallError, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId, ReplyTo,
     Serial, TraceParent,
 };
-use crate::wire::{Frame, ServerAt};
+use crate::wire::{Destination, Frame, ServerAt};
 pub(crate) use class::CallClass;
 
 /// What `Calls` needs from a node. The methods only do I/O and lookups; `Calls` makes all
@@ -207,6 +207,11 @@ pub trait CallDriver {
     /// `Calls::resume_after`.
     #[doc(hidden)]
     fn awaits_lane(&self, _peer: NodeId, _lane: Lane) -> bool {
+        false
+    }
+
+    /// See [`Routes::has_loss`](crate::Routes::has_loss).
+    fn has_loss(&self, _peer: NodeId, _destination: &Destination) -> bool {
         false
     }
 

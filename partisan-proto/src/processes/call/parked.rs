@@ -15,6 +15,7 @@ use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::{Lane, Routes};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, CommandError, ConnectionId, Failure, NodeId, ReplyTo, Serial};
+use crate::wire::{Destination, ServerAt};
 
 /// The placeholder connection of a call that is parked for a session on demand.
 const NO_SESSION: ConnectionId = ConnectionId::from_u64(u64::MAX);
@@ -141,17 +142,21 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Like `route`, but returns a placeholder route if the frame must wait. `caller` is `None` for
-    /// a reply.
+    /// Like `route`, but returns a placeholder route if the frame must wait.
     #[inline]
     pub(super) fn route_or_wait(
         &mut self,
         peer: NodeId,
         lane: Lane,
         bytes: usize,
-        caller: Option<Serial>,
+        outgoing: &Outgoing,
     ) -> Result<CallRoute, CommandError> {
         self.route(peer, lane, bytes).or_else(|error| {
+            let caller = match &outgoing.message {
+                CallMessage::Request(to, _) if self.follows_loss(peer, to) => return Err(error),
+                CallMessage::Request(..) => Some(outgoing.address.request.owner),
+                _ => None,
+            };
             if self.0.awaits_session(peer) {
                 return Ok(CallRoute { peer, connection: NO_SESSION });
             }
@@ -163,6 +168,16 @@ impl<D: CallDriver> Calls<D> {
             // Another thread may have opened the lane between these checks.
             self.route(peer, lane, bytes)
         })
+    }
+
+    /// Whether a reply from this server would seem to confirm a message that was dropped.
+    fn follows_loss(&self, peer: NodeId, server: &ServerAt) -> bool {
+        let destination = match server {
+            ServerAt::Process(process) => Some(Destination::Process(*process)),
+            ServerAt::Name(name) => Destination::name(name.as_str()),
+            ServerAt::Function(_) => None,
+        };
+        destination.is_some_and(|destination| self.0.has_loss(peer, &destination))
     }
 
     /// Whether a frame must wait. For a request, check this after the call has entered the table,

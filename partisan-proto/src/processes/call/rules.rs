@@ -152,7 +152,7 @@ impl<D: CallDriver> Calls<D> {
             Some(route) if has_backlog => self.defer(route, reply),
             Some(route) => self.send_unblocked(route, reply),
             // The request was received by another node, so the reply has no connection yet.
-            None => match self.route_or_wait(reply_to.node, Lane::default(), 0, None) {
+            None => match self.route_or_wait(reply_to.node, Lane::default(), 0, &reply) {
                 Ok(route) if self.must_wait(route) => {
                     self.park(route.peer, Path::Lane(Lane::default()), reply)
                 }
@@ -323,7 +323,7 @@ impl<D: CallDriver> Calls<D> {
 
         let frame = self.frame(node, &outgoing, || now);
         let bytes = frame.payload_frame_len();
-        let route = match self.route_or_wait(node, lane, bytes, Some(request.owner)) {
+        let route = match self.route_or_wait(node, lane, bytes, &outgoing) {
             Ok(route) => route,
             Err(error) => return self.reject(address, caller, CallError::NotSent(error)),
         };

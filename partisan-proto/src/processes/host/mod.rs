@@ -45,6 +45,7 @@ mod queue;
 mod report_limit;
 mod retries;
 mod runner;
+mod sender;
 mod stop;
 mod supervised;
 #[cfg(test)]
@@ -62,6 +63,7 @@ pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use queue::Place;
 pub use report_limit::ReportLimit;
 pub use runner::{Intake, Runner, Step};
+pub use sender::Sender;
 pub(crate) use stop::UNSENT_TIMEOUT;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
 

@@ -7,10 +7,10 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
+use super::Sender;
 use super::queue::{EffectQueues, Load, Place, QueueId, Receiver};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
-use crate::processes::envelope::as_cast;
 use crate::processes::report::Report;
 use crate::processes::{Effect, Input};
 use crate::types::{
@@ -263,12 +263,10 @@ impl Output {
         }
     }
 
-    /// Whether the node may queue this message for a member that is about to connect. A driver with a
-    /// fast path then passes it to the node instead of refusing it.
-    #[doc(hidden)]
+    /// The actor as the sender of its messages.
     #[must_use]
-    pub fn may_node_queue(&self, send: &Send) -> bool {
-        send.may_be_queued() && (!self.is_service || as_cast(&send.payload).is_some())
+    pub const fn sender(&self) -> Sender {
+        if self.is_service { Sender::Library } else { Sender::Actor(self.me) }
     }
 
     /// Returns the next thing that the driver must do.

@@ -2,6 +2,7 @@
 
 use super::Processes;
 use super::limits::Limit;
+use super::losses::follows_loss;
 use crate::interface::{Context, Lane};
 use crate::types::{ExitReason, ProcessId, Serial};
 use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
@@ -41,7 +42,8 @@ impl Processes {
             return Some((other, self.limits.on_reached(cx, Limit::Links)));
         }
         let from = self.at(serial);
-        if !self.signal(cx, other.node, Lane::default(), ProcessMessage::Link { from, to }) {
+        let link = ProcessMessage::Link { from, to };
+        if follows_loss(cx, &other.into()) || !self.signal(cx, other.node, Lane::default(), link) {
             self.links.remove(serial, other);
             return Some((other, ExitReason::NoConnection));
         }

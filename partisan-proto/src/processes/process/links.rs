@@ -36,6 +36,10 @@ impl Links {
         true
     }
 
+    pub(super) fn contains(&self, local: Serial, other: ProcessId) -> bool {
+        self.pairs.contains(&(local, other))
+    }
+
     /// Removes a link, seen from `local`. Returns whether there was one.
     pub(super) fn remove(&mut self, local: Serial, other: ProcessId) -> bool {
         if !self.pairs.remove(&(local, other)) {

@@ -4,6 +4,7 @@
 //! state of a monitor lasts no longer than the session.
 
 use super::limits::Limit;
+use super::losses::follows_loss;
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
 use crate::interface::declaration::is_service;
 use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
@@ -23,6 +24,7 @@ impl Processes {
         tag: u64,
     ) {
         let (node, at) = split(&target);
+        let follows_loss = follows_loss(cx, &target);
         if !self.table.contains_key(&monitor.owner)
             || !self.watches.add(monitor, Watched::Process { target, tag, lane })
         {
@@ -34,7 +36,7 @@ impl Processes {
         } else {
             let channel = cx.config.channels.name(lane.channel).cloned();
             let message = ProcessMessage::Monitor { monitor, target: at, channel, key: lane.key };
-            let is_sent = self.signal(cx, node, lane, message);
+            let is_sent = !follows_loss && self.signal(cx, node, lane, message);
             if is_sent { None } else { Some(ExitReason::NoConnection) }
         };
         if let Some(reason) = refusal {

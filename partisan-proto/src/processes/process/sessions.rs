@@ -120,21 +120,32 @@ impl Processes {
         self.order.forget(node);
 
         for (monitor, watched) in self.watches.take_node(node) {
-            let MonitorId { owner: process, number } = monitor;
-            let signal = match watched {
-                Watched::Process { target, tag, .. } => {
-                    self.on_monitor_ended(cx, monitor);
-                    Signal::Down { number, target, reason: ExitReason::NoConnection, tag }
-                }
-                Watched::Node(node) => Signal::NodeLost { number, node, reason },
-            };
-            cx.act(Action::Signal { process, signal });
+            self.fire_disconnected(cx, monitor, watched, reason);
         }
 
         let linked = true;
         for (local, other) in self.links.take_node(node) {
             self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
         }
+    }
+
+    /// Tells the owner of a removed monitor that its target cannot be reached.
+    pub(super) fn fire_disconnected(
+        &mut self,
+        cx: &mut Context<'_>,
+        monitor: MonitorId,
+        watched: Watched,
+        reason: Option<CloseReason>,
+    ) {
+        let MonitorId { owner: process, number } = monitor;
+        let signal = match watched {
+            Watched::Process { target, tag, .. } => {
+                self.on_monitor_ended(cx, monitor);
+                Signal::Down { number, target, reason: ExitReason::NoConnection, tag }
+            }
+            Watched::Node(node) => Signal::NodeLost { number, node, reason },
+        };
+        cx.act(Action::Signal { process, signal });
     }
 
     /// Sends `NodeDown` to the subscribers, because a peer is no longer a neighbor.

@@ -75,10 +75,7 @@ impl Watches {
 
     /// Removes all monitors of a node and of its processes. Those of processes come first.
     pub(super) fn take_node(&mut self, node: NodeId) -> Vec<(MonitorId, Watched)> {
-        let first = MonitorId { owner: Serial(0), number: 0 };
-        let last = MonitorId { owner: Serial(u64::MAX), number: u64::MAX };
-        let range = (node, first)..=(node, last);
-        let gone: Vec<MonitorId> = self.by_node.range(range).map(|(_, monitor)| *monitor).collect();
+        let gone: Vec<MonitorId> = self.at(node).map(|(monitor, _)| monitor).collect();
         let taken = gone.into_iter().filter_map(|monitor| Some((monitor, self.take(monitor)?)));
         let mut taken: Vec<(MonitorId, Watched)> = taken.collect();
         taken.sort_by_key(|(_, watched)| matches!(watched, Watched::Node(_)));
@@ -89,6 +86,19 @@ impl Watches {
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         let first = MonitorId { owner: Serial(0), number: 0 };
         self.by_node.range((node, first)..).next().is_some_and(|(other, _)| *other == node)
+    }
+
+    /// Like [`Watches::has_node`], for the monitors of one process.
+    pub(super) fn has_node_of(&self, owner: Serial, node: NodeId) -> bool {
+        let key = |number| (node, MonitorId { owner, number });
+        self.by_node.range(key(0)..=key(u64::MAX)).next().is_some()
+    }
+
+    /// The monitors of a node and of its processes.
+    pub(super) fn at(&self, node: NodeId) -> impl Iterator<Item = (MonitorId, &Watched)> {
+        let key = |number| (node, MonitorId { owner: Serial(number), number });
+        let monitors = self.by_node.range(key(0)..=key(u64::MAX));
+        monitors.filter_map(|(_, monitor)| Some((*monitor, self.monitors.get(monitor)?)))
     }
 
     /// The monitors of a process.

@@ -42,7 +42,9 @@ impl Exits {
         let is_absent = *reason == ExitReason::NoProcess && !known.is_running(from);
         let lost = *reason == ExitReason::NoConnection
             && from.node != id(world, node)
-            && (!known.is_up(world, node, from.node) || known.lost_since(node, from.node, 0));
+            && (!known.is_up(world, node, from.node)
+                || known.lost_since(node, from.node, 0)
+                || known.is_dropping(node, from.node));
         let ended = known.has_exited_with(&from.into(), reason);
         is_absent || lost || ended || self.was_sent(to, reason, Some(from))
     }
@@ -97,6 +99,38 @@ impl Checker for Exits {
                 let text = format!("{:?}: {action:?} has no cause", here(*process));
                 found.push(Violation::new(ViolationKind::Exit, step.now, Some(step.node), text));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use partisan_proto::{Duration, NodeId, Notification};
+
+    use super::*;
+    use crate::WorldOptions;
+    use crate::world::Happened;
+
+    #[test]
+    fn dropped_messages_excuse_a_broken_link_only_to_their_node_and_only_in_their_step() {
+        let mut world = World::new(WorldOptions::default());
+        world.add_nodes(2);
+        world.join(1, 0);
+        world.run_for(Duration::from_secs(5));
+        let [to, from] = [0, 1].map(|node| local(&world, node, Serial(1)));
+        let mut truth = Truth::default();
+        let exits = Exits::new(truth.clone());
+
+        for dropped_for in [None, Some(NodeId::from_u64(7)), Some(from.node), None] {
+            let notify = |node| Action::Notify(Notification::MessagesDropped { node, count: 1 });
+            let actions = &Vec::from_iter(dropped_for.map(notify));
+            let now = world.now();
+            let step =
+                Step { now, node: 0, happened: Happened::Wake, told: None, actions, wake_at: None };
+            truth.on_step(&step, &world, &mut Vec::new());
+
+            let exit = Exit { to, from, reason: &ExitReason::NoConnection };
+            assert_eq!(exits.allows(&world, 0, exit), dropped_for == Some(from.node));
         }
     }
 }

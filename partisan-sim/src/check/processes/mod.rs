@@ -77,6 +77,8 @@ pub(super) struct TruthState {
     spawning: OrderedMap<(usize, Ticket), ProcessId>,
     /// The last step in which a node lost its session, by node and peer.
     lost: OrderedMap<(usize, NodeId), u64>,
+    /// The last step in which a node dropped messages that had waited, by node and peer.
+    dropped: OrderedMap<(usize, NodeId), u64>,
     /// Each node's sessions on demand, and how many of them it has closed for being idle.
     on_demand: OrderedMap<usize, (Vec<(NodeId, ConnectionId)>, u64)>,
     names: Names,
@@ -160,6 +162,11 @@ impl TruthState {
     /// Whether a node has lost its session with `peer` since this step.
     pub(super) fn lost_since(&self, node: usize, peer: NodeId, step: u64) -> bool {
         self.lost.get(&(node, peer)).is_some_and(|lost| *lost >= step)
+    }
+
+    /// Whether a node drops messages for `peer` in this step, which monitors and links must report.
+    pub(super) fn is_dropping(&self, node: usize, peer: NodeId) -> bool {
+        self.dropped.get(&(node, peer)) == Some(&self.step())
     }
 
     /// Whether a node lost a connection to another one since this step.
@@ -251,6 +258,9 @@ impl Checker for Truth {
                 }
                 Action::Signal { process, signal: Signal::Exit { from, .. } } => {
                     known.exit_signals.insert((local(world, step.node, *process), *from));
+                }
+                Action::Notify(Notification::MessagesDropped { node, .. }) => {
+                    known.dropped.insert((step.node, *node), now);
                 }
                 Action::Notify(Notification::NodeDown { instance, .. }) => {
                     known.lost.insert((step.node, instance.node), now);

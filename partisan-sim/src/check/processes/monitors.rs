@@ -180,11 +180,11 @@ impl Monitors {
 }
 
 impl Watch {
-    /// Whether the monitored session was really lost.
+    /// Whether the monitored session, or a message that waited for it, was really lost.
     fn lost(&self, world: &World, node: usize, known: &TruthState) -> bool {
         let peer = self.monitored.node();
         let is_disconnected = !self.connected || known.lost_since(node, peer, self.since);
-        peer != id(world, node) && is_disconnected
+        peer != id(world, node) && (is_disconnected || known.is_dropping(node, peer))
     }
 
     /// Whether the ground truth justifies a `Down` signal with this reason.

@@ -283,6 +283,10 @@ impl<P: Protocol> ServerHandle<P> {
     /// calls and signals. Further casts are dropped, and so are the queued ones if the member does
     /// not connect or this node shuts down first. Each loss counts in `casts_lost`.
     ///
+    /// A dropped cast fires the monitors and waiting links of its server, and calls to that server
+    /// fail for the rest of the wait. They must address it as the cast does, because only its node
+    /// knows which process has a name. After losses for 1,024 servers, the whole wait ends.
+    ///
     /// While a session on demand opens, up to 256 KiB of casts are queued for its node, in order
     /// with later calls, messages and signals. A graceful shutdown sends them. A cast that needs
     /// another session waits while `on_demand.max_sessions` allows no further dial.

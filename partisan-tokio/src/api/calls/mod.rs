@@ -15,6 +15,7 @@ pub(crate) use request::{as_bytes, decoded, reply_of};
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::driver::host::Sender;
 use partisan_proto::interface::{Lane, Server};
 use partisan_proto::types::{Target, write_whole};
 use partisan_proto::{ChannelId, NodeId, ProcessName};
@@ -258,12 +259,18 @@ impl Node {
     /// [`Node::server`]. This method waits only under backpressure from the send queue or the
     /// mailbox. Errors are logged.
     ///
+    /// While a member is about to connect, these messages are queued
+    /// [like casts](crate::behaviour::ServerHandle::cast), within 256 KiB of their own.
+    ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
-        if let Err(error) = self.send_to(target.clone(), message, &SendOptions::default()).await {
-            self.driver.on_cast_lost(target.node(), &error);
+        let node = target.node();
+        if let Err(error) =
+            self.send_from(Sender::Task, target, message, &SendOptions::default()).await
+        {
+            self.driver.on_cast_lost(node, &error);
         }
     }
 

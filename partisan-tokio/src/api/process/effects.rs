@@ -49,6 +49,13 @@ impl Performer<'_> {
     const fn node(&self) -> &Node {
         self.actor.process.node()
     }
+
+    /// Whether a message that has just found no session may be queued, or has a session by now.
+    fn may_succeed(&self, send: &interface::Send) -> bool {
+        let routes = &self.node().driver.published.load().routes;
+        self.actor.runner.output().sender().may_queue(routes, send)
+            || routes.session(send.to).is_some()
+    }
 }
 
 impl EffectDriver for Performer<'_> {
@@ -73,11 +80,7 @@ impl EffectDriver for Performer<'_> {
             }
             Ok(false) => Attempt::Blocked(Obstacle::Connection),
             // Only the event loop can queue a message, so `wait_for_capacity` takes it there.
-            Err(SendError::Command(error))
-                if error.lacks_session()
-                    && self.actor.runner.output().may_node_queue(send)
-                    && self.node().driver.may_accept_cast(send.to) =>
-            {
+            Err(SendError::Command(error)) if error.lacks_session() && self.may_succeed(send) => {
                 Attempt::Blocked(Obstacle::Connection)
             }
             Err(SendError::Command(error)) => Attempt::Refused(error),
@@ -249,13 +252,10 @@ fn wait_for_capacity(actor: &ActorTask, place: Place, effect: &Effect) -> Wait {
     match effect {
         Effect::Send(send) => {
             let send = send.clone();
-            let routes = &node.driver.published.load().routes;
-            let can_queue = routes.is_connecting(send.to)
-                && !routes.awaits_session(send.to)
-                && actor.runner.output().may_node_queue(&send);
-            let actor = Some(actor.process.id().serial);
+            let sender = actor.runner.output().sender();
+            let can_queue = sender.may_queue(&node.driver.published.load().routes, &send);
             Box::pin(async move {
-                if can_queue && Box::pin(node.queue_cast(actor, send.clone())).await {
+                if can_queue && Box::pin(node.queue_cast(sender, send.clone())).await {
                     return done(Ok(()));
                 }
                 let options = options_of(&send);

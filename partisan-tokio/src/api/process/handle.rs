@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::driver::call::{ServerKind, Serving};
+use partisan_proto::driver::host::Sender;
 use partisan_proto::driver::mailbox::Revoked;
 use partisan_proto::interface::{Alias, Lane, MonitorOptions, NodeFilter, ProcessAct, Server};
 use partisan_proto::processes::Actor;
@@ -310,6 +311,11 @@ impl Process {
 
     /// Sends a message, best effort, as [`Node::send`] does.
     ///
+    /// If a monitor or link of this process waits for a member that is about to connect, up to
+    /// 256 KiB of such messages are queued behind it, even if the future is dropped. A loss then
+    /// fires this process's monitors at that node, and its link to the destination. Links cover only
+    /// the default channel.
+    ///
     /// # Errors
     /// As [`Node::send`]. Sending to a process that has ended is not an error.
     pub async fn send<T: Serialize + ?Sized + Sync>(
@@ -317,7 +323,7 @@ impl Process {
         target: impl Into<Target>,
         message: &T,
     ) -> Result<(), SendError> {
-        self.node.send_to(target, message, &SendOptions::default()).await
+        self.node.send_from(self.as_sender(), target.into(), message, &SendOptions::default()).await
     }
 
     /// Like [`Process::send`], with options such as a channel, an ordering key or relaying.
@@ -330,7 +336,11 @@ impl Process {
         message: &T,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        self.node.send_to(target, message, options).await
+        self.node.send_from(self.as_sender(), target.into(), message, options).await
+    }
+
+    fn as_sender(&self) -> Sender {
+        Sender::Process(self.state.id.serial)
     }
 
     /// Monitors a process (`monitor/2`). When it exits, this process receives

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::ReentrantMutex;
 use partisan_proto::driver::fast_path::Fence;
+use partisan_proto::driver::host;
 use partisan_proto::interface::{Call, ProcessAct};
 use partisan_proto::types::Serial;
 use partisan_proto::{Answer, Command, CommandError, ProcessName};
@@ -34,7 +35,7 @@ pub(crate) enum Operation {
     Command(Command, oneshot::Sender<Result<Answer, CommandError>>),
     /// A cast, or a message of this actor, for a node without a session. The reply says whether the
     /// core has accepted it.
-    Cast(Box<(Option<Serial>, partisan_proto::Send)>, oneshot::Sender<bool>),
+    Cast(Box<(host::Sender, partisan_proto::Send)>, oneshot::Sender<bool>),
     Spawn(Box<Spawn>),
     Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),

@@ -156,8 +156,8 @@ impl EventLoop {
                 self.feed(Event::Command { ticket, command });
             }
             Operation::Cast(cast, reply) => {
-                let (actor, send) = *cast;
-                _ = reply.send(self.cast(actor, send).is_ok());
+                let (sender, send) = *cast;
+                _ = reply.send(self.send_from(sender, send).is_ok());
             }
             Operation::Spawn(spawn) => self.spawn(*spawn),
             Operation::Register(process, name, reply) => {

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::super::overlays::Overlay;
 use super::super::scripted::{Log, Scripted, name};
+use super::idioms::{Upload, Way};
 use super::{BULK, Numbers, SECOND, STOP, TIMEOUT, call, cast, client, config, ms, server};
 
 const CONTACT: usize = 0;
@@ -100,6 +101,8 @@ struct Conversation {
     client: Log,
     server: Log,
     bulk_server: Log,
+    /// If set, this replaces the conversation.
+    upload: Option<Upload>,
 }
 
 impl Row {
@@ -153,11 +156,29 @@ impl Row {
 }
 
 impl Conversation {
+    /// The uploads for each row. The quick tier takes every `step`th.
+    fn uploads(
+        moments: &[(Moment, usize, usize)],
+        ways: &[Way],
+        step: usize,
+    ) -> impl Iterator<Item = (Row, Self)> {
+        let rows = Row::all(moments, 1).filter(|row| row.latency == ms(1));
+        let all = rows.flat_map(|row| Upload::all(ways).map(move |upload| (row, Some(upload))));
+        all.step_by(tier::pick(step, 1))
+            .map(|(row, upload)| (row, Self { upload, ..Self::default() }))
+    }
+
     fn servers(&self) -> [Scripted; 2] {
-        [server(&self.server), server(&self.bulk_server)]
+        [
+            self.upload.as_ref().map_or_else(|| server(&self.server), Upload::store),
+            server(&self.bulk_server),
+        ]
     }
 
     fn client(&self, [server, bulk_server]: [ProcessId; 2]) -> Scripted {
+        if let Some(upload) = &self.upload {
+            return upload.actor(server);
+        }
         client(&self.client, move |cx| {
             cx.monitor_node(server.node);
             cast(cx, server, 1);
@@ -173,6 +194,9 @@ impl Conversation {
 
     #[track_caller]
     fn assert_complete(&self, row: Row) {
+        if let Some(upload) = &self.upload {
+            return assert!(upload.is_right(), "{row:?}: {upload:?}");
+        }
         let mut inputs = self.client.lines();
         inputs.sort();
         let expected = ["answer nothing", "answer nothing", "down shutdown", "exit shutdown"];
@@ -184,14 +208,15 @@ impl Conversation {
 #[test]
 fn an_actor_calls_at_each_moment_in_a_world() {
     for seed in tier::seeds(0..4) {
-        Row::all(&OF_THE_CORE, 4).for_each(|row| in_a_world(row, seed));
+        Row::all(&OF_THE_CORE, 4).for_each(|row| in_a_world(row, seed, &Conversation::default()));
     }
 }
 
 /// The network of endpoints has no latency, so the moment is found by single steps.
 #[test]
 fn an_actor_calls_at_each_moment_on_an_endpoint() {
-    Row::all(&OF_THE_CORE, 4).filter(|row| row.latency == ms(1)).for_each(on_endpoints);
+    let rows = Row::all(&OF_THE_CORE, 4).filter(|row| row.latency == ms(1));
+    rows.for_each(|row| on_endpoints(row, &Conversation::default()));
 }
 
 #[test]
@@ -206,12 +231,36 @@ fn tasks_and_actors_call_at_each_moment_in_a_service() {
     on_tokio(is_service, 27);
 }
 
+#[test]
+fn no_loss_is_silent_at_any_moment_in_a_world_or_on_an_endpoint() {
+    for (row, talk) in Conversation::uploads(&OF_THE_CORE, &Way::OF_ACTORS, 73) {
+        in_a_world(row, 0, &talk);
+    }
+    for (row, talk) in Conversation::uploads(&OF_THE_CORE, &Way::OF_ACTORS, 73) {
+        on_endpoints(row, &talk);
+    }
+}
+
+#[test]
+fn no_loss_is_silent_at_any_moment_on_tokio() {
+    let moments = [&OF_THE_CORE[..], &OF_THE_API].concat();
+    for is_service in [false, true] {
+        let all = Conversation::uploads(&moments, &Way::ALL, 431);
+        for (row, talk) in all.step_by(tier::pick_with_nightly(1, 3, 1)) {
+            Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+                _ = simulation.network().clone().latency(row.latency, row.latency);
+                run_row(&simulation, row, is_service, &talk).await
+            });
+        }
+    }
+}
+
 fn tags(node: usize) -> Vec<Tag> {
     let ClientServerConfig { server_tag, client_tag, .. } = ClientServerConfig::default();
     vec![if node == JOINER { client_tag } else { server_tag }]
 }
 
-fn in_a_world(row: Row, seed: u64) {
+fn in_a_world(row: Row, seed: u64, talk: &Conversation) {
     let config = Arc::new(row.config());
     let network = NetworkOptions { latency: Latency::fixed(row.latency), ..Default::default() };
     let options = WorldOptions { seed, config: config.clone(), network, ..Default::default() };
@@ -228,7 +277,6 @@ fn in_a_world(row: Row, seed: u64) {
         world.restart(JOINER, Restart { keep_state: false, new_address: false });
     }
 
-    let talk = Conversation::default();
     let servers = talk.servers().map(|server| world.spawn(row.to, server).unwrap());
     let peer = servers[0].node;
     world.join(JOINER, CONTACT);
@@ -245,7 +293,7 @@ fn in_a_world(row: Row, seed: u64) {
     }
 }
 
-fn on_endpoints(row: Row) {
+fn on_endpoints(row: Row, talk: &Conversation) {
     let mut network = Network::default();
     let options = |node| {
         move |options: &mut EndpointOptions| {
@@ -270,7 +318,6 @@ fn on_endpoints(row: Row) {
         }
     }
 
-    let talk = Conversation::default();
     let now = network.now();
     let servers =
         talk.servers().map(|it| network[row.to].spawn(now, it, Default::default()).unwrap());
@@ -298,14 +345,19 @@ fn on_tokio(is_service: bool, quick_step: usize) {
         // The seed also selects the joiner's name, and so which of two nodes dials first.
         Sweep::new(tier::pick(0..1, 0..3)).once().run(async |simulation: Simulation| -> Outcome {
             _ = simulation.network().clone().latency(row.latency, row.latency);
-            run_row(&simulation, row, is_service)
+            run_row(&simulation, row, is_service, &Conversation::default())
                 .await
                 .map_err(|error| format!("{row:?}: {error}").into())
         });
     }
 }
 
-async fn run_row(simulation: &Simulation, row: Row, is_service: bool) -> Outcome {
+async fn run_row(
+    simulation: &Simulation,
+    row: Row,
+    is_service: bool,
+    talk: &Conversation,
+) -> Outcome {
     let start = async |node: usize| -> Outcome<Node> {
         let name = format!("n{}@h{node}", simulation.seed()).parse()?;
         let mut settings = Settings::new(name).config(row.config()).driver(simulation.driver());
@@ -331,7 +383,6 @@ async fn run_row(simulation: &Simulation, row: Row, is_service: bool) -> Outcome
     }
 
     let [from, to] = [row.from, row.to].map(|node| &nodes[node]);
-    let talk = Conversation::default();
     let [one, other] = talk.servers();
     let servers = [to.spawn_actor(one).await?, to.spawn_actor(other).await?];
     let arrivals = Log::default();
@@ -348,6 +399,13 @@ async fn run_row(simulation: &Simulation, row: Row, is_service: bool) -> Outcome
     if !row.is_promised(has_session, view.is_member(to.id())) && !from.config().on_demand.enabled {
         return Ok(());
     }
+    if let Some(upload) = &talk.upload {
+        upload.start(from, servers[0]);
+        sleep_until(Instant::now() + SECOND).await;
+        talk.assert_complete(row);
+        return Ok(());
+    }
+
     from.spawn_actor(talk.client(servers)).await?;
     let ways = WAYS.iter().filter(|way| has_session || **way != "send");
     let results = join_all(ways.clone().map(|way| try_way(way, from.clone(), victims))).await;

@@ -1,8 +1,10 @@
 //! Calls, casts, monitors and links to a peer whose session or lanes are not open yet.
 //!
 //! `matrix` crosses each moment at which a peer looks reachable with each way to talk to it. `waits`
-//! checks the order and the end of a wait in the core, and `tasks` does so on tokio.
+//! checks the order and the end of a wait in the core, and `tasks` does so on tokio. `idioms` has the
+//! ways in which programs make sure that nothing was lost.
 
+mod idioms;
 mod matrix;
 mod tasks;
 mod waits;

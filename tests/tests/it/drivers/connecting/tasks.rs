@@ -14,7 +14,8 @@ use partisan_tokio::{
 use tokio::time::{Instant, sleep_until};
 
 use super::super::DEADLINE;
-use super::super::scripted::Log;
+use super::super::scripted::{Log, name};
+use super::idioms::{BURST, Upload, Way, row};
 use super::{Numbers, SECOND, TIMEOUT, cast, client, config, ms, server};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -59,6 +60,9 @@ fn a_dead_member_delays_no_send_or_cast_and_its_calls_only_once() {
         assert!(began.elapsed().is_zero());
         assert!((10..CASTS / 2).contains(&node.counters().casts_lost));
 
+        // Only the server that has lost casts fails at once.
+        assert!(is_unsent(server.call(&()).await, dead.node));
+        let server = node.server(ServerRef::<Numbers>::named(dead.node, name("other")));
         assert!(is_unsent(server.call_with(&(), ms(100)).await, dead.node));
         assert!((ms(100)..ms(102)).contains(&began.elapsed()));
         assert!(is_unsent(server.call_with(&(), DEADLINE).await, dead.node));
@@ -234,4 +238,63 @@ fn an_actor_s_message_waits_with_its_monitor_and_a_task_s_message_fails() {
         assert_eq!((inputs.len(), node.counters().casts_lost), (0, 0));
         Ok(())
     });
+}
+
+/// Returns when node 2 has just learned of node 1.
+async fn learn_of_member(cluster: &LocalCluster) -> Outcome {
+    let member = cluster.node(1).id();
+    cluster.node(1).sync_join(cluster.contact(0), DEADLINE).await?;
+    cluster.node(2).join(cluster.contact(0)).await?;
+    Ok(cluster.node(2).wait_until(DEADLINE, |view| view.is_member(member)).await?)
+}
+
+#[test]
+fn heartbeats_displace_no_cast_and_fail_no_call_or_link_to_another_process() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let [served, heartbeats] = [Log::default(), Log::default()];
+        let target = cluster.node(1).spawn_actor(server(&served)).await?;
+        let listener = cluster.node(1).spawn_actor(server(&heartbeats)).await?;
+        let node = cluster.node(2);
+        let task = node.attach(SpawnOptions::default()).await?;
+        learn_of_member(&cluster).await?;
+
+        task.link(target).await;
+        let mut exit = node.monitor(task.id()).await?;
+        for round in 0..BURST {
+            node.cast(listener, &row()).await;
+            assert_eq!(task.send(listener, &row()).await.is_ok(), round < BURST / 2);
+        }
+        let [listener, target] =
+            [listener, target].map(|it| node.server(ServerRef::<Numbers>::new(it)));
+        listener.cast(&1).await;
+        target.cast(&2).await;
+        assert!(is_unsent(listener.call(&()).await, cluster.node(1).id()));
+        target.call(&()).await?;
+
+        listener.call(&()).await?;
+        assert_eq!(served.lines(), ["cast 2", "request"]);
+        assert_eq!(heartbeats.lines()[BURST..], ["cast 1", "request"]);
+        assert!(tokio::time::timeout(TIMEOUT, exit.down()).await.is_err());
+        Ok(())
+    });
+}
+
+/// In real time, the wait can end between a loss and a call, so a call alone confirms nothing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn monitors_and_links_report_each_loss_while_a_member_connects_over_tcp() -> Outcome {
+    for upload in Upload::all(&Way::ALL).filter(Upload::has_monitor_or_link) {
+        let cluster =
+            LocalCluster::builder(3).config(tcp_config(Config::default())).start().await?;
+        let store = cluster.node(1).spawn_actor(upload.store()).await?;
+        learn_of_member(&cluster).await?;
+
+        upload.start(cluster.node(2), store);
+        let began = Instant::now();
+        while !upload.has_ended() && began.elapsed() < DEADLINE {
+            tokio::task::yield_now().await;
+        }
+        assert!(upload.is_right(), "{upload:?}");
+    }
+    Ok(())
 }

@@ -20,6 +20,7 @@ use partisan_sim::{Cut, Latency, NetworkOptions, Restart, Verdict, World, WorldO
 
 use super::super::named;
 use super::super::scripted::{Log, Scripted, describe, name};
+use super::idioms::{Upload, Way};
 use super::{
     BULK, SECOND, STOP, TIMEOUT, call, cast, cast_of, client, config, ms, server, without_nodes,
 };
@@ -460,4 +461,50 @@ fn queued_signals_leave_the_bound_of_casts_to_casts() {
     world.run_for(MOMENT);
     assert!(!world.processes(2).contains(&flood));
     assert_eq!(world.process_traffic(2).casts_lost, 0);
+}
+
+#[test]
+fn no_loss_is_silent_if_the_session_opens_and_its_lane_does_not() {
+    for is_on_demand in [false, true] {
+        for upload in Upload::all(&Way::OF_ACTORS) {
+            let mut config = mesh();
+            config.on_demand.enabled = is_on_demand;
+            let mut world = pair(config);
+            let store = world.spawn(1, upload.store()).unwrap();
+            world.add_node();
+            block(&mut world, "default");
+            world.join(2, 0);
+            assert!(world.run_until(|world| world.members(2).contains(&1), SECOND));
+
+            world.spawn(2, upload.actor(store)).unwrap();
+            world.run_for(3 * TIMEOUT);
+            assert!(has_session(&world, 2, 1) && upload.has_ended(), "{upload:?}");
+            assert!(world.processes(1).contains(&store));
+            assert_eq!(world.violations(), []);
+        }
+    }
+}
+
+#[test]
+fn a_dropped_cast_fails_only_its_destination_until_too_many_have_failed() {
+    let (mut world, [_, silent]) = with_silent_member(mesh());
+    let other = move |serial: u64| ProcessId { serial: Serial(1_000 + serial), ..silent };
+    let inputs = Log::default();
+    let flood = client(&inputs, move |cx| {
+        (0..5_000).for_each(|_| cast(cx, silent, 1));
+        (1..1_024).for_each(|serial| cast(cx, other(serial), 1));
+        for process in [silent, other(0)] {
+            cx.monitor(process);
+            cx.link(process);
+            call(cx, process, Lane::default(), MINUTE);
+        }
+    });
+    world.spawn(2, flood).unwrap();
+    world.run_for(2 * MOMENT);
+    let failures = ["down no connection", "exit no connection", "NotSent NotYetConnected"];
+    assert_eq!(without_nodes(&inputs), failures);
+
+    world.spawn(2, client(&Log::default(), move |cx| cast(cx, other(1_024), 1))).unwrap();
+    world.run_for(2 * MOMENT);
+    assert_eq!(without_nodes(&inputs), failures.repeat(2));
 }

@@ -1,0 +1,62 @@
+//! Decides which messages may wait in the queue of a member that is about to connect.
+
+use crate::interface::declaration::{is_between_servers, is_publication};
+use crate::interface::{Quota, Routes, Send};
+use crate::processes::envelope::as_cast;
+use crate::types::Serial;
+
+/// Who sends a message with [`Node::send_from`](crate::Node::send_from). That decides whether the
+/// message waits for a member that is about to connect, and who learns of its loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sender {
+    /// An actor of the application. It gets no result, so its messages are queued.
+    Actor(Serial),
+    /// A process that gets the result. Its messages are queued only behind its own monitor or link
+    /// to that node, because it may rely on that signal instead.
+    Process(Serial),
+    /// Code outside any process, which gets no result. Its messages are queued.
+    Task,
+    /// A server of the library, which has its own retries. Only the casts that it forwards are queued.
+    Library,
+}
+
+impl Sender {
+    /// Whether the node may queue this message. A driver that finds no session on its fast path
+    /// then passes the message to the node instead of refusing it.
+    #[must_use]
+    pub fn may_queue(self, routes: &Routes, send: &Send) -> bool {
+        let Send { to, relay, destination, payload, .. } = send;
+        let is_of_library = || {
+            is_between_servers(destination, payload)
+                || is_publication(payload)
+                || (self == Self::Library && as_cast(payload).is_none())
+        };
+        // A quota stays full for the whole wait, so the node would only report the same loss again.
+        let is_known_loss = || {
+            self.watcher(send).is_none() && routes.has_loss_in(*to, destination, self.quota(send))
+        };
+        routes.is_connecting(*to)
+            && !routes.awaits_session(*to)
+            && !relay
+            && !is_of_library()
+            && !is_known_loss()
+    }
+
+    pub(crate) fn quota(self, send: &Send) -> Quota {
+        match self {
+            Self::Process(_) => Quota::Processes,
+            Self::Task if as_cast(&send.payload).is_none() => Quota::Tasks,
+            _ => Quota::Casts,
+        }
+    }
+
+    /// The process that may await a reply to this message until one of its monitors or links fires.
+    pub(crate) fn watcher(self, send: &Send) -> Option<Serial> {
+        match self {
+            Self::Process(process) => Some(process),
+            Self::Actor(actor) if as_cast(&send.payload).is_none() => Some(actor),
+            _ => None,
+        }
+    }
+}

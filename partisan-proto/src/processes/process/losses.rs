@@ -1,0 +1,80 @@
+//! Fires the monitors and links that would otherwise stay silent about a dropped message.
+
+use alloc::vec::Vec;
+
+use super::{Processes, Watched};
+use crate::interface::{Context, Transport};
+use crate::types::ordered::OrderedSet;
+use crate::types::{ChannelId, ExitReason, MonitorId, NodeId, ProcessId, Serial, Target};
+use crate::wire::{Destination, ReceiverId};
+
+/// Whom the dropped messages for one node concern.
+#[derive(Debug, Default)]
+pub(crate) struct Losses {
+    destinations: OrderedSet<ReceiverId>,
+    /// The senders that may await a reply. They may watch its source under another address.
+    watchers: OrderedSet<Serial>,
+}
+
+impl Losses {
+    pub(crate) fn add(&mut self, destination: &Destination, watcher: Option<Serial>) {
+        self.destinations.insert(ReceiverId::of(destination));
+        self.watchers.extend(watcher);
+    }
+
+    fn concern(&self, owner: Serial, target: Option<&Target>) -> bool {
+        let receiver = target.map(|target| ReceiverId::of(&Destination::of(target)));
+        self.watchers.contains(&owner) || receiver.is_some_and(|it| self.destinations.contains(&it))
+    }
+}
+
+impl Processes {
+    /// Whether a process has a monitor or a link that can report the loss of its message to a
+    /// connecting node. A link waits only for the default channel, so it covers no other.
+    pub(crate) fn is_watching(&self, process: Serial, node: NodeId, channel: ChannelId) -> bool {
+        self.watches.has_node_of(process, node)
+            || (channel == ChannelId::DEFAULT && self.links.of(process).any(|it| it.node == node))
+    }
+
+    /// Fires the application's monitors at `node` that the losses concern.
+    pub(crate) fn fail_monitors(&mut self, cx: &mut Context<'_>, node: NodeId, losses: &Losses) {
+        let concerned = self.watches.at(node).filter(|(monitor, watched)| {
+            let target = match watched {
+                Watched::Process { target, .. } => Some(target),
+                Watched::Node(_) => None,
+            };
+            losses.concern(monitor.owner, target) && !self.is_of_library(monitor.owner)
+        });
+        let concerned: Vec<MonitorId> = concerned.map(|(monitor, _)| monitor).collect();
+
+        for monitor in concerned {
+            let Some(watched) = self.watches.take(monitor) else { continue };
+            self.stop_watching(cx, monitor, &watched);
+            self.fire_disconnected(cx, monitor, watched, None);
+        }
+    }
+
+    /// Breaks those of the `waiting` links that the losses concern. The other end only sees an
+    /// unlink, as if the link had failed at once.
+    pub(crate) fn fail_links(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        waiting: Vec<(Serial, ProcessId)>,
+        losses: &Losses,
+    ) {
+        for (local, other) in waiting {
+            if losses.concern(local, Some(&other.into())) && self.links.contains(local, other) {
+                self.unlink(cx, local, other);
+                let linked = true;
+                self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
+            }
+        }
+    }
+}
+
+/// Whether a new monitor or link must fire at once, instead of waiting for its target's node.
+pub(super) fn follows_loss(cx: &Context<'_>, target: &Target) -> bool {
+    let node = target.node();
+    cx.routes.is_connecting(node) && cx.routes.has_loss(node, &Destination::of(target))
+}
