@@ -1,8 +1,8 @@
 //! Compares nodes with bare streams on one machine: `cargo bench -p partisan-tokio --bench
 //! loopback`, or with `-- --quick` for a short run. Other options: `--only NAME` (`stalled`,
-//! `head-of-line`, `one-way`, `ping-pong`, `stream`), `--size BYTES`, `--rounds N`, `--millis N`,
-//! `--threads N`. With `--tls` the nodes share a secret, so that they encrypt, and the bare streams
-//! are those of `tokio-rustls`.
+//! `head-of-line`, `one-way`, `ping-pong`, `stream`, `limited`), `--size BYTES`, `--rounds N`,
+//! `--millis N`, `--threads N`. With `--tls` the nodes share a secret, so that they encrypt, and
+//! the bare streams are those of `tokio-rustls`.
 //!
 //! There are two processes of this program, each with a runtime of two threads, connected by
 //! loopback TCP. *Nodes* send with `send_bytes` to the inbox, and its reader counts the messages.
@@ -12,7 +12,7 @@
 //! medians over the rounds. CPU time is that of the whole process, including the kernel.
 //!
 //! `stream` compares `Node::open_stream` with a TCP stream that has no frames and no queue. Both
-//! are written in blocks of 64 KiB.
+//! are written in blocks of 64 KiB. `limited.rs` describes `limited`.
 //!
 //! On a machine with two cores only the ratios are meaningful, and a single ratio can vary by a
 //! third. `docs/performance.md` has the current results.
@@ -20,10 +20,12 @@
 mod bare;
 #[path = "../harness/mod.rs"]
 mod harness;
+mod limited;
 mod link;
 mod measure;
 mod node;
 mod peer;
+mod relay;
 mod stream;
 mod tls;
 
@@ -65,6 +67,9 @@ fn main() {
     }
     if plan.wants("stream") {
         streams(&plan, &mut bench);
+    }
+    if plan.wants("limited") {
+        limited::table(&plan, threads);
     }
 }
 
