@@ -58,7 +58,8 @@ pub struct DeliveryConfig {
     /// channels, 1 to 1,048,576. The node refuses messages for further pairs. The same limit
     /// applies to the pairs that it tracks for each sender. A message is dropped after
     /// [`expire_after`](Self::expire_after) if its node has left, was removed, or cannot be reached
-    /// by a session on demand. Default 4,096.
+    /// by a session on demand. The pairs of nodes that are down do not count against healthy nodes.
+    /// Default 4,096.
     pub max_places: usize,
     /// The maximum number of senders that the node tracks for duplicate detection, 1 to 1,048,576.
     /// It evicts the least recently active sender, and connected senders last. Default 4,096.

@@ -51,6 +51,7 @@ mod awaited;
 mod contacts;
 mod dial;
 mod engine;
+mod fallback;
 mod handshake;
 mod info;
 mod inputs;
@@ -124,7 +125,16 @@ pub struct Connections {
     engine: Engine,
     identity: Identity,
     detector: FailureDetector,
+    pub(crate) fallbacks: fallback::Fallbacks,
     pub(crate) rtt: RttEstimator,
+}
+
+/// What a flow control message means for the components that send.
+pub(crate) enum FlowChange {
+    /// A receiver has lifted its backpressure.
+    Resumed,
+    /// The peer is reading this lane.
+    Arriving(ConnectionId),
 }
 
 /// One lane of one channel to one node.
@@ -183,6 +193,7 @@ impl Connections {
             engine: Engine::new(seed, rtt.clone()),
             identity: Identity::new(seed),
             detector: FailureDetector::default(),
+            fallbacks: Default::default(),
             rtt,
         }
     }

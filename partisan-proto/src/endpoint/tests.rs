@@ -3,6 +3,7 @@
 mod encryption;
 mod keyed;
 mod leases;
+mod limited_link;
 mod requests;
 mod traces;
 

@@ -196,6 +196,12 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::LimitReached { setting, limit } => {
                 write!(f, "processes get `SystemLimit` at the limit of {limit}; raise `{setting}`")
             }
+            Notification::ChannelFallback { node, channel } => write!(
+                f,
+                "{} has no channel `{channel}`, so that traffic uses `default`; if this is not \
+                 intended, compare `config.channels` on both nodes",
+                name(node)
+            ),
             Notification::UnconfiguredPeer { spec } => write!(
                 f,
                 "{0} is not in `manager.static.peers`, but stays a member because an earlier version \

@@ -315,6 +315,14 @@ pub enum Notification {
         /// Whether it runs a discovery now.
         has_discovery: bool,
     },
+    /// A peer lacks a channel of this node, so that channel's traffic to it uses `default`. This is
+    /// reported once for each channel.
+    ChannelFallback {
+        /// The first such peer.
+        node: NodeId,
+        /// The channel.
+        channel: ChannelName,
+    },
 }
 
 /// A lane that does not work, although its session does. `Display` adds the likely causes.

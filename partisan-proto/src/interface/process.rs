@@ -26,6 +26,21 @@ pub struct Lane {
 }
 
 impl Lane {
+    /// The ordering key that stands for [`Lane::unordered`]: an arbitrary number.
+    const UNORDERED_KEY: u64 = 0xA1F3_6C0D_97B2_4E85;
+
+    /// Lets concurrent calls spread over all lanes of a channel. Such a call may overtake earlier
+    /// casts and calls. Messages, signals and streams take one lane, as with any ordering key.
+    #[must_use]
+    pub const fn unordered(channel: ChannelId) -> Self {
+        Self { channel, key: Some(Self::UNORDERED_KEY) }
+    }
+
+    /// The ordering key, unless this lane is [unordered](Self::unordered).
+    pub(crate) fn ordering_key(self) -> Option<u64> {
+        self.key.filter(|key| *key != Self::UNORDERED_KEY)
+    }
+
     /// The lane of signals. Messages without an ordering key are unordered across lanes. Signals
     /// must stay ordered, so they default to key 0.
     pub(crate) fn of_signals(self) -> Self {

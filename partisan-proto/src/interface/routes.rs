@@ -348,6 +348,23 @@ impl Routes {
         lane.ok_or(CommandError::LaneDown(node))
     }
 
+    /// The open lanes among which traffic without an ordering key can choose. There are none unless
+    /// the channel has several.
+    pub fn parallel_lanes(
+        &self,
+        node: NodeId,
+        channel: ChannelId,
+    ) -> impl Iterator<Item = ConnectionId> {
+        let lanes = self.session(node).and_then(|routes| self.lanes(routes, channel).ok());
+        lanes.filter(|lanes| lanes.len() > 1).unwrap_or_default().iter().copied().flatten()
+    }
+
+    /// Whether the traffic of a channel uses `default`, because the peer lacks that channel.
+    pub(crate) fn falls_back(&self, node: NodeId, channel: ChannelId) -> bool {
+        let used = self.session(node).and_then(|routes| self.negotiated(routes, channel).ok());
+        used.is_some_and(|(used, _)| used != channel && used == ChannelId::DEFAULT)
+    }
+
     /// The lane for this ordering key, if it is open. Ignores injected partitions.
     pub(crate) fn keyed_lane(
         &self,

@@ -1,6 +1,7 @@
 //! Connects the call logic ([`Calls`]) to the node: frames, requests and results become actions,
 //! and the earliest deadline becomes a timer.
 
+use alloc::vec::Vec;
 use core::ops::DerefMut;
 
 use bytes::Bytes;
@@ -14,8 +15,8 @@ use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Sign
 use crate::processes::Processes;
 use crate::processes::call::{CallDriver, CallRoute, CallTable, Calls};
 use crate::types::{
-    CallError, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant, NodeId,
-    ReplyTo, RequestId, Serial, TraceParent,
+    CallError, ChannelId, CommandError, ConnectionId, Failure, Incarnation, Instance, Instant,
+    NodeId, ReplyTo, RequestId, Serial, TraceParent,
 };
 use crate::wire::{Destination, Frame, ServerAt};
 
@@ -212,6 +213,15 @@ impl CallDriver for Step<'_, '_> {
         let load = |connection| self.connections.load(connection, Share::Calls);
         let routes = &self.cx.routes;
         routes.lane(to, lane.channel, lane.key, bytes, load).map_err(|error| routes.explain(error))
+    }
+
+    fn lane_loads(&self, to: NodeId, channel: ChannelId) -> Vec<(ConnectionId, usize)> {
+        // The node knows only whether a send queue is full.
+        let bytes = |lane| match self.connections.load(lane, Share::Calls) {
+            usize::MAX => usize::MAX,
+            _ => 0,
+        };
+        self.cx.routes.parallel_lanes(to, channel).map(|lane| (lane, bytes(lane))).collect()
     }
 
     fn awaits_session(&self, peer: NodeId) -> bool {

@@ -235,6 +235,7 @@ impl Parts<'_> {
                 );
             }
             Step::Up(peer) => {
+                transport.connections.fallbacks.on_session(cx, peer.instance.node);
                 let Some(parts) = optional.get_mut() else { return };
                 parts.processes.on_sessions_changed(cx);
                 parts.deliveries.on_change(cx, transport, &peer.up());

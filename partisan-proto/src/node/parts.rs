@@ -5,12 +5,13 @@ use alloc::format;
 use super::optional::Optional;
 use super::transport::NodeTransport;
 use crate::connections::DiscoveryFlag;
-use crate::connections::{Need, Source};
+use crate::connections::{FlowChange, Need, Source};
 use crate::interface::{
     Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
     QuestionId, Response, Room, Send, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
+use crate::messaging::delivery::probed_lane;
 use crate::messaging::fast_path::SendPath;
 use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
@@ -234,9 +235,10 @@ impl Parts<'_> {
             ControlMessage::Acknowledge(acknowledgement) => {
                 self.optional.deliveries(cx).acknowledged(cx, transport, from, &acknowledgement);
             }
-            ControlMessage::Process(message) => {
-                self.optional.processes(cx).receive(cx, transport, from, *message);
-            }
+            ControlMessage::Process(message) => match probed_lane(&message) {
+                Some(lane) => self.optional.deliveries(cx).on_probe_confirmed(from.node, lane),
+                None => self.optional.processes(cx).receive(cx, transport, from, *message),
+            },
             ControlMessage::Lease(message) => {
                 transport.connections.on_lease_traffic(
                     cx,
@@ -247,12 +249,7 @@ impl Parts<'_> {
                 self.optional.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
-            ControlMessage::Flow(message) => {
-                if transport.connections.on_flow(cx, from.node, message) {
-                    self.broadcast.on_drained(cx, from.node);
-                    self.on_drained(cx, from.node);
-                }
-            }
+            ControlMessage::Flow(message) => self.on_flow(cx, from.node, message),
             ControlMessage::Partition(message) => {
                 self.optional.partitions(cx).receive(cx, from, message);
             }
@@ -273,6 +270,21 @@ impl Parts<'_> {
                 Ok(()) => transport.connections.on_manager_match(),
                 Err(_) => transport.connections.on_manager_mismatch(cx, from.node),
             },
+        }
+    }
+
+    fn on_flow(&mut self, cx: &mut Context<'_>, node: NodeId, message: FlowMessage) {
+        match self.transport.connections.on_flow(cx, node, message) {
+            Some(FlowChange::Resumed) => {
+                self.broadcast.on_drained(cx, node);
+                self.on_drained(cx, node);
+            }
+            Some(FlowChange::Arriving(lane)) => {
+                if let Some(optional) = self.optional.get_mut() {
+                    optional.deliveries.on_arriving(cx, node, lane);
+                }
+            }
+            None => {}
         }
     }
 

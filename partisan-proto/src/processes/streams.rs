@@ -288,7 +288,7 @@ impl OutgoingStream {
         lane: Lane,
         timeout: Option<Duration>,
     ) -> Self {
-        let lane = Lane { key: lane.key.or_else(|| Some(cx.me().serial.0)), ..lane };
+        let lane = Lane { key: lane.ordering_key().or_else(|| Some(cx.me().serial.0)), ..lane };
         let opening = [OPENING, header].concat().into();
         let opening = cx.call_on(Server::Process(listener.into()), opening, timeout, lane);
         Self {

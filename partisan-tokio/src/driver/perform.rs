@@ -187,6 +187,7 @@ impl EventLoop {
             | Notification::TooManyPending { .. }
             | Notification::LaneFailing(_)
             | Notification::NeedsOnDemand
+            | Notification::ChannelFallback { .. }
             | Notification::SmallActiveView
             | Notification::UnconfiguredPeer { .. }
             | Notification::Unreachable { .. }

@@ -1,5 +1,6 @@
 //! What arrives on a connection: frames, parts of a large message, and its close.
 
+use crate::connections::FlowChange;
 use crate::connections::session::close_reason;
 use crate::connections::table::Stage;
 use crate::connections::{Connections, Slot, Source};
@@ -102,29 +103,28 @@ impl Connections {
         }
     }
 
-    /// Handles a flow control message from a peer. Returns whether paused messages may be sent now.
+    /// Handles a flow control message from a peer.
     pub(crate) fn on_flow(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         message: FlowMessage,
-    ) -> bool {
+    ) -> Option<FlowChange> {
         match message {
             FlowMessage::Arriving { channel, lane } => {
-                if let Some(channel) = cx.config.channels.id(channel.as_str())
-                    && let Some(session) = self.engine.peers.session(node)
-                    && let Some(id) = session.connection(Slot { node, channel, lane })
-                    && let Some(open) = self.engine.table.open_mut(id)
-                {
-                    open.on_arriving(cx.now);
-                }
-                false
+                let channel = cx.config.channels.id(channel.as_str())?;
+                let id =
+                    self.engine.peers.session(node)?.connection(Slot { node, channel, lane })?;
+                self.engine.table.open_mut(id)?.on_arriving(cx.now);
+                Some(FlowChange::Arriving(id))
             }
             FlowMessage::Hold(receiver) => {
                 cx.routes.hold(node, receiver);
-                false
+                None
             }
-            FlowMessage::Resume(receiver) => cx.routes.resume(node, receiver),
+            FlowMessage::Resume(receiver) => {
+                cx.routes.resume(node, receiver).then_some(FlowChange::Resumed)
+            }
         }
     }
 

@@ -43,6 +43,7 @@ impl Connections {
 
             Change::Measure { node } => liveness::measure(cx, &mut engine.table, *node),
             Change::PeerUp { instance, .. } => {
+                self.fallbacks.on_session(cx, instance.node);
                 self.identity.discovery.on_peer_up(cx, instance.node)
             }
             Change::PeerDown { .. } => {

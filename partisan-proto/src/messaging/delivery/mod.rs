@@ -24,7 +24,8 @@
 //! message for a process that has exited fails immediately ([`CommandError::NoReceiver`]).
 //!
 //! With the defaults, a message that no mailbox accepts is retransmitted after 1, 3, 7, 15 and 31
-//! s.
+//! s. A message is not retransmitted while its lane is still carrying the backlog ahead of it
+//! (`progress`), but it can expire there.
 //!
 //! # Causal order
 //!
@@ -103,6 +104,9 @@
 //!
 //! On a monotonic channel, a newer message replaces an older one that is still unsent (`newest`).
 //!
+//! - When a lane is full, the destination and ordering key that has waited longest goes next.
+//! - A value that is too large fails with `PayloadTooLarge` if its node is connected. Otherwise the
+//!   limit is not known yet, and the value is dropped and counted as `expired` later.
 //! - A value waits for a disconnected node as long as the membership manager keeps trying to
 //!   reconnect to it. With sessions on demand, the values for any other node are dropped if no
 //!   session opens within `delivery.expire_after` of the last value for that node.
@@ -143,6 +147,7 @@ mod monotonic;
 mod newest;
 mod outgoing;
 mod past;
+mod progress;
 mod receivers;
 mod receiving;
 mod reused_numbers;
@@ -154,6 +159,7 @@ mod times;
 
 pub use crate::interface::Receivers;
 
+pub(crate) use progress::probed_lane;
 pub(crate) use reused_numbers::hash_payload;
 
 use alloc::vec::Vec;

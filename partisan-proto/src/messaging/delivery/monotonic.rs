@@ -1,17 +1,23 @@
 //! Sends and receives on monotonic channels. [`Newest`](super::newest::Newest) stores the latest
 //! message for each *place*: a combination of channel, ordering key and destination.
 
+use alloc::boxed::Box;
+
 use bytes::Bytes;
 
 use super::Deliveries;
+use super::newest::place_of;
 use super::outgoing::Outgoing;
 use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
 use super::sending::{is_permanent, want_session};
-use crate::interface::{Action, Answer, Context, Delivery, Lane, Send, Transport};
+use crate::interface::{Action, Answer, Context, Delivery, Lane, Routes, Send, Transport};
 use crate::types::ordered::OrderedSet;
 use crate::types::{ChannelId, CommandError, Instance, NodeId};
-use crate::wire::NewestHeader;
+use crate::wire::{Frame, NewestHeader};
+
+/// More than the header of any value, with the longest destination.
+const MAX_HEADER_BYTES: usize = 512;
 
 impl Deliveries {
     /// Sends a message of the application on a monotonic channel.
@@ -21,7 +27,7 @@ impl Deliveries {
         transport: &mut impl Transport,
         send: Send,
     ) -> Result<Answer, CommandError> {
-        let Send { to, channel, key, destination, relay, payload } = send;
+        let Send { to, channel, key, relay, .. } = send;
         match cx.routes.check(to) {
             // Messages wait for known nodes that are not connected.
             Ok(_) | Err(CommandError::Disconnected(_) | CommandError::NotYetConnected(_)) => {}
@@ -34,12 +40,14 @@ impl Deliveries {
             ));
         }
 
+        self.check_size(cx.routes, &send)?;
+
         let limit = cx.config.delivery.max_places;
         let lane = Lane { channel, key };
-        let can_add_place = self.places < limit;
+        let can_add_place = self.places < limit || self.competing_places(cx.routes, to) < limit;
         let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
         let places_before = outgoing.newest.len();
-        let stored = outgoing.newest.put(lane, destination, payload, can_add_place);
+        let stored = outgoing.newest.put(lane, send.destination, send.payload, can_add_place);
         self.places += outgoing.newest.len() - places_before;
         let (place, superseded) = stored.ok_or(CommandError::TooManyPlaces { limit })?;
         outgoing.newest_at = cx.now;
@@ -49,6 +57,37 @@ impl Deliveries {
         self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
         self.set_timer(cx, to);
         Ok(Answer::Done)
+    }
+
+    /// Refuses a value that a connected peer would not accept, before it can replace an earlier one.
+    fn check_size(&self, routes: &Routes, send: &Send) -> Result<(), CommandError> {
+        let at_most = MAX_HEADER_BYTES + send.payload.len();
+        if routes.session(send.to).is_none_or(|peer| at_most <= peer.max_frame as usize) {
+            return Ok(());
+        }
+        let Send { to, channel, key, destination, payload, .. } = send.clone();
+        let place = place_of(Lane { channel, key }, &destination);
+        let number = self.outgoing.get(&to).map_or(self.used, |it| it.newest.last()) + 1;
+        let header = Box::new(NewestHeader { place, number, destination });
+        routes.fits(to, Frame::Newest { header, payload }.payload_frame_len())
+    }
+
+    /// The places that count toward the limit for a value to `to`. Those of nodes that are down
+    /// may stay for hours, so they count only against such nodes.
+    fn competing_places(&self, routes: &Routes, to: NodeId) -> usize {
+        let is_healthy = |node: NodeId| {
+            let has_failed = self.outgoing.get(&node).is_some_and(|it| it.unreachable.is_some());
+            routes.session(node).is_some()
+                || (!has_failed && (routes.is_connecting(node) || routes.awaits_session(node)))
+        };
+        if !is_healthy(to) {
+            return self.places;
+        }
+        self.outgoing
+            .iter()
+            .filter(|(node, _)| is_healthy(**node))
+            .map(|(_, it)| it.newest.len())
+            .sum()
     }
 
     /// Transmits the pending messages of these places, as far as their windows allow. Skips the

@@ -26,8 +26,9 @@ pub(super) struct Newest {
     /// created again continues with higher numbers.
     last: u64,
     places: OrderedMap<u64, Place>,
-    /// The places whose newest message is not in flight.
-    unsent: OrderedSet<u64>,
+    /// The places whose newest message is not in flight, each with the sequence number at which it
+    /// began to wait.
+    unsent: OrderedMap<u64, u64>,
     /// When the last transmission for each place began.
     in_flight: OrderedSet<(Instant, u64)>,
 }
@@ -85,7 +86,7 @@ impl Newest {
 
         self.last += 1;
         let newest = (self.last, payload);
-        let superseded = !self.unsent.insert(place_id);
+        let superseded = *self.unsent.entry(place_id).or_insert(self.last) != self.last;
         match existing {
             Some(place) => place.newest = newest,
             None => {
@@ -114,9 +115,11 @@ impl Newest {
         gone.places.len()
     }
 
-    /// The places with something to send.
+    /// The places with something to send. The one that has waited longest comes first.
     pub(super) fn unsent(&self) -> Vec<u64> {
-        self.unsent.iter().copied().collect()
+        let mut places = Vec::from_iter(self.unsent.iter().map(|(place, since)| (*since, *place)));
+        places.sort_unstable();
+        places.into_iter().map(|(_, place)| place).collect()
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -126,7 +129,7 @@ impl Newest {
     /// The lane and frame of a place's newest message, if it is unsent and the window is not full.
     pub(super) fn frame(&self, place: u64, window: usize) -> Option<(Lane, Frame)> {
         let Place { lane, destination, newest, unacknowledged, .. } = self.places.get(&place)?;
-        if unacknowledged.len() >= window || !self.unsent.contains(&place) {
+        if unacknowledged.len() >= window || !self.unsent.contains_key(&place) {
             return None;
         }
 
@@ -168,7 +171,7 @@ impl Newest {
             state.newest.0 = self.last;
             state.renumbered = true;
             state.unacknowledged.clear();
-            self.unsent.insert(place);
+            self.unsent.entry(place).or_insert(self.last);
             return true;
         }
 
@@ -186,7 +189,7 @@ impl Newest {
             // Allow renumbering again once nothing of this place is in flight.
             place.renumbered &= !place.unacknowledged.is_empty();
             if !place.is_newest_in_flight() {
-                self.unsent.insert(*number);
+                self.unsent.entry(*number).or_insert(place.newest.0);
             }
             if place.unacknowledged.is_empty()
                 && let Some(sent) = place.sent.take()
@@ -196,26 +199,38 @@ impl Newest {
         }
     }
 
-    /// When the oldest transmission times out.
-    pub(super) fn due(&self, timeout: Duration) -> Option<Instant> {
-        self.in_flight.first().map(|(at, _)| *at + timeout)
+    /// The connection on which the message with this sequence number is in flight.
+    pub(super) fn connection(&self, place: u64, number: u64) -> Option<ConnectionId> {
+        self.places.get(&place)?.unacknowledged.get(&number).copied()
     }
 
-    /// Marks messages that were not acknowledged in time as unsent. Returns their places.
-    pub(super) fn retransmit(&mut self, now: Instant, timeout: Duration) -> Vec<u64> {
-        let mut timed_out = Vec::new();
-        while let Some((at, number)) = self.in_flight.first().copied()
-            && at + timeout <= now
-        {
-            self.in_flight.pop_first();
-            if let Some(place) = self.places.get_mut(&number) {
+    pub(super) fn oldest_in_flight(&self) -> Option<Instant> {
+        self.in_flight.first().map(|(at, _)| *at)
+    }
+
+    /// Passes the connection and the time of each transmission of at least this age to `is_lost`.
+    /// Marks the lost messages as unsent, and returns their places.
+    pub(super) fn retransmit(
+        &mut self,
+        now: Instant,
+        age: Duration,
+        mut is_lost: impl FnMut((Option<ConnectionId>, Instant)) -> bool,
+    ) -> Vec<u64> {
+        let old = self.in_flight.iter().copied().take_while(|(at, _)| *at + age <= now);
+        let mut lost = Vec::new();
+        for (at, number) in Vec::from_iter(old) {
+            let Some(place) = self.places.get_mut(&number) else { continue };
+            let connection = place.unacknowledged.last_key_value().map(|(_, it)| *it);
+            if is_lost((connection, at)) {
+                self.in_flight.remove(&(at, number));
                 place.unacknowledged.clear();
-                self.unsent.insert(number);
                 place.sent = None;
-                timed_out.push(number);
+                // This place has had its turn, so it waits behind the others.
+                self.unsent.entry(number).or_insert(self.last);
+                lost.push(number);
             }
         }
-        timed_out
+        lost
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::ascending::AscendingMap;
 use super::expiries::{Expiries, Expiry};
 use super::newest::Newest;
+use super::progress::{Progress, probe_after};
 use super::receivers::NO_RECEIVER;
 use super::reused_numbers::MAX_NUMBER;
 use super::stamp::Stamp;
@@ -79,6 +80,7 @@ pub(super) struct Outgoing {
     expiries: Expiries,
     /// When the last transmission of each message began.
     in_flight: SendTimes,
+    pub(super) progress: Progress,
     /// Scheduled retransmissions of messages whose predecessor will never arrive.
     stale: OrderedSet<(Instant, u64)>,
     /// How many messages may be relayed, and how many of them are in flight through relays.
@@ -342,6 +344,7 @@ impl Outgoing {
     pub(super) fn lost(&mut self, which: impl Fn(ConnectionId) -> bool) {
         self.send_again(|by| by.is_some_and(&which));
         self.newest.lost(&which);
+        self.progress.on_closed(&which);
         self.timeouts = 0;
     }
 
@@ -382,8 +385,11 @@ impl Outgoing {
     }
 
     /// Handles the part of an acknowledgement for monotonic channels.
-    pub(super) fn seen(&mut self, of: &Acknowledgement) {
+    pub(super) fn seen(&mut self, of: &Acknowledgement, now: Instant) {
         for (place, upto) in of.newest.iter() {
+            if let Some(lane) = self.newest.connection(*place, *upto) {
+                self.progress.on_advance(lane, now);
+            }
             if self.newest.acknowledged(*place, *upto) {
                 self.timeouts = 0;
             }
@@ -404,10 +410,19 @@ impl Outgoing {
     }
 
     /// The messages that an acknowledgement confirms.
-    pub(super) fn acknowledged(&mut self, of: &Acknowledgement) -> Vec<u64> {
-        let mut found: Vec<u64> = self.transmitted(0, of.upto).collect();
-        for (first, last) in of.also.iter() {
-            found.extend(self.transmitted(*first, *last));
+    pub(super) fn acknowledged(&mut self, of: &Acknowledgement, now: Instant) -> Vec<u64> {
+        let mut found = Vec::new();
+        let mut last_lane = None;
+        for (first, last) in [(0, of.upto)].iter().chain(of.also.iter()) {
+            let messages = self.messages.between(*first, *last).filter(|(_, it)| it.transmitted);
+            for (sequence, message) in messages {
+                found.push(sequence);
+                if let Some((Some(lane), _)) = message.sent
+                    && last_lane.replace(lane) != Some(lane)
+                {
+                    self.progress.on_advance(lane, now);
+                }
+            }
         }
         found.dedup();
         if !found.is_empty() {
@@ -431,11 +446,34 @@ impl Outgoing {
     /// The next deadline at which a message expires or must be retransmitted.
     pub(super) fn due(&self, config: &DeliveryConfig) -> Option<Instant> {
         let expires = self.next_expiry().map(|(at, _)| at);
-        let timeout = self.timeout(config);
-        let again = self.in_flight.first().map(|at| at + timeout);
-        let newest = self.newest.due(timeout);
         let stale = self.stale.first().map(|(at, _)| *at);
-        expires.into_iter().chain(again).chain(newest).chain(stale).min()
+        expires.into_iter().chain(self.next_poll(config)).chain(stale).min()
+    }
+
+    fn next_poll(&self, config: &DeliveryConfig) -> Option<Instant> {
+        let oldest =
+            self.in_flight.first().into_iter().chain(self.newest.oldest_in_flight()).min()?;
+        Some(self.progress.next_poll(oldest, self.timeout(config), config))
+    }
+
+    /// The messages and the monotonic places that have timed out, and are not in a lane's backlog.
+    fn poll(&mut self, cx: &mut Context<'_>) -> (Vec<u64>, Vec<u64>) {
+        let now = cx.now;
+        let config = &cx.config.delivery;
+        if self.next_poll(config).is_none_or(|at| now < at) {
+            return Default::default();
+        }
+        let timeout = self.timeout(config);
+        let age = probe_after(config);
+
+        self.progress.begin_poll(now);
+        let mut is_lost = |sent| {
+            self.progress.must_retransmit(sent, timeout, |lane, probe| cx.send_on(lane, probe))
+        };
+        let mut messages = self.in_flight.due(now, age);
+        messages
+            .retain(|it| self.messages.get(*it).and_then(|it| it.sent).is_some_and(&mut is_lost));
+        (messages, self.newest.retransmit(now, age, is_lost))
     }
 
     /// Whether [`Self::due`] may depend on this message.
@@ -458,14 +496,10 @@ impl Outgoing {
 
     /// Marks messages as unsent if they timed out or are due in `stale`. Returns their sequence
     /// numbers in ascending order, and the places of the monotonic messages that timed out.
-    pub(super) fn retransmit(
-        &mut self,
-        now: Instant,
-        config: &DeliveryConfig,
-    ) -> (Vec<u64>, Vec<u64>) {
-        let timeout = self.timeout(config);
-        let mut due = self.in_flight.due(now, timeout);
-        let places = self.newest.retransmit(now, timeout);
+    pub(super) fn retransmit(&mut self, cx: &mut Context<'_>) -> (Vec<u64>, Vec<u64>) {
+        let (mut due, places) = self.poll(cx);
+        let now = cx.now;
+        let config = &cx.config.delivery;
         let has_timeouts = !places.is_empty() || !due.is_empty();
 
         while let Some(&(at, sequence)) = self.stale.first()

@@ -18,7 +18,7 @@ use crate::interface::{
 };
 use crate::types::ordered::OrderedSet;
 use crate::types::{
-    ChannelId, CommandError, Duration, Instance, LabelId, NodeId, ReachError, Ticket,
+    ChannelId, CommandError, ConnectionId, Duration, Instance, LabelId, NodeId, ReachError, Ticket,
 };
 use crate::wire::Acknowledgement;
 
@@ -329,13 +329,13 @@ impl Deliveries {
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&from.node) else { return };
         let places_before = outgoing.newest.len();
-        outgoing.seen(acknowledgement);
+        outgoing.seen(acknowledgement, cx.now);
         self.places -= places_before - outgoing.newest.len();
         if outgoing.renumber(acknowledgement) {
             return self.flush(cx, transport, from.node);
         }
 
-        let acked = outgoing.acknowledged(acknowledgement);
+        let acked = outgoing.acknowledged(acknowledgement, cx.now);
         let rejected = outgoing.rejected(acknowledgement);
         self.counters.acknowledged += acked.len() as u64;
         self.complete(cx, from.node, &acked, None);
@@ -348,6 +348,20 @@ impl Deliveries {
         let places: Vec<u64> = acknowledgement.newest.iter().map(|(place, _)| *place).collect();
         self.flush_newest(cx, transport, from.node, &places, &mut OrderedSet::new());
         self.set_timer(cx, from.node);
+    }
+
+    /// Handles a peer's report that data is arriving on a lane.
+    pub(crate) fn on_arriving(&mut self, cx: &mut Context<'_>, node: NodeId, lane: ConnectionId) {
+        if let Some(outgoing) = self.outgoing.get_mut(&node).filter(|it| !it.is_empty()) {
+            outgoing.progress.on_advance(lane, cx.now);
+            self.set_timer(cx, node);
+        }
+    }
+
+    pub(crate) fn on_probe_confirmed(&mut self, node: NodeId, lane: ConnectionId) {
+        if let Some(outgoing) = self.outgoing.get_mut(&node) {
+            outgoing.progress.on_probe_confirmed(lane);
+        }
     }
 
     /// Whether `to` has no session, and another of its messages fits in the relay window.
@@ -380,7 +394,7 @@ impl Deliveries {
         self.complete(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
 
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
+        let (messages, places) = outgoing.retransmit(cx);
         if self.can_relay_more(cx, to) {
             self.flush(cx, transport, to);
         } else {

@@ -5,7 +5,7 @@ use crate::types::{ChannelId, CommandError, ConnectionId, NodeId};
 
 /// The granularity of load comparisons, in bytes. Lanes with similar loads count as equal, so small
 /// messages from many senders are batched on one lane instead of causing a write on each.
-const LOAD_STEP: usize = 4 << 10;
+pub(crate) const LOAD_STEP: usize = 4 << 10;
 
 /// How many bytes a thread sends on a lane before it compares the lanes again.
 const STICKY_BYTES: usize = 8 << 10;

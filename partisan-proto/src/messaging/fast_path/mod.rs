@@ -19,6 +19,7 @@ mod lanes;
 mod receiving;
 mod sending;
 
+pub(crate) use lanes::LOAD_STEP;
 pub use lanes::LanePicker;
 pub use receiving::{FOLLOWERS_MAX, Progress, ReceiveOrder, ReceivePath, is_of_call};
 pub use sending::{Fence, SendPath};

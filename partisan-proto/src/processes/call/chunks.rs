@@ -102,7 +102,7 @@ impl<D: CallDriver> Calls<D> {
     #[inline]
     pub(super) fn chunk_sender(&mut self, call: &Call) -> Option<ChunkSender> {
         let is_chunk = call.timeout.is_none()
-            && call.lane.key.is_some()
+            && call.lane.ordering_key().is_some()
             && call.request.owner != Serial::NODE
             && matches!(call.server, Server::Process(Target::Process(_)))
             && matches!(call.payload.get(6..8), Some([0, 0]));

@@ -105,6 +105,7 @@ mod parked;
 mod queue;
 mod rules;
 mod slot;
+mod spread;
 mod standing;
 mod table;
 #[cfg(test)]
@@ -112,6 +113,7 @@ mod tests;
 mod trace;
 mod wait;
 
+use alloc::vec::Vec;
 use core::ops::DerefMut;
 
 use bytes::Bytes;
@@ -129,8 +131,8 @@ pub use self::trace::HandlerObserver;
 pub use crate::interface::call_counters::{CallCounters, ServerKind};
 use crate::interface::{Lane, Request};
 use crate::types::{
-    CallError, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId, ReplyTo,
-    Serial, TraceParent,
+    CallError, ChannelId, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId,
+    ReplyTo, Serial, TraceParent,
 };
 use crate::wire::{Destination, Frame, ServerAt};
 pub(crate) use class::CallClass;
@@ -180,6 +182,12 @@ pub trait CallDriver {
     /// # Errors
     /// Like [`Routes::lane`](crate::Routes::lane).
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError>;
+
+    /// Each of the [`Routes::parallel_lanes`](crate::Routes::parallel_lanes), with the bytes in its
+    /// send queue. Concurrent calls spread over these.
+    fn lane_loads(&self, _to: NodeId, _channel: ChannelId) -> Vec<(ConnectionId, usize)> {
+        Vec::new()
+    }
 
     /// Whether requests to this peer carry their remaining time: see
     /// [`Routes::reads_timeouts`](crate::Routes::reads_timeouts).

@@ -8,6 +8,7 @@
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
+use super::spread::Spread;
 use super::wait::Wait;
 use super::{CallRoute, Deadline};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -52,6 +53,7 @@ pub(super) struct OpenCalls<C> {
     ordered: OrderedMap<ReplyTo, OpenCall<C>>,
     by_server: OrderedSet<(Serial, ReplyTo)>,
     by_deadline: OrderedSet<(Deadline, ReplyTo)>,
+    pub(super) spread: Spread,
 }
 
 impl<C> OpenCalls<C> {
@@ -61,6 +63,7 @@ impl<C> OpenCalls<C> {
             ordered: OrderedMap::new(),
             by_server: OrderedSet::new(),
             by_deadline: OrderedSet::new(),
+            spread: Spread::default(),
         }
     }
 
@@ -98,6 +101,7 @@ impl<C> OpenCalls<C> {
 
     #[inline]
     pub(super) fn remove(&mut self, address: &ReplyTo) -> Option<OpenCall<C>> {
+        self.spread.remove(address);
         let slot = self.slot(address);
         let slot = self.recent.get_mut(slot);
         match slot.and_then(|slot| slot.take_if(|(other, _)| other == address)) {

@@ -9,6 +9,7 @@ use super::followers::Purpose;
 use super::open::OpenCall;
 use super::pacer::{PROBE_OWNER, PROBE_TARGET};
 use super::parked::Path;
+use super::spread::can_spread;
 use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
 use super::{CallDriver, CallRoute, Deadline, callers, ended};
@@ -30,13 +31,16 @@ impl<D: CallDriver> Calls<D> {
     /// the identifier of an open one is ignored.
     pub fn call(&mut self, call: Call, caller: D::Caller) {
         let limit = call.timeout.into();
-        self.make(call, limit, caller);
+        let can_spread = can_spread(&call);
+        self.make(call, limit, can_spread, caller);
     }
 
     /// Like [`Calls::call`], for a caller that ignores the reply. A request that reaches its server
     /// is handled, however late it is.
     pub fn cast(&mut self, call: Call, caller: D::Caller) {
-        self.make(call, Limit::Exempt, caller);
+        // A lone sender has many casts open at once, and they stay on its lane.
+        let can_spread = false;
+        self.make(call, Limit::Exempt, can_spread, caller);
     }
 
     /// Like [`Calls::call`], for a local server that the driver has already resolved.
@@ -289,9 +293,10 @@ impl<D: CallDriver> Calls<D> {
         true
     }
 
-    fn make(&mut self, call: Call, limit: Limit, caller: D::Caller) {
+    fn make(&mut self, call: Call, limit: Limit, can_spread: bool, caller: D::Caller) {
         let chunk_sender = self.chunk_sender(&call);
         let Call { request, server, payload, timeout, lane } = call;
+        let lane = Lane { key: lane.ordering_key(), ..lane };
         let now = self.0.now();
         let deadline = timeout.map(|timeout| Deadline::At(now + timeout));
         let address = self.address(request);
@@ -313,7 +318,7 @@ impl<D: CallDriver> Calls<D> {
             };
         }
 
-        let mut wait = Wait { chunk_sender, ..Wait::new(Some(now), limit) };
+        let mut wait = Wait { chunk_sender, can_spread, ..Wait::new(Some(now), limit) };
         let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
@@ -333,6 +338,10 @@ impl<D: CallDriver> Calls<D> {
         let Some(is_blocked) = self.begin(address, call, None, is_for_library) else { return };
         if self.must_wait(route) {
             return self.park(node, Path::Lane(lane), outgoing);
+        }
+        if can_spread && let Some(route) = self.spread(address, route, lane) {
+            self.send(route, outgoing);
+            return self.on_request_sent(route, address);
         }
         if is_blocked {
             return self.defer(route, outgoing);

@@ -179,6 +179,10 @@ impl<P: Protocol> ServerHandle<P> {
 
     /// Like [`ServerHandle::call`], with options for this call.
     ///
+    /// **`options` replaces the handle's channel and ordering key, even if it is only a
+    /// `Duration`,** so the call can overtake earlier casts. To change only the timeout, pass
+    /// `handle.options().timeout(..)`.
+    ///
     /// # Errors
     /// [`RequestError`].
     pub async fn call_with(
@@ -241,6 +245,10 @@ impl<P: Protocol> ServerHandle<P> {
     }
 
     /// Sends a call and returns a handle to await the reply later (`gen_server:send_request/2`).
+    ///
+    /// **`options` replaces the handle's channel and ordering key, even if it is only a
+    /// `Duration`,** so the call can overtake earlier casts. To change only the timeout, pass
+    /// `handle.options().timeout(..)`.
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.

@@ -76,6 +76,15 @@ impl CallOptions {
         self.lane.key = Some(key);
         self
     }
+
+    /// Lets concurrent calls to a process spread over all lanes of the channel, as function calls
+    /// without an ordering key do. The call may then overtake earlier casts and calls. This
+    /// replaces the ordering key, and a later [`key`](Self::key) replaces this.
+    #[must_use]
+    pub const fn unordered(mut self) -> Self {
+        self.lane = Lane::unordered(self.lane.channel);
+        self
+    }
 }
 
 /// Tracing information about a method of a typed interface, whose reply type is `R`.

@@ -15,7 +15,7 @@ use partisan_proto::types::{
     CallError, ConnectionId, Failure, Instance, ReplyTo, RequestId, Serial, TraceParent,
 };
 use partisan_proto::wire::{Destination, Frame, ServerAt};
-use partisan_proto::{Action, CommandError, Instant, NodeId, Signal};
+use partisan_proto::{Action, ChannelId, CommandError, Instant, NodeId, Signal};
 
 use super::shard::{OutcomeSender, Shard};
 use crate::driver::Driver;
@@ -179,6 +179,13 @@ impl CallDriver for CallAdapter<'_> {
         self.published(|it| match it.lane(to, lane.channel, lane.key, bytes) {
             Ok(lane) => Ok(lane.id),
             Err(error) => Err(it.routes.explain(error)),
+        })
+    }
+
+    fn lane_loads(&self, to: NodeId, channel: ChannelId) -> Vec<(ConnectionId, usize)> {
+        self.published(|it| {
+            let lanes = it.routes.parallel_lanes(to, channel);
+            lanes.filter_map(|lane| Some((lane, it.connections.get(lane)?.queue.load()))).collect()
         })
     }
 

@@ -3,6 +3,7 @@
 mod blocked_senders;
 mod endpoint;
 mod fairness;
+mod limited_link;
 mod memory;
 mod slow_receivers;
 mod yielding;
