@@ -14,6 +14,7 @@ pub struct Backoff {
     min: Duration,
     max: Duration,
     reset_after: Duration,
+    counts_per_child: bool,
 }
 
 impl Backoff {
@@ -23,7 +24,7 @@ impl Backoff {
     pub fn new(min: Duration, max: Duration) -> Self {
         let min = min.max(Duration::from_millis(1));
         let max = max.max(min);
-        Self { min, max, reset_after: max }
+        Self { min, max, reset_after: max, counts_per_child: false }
     }
 
     /// Sets how long a child must run before its backoff starts again at the minimum.
@@ -31,6 +32,19 @@ impl Backoff {
     pub const fn reset_after(mut self, stable_run: Duration) -> Self {
         self.reset_after = stable_run;
         self
+    }
+
+    /// Applies the supervisor's [intensity](super::Supervisor::intensity) to each child instead of
+    /// to all together. The time until it gives up in an outage then does not depend on how many
+    /// children fail. Under `OneForAll`, all children share one count and one delay.
+    #[must_use]
+    pub const fn count_per_child(mut self) -> Self {
+        self.counts_per_child = true;
+        self
+    }
+
+    pub(super) const fn is_per_child(self) -> bool {
+        self.counts_per_child
     }
 
     /// The delay that follows `previous`, without jitter, for a child that has run this long. A

@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::intensity::Restarts;
 use super::{Backoff, Child, ChildCount, ChildError, ChildInfo, ChildKind, ChildSpec};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessId};
@@ -25,6 +26,8 @@ pub(super) struct ChildEntry {
     pub(super) args: Vec<u8>,
     /// The process, while it runs.
     pub(super) process: Option<ProcessId>,
+    /// Its last process, until the next one runs.
+    last_process: Option<ProcessId>,
     /// When its last successfully started process exited.
     pub(super) ended_at: Option<Instant>,
     /// When its last process started.
@@ -33,6 +36,10 @@ pub(super) struct ChildEntry {
     longest_run: Option<Duration>,
     /// The last delay of the backoff, without jitter.
     backoff: Duration,
+    /// Its restarts, if they are counted for each child.
+    restarts: Restarts,
+    /// The earlier sibling whose failed restart has kept this child from starting.
+    blocked_by: Option<Key>,
     /// The timer of a pending restart.
     restart_timer: Option<u64>,
     /// The owner, if the child is hosted.
@@ -50,6 +57,8 @@ impl ChildEntry {
 pub(super) struct Children {
     known: OrderedMap<Key, ChildEntry>,
     running: OrderedMap<ProcessId, Key>,
+    /// The children that do not run, by their last processes.
+    exited: OrderedMap<ProcessId, Key>,
     hosted: OrderedMap<Owner, Key>,
     last: Key,
 }
@@ -61,10 +70,13 @@ impl Children {
             spec,
             args,
             process: None,
+            last_process: None,
             ended_at: None,
             started_at: Instant::ZERO,
             longest_run: None,
             backoff: Duration::ZERO,
+            restarts: Restarts::default(),
+            blocked_by: None,
             restart_timer: None,
             owner,
         };
@@ -96,6 +108,10 @@ impl Children {
             entry.process = Some(process);
             entry.started_at = now;
             entry.restart_timer = None;
+            entry.blocked_by = None;
+            if let Some(last) = entry.last_process.take() {
+                self.exited.remove(&last);
+            }
             self.running.insert(process, key);
         }
     }
@@ -110,6 +126,31 @@ impl Children {
     pub(super) fn clear_restarting(&mut self, key: Key) {
         if let Some(entry) = self.known.get_mut(&key) {
             entry.restart_timer = None;
+            entry.blocked_by = None;
+        }
+    }
+
+    pub(super) fn set_blocked(&mut self, key: Key, by: Key) {
+        if let Some(entry) = self.known.get_mut(&key) {
+            entry.blocked_by = Some(by);
+        }
+    }
+
+    /// The later children that start only with the next attempt to restart this one.
+    pub(super) fn blocked_by(&self, key: Key) -> Vec<Key> {
+        self.from(key).filter(|(_, it)| it.blocked_by == Some(key)).map(|(key, _)| key).collect()
+    }
+
+    pub(super) fn restarts_mut(&mut self, key: Key) -> Option<&mut Restarts> {
+        self.known.get_mut(&key).map(|entry| &mut entry.restarts)
+    }
+
+    /// Lets all children continue from this delay. Their runs so far do not reset it.
+    pub(super) fn share_backoff(&mut self, delay: Duration, now: Instant) {
+        for entry in self.known.values_mut() {
+            entry.backoff = delay;
+            entry.started_at = now;
+            entry.longest_run = None;
         }
     }
 
@@ -130,18 +171,22 @@ impl Children {
     pub(super) fn ended(&mut self, process: ProcessId, now: Instant) -> Option<Key> {
         let key = self.running.remove(&process)?;
         let entry = self.known.get_mut(&key)?;
-        entry.process = None;
+        entry.last_process = entry.process.take();
+        self.exited.insert(process, key);
         entry.ended_at = Some(now);
         entry.longest_run = entry.longest_run.max(Some(now.since(entry.started_at)));
         Some(key)
     }
 
     pub(super) fn remove(&mut self, key: Key) {
-        let Some(ChildEntry { process, owner, .. }) = self.known.remove(&key) else {
+        let Some(ChildEntry { process, last_process, owner, .. }) = self.known.remove(&key) else {
             return;
         };
         if let Some(process) = process {
             self.running.remove(&process);
+        }
+        if let Some(process) = last_process {
+            self.exited.remove(&process);
         }
         if let Some(owner) = owner
             && self.hosted.get(&owner) == Some(&key)
@@ -165,7 +210,15 @@ impl Children {
         let found = match child {
             Child::Id(_) if nameless => return Err(ChildError::Nameless),
             Child::Id(id) => self.named(id).map(|(key, _)| key),
-            Child::Process(process) => self.running.get(process).copied(),
+            Child::Process(process) => {
+                // A nameless child is removed unless it restarts.
+                let waits =
+                    |key: &&Key| nameless || self.get(**key).is_some_and(ChildEntry::is_restarting);
+                self.running
+                    .get(process)
+                    .or_else(|| self.exited.get(process).filter(waits))
+                    .copied()
+            }
         };
         found.ok_or(ChildError::NotFound)
     }

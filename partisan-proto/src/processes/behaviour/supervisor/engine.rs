@@ -240,7 +240,11 @@ impl SupervisorEngine {
             return self.set_awaited(Awaited::Nothing);
         }
 
-        self.change = None;
+        for step in self.change.take().into_iter().flat_map(|change| change.steps) {
+            if let Step::Start(sibling) = step {
+                self.children.set_blocked(sibling, key);
+            }
+        }
         match purpose {
             Purpose::Beginning => {
                 let text = format!("the child `{child}` did not start: {error}");

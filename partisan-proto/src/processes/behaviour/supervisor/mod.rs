@@ -160,7 +160,7 @@ pub enum Child {
     /// The child with this name.
     Id(String),
     /// The child with this process. With [`Strategy::SimpleOneForOne`] children have no names, so
-    /// this is the only way.
+    /// this is the only way. A child that waits for its restart is identified by its last process.
     Process(ProcessId),
 }
 

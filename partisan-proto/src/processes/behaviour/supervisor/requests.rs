@@ -6,9 +6,12 @@ use alloc::vec::Vec;
 use super::change::{Purpose, Step};
 use super::children::{Key, Owner};
 use super::spec::contain_panic;
-use super::{Answer, Ask, Child, ChildCount, ChildError, ChildSpec, SpecError, SupervisorEngine};
+use super::{
+    Answer, Ask, Child, ChildCount, ChildError, ChildSpec, SpecError, Strategy, SupervisorEngine,
+};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
+use crate::types::Duration;
 
 impl SupervisorEngine {
     pub(super) fn on_request(
@@ -106,7 +109,11 @@ impl SupervisorEngine {
     fn terminate_child(&mut self, child: &Child, caller: Caller<Answer>) -> Result<(), ChildError> {
         let key = self.children.find(child, self.is_simple())?;
         let stop = Step::Stop([key].into());
-        self.begin_change(Purpose::Terminate(caller.reply_to()), [stop]);
+        // The retry that this cancels would also have started the later siblings.
+        let has_order = matches!(self.spec.strategy, Strategy::RestForOne | Strategy::OneForAll);
+        let blocked = has_order.then(|| self.children.blocked_by(key)).filter(|it| !it.is_empty());
+        let starts = blocked.map(|blocked| Step::Delay(blocked, Duration::ZERO));
+        self.begin_change(Purpose::Terminate(caller.reply_to()), [stop].into_iter().chain(starts));
         Ok(())
     }
 }

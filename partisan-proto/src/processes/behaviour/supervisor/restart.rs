@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::backoff::with_jitter;
 use super::change::{Purpose, Step};
 use super::children::{ChildEntry, Key};
-use super::{Restart, Strategy, Supervisor, SupervisorEngine};
+use super::{Backoff, Restart, Strategy, Supervisor, SupervisorEngine};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{Report, envelope};
 use crate::processes::host::HostStatus;
@@ -30,7 +30,11 @@ impl SupervisorEngine {
             return;
         }
         let Supervisor { intensity, period, backoff, .. } = self.spec;
-        if !self.restarts.add(cx.now(), intensity, period) {
+        let is_per_child = backoff.is_some_and(Backoff::is_per_child);
+        // Under `OneForAll` chance decides which child fails first, so the supervisor keeps count.
+        let is_shared = self.spec.strategy == Strategy::OneForAll;
+        let own = self.children.restarts_mut(key).filter(|_| is_per_child && !is_shared);
+        if !own.unwrap_or(&mut self.restarts).add(cx.now(), intensity, period) {
             let child = self.id_of(key);
             cx.report(Report::TooManyRestarts { child, intensity, period });
             return self.shut_down(cx, ExitReason::Shutdown);
@@ -38,6 +42,9 @@ impl SupervisorEngine {
         let Some(backoff) = backoff else { return self.restart_uncounted(cx, key) };
 
         let delay = self.children.next_backoff(key, &backoff);
+        if is_per_child && is_shared {
+            self.children.share_backoff(delay, cx.now());
+        }
         let random = self
             .random
             .get_or_insert_with(|| HostStatus::random(cx.status.as_ref(), cx.me().serial));

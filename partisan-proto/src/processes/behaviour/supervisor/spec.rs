@@ -308,7 +308,8 @@ impl Supervisor {
     ///
     /// Each child has its own delay. Siblings that restart with it stop at once, and start after
     /// the delay. Meanwhile the supervisor answers requests, lists these children as restarting,
-    /// and can be stopped. Every restart still counts toward the intensity, so raise that too. A
+    /// and can be stopped. Every restart still counts toward the intensity, so raise that too, and
+    /// use [`Backoff::count_per_child`] if several children can fail together. A
     /// child's first start is never delayed or retried.
     #[must_use]
     pub const fn backoff(mut self, backoff: Backoff) -> Self {

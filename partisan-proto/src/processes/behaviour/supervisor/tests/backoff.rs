@@ -135,3 +135,59 @@ fn a_failed_first_start_fails_at_once() {
     assert!(!tree.start());
     assert!(tree.solo.ended().is_some());
 }
+
+#[test]
+fn an_outage_counts_once_for_each_child_only_if_the_backoff_says_so() {
+    // Returns the tenths of a second until the supervisor gives up.
+    let outage = |strategy, backoff, mut failing: Vec<&'static str>| {
+        let mut tree = started(three(strategy).intensity(6, MAX * 100).backoff(backoff));
+        let mut ticks = 0;
+        while tree.solo.ended().is_none() {
+            let running =
+                failing.iter().position(|id| tree.running_children().iter().any(|it| it == id));
+            if let Some(position) = running {
+                tree.exit_child(failing[position], boom());
+                failing.rotate_left(1);
+            }
+            tree.settle();
+            tree.advance(10);
+            ticks += 1;
+        }
+        ticks / 10
+    };
+
+    let backoff = Backoff::new(MIN, MAX);
+    assert!(outage(Strategy::OneForOne, backoff, ["a", "b", "c"].into()) <= 3);
+    for strategy in [Strategy::OneForOne, Strategy::RestForOne, Strategy::OneForAll] {
+        for failing in [&["a"][..], &["c", "b", "a"]] {
+            let tenths = outage(strategy, backoff.count_per_child(), failing.into());
+            assert!((24..=33).contains(&tenths), "{strategy:?}, {failing:?}: {tenths}");
+        }
+    }
+}
+
+#[test]
+fn a_job_that_waits_for_its_restart_is_canceled_by_its_last_process() {
+    let job = ChildSpec::new("job", || ServerProcess::new(TestChild { id: "job".into() }));
+    let mut tree = started(
+        Supervisor::new(Strategy::SimpleOneForOne).backoff(Backoff::new(MIN, MAX)).child(job),
+    );
+    tree.call(Ask::StartChild { id: String::new(), args: Vec::new() });
+    let cancel = Ask::TerminateChild(Child::Process(tree.process("job")));
+    tree.exit_child("job", boom());
+
+    assert_eq!(tree.call(cancel.clone()), Answer::Done(Ok(())));
+    tree.advance(1_000);
+    assert_eq!(tree.running_children(), NOTHING);
+    assert_eq!(tree.call(cancel), Answer::Done(Err(ChildError::NotFound)));
+}
+
+#[test]
+fn terminating_a_child_right_after_a_failed_start_strands_no_sibling() {
+    let mut tree = started(three(Strategy::RestForOne).intensity(100, MAX));
+    tree.fails_to_start.insert("b");
+    tree.exit_child("b", boom());
+    assert_eq!(tree.call(Ask::TerminateChild(Child::Id("b".into()))), Answer::Done(Ok(())));
+    tree.advance(1);
+    assert_eq!(tree.running_children(), ["a", "c"]);
+}
