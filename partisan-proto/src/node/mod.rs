@@ -420,6 +420,14 @@ impl Node {
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
+    /// Records that the driver has begun the [`Stop`](crate::driver::host::Stop) of all processes.
+    /// A linked process that it stops then no longer ends its supervised parent out of order.
+    pub fn on_processes_stopping(&mut self) {
+        if let Some(optional) = self.optional.get_mut() {
+            optional.processes.parents.on_stopping();
+        }
+    }
+
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
     /// does not trap exits.
     #[must_use]

@@ -259,6 +259,12 @@ pub enum Report {
         /// The server that has not replied, as `kind/key`.
         callee: String,
     },
+    /// A shutdown has ended processes in the middle of their handlers.
+    #[non_exhaustive]
+    HandlersCut {
+        /// How many handlers did not finish.
+        count: usize,
+    },
 }
 
 impl Report {
@@ -276,6 +282,7 @@ impl Report {
             }
             Self::Unexpected { .. }
             | Self::GraceUsedUp { .. }
+            | Self::HandlersCut { .. }
             | Self::PredecessorLingers { .. }
             | Self::IncompatibleCall { .. }
             | Self::NestedCallTimedOut { .. }
@@ -309,6 +316,7 @@ impl Report {
             Self::ChildNotShutDown { .. } => "child_not_shut_down",
             Self::ChildStopping { .. } => "child_stopping",
             Self::GraceUsedUp { .. } => "grace_used_up",
+            Self::HandlersCut { .. } => "handlers_cut",
             Self::PredecessorLingers { .. } => "predecessor_lingers",
             Self::TooManyRestarts { .. } => "too_many_restarts",
             Self::OutputLimit { .. } => "output_limit",
@@ -388,6 +396,11 @@ impl Report {
                  {period:?}"
             ),
 
+            Self::HandlersCut { count } => write!(
+                f,
+                "the shutdown cut {count} of the running handlers short; end long polls when the \
+                 node stops, or raise `driver.process_grace`"
+            ),
             Self::ChildStopping { child, .. } => write!(f, "child `{child}` is stopping"),
             Self::GraceUsedUp { child, took } => write!(
                 f,
@@ -525,6 +538,7 @@ impl fmt::Display for Report {
             | Self::ChildStopping { .. }
             | Self::GraceUsedUp { .. }
             | Self::PredecessorLingers { .. }
+            | Self::HandlersCut { .. }
             | Self::TooManyRestarts { .. } => self.fmt_child(f),
 
             Self::KeyCrashed { .. }

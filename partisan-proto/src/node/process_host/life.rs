@@ -207,6 +207,11 @@ impl ProcessHost {
 
     /// Removes a process that has exited, and notifies the driver.
     pub(super) fn remove(&mut self, process: Serial, reason: ExitReason) {
+        if let Some(stop) = &mut self.stop
+            && self.processes.get(&process).is_some_and(|it| it.runner.running_handler().is_some())
+        {
+            stop.on_unfinished_handler(&reason);
+        }
         let Some(entry) = self.forget(process) else { return };
         if let Some(report) = entry.runner.output().lost() {
             self.report(process, Box::new(report));
@@ -249,24 +254,24 @@ impl ProcessHost {
 
         let Some(stop) = &mut self.stop else { return false };
         // A host's functions are synchronous, so only casts can be in flight here.
-        stop.observe(now, node.has_waiting_casts(), |process| {
-            self.processes.get(&process)?.runner.running_handler()
-        });
+        let handler_of = |process| self.processes.get(&process)?.runner.running_handler();
+        let traps_exits = |process| node.shutdown_signal(process).is_some();
+        stop.observe_with(now, node.has_waiting_casts(), handler_of, traps_exits);
 
         let has_unsent = node.has_unsent_calls() || node.has_unsent_broadcasts();
-        match stop.poll(now, has_unsent) {
-            None => return false,
+        let step = stop.poll(now, has_unsent);
+        let reports = stop.take_reports();
+        let has_reports = !reports.is_empty();
+        reports.into_iter().for_each(|(process, report)| self.report(process, Box::new(report)));
+
+        match step {
+            None => return has_reports,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
                 // A process that traps exits gets a signal. Any other is shut down directly.
                 Some(signal) => self.signal(process, signal),
                 None => self.shut_down(now, process),
             },
-            Some(StopStep::Kill(process)) => {
-                for (supervisor, report) in stop.take_reports() {
-                    self.report(supervisor, Box::new(report));
-                }
-                self.end(process, ExitReason::Killed);
-            }
+            Some(StopStep::Kill(process)) => self.end(process, ExitReason::Killed),
             Some(StopStep::Goodbye) => {
                 self.stop = None;
                 if self.is_retiring {

@@ -29,20 +29,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// shutdown when the handover is complete. From then on it spawns no processes. So keyed servers
 /// exit first, while everything that they depend on is still running. The phases are:
 ///
-/// 1. The functions and handlers in flight finish, while the processes that they may call still
-///    run. They may be waiting for one of those to exit, so the next phase begins after half of
-///    the grace period, or 2.5 s at most. They are killed after the whole grace period.
-/// 2. The node asks its processes to exit. A supervisor stops its children itself, in reverse
-///    order. Library servers keep running, so they renew leases and release those of holders that
-///    have exited. A process that outlasts the grace period is killed. A supervised actor may finish
-///    its handler until shortly before the deadline of phase 1. That wait extends this phase at the
-///    expense of the next one, so that earlier siblings keep their time.
-/// 3. The library servers exit, within five seconds.
-/// 4. Queued requests, replies and broadcasts are sent, within one second.
-/// 5. The node sends its goodbye. A node that retires leaves its cluster right before that.
+/// - **Handlers.** The functions and handlers in flight finish, while the processes that they may
+///   call still run. They may be waiting for one of those to exit, so the next phase begins after
+///   half of the grace period, or 2.5 s at most. They are killed after the whole grace period.
+/// - **Processes.** The node asks its processes to exit. A supervisor stops its children itself, in
+///   reverse order. Library servers keep running, so they renew leases and release those of holders
+///   that have exited. A process that outlasts the grace period is killed.
+/// - **Services.** The library servers exit, within five seconds.
+/// - **Unsent.** Queued requests, replies and broadcasts are sent, within one second.
+/// - **Goodbye.** The node notifies its peers. A node that retires leaves its cluster before that.
 ///
-/// The driver reports each process exit, calls [`Stop::observe`], and performs the steps that
-/// [`Stop::poll`] returns.
+/// A supervised actor that does not trap exits may finish its handler until shortly before the
+/// deadline of the handlers. That wait extends the processes' phase at the expense of the services,
+/// and the timeout of each nested supervisor, so that earlier siblings keep their time.
+///
+/// The wait also postpones the deadline for the handlers of children that trap exits, because they
+/// may have been blocked by the stuck one. It does not if another process still has to run
+/// `terminate`, or an unsupervised one still works, because those may need all the remaining time.
+///
+/// The driver reports each process exit, calls [`Stop::observe_with`], and performs the steps
+/// that [`Stop::poll`] returns.
 #[derive(Debug)]
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {
@@ -59,7 +65,7 @@ pub struct Stop {
     /// Pairs of supervisor and child. The node leaves it to the supervisor to stop the child.
     children: OrderedSet<(Serial, Serial)>,
     supervised: SupervisedStops,
-    /// Warnings about supervisors, for [`Stop::take_reports`].
+    /// Warnings, for [`Stop::take_reports`].
     reports: Vec<(Serial, Report)>,
     services: OrderedSet<Serial>,
     pending_exit_requests: VecDeque<Serial>,
@@ -67,6 +73,10 @@ pub struct Stop {
     /// are popped from the end, so the last entry is still running. `None` before the first
     /// [`Stop::observe`].
     handlers: Option<Vec<(Serial, u64)>>,
+    /// Those of them that may outlast `handlers_end_at`. `None` before that deadline.
+    postponed: Option<Vec<(Serial, u64)>>,
+    /// How many handlers did not finish, and are not reported yet.
+    cut_handlers: usize,
     /// While functions or such handlers are in flight: when to check them again.
     next_poll: Option<Instant>,
     /// When a supervised process may have to be killed next, as of the last poll.
@@ -75,7 +85,7 @@ pub struct Stop {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    InFlight,
+    Handlers,
     Processes,
     Services,
     Unsent,
@@ -113,7 +123,7 @@ impl Stop {
             handlers_end_at: now + grace,
             supervised_end_at: now + (grace - services_reserve(grace)),
             until: now + max_in_flight_wait(grace),
-            phase: Phase::InFlight,
+            phase: Phase::Handlers,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
             supervised: SupervisedStops::default(),
@@ -121,6 +131,8 @@ impl Stop {
             services: OrderedSet::new(),
             pending_exit_requests: VecDeque::new(),
             handlers: None,
+            postponed: None,
+            cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
         }
@@ -138,7 +150,7 @@ impl Stop {
     /// Adds a process that runs.
     pub(super) fn add(&mut self, process: Serial, role: Role) {
         match role {
-            Role::Service if self.phase == Phase::InFlight => {
+            Role::Service if self.phase == Phase::Handlers => {
                 self.services.insert(process);
                 return;
             }
@@ -155,6 +167,13 @@ impl Stop {
         self.supervised.on_ended(process);
         let children = Vec::from_iter(self.children_of(process));
         self.pending_exit_requests.extend(children);
+    }
+
+    /// Records that a process has exited in the middle of a handler. One warning counts those that
+    /// the shutdown has cut short.
+    pub fn on_unfinished_handler(&mut self, reason: &ExitReason) {
+        self.cut_handlers +=
+            usize::from(matches!(reason, ExitReason::Killed | ExitReason::Shutdown));
     }
 
     /// Takes over a supervisor's exit signal to its child, if that would cut a handler short.
@@ -201,7 +220,7 @@ impl Stop {
         }
     }
 
-    /// The reports that the driver logs before a [`StopStep::Kill`], each with its process.
+    /// The reports that the driver logs after each poll, each with its process.
     #[doc(hidden)]
     pub fn take_reports(&mut self) -> Vec<(Serial, Report)> {
         core::mem::take(&mut self.reports)
@@ -242,13 +261,53 @@ impl Stop {
         self.next_poll = (is_busy && now < deadline).then(|| deadline.min(now + POLL_INTERVAL));
     }
 
+    /// Like [`Stop::observe`], but can also postpone the handlers of children that trap exits.
+    pub fn observe_with(
+        &mut self,
+        now: Instant,
+        has_functions: bool,
+        handler_of: impl Fn(Serial) -> Option<u64>,
+        traps_exits: impl Fn(Serial) -> bool,
+    ) {
+        let is_running =
+            |(process, handler): &(Serial, u64)| handler_of(*process) == Some(*handler);
+        if now >= self.handlers_end_at && self.postponed.is_none() {
+            self.handlers.iter_mut().for_each(|handlers| handlers.retain(is_running));
+            self.postponed = Some(self.take_postponable(traps_exits));
+        }
+        if let Some(postponed) = &mut self.postponed {
+            while postponed.pop_if(|handler| !is_running(handler)).is_some() {}
+        }
+        self.observe(now, has_functions, &handler_of);
+    }
+
+    /// Takes the overdue handlers of children that trap exits, unless others may need their time.
+    fn take_postponable(&mut self, traps_exits: impl Fn(Serial) -> bool) -> Vec<(Serial, u64)> {
+        let pairs =
+            self.children.iter().filter(|(supervisor, _)| self.running.contains(supervisor));
+        let supervised: OrderedSet<Serial> = pairs.map(|(_, child)| *child).collect();
+        let overdue: OrderedSet<Serial> =
+            self.handlers.iter().flatten().map(|(process, _)| *process).collect();
+        let needs_time = |process: &Serial| {
+            !overdue.contains(process)
+                && self.children_of(*process).next().is_none()
+                && (traps_exits(*process) || !supervised.contains(process))
+        };
+        if self.running.iter().any(needs_time) {
+            return Vec::new();
+        }
+
+        let Some(handlers) = &mut self.handlers else { return Vec::new() };
+        handlers.extract_if(.., |(it, _)| supervised.contains(it) && traps_exits(*it)).collect()
+    }
+
     /// Whether local callers may still call this node's functions, as a process may do while it
     /// shuts down. Peers are refused from the start of the shutdown, because under load the
     /// functions would otherwise never finish.
     #[must_use]
     pub const fn allows_local_functions(&self) -> bool {
         match self.phase {
-            Phase::InFlight => true,
+            Phase::Handlers => true,
             Phase::Processes => !self.running.is_empty(),
             Phase::Services | Phase::Unsent => false,
         }
@@ -276,7 +335,7 @@ impl Stop {
     /// [`Node::has_unsent_broadcasts`](crate::Node::has_unsent_broadcasts).
     pub fn poll(&mut self, now: Instant, has_unsent: bool) -> Option<StopStep> {
         let has_work = self.next_poll.is_some();
-        if self.phase == Phase::InFlight {
+        if self.phase == Phase::Handlers {
             if has_work && now < self.until {
                 return None;
             }
@@ -298,25 +357,7 @@ impl Stop {
             }
         }
 
-        while let Some(supervisor) = self.supervised.pop_overdue(now) {
-            if self.running.contains(&supervisor) {
-                return Some(StopStep::Kill(supervisor));
-            }
-        }
-        self.next_supervised_kill = match self.supervised.is_waiting() {
-            true => Some(self.supervised_end_at),
-            false => self.supervised.next_timeout(),
-        };
-
-        // Kill the processes whose handlers have outlasted the grace period.
-        if now >= self.supervised_end_at
-            && let Some(process) = self.supervised.first_finishing()
-        {
-            return Some(StopStep::Kill(process));
-        }
-        if now >= self.handlers_end_at
-            && let Some((process, _)) = self.handlers.as_mut().and_then(Vec::pop)
-        {
+        if let Some(process) = self.next_to_kill(now) {
             return Some(StopStep::Kill(process));
         }
 
@@ -331,7 +372,7 @@ impl Stop {
         // All processes of this phase have exited, so begin the next one.
         let (phase, timeout) = match self.phase {
             Phase::Processes if has_work => return None,
-            Phase::InFlight | Phase::Processes => {
+            Phase::Handlers | Phase::Processes => {
                 // Subtract the time spent waiting for handlers, so that it does not extend the whole
                 // shutdown.
                 let overrun = now.since(self.handlers_end_at);
@@ -341,12 +382,43 @@ impl Stop {
             Phase::Services => (Phase::Unsent, UNSENT_TIMEOUT),
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
         };
+        if let count @ 1.. = core::mem::take(&mut self.cut_handlers) {
+            self.reports.push((Serial::NODE, Report::HandlersCut { count }));
+        }
         self.phase = phase;
         self.until = now + self.grace.min(timeout);
         for service in core::mem::take(&mut self.services).iter() {
             self.add(*service, Role::Service);
         }
         self.poll(now, has_unsent)
+    }
+
+    /// A nested supervisor or a handler that has outlasted its own deadline.
+    fn next_to_kill(&mut self, now: Instant) -> Option<Serial> {
+        while let Some(supervisor) = self.supervised.pop_overdue(now) {
+            if self.running.contains(&supervisor) {
+                return Some(supervisor);
+            }
+        }
+
+        let postponed_end_at = self.handlers_end_at + self.supervised.total_wait(now);
+        let has_postponed = self.postponed.as_ref().is_some_and(|it| !it.is_empty());
+        let next_kill = match self.supervised.is_waiting() {
+            true => Some(self.supervised_end_at),
+            false => self.supervised.next_timeout(),
+        };
+        self.next_supervised_kill =
+            next_kill.into_iter().chain(has_postponed.then_some(postponed_end_at)).min();
+
+        if now >= self.supervised_end_at
+            && let Some(process) = self.supervised.first_finishing()
+        {
+            return Some(process);
+        }
+        let lists =
+            [(&mut self.handlers, self.handlers_end_at), (&mut self.postponed, postponed_end_at)];
+        let mut overdue = lists.into_iter().filter(|(_, deadline)| now >= *deadline);
+        overdue.find_map(|(handlers, _)| handlers.as_mut()?.pop()).map(|(process, _)| process)
     }
 
     /// Prepares a warning for each tree that is still stopping when the grace period ends.

@@ -93,7 +93,7 @@ impl SupervisedStops {
         self.overdue.pop_first().map(|(_, supervisor)| supervisor)
     }
 
-    fn total_wait(&self, now: Instant) -> Duration {
+    pub(super) fn total_wait(&self, now: Instant) -> Duration {
         self.waited + self.waits_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 

@@ -12,6 +12,7 @@ mod membership;
 mod monitoring;
 mod naming;
 mod order;
+mod parents;
 mod serving;
 mod sessions;
 mod subscriptions;
@@ -34,6 +35,7 @@ use self::listeners::Listeners;
 pub(crate) use self::losses::Losses;
 use self::membership::Membership;
 use self::order::SignalOrder;
+use self::parents::Parents;
 use self::subscriptions::Subscriptions;
 pub(crate) use self::timers::DelayedMessage;
 use self::timers::ProcessTimers;
@@ -68,6 +70,7 @@ pub(crate) struct Processes {
     order: SignalOrder,
     leasing: Leasing,
     limits: LimitReports,
+    pub(crate) parents: Parents,
 }
 
 #[derive(Debug, Default, Hash)]
@@ -77,6 +80,8 @@ struct Process {
     /// The numbers of the aliases that end with the monitor of the same number.
     aliases: OrderedSet<u64>,
     trap_exit: bool,
+    /// The process that has spawned this one with a link.
+    parent: Option<Serial>,
     /// Whether this is a *helper*: a process that a library server has spawned with a monitor, such
     /// as a forwarder or a shard.
     is_helper: bool,
@@ -98,6 +103,7 @@ impl Processes {
             order: SignalOrder::default(),
             leasing: Leasing::default(),
             limits: LimitReports::default(),
+            parents: Parents::default(),
         }
     }
 
@@ -161,6 +167,9 @@ impl Processes {
         if self.table.len() >= limit {
             return Err(CommandError::TooManyProcesses { limit });
         }
+        if let Some(parent) = link.filter(|parent| self.has_failed(*parent)) {
+            return Err(CommandError::NoSuchProcess(parent));
+        }
         // A link between two local processes has both its ends here.
         let limit = cx.config.processes.max_links;
         if link.is_some() && self.links.count(cx.me.instance.node) + 2 > limit {
@@ -169,7 +178,8 @@ impl Processes {
         }
 
         let is_helper = monitor.is_some_and(|monitor| self.is_library_server(monitor.owner));
-        self.table.insert(serial, Process { trap_exit, is_helper, ..Process::default() });
+        self.table
+            .insert(serial, Process { trap_exit, is_helper, parent: link, ..Process::default() });
         if let Some(name) = name
             && let Err(error) = self.register(cx, serial, name)
         {
@@ -201,7 +211,13 @@ impl Processes {
         }
 
         match act {
-            ProcessAct::Ended(reason) => self.end(cx, transport, serial, reason),
+            ProcessAct::Ended(reason) => {
+                // A kill comes this way from a deadline of the driver, and not from a process.
+                if reason == ExitReason::Killed {
+                    self.spare_parent(cx, serial);
+                }
+                self.end(cx, transport, serial, reason);
+            }
             ProcessAct::Monitor { number, target, lane, tag, alias } => {
                 let monitor = MonitorId { owner: serial, number };
                 match alias {
@@ -330,7 +346,11 @@ impl Processes {
     ) {
         let mut ending = alloc::collections::VecDeque::from([(serial, reason)]);
         while let Some((serial, reason)) = ending.pop_front() {
+            if reason == ExitReason::Shutdown {
+                self.spare_parent(cx, serial);
+            }
             let Some(process) = self.table.remove(&serial) else { continue };
+            self.parents.on_exit(serial, &reason);
             for name in process.names {
                 self.names.remove(&name);
             }

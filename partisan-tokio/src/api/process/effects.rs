@@ -212,6 +212,7 @@ impl EffectDriver for Performer<'_> {
     }
 
     fn end(&mut self, reason: ExitReason) {
+        self.actor.process.state().set_running_handler(self.actor.runner.running_handler());
         let Some(event_loop) = &mut self.event_loop else {
             return self.actor.end = Some(Box::new(reason));
         };

@@ -302,6 +302,9 @@ impl EventLoop {
         let Some(entry) = self.processes.entries.remove(&process) else { return };
         if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {
             stop.on_ended(process);
+            if entry.state.running_handler().is_some() {
+                stop.on_unfinished_handler(reason);
+            }
         }
 
         let ProcessEntry { state, task, held } = entry;

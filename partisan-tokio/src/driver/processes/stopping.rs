@@ -67,6 +67,7 @@ impl EventLoop {
             let now = self.driver.clock();
             let grace = self.driver.limits.process_grace;
             self.driver.host_status.on_stop();
+            self.core.on_processes_stopping();
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
 
@@ -107,9 +108,10 @@ impl EventLoop {
         // Move `stop` out temporarily, because `observe` needs to borrow `self.processes`.
         let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
         let now = self.driver.clock();
-        stop.observe(now, has_functions || self.core.has_waiting_casts(), |process| {
-            self.processes.state(process)?.running_handler()
-        });
+        let has_functions = has_functions || self.core.has_waiting_casts();
+        let handler_of = |process| self.processes.state(process)?.running_handler();
+        let traps_exits = |process| self.core.shutdown_signal(process).is_some();
+        stop.observe_with(now, has_functions, handler_of, traps_exits);
         let has_unsent_calls =
             self.driver.calls.has_unsent(self.core.routes()) || self.core.has_unsent_calls();
         let step = stop.poll(now, has_unsent_calls || self.core.has_unsent_broadcasts());

@@ -84,5 +84,21 @@ async fn a_child_that_uses_up_the_grace_period_causes_a_warning() {
     let top = Supervisor::new(Strategy::OneForOne).child(sleeper("store")).child(slow);
     node.start_supervisor(top).await.unwrap();
     node.shutdown().await;
-    assert_eq!(node.counters().reported_warnings, 1);
+    // One warning names the child, and one counts its `terminate` as cut.
+    assert_eq!(node.counters().reported_warnings, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_warning_covers_the_handlers_that_were_cut_and_none_those_that_finished() {
+    for (span, warnings) in [(4 * SECOND, 0), (HOUR, 1)] {
+        let node = start().await;
+        let top = Supervisor::new(Strategy::OneForOne).child(sleeper("a")).child(sleeper("b"));
+        node.start_supervisor(top).await.unwrap();
+        for id in ["a", "b"] {
+            node.server::<Sleeper>((node.id(), named(id))).cast(&span).await;
+        }
+        pass(SECOND).await;
+        node.shutdown().await;
+        assert_eq!(node.counters().reported_warnings, warnings);
+    }
 }

@@ -107,6 +107,18 @@ mod stuck_siblings {
     in_virtual_time!(stuck_siblings);
 }
 
+mod blocked_sibling {
+    in_virtual_time!(blocked_sibling);
+}
+
+mod blocked_before_slow_save {
+    in_virtual_time!(blocked_before_slow_save);
+}
+
+mod linked_helper {
+    in_virtual_time!(linked_helper);
+}
+
 /// A request must arrive before its short timeout, which real time does not guarantee.
 mod late_requests {
     in_virtual_time!(late_requests);

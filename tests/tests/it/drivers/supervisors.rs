@@ -22,6 +22,10 @@ enum Step {
     Log(String),
     Sleep(Duration),
     Kill(String),
+    /// Spawns a linked process that does nothing.
+    SpawnLink,
+    /// Calls a worker, and logs whether it has replied.
+    Call(String),
     Cast(String, Vec<Self>),
 }
 
@@ -52,6 +56,14 @@ impl Worker {
                 Step::Log(line) => self.log.push(line),
                 Step::Sleep(span) => cx.sleep(span).await,
                 Step::Kill(id) => cx.act(move |cx| cx.exit((node, name(&id)), ExitReason::Kill)),
+                Step::SpawnLink => {
+                    cx.act(|cx| _ = cx.spawn_link(Box::new(Scripted::new(|_, _| {}))))
+                }
+                Step::Call(id) => {
+                    let reply =
+                        cx.call(&ServerRef::<Self>::named(node, name(&id)), &(), Some(HOUR)).await;
+                    self.log.push(if reply.is_ok() { "replied" } else { "failed" });
+                }
                 Step::Cast(id, steps) => {
                     cx.cast(&ServerRef::<Self>::named(node, name(&id)), &steps).unwrap();
                 }
@@ -154,4 +166,45 @@ pub(super) fn stuck_siblings(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "late", vec![], vec![]))
         .child(Worker::child(log, "last", vec![Step::Sleep(MOMENT), say("ready")], last_words));
     case(supervisor, true, &["ready", "saved"])
+}
+
+/// A store whose handler waits for a stuck sibling, and then needs two more seconds.
+fn blocked_store(supervisor: Supervisor, log: &Log) -> Supervisor {
+    let handler = vec![
+        Step::Sleep(MOMENT),
+        say("ready"),
+        Step::Call("stuck".into()),
+        Step::Sleep(40 * MOMENT),
+    ];
+    supervisor.child(Worker::child(log, "store", handler, vec![say("saved")])).child(Worker::child(
+        log,
+        "stuck",
+        vec![Step::Sleep(HOUR)],
+        vec![],
+    ))
+}
+
+pub(super) fn blocked_sibling(_: [NodeId; 3], log: &Log) -> Case {
+    case(
+        blocked_store(Supervisor::new(Strategy::OneForOne), log),
+        true,
+        &["ready", "failed", "saved"],
+    )
+}
+
+/// The blocked handler gets none of the time of an earlier child's `terminate`.
+pub(super) fn blocked_before_slow_save(_: [NodeId; 3], log: &Log) -> Case {
+    let slow =
+        Worker::child(log, "slow", vec![], vec![Step::Sleep(80 * MOMENT), say("slow saved")]);
+    let supervisor = Supervisor::new(Strategy::OneForOne).child(slow);
+    case(blocked_store(supervisor, log), true, &["ready", "failed", "slow saved"])
+}
+
+/// The first child stops last, although the process that it has spawned with a link stops first.
+pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
+    let save = vec![Step::Sleep(MOMENT), Step::Call("database".into())];
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
+    case(supervisor, true, &["ready", "replied"])
 }

@@ -246,3 +246,41 @@ fn exit_signals_do_not_end_the_process_of_the_node_itself() {
     act(&mut net, 0, 1, ProcessAct::Exit { target, reason: ExitReason::Kill });
     assert!(net.node(0).process(Serial::NODE).is_some());
 }
+
+#[test]
+fn a_linked_spawn_fails_if_its_parent_has_exited_abnormally() {
+    for reason in [ExitReason::Normal, ExitReason::Killed, ExitReason::Shutdown] {
+        let mut net = cluster(1);
+        end(&mut net, 0, 1, reason.clone());
+        spawn(&mut net, 0, 3, SpawnOptions { link: Some(Serial(1)), ..SpawnOptions::default() });
+        assert_eq!(net.node(0).process(Serial(3)).is_some(), reason.is_normal());
+    }
+}
+
+#[test]
+fn only_a_shutdown_spares_the_supervised_parent_of_a_linked_process() {
+    use ExitReason::{Killed, Shutdown};
+    // Whether the node stops, which processes trap exits, the exit, and whether the parent survives.
+    for (is_stopping, trapping, reason, survives) in [
+        (true, &[3][..], Shutdown, true),
+        (true, &[3], Killed, true),
+        (true, &[3, 4], Shutdown, true),
+        (true, &[3], why("crash"), false),
+        (true, &[], Shutdown, false),
+        (false, &[3], Shutdown, false),
+    ] {
+        let mut net = cluster(1);
+        for serial in 3..=5 {
+            let link = Some(Serial(serial - 1));
+            let trap_exit = trapping.contains(&serial);
+            spawn(&mut net, 0, serial, SpawnOptions { link, trap_exit, ..SpawnOptions::default() });
+        }
+        if is_stopping {
+            net.nodes[0].as_mut().unwrap().on_processes_stopping();
+        }
+
+        end(&mut net, 0, 5, reason);
+        assert_eq!(net.node(0).process(Serial(4)).is_some(), survives);
+        assert_eq!(signals(&mut net, 0, 4).len(), usize::from(trapping.contains(&4)));
+    }
+}

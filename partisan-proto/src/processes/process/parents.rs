@@ -1,0 +1,59 @@
+//! Two rules for the link between a process and the parent that has spawned it.
+//!
+//! - On threads, a parent can be killed while it asks for the spawn. The spawn then fails, because
+//!   the link would have ended the new process.
+//! - A shutdown stops a linked process at once, but a supervised parent only in its turn. So that
+//!   exit does not end the parent.
+
+use alloc::collections::VecDeque;
+
+use super::Processes;
+use crate::interface::Context;
+use crate::types::{ExitReason, Serial};
+
+/// How many abnormal exits are remembered. A spawn is at most one turn of the driver late.
+const MAX_FAILED: usize = 1 << 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Parents {
+    /// The last processes that have exited abnormally.
+    failed: VecDeque<Serial>,
+    is_stopping: bool,
+}
+
+impl Parents {
+    pub(crate) const fn on_stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
+        if reason.is_normal() {
+            return;
+        }
+        if self.failed.len() == MAX_FAILED {
+            self.failed.pop_front();
+        }
+        self.failed.push_back(process);
+    }
+}
+
+impl Processes {
+    pub(super) fn has_failed(&self, parent: Serial) -> bool {
+        !self.table.contains_key(&parent) && self.parents.failed.contains(&parent)
+    }
+
+    /// During a shutdown, unlinks a process from a supervised parent that its exit would end. The
+    /// node recognizes a supervisor by the fact that it traps the exits of its children.
+    pub(super) fn spare_parent(&mut self, cx: &mut Context<'_>, process: Serial) {
+        let parent_of = |process| self.table.get(&process)?.parent;
+        let traps_exits = |process| self.table.get(&process).is_some_and(|it| it.trap_exit);
+        if self.parents.is_stopping
+            && let Some(parent) = parent_of(process)
+            && !traps_exits(parent)
+            && parent_of(parent).is_some_and(traps_exits)
+        {
+            let parent = self.id(cx, parent);
+            self.unlink(cx, process, parent);
+        }
+    }
+}
