@@ -96,6 +96,7 @@
 //! | Encryption | Upgrade all nodes, because old ones do not encrypt. Check on each that `partisan ctl peers` shows `yes` under `ENCRYPTED` for every peer, and then roll out `encryption = "required"`. |
 //! | Signal order | Do not rely on the relative order of messages, calls and signals to or from a process on an old node. |
 
+mod ages;
 mod app;
 mod batch;
 mod broadcast;
@@ -131,6 +132,7 @@ mod varint;
 
 #[doc(no_inline)]
 pub use crate::types::{Bounded, DecodeError, read_whole};
+pub(crate) use ages::{AgeMessage, FEATURE_BROADCAST_AGES};
 pub use app::{AppHeader, Destination, DestinationName, MAX_APP_HEADER, encode_app_header};
 pub use batch::FEATURE_BROADCAST_BATCHES;
 pub(crate) use batch::{BatchBuilder, BatchCursor, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};

@@ -20,6 +20,7 @@
 //! |---|---|---|
 //! | `trees/` | Eager and lazy links, heartbeats, parents. `trees/plumtree.rs` has the paper's rules. | |
 //! | `log/` | The numbers that were seen, and the cache of payloads | |
+//! | `ages.rs` | How old the messages from other caches are | The log |
 //! | `consumers/` | Full subscribers, and the queries to stores | |
 //! | `flow/` | Windows, credit, and what waits for each link | The log |
 //! | `repair/` | Offers, requests, losses, anti-entropy | The log and the trees |
@@ -135,6 +136,7 @@
 //! `question_timeout`, when more than `max_questions` broadcasts or a quarter of a cache wait,
 //! while the store is skipped, and when the node stops with what may be the last copy.
 
+mod ages;
 mod burst;
 mod consumers;
 mod control;
@@ -177,7 +179,8 @@ use crate::types::{
     Seed,
 };
 use crate::wire::{
-    BroadcastMessage, ControlMessage, Custom, FEATURE_BROADCAST_FLOW, FlowStatus, PlumtreeMessage,
+    AgeMessage, BroadcastMessage, ControlMessage, Custom, FEATURE_BROADCAST_AGES,
+    FEATURE_BROADCAST_FLOW, FlowStatus, PlumtreeMessage,
 };
 
 /// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
@@ -347,11 +350,12 @@ impl Broadcasts {
         self.step(cx, |engine, cx| engine.on_plumtree(cx, from, message));
     }
 
-    /// Whether a custom message is a status of flow control. An older node's custom manager might use
-    /// the same name. A session that is closing has no route any more, but still receives.
+    /// Whether a custom message is a status of flow control, or about ages. An older node's custom manager
+    /// might use the same name. A session that is closing has no route any more, but still receives.
     pub(crate) fn is_status(routes: &Routes, from: NodeId, message: &ControlMessage) -> bool {
-        matches!(message, ControlMessage::Custom(custom) if *custom.name == *FlowStatus::NAME.as_bytes())
-            && (routes.has_feature(from, FEATURE_BROADCAST_FLOW) || routes.peer(from).is_none())
+        let has = |feature| routes.has_feature(from, feature) || routes.peer(from).is_none();
+        (is_named(message, FlowStatus::NAME) && has(FEATURE_BROADCAST_FLOW))
+            || (is_named(message, AgeMessage::NAME) && has(FEATURE_BROADCAST_AGES))
     }
 
     /// Handles a message for which [`Broadcasts::is_status`] holds.
@@ -362,9 +366,12 @@ impl Broadcasts {
         message: ControlMessage,
     ) {
         self.activate(cx, Some(from));
-        self.step(cx, |engine, cx| match message.into_custom() {
-            Ok(status) => engine.on_status(cx, from, &status),
-            Err(_) => cx.counters.forged += 1,
+        self.step(cx, |engine, cx| {
+            let outcome = match is_named(&message, AgeMessage::NAME) {
+                true => message.into_custom().map(|ages| engine.on_ages(cx, from, ages)),
+                false => message.into_custom().map(|status| engine.on_status(cx, from, &status)),
+            };
+            cx.counters.forged += u64::from(outcome.is_err());
         });
     }
 
@@ -472,4 +479,8 @@ impl Hash for Broadcasts {
             (&active.engine, &active.resources.counters).hash(state);
         }
     }
+}
+
+fn is_named(message: &ControlMessage, name: &str) -> bool {
+    matches!(message, ControlMessage::Custom(custom) if *custom.name == *name.as_bytes())
 }

@@ -1,6 +1,7 @@
 //! Broadcasts to all nodes of a cluster.
 
 mod batching;
+mod history;
 mod large_payloads;
 mod slow_receivers;
 mod stores;

@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::BroadcastFlow;
+use super::ages::Ages;
 use super::burst::Streak;
 use super::consumers::{Consumers, Questions, Stores};
 use super::env::Env;
@@ -30,6 +31,7 @@ pub(super) struct Engine {
     pub(super) trees: Trees,
     lazy: LazyQueue,
     pub(super) log: Log,
+    ages: Ages,
     pub(super) repair: Repair,
     pub(super) exchanges: Exchanges,
     pub(super) flow: FlowControl,
@@ -73,7 +75,7 @@ impl Engine {
         if self.shutdown.has_begun() {
             self.continue_shutdown(cx);
         }
-        if self.trees.count_own() > 0 {
+        if self.trees.count_own() > 0 || !self.ages.is_empty() {
             self.schedule_cleanup(cx);
         }
 
@@ -136,6 +138,7 @@ impl Engine {
     fn on_cleanup_timer(&mut self, cx: &mut Env<'_>) {
         self.is_cleanup_scheduled = false;
         self.log.cache_mut().expire(cx.now, &cx.config.broadcast.cache);
+        self.ages.expire(cx.now, self.log.cache_mut(), cx.config.broadcast.cache.age);
         self.trees.expire(cx);
         self.retire_flows(cx);
         self.stores.expire(cx);
@@ -228,7 +231,8 @@ fn set_deadline(cx: &mut Env<'_>, timer: BroadcastTimer, due: Option<Instant>) {
 
 impl Hash for Engine {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.links, &self.trees, &self.log, &self.repair, &self.exchanges).hash(state);
+        (&self.links, &self.trees, &self.log, &self.ages, &self.repair, &self.exchanges)
+            .hash(state);
         (&self.flow, &self.admission, &self.streak, &self.consumers, &self.stores).hash(state);
     }
 }

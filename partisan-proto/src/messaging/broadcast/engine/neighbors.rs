@@ -157,12 +157,15 @@ impl Engine {
     }
 
     fn send_initial_state(&mut self, cx: &mut Env<'_>, node: NodeId) {
+        // Nodes that each live for less than the cleanup interval would otherwise never expire anything.
+        self.ages.expire(cx.now, self.log.cache_mut(), cx.config.broadcast.cache.age);
         self.trees.send_all_heartbeats(cx, node);
         self.shutdown.announce(cx, &mut self.flow, &self.log, node);
         self.flow.send_initial_status(cx, &self.log, node);
         if !self.log.cache().is_empty() {
             send_holdings(cx, self.log.cache(), node);
         }
+        self.ages.on_link(cx, &self.log, node);
         send_last_number(cx, &self.log, node);
     }
 

@@ -10,7 +10,8 @@ use crate::messaging::broadcast::run::numbers_in;
 use crate::types::log::debug;
 use crate::types::{HandlerId, Instance, MessageId, NodeId};
 use crate::wire::{
-    FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range, StatusKind, TreeId, Wanted,
+    AgeMessage, FlowStatus, Graft, Holdings, PlumtreeMessage, Progress, Range, StatusKind, TreeId,
+    Wanted,
 };
 
 impl Engine {
@@ -50,6 +51,7 @@ impl Engine {
                 }
             }
             PlumtreeMessage::Holdings(Holdings { answer: wants_reply, ranges }) => {
+                self.ages.on_holdings(cx, &self.log, from, &ranges);
                 for Range { origin, first, last } in ranges {
                     self.check_own_number(cx, origin, last);
                     let path = path(&self.trees, &self.flow, origin);
@@ -81,6 +83,10 @@ impl Engine {
         });
         self.set_query_timer(cx);
         self.flow.send_unsent(cx, &mut self.log, from);
+    }
+
+    pub(crate) fn on_ages(&mut self, cx: &mut Env<'_>, from: NodeId, message: AgeMessage) {
+        self.ages.on_message(cx, &self.log, self.links.nodes(), from, message);
     }
 
     /// Handles a neighbor's status.

@@ -77,6 +77,7 @@ struct Entry {
     ends: Vec<(usize, usize)>,
     /// The neighbor that sent them first; `None` for messages that this node broadcast.
     via: Option<NodeId>,
+    arrived_at: Instant,
     /// The offset of `first`.
     offset: u64,
     state: State,
@@ -149,7 +150,7 @@ impl Cache {
         let (appended, mut weight) = self.append(rest, arrival, state, config);
         // A message that was not appended starts a new entry, unless it is already cached.
         if appended == 0 && !self.contains(next.id) {
-            let entry = Entry::new(next, arrival.via, pins.end, state);
+            let entry = Entry::new(next, arrival.via, arrival.at, pins.end, state);
             weight = entry.weight();
             self.messages += 1;
             self.bytes += size(next);
@@ -215,8 +216,24 @@ impl Cache {
         }
     }
 
+    /// Evicts the entries whose last message is too old, whenever they arrived.
+    pub(crate) fn evict_if(&mut self, is_too_old: impl Fn(MessageId) -> bool) {
+        for (at, id) in core::mem::take(&mut self.order) {
+            match self.entries.get(&id).is_some_and(|entry| is_too_old(entry.last_id())) {
+                true => self.evict(id),
+                false => self.order.push_back((at, id)),
+            }
+        }
+    }
+
     fn evict_oldest(&mut self) {
-        let Some((_, id)) = self.order.pop_front() else { return };
+        if let Some((_, id)) = self.order.pop_front() {
+            self.evict(id);
+        }
+    }
+
+    /// Removes or retains an entry that has been taken out of `order`.
+    fn evict(&mut self, id: MessageId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         self.messages -= entry.len();
         self.bytes -= entry.bytes();
@@ -309,8 +326,8 @@ impl Cache {
 
         // The rest of the last entry stays cached, at the same position in the eviction order.
         let position = self.order.iter_mut().find(|(_, id)| Some(id) == ids.last());
-        if let (Some((_, id)), [first, later @ ..]) = (position, &rest[..]) {
-            let mut entry = Entry::new(first, None, pins.end, State::Released);
+        if let (Some((at, id)), [first, later @ ..]) = (position, &rest[..]) {
+            let mut entry = Entry::new(first, None, *at, pins.end, State::Released);
             later.iter().for_each(|message| entry.push((&message.key, &message.payload)));
             self.messages += entry.len();
             self.bytes += entry.bytes();
@@ -390,6 +407,16 @@ impl Cache {
     /// The neighbor that first sent a cached message, or `Some(None)` if this node broadcast it.
     pub(crate) fn via(&self, id: MessageId) -> Option<Option<NodeId>> {
         self.find(id).map(|(entry, _)| entry.via)
+    }
+
+    pub(crate) fn arrived_at(&self, id: MessageId) -> Option<Instant> {
+        self.find(id).map(|(entry, _)| entry.arrived_at)
+    }
+
+    /// For each cached run of an origin, its last message and when that arrived.
+    pub(crate) fn arrivals(&self, origin: Instance) -> impl Iterator<Item = (MessageId, Instant)> {
+        let all = MessageId { origin, sequence: 0 }..=MessageId { origin, sequence: u64::MAX };
+        self.entries.range(all).map(|(_, entry)| (entry.last_id(), entry.arrived_at))
     }
 
     /// The highest cached number of an origin, or 0.
@@ -473,11 +500,17 @@ impl Pins {
 }
 
 impl Entry {
-    fn new(message: &BroadcastMessage, via: Option<NodeId>, offset: u64, state: State) -> Self {
+    fn new(
+        message: &BroadcastMessage,
+        via: Option<NodeId>,
+        arrived_at: Instant,
+        offset: u64,
+        state: State,
+    ) -> Self {
         let key = detach_from_buffer(&message.key);
         let payload = detach_from_buffer(&message.payload);
         let first = BroadcastMessage { key, payload, ..*message };
-        Self { first, contents: Vec::new(), ends: Vec::new(), via, offset, state }
+        Self { first, contents: Vec::new(), ends: Vec::new(), via, arrived_at, offset, state }
     }
 
     #[inline]
@@ -494,6 +527,10 @@ impl Entry {
 
     fn bytes(&self) -> usize {
         size(&self.first) + self.contents.len()
+    }
+
+    const fn last_id(&self) -> MessageId {
+        MessageId { sequence: self.range().last, ..self.first.id }
     }
 
     const fn range(&self) -> Range {

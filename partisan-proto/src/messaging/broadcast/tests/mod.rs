@@ -1,5 +1,6 @@
 //! Tests of broadcasts over several nodes.
 
+mod ages;
 mod batches;
 mod crossing;
 mod exchange;
