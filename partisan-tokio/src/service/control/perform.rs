@@ -278,10 +278,27 @@ async fn leave(node: &Node) -> Result<String, String> {
 async fn remove(node: &Node, name: &str) -> Result<String, String> {
     let name = match (member(node, name), name.parse()) {
         (Err(_), Ok(address)) => return cancel_join(node, address).await,
-        (member, _) => member?,
+        (Err(error), _) if !node.config().roster => return Err(error),
+        // A short name that only one member has keeps meaning that member.
+        (Ok(member), _) => member,
+        (Err(_), _) => removable_non_member(node, name).await?,
     };
     node.remove(&name).await.map_err(|error| replace_id_with_name(&error.to_string(), &name))?;
     Ok(format!("removed {name}"))
+}
+
+/// Finds a node in the roster. Only HyParView can remove a node that it does not track.
+async fn removable_non_member(node: &Node, text: &str) -> Result<NodeName, String> {
+    let roster = node.roster().await.map_err(|error| error.to_string())?;
+    let members = node.members();
+    let members = members.iter().map(|member| member.spec.name());
+    let name = find_name(members.chain(roster.iter().map(RosterEntry::name)), text)?;
+    match node.config().manager {
+        ManagerConfig::HyParView(_) => Ok(name),
+        _ => Err(format!(
+            "this node's manager does not track {name}; remove it on a node whose `members` lists it"
+        )),
+    }
 }
 
 async fn cancel_join(node: &Node, address: Address) -> Result<String, String> {
@@ -387,12 +404,18 @@ fn member_or_full_name(node: &Node, text: &str) -> Result<NodeName, String> {
 /// Finds a member by its full name, or by the part before the `@` if that is unique.
 fn member(node: &Node, text: &str) -> Result<NodeName, String> {
     let members = node.members();
-    let names = || members.iter().map(|member| member.spec.name());
-    if let Some(name) = names().find(|name| name.as_str() == text) {
+    find_name(members.iter().map(|member| member.spec.name()), text)
+}
+
+fn find_name<'a>(
+    names: impl Iterator<Item = &'a NodeName> + Clone,
+    text: &str,
+) -> Result<NodeName, String> {
+    if let Some(name) = names.clone().find(|name| name.as_str() == text) {
         return Ok(name.clone());
     }
     let has_short_name = |name: &&NodeName| name.as_str().split('@').next() == Some(text);
-    let found: Vec<&NodeName> = names().filter(has_short_name).collect();
+    let found: Vec<&NodeName> = names.filter(has_short_name).collect();
     match found.as_slice() {
         [name] => Ok((*name).clone()),
         [] => Err(format!("no member is called `{text}`; see `members`")),

@@ -33,6 +33,21 @@ fn the_roster_lists_nodes_with_their_current_tags() {
 }
 
 #[test]
+fn remove_finds_a_node_that_only_the_roster_lists() {
+    let directory = socket_dir();
+    let flags = ["--roster", "--manager", "client-server", "--tag"];
+    let server = Process::start(directory.path(), "s", &[&flags[..], &["server"]].concat());
+    let contact = server.address();
+    let flags = [&flags[..], &["client", "--join", &contact]].concat();
+    let mut a = Process::start(directory.path(), "a", &flags);
+    let _b = Process::start(directory.path(), "b", &flags);
+    a.await_line("roster: b@127.0.0.1 joined");
+
+    let error = errors(&a.ctl(&["remove", "b"]));
+    assert!(error.contains("does not track b@127.0.0.1"), "{error}");
+}
+
+#[test]
 fn a_node_without_the_roster_names_the_setting_and_the_flag() {
     let directory = socket_dir();
     let node = Process::start(directory.path(), "a", &[]);
