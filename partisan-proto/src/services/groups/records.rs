@@ -19,8 +19,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(180);
 /// How long the tombstones of leaves and of dead nodes are kept. This exceeds [`MAX_SILENCE`], so a
 /// server that has missed a tombstone for this long has already dropped the whole record.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
-/// For how long a departure counts as recent. It exceeds [`MAX_SILENCE`], and is twice the default `cache.age`.
-pub(super) const DEPARTED_TTL: Duration = Duration::from_secs(240);
 /// The maximum number of changes in one message.
 pub(super) const MAX_CHANGES: usize = 1024;
 /// The maximum number of records that a server keeps, those of dead nodes included.
@@ -46,8 +44,6 @@ struct Record {
     expired_version: u64,
     /// When the heartbeat last grew, or when the node was declared dead.
     heartbeat_at: Instant,
-    /// The highest heartbeat that has come from the node itself, rather than by gossip.
-    direct_beat: u64,
     /// Whether the node was declared dead. Its heartbeat is kept, so that stale gossip cannot
     /// revive it.
     is_dead: bool,
@@ -82,7 +78,6 @@ impl Record {
             changes,
             expired_version: 0,
             heartbeat_at: now,
-            direct_beat: 0,
             is_dead: false,
             is_unconfirmed: false,
             has_left: false,
@@ -287,19 +282,6 @@ impl Records {
         }
     }
 
-    /// Like [`Records::mark_unconfirmed`], for all deaths within the last `span`, except farewells.
-    pub(super) fn mark_recent_unconfirmed(&mut self, now: Instant, span: Duration) {
-        for record in self.by_node.values_mut().filter(|it| it.is_dead && !it.has_left) {
-            record.is_unconfirmed |= now.since(record.heartbeat_at) <= span;
-        }
-    }
-
-    /// The last states of the dead nodes that a broadcast cache or an isolated node may still show as alive.
-    pub(super) fn recently_departed(&self, now: Instant) -> Vec<RecordState> {
-        let is_recent = |it: &&Record| it.is_dead && now.since(it.heartbeat_at) <= DEPARTED_TTL;
-        self.by_node.values().filter(is_recent).map(|record| record.state).collect()
-    }
-
     /// Makes the death of the server in this state a [farewell], unless it proves to be alive.
     pub(super) fn mark_left(&mut self, state: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&state.node) {
@@ -381,24 +363,6 @@ impl Records {
     /// The state of a record, unless the node is dead.
     pub(super) fn state(&self, node: NodeId) -> Option<RecordState> {
         self.by_node.get(&node).filter(|record| !record.is_dead).map(|record| record.state)
-    }
-
-    pub(super) fn on_direct_heartbeat(&mut self, state: &RecordState) {
-        if let Some(record) = self.by_node.get_mut(&state.node)
-            && record.state.server == state.server
-        {
-            record.direct_beat = record.direct_beat.max(state.beat);
-        }
-    }
-
-    /// Whether the author of a death notice has missed a heartbeat that the node itself has sent. So it was
-    /// probably cut off, and is no witness.
-    pub(super) fn is_outdated(&self, lost: &RecordState) -> bool {
-        self.by_node.get(&lost.node).is_some_and(|record| lost.beat < record.direct_beat)
-    }
-
-    pub(super) fn is_dead(&self, node: NodeId) -> bool {
-        self.by_node.get(&node).is_some_and(|record| record.is_dead)
     }
 
     /// Whether the replica has a higher heartbeat or a newer server than `state`, even if the node

@@ -19,31 +19,28 @@
 //! may have been sent before the crash, and have spread slowly because the suspect's neighbors died
 //! with it.
 //!
-//! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
+//! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has two causes:
 //!
 //! - Another server has declared the node dead, but this server knows a newer heartbeat.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
-//! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too.
 //!
-//! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
-//! peer left, it marks them as unconfirmed. Otherwise the heartbeats of those neighbors contradict it. In a
-//! full mesh there may be none, so a server does not immediately believe the death of a node to which it is
-//! connected.
+//! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
+//! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
+//! believe the death of a node to which it is connected.
 
 use alloc::vec::Vec;
 
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
-use super::records::{Records, is_farewell, is_no_fresher, unconfirmed};
-use super::roster::ISOLATION_TIMEOUT;
+use super::records::{is_farewell, is_no_fresher, unconfirmed};
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
 use crate::types::log::{Variant, debug};
 use crate::types::ordered::OrderedMap;
-use crate::types::{CloseReason, Duration, Instance, Instant, NodeId};
+use crate::types::{CloseReason, Duration, Instance, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
@@ -54,11 +51,6 @@ const CHALLENGE_TIMEOUT: Duration = Duration::from_millis(400);
 const LAST_CHALLENGE_DELAY: Duration = Duration::from_millis(1_600);
 /// How long a node has to refute its death if this server has not seen its session end.
 const REFUTE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The extra time for a suspect without a witness. After an outage, both the challenge and its answer may
-/// have to repair the broadcast tree.
-const REPAIR_TIME: Duration = Duration::from_secs(3);
-/// For how long a node may have been cut off when its last session times out.
-const DETECTION_TIME: Duration = Duration::from_secs(10);
 /// The length of a time slot. Servers that suspect the same node act in different slots, so that
 /// usually only the first has to broadcast.
 const SLOT: Duration = Duration::from_millis(50);
@@ -69,10 +61,6 @@ const MAX_SLOT: u32 = 32;
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
     by_node: OrderedMap<NodeId, Suspicion>,
-    /// When the last session ended, while there is none.
-    isolated_at: Option<Instant>,
-    /// Whether a node that was already declared dead has lost its session since the last refutation.
-    is_suspected_by_dead: bool,
 }
 
 #[derive(Debug)]
@@ -87,8 +75,6 @@ struct Suspicion {
     is_declared_dead: bool,
     /// Whether the node itself has sent a higher heartbeat.
     is_refuted: bool,
-    /// Whether other servers must verify the verdict.
-    is_unconfirmed: bool,
     cause: Cause,
 }
 
@@ -99,10 +85,8 @@ pub(super) enum Cause {
     SessionEnded,
     /// A neighbor of the node has suspected it, but at an older heartbeat.
     LateHeartbeat,
-    /// This node could not reach it on demand.
+    /// Some node could not reach it on demand.
     Unreachable,
-    /// It was absent from a roll call, or another server has sent an unconfirmed or outdated verdict.
-    NoWitness,
 }
 
 impl Suspicion {
@@ -113,7 +97,6 @@ impl Suspicion {
             has_sent_heartbeat: false,
             is_declared_dead: false,
             is_refuted: false,
-            is_unconfirmed: matches!(cause, Cause::Unreachable | Cause::NoWitness),
             cause,
         }
     }
@@ -133,18 +116,6 @@ impl Suspicions {
         self.by_node.contains_key(&node)
     }
 
-    pub(super) const fn isolated_at(&self) -> Option<Instant> {
-        self.isolated_at
-    }
-
-    /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
-    pub(super) fn end_isolation(&mut self, now: Instant, records: &mut Records) {
-        if let Some(at) = self.isolated_at.take() {
-            records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
-            self.by_node.values_mut().for_each(|suspicion| suspicion.is_unconfirmed = true);
-        }
-    }
-
     pub(super) fn on_heartbeat_sent(&mut self) {
         self.by_node.values_mut().for_each(|suspicion| suspicion.has_sent_heartbeat = true);
     }
@@ -161,15 +132,8 @@ impl GroupServer {
     ) {
         let settles_at = self.connected.remove(&node);
         self.digests.servers.remove(&node);
-        self.roll_call.end_probe(node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
-        }
-        if self.connected.is_empty() {
-            self.suspicions.isolated_at = Some(cx.now());
-            if self.roster.is_some() {
-                self.schedule(cx, ISOLATION_TIMEOUT, Task::ListAlone(cx.now()));
-            }
         }
 
         let is_deliberate =
@@ -190,15 +154,7 @@ impl GroupServer {
             self.mark_dead(cx, &lost);
         }
 
-        let Some(state) = self.records.state(node) else {
-            // Another witness was quicker. If the peer is only cut off, it still declares this node dead.
-            let is_lost = !is_deliberate && reason != CloseReason::NotWanted;
-            if is_lost && self.records.is_dead(node) && !self.is_hub(cx.me().node) {
-                self.suspicions.is_suspected_by_dead = true;
-                self.schedule(cx, RECONNECT_DELAY, Task::Refute);
-            }
-            return;
-        };
+        let Some(state) = self.records.state(node) else { return };
         // The overlay has replaced a healthy neighbor. A server before 0.1.3 suspects this node
         // even then, so it takes the path below.
         if reason == CloseReason::NotWanted
@@ -253,41 +209,8 @@ impl GroupServer {
 
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
-        let timeout = match cause {
-            Cause::NoWitness => suspicion_timeout(cx) + REPAIR_TIME,
-            _ => cx.rtt().overlay(REFUTE_TIMEOUT),
-        };
-        self.schedule(cx, delay + stagger + timeout, Task::SuspicionTimeout(state));
-    }
-
-    /// The nodes that a roll call has to find. The client of a star leaves them to its hubs.
-    pub(super) fn unwitnessed(&self, cx: &ActorContext<'_>) -> Vec<NodeId> {
-        let me = cx.me().node;
-        if !self.is_hub(me) && self.connected.keys().any(|node| self.is_hub(*node)) {
-            return Vec::new();
-        }
-        let nodes = self.records.states().map(|state| state.node);
-        nodes.filter(|node| *node != me && !self.connected.contains_key(node)).collect()
-    }
-
-    /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
-    pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
-        let me = cx.me().node;
-        let is_hub = self.is_hub(me);
-        let mut partners = Vec::from_iter(self.neighbors(cx.now()));
-        partners.retain(|node| self.is_partial && (!is_hub || self.digests.servers.contains(node)));
-
-        // Servers of all releases answer this request.
-        for partner in self.roll_call.probe(cx.now(), &partners) {
-            self.request_records(cx, partner, &[]);
-        }
-        let witnessed = self.connected.keys().copied().chain([me]);
-        for (partner, message) in self.roll_call.tick(witnessed, &partners) {
-            Self::send(cx, partner, message.write());
-        }
-        for node in self.roll_call.finish(cx.now(), !self.is_partial) {
-            self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
-        }
+        let timeout = delay + stagger + cx.rtt().overlay(REFUTE_TIMEOUT);
+        self.schedule(cx, timeout, Task::SuspicionTimeout(state));
     }
 
     /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
@@ -305,11 +228,10 @@ impl GroupServer {
     /// dead.
     pub(super) fn refute(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
-        let is_suspected_by_dead = core::mem::take(&mut self.suspicions.is_suspected_by_dead);
         let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
             suspicion.is_heartbeat_owed() && !self.is_settled(cx.now(), *node)
         };
-        if !is_suspected_by_dead && !self.suspicions.by_node.iter().any(is_open) {
+        if !self.suspicions.by_node.iter().any(is_open) {
             return;
         }
 
@@ -370,7 +292,6 @@ impl GroupServer {
     /// Handles a heartbeat that a node has sent itself. A former neighbor gets one in return, because
     /// it suspects this node too.
     pub(super) fn on_heartbeat(&mut self, cx: &mut ActorContext<'_>, state: &RecordState) {
-        self.records.on_direct_heartbeat(state);
         let is_connected = self.is_settled(cx.now(), state.node);
         let Some(suspicion) = self.suspicions.by_node.get_mut(&state.node) else { return };
         suspicion.is_refuted |= !is_no_fresher(state, &suspicion.state);
@@ -392,7 +313,6 @@ impl GroupServer {
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
         let cause = match &suspicion {
             Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
-            Some(Suspicion { is_unconfirmed: true, .. }) => Cause::NoWitness,
             _ => Cause::LateHeartbeat,
         };
 
@@ -405,7 +325,7 @@ impl GroupServer {
         }
 
         self.mark_dead(cx, &state);
-        if cause != Cause::LateHeartbeat && !is_farewell(&self.records.notice(state)) {
+        if cause == Cause::Unreachable {
             self.records.mark_unconfirmed(state.node);
             if is_first {
                 self.broadcast(cx, &GroupNews::Lost(unconfirmed(state)), Dissemination::Usual);
@@ -446,8 +366,8 @@ impl GroupServer {
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
             if self.records.state(node).is_some_and(|state| state.server == lost.server) {
-                let cause = if lost == unconfirmed(lost) || self.records.is_outdated(&lost) {
-                    Cause::NoWitness
+                let cause = if lost == unconfirmed(lost) {
+                    Cause::Unreachable
                 } else {
                     Cause::LateHeartbeat
                 };

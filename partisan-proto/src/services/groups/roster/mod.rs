@@ -8,10 +8,6 @@
 //! cluster, or if the notice of its death is a [farewell](super::records::farewell). Otherwise it has
 //! *failed*. After a quick restart, the new run's record can overtake that farewell, so the old entry
 //! then stays for as long as a suspicion lasts.
-//!
-//! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
-//! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
-//! know: it may still have their records, or get them from a broadcast cache.
 
 mod entry;
 mod list;
@@ -29,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
-use super::records::{Change, MAX_RECORDS, is_no_fresher};
+use super::records::Change;
 use super::suspicion::suspicion_timeout;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
@@ -41,14 +37,11 @@ use crate::processes::retry::Retry;
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, ChannelId, Duration, Instant, Member, NodeId, ProcessId, ProcessName, ReplyTo,
-    Serial, read_whole,
+    CallError, ChannelId, Member, NodeId, ProcessId, ProcessName, ReplyTo, Serial, read_whole,
 };
 
 /// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
 pub(super) const ROSTER_GROUP: &str = "partisan.roster.9dc4e7b1";
-/// How long a node without any peer keeps listing the others.
-pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first byte of a [`RosterCall`]. No other call to a group server begins with it.
 const CALL_MARK: u8 = 0x48;
 /// Marks the message that says that the node's tags have changed. It never leaves its node.
@@ -74,8 +67,8 @@ pub(super) struct Roster {
     standing: Standing,
     /// This node, as its manager lists it.
     member: Option<Member>,
-    /// The states at which peers know nodes to have departed, each with the time at which it is forgotten.
-    departed: OrderedMap<NodeId, (RecordState, Instant)>,
+    /// Whether this node has got a new incarnation since its last session began, as after a removal.
+    is_reborn: bool,
     tags: Option<Tags>,
     /// The latest call that asks this node for its tags.
     tags_call: Option<u64>,
@@ -93,7 +86,7 @@ enum Standing {
     #[default]
     Member,
     Leaving,
-    /// It has left, was removed or is isolated, and has had no peer since, so it lists only itself.
+    /// It has left or was removed, and has had no peer since, so it lists only itself.
     Alone,
 }
 
@@ -128,37 +121,6 @@ impl Roster {
         }
     }
 
-    pub(super) fn on_isolated(&mut self) {
-        if self.standing == Standing::Member {
-            self.standing = Standing::Alone;
-            self.changed.extend(self.list.nodes().map(|node| (node, Departure::Failed)));
-        }
-    }
-
-    /// Keeps these nodes from being added to the list, unless they show a higher heartbeat.
-    pub(super) fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
-        for state in states.into_iter().take(MAX_RECORDS - self.departed.len()) {
-            if !self.has_departed(&state) {
-                self.departed.insert(state.node, (state, until));
-            }
-        }
-    }
-
-    /// Notes a node's heartbeat, which may refute its departure.
-    pub(super) fn on_state(&mut self, state: &RecordState) {
-        if !self.has_departed(state) && self.departed.remove(&state.node).is_some() {
-            self.on_change(state.node);
-        }
-    }
-
-    pub(super) fn expire(&mut self, now: Instant) {
-        let expired = self.departed.iter().filter(|(_, (_, until))| *until <= now);
-        for node in Vec::from_iter(expired.map(|(node, _)| *node)) {
-            self.departed.remove(&node);
-            self.on_change(node);
-        }
-    }
-
     pub(super) fn on_restart_timeout(&mut self, node: NodeId) {
         self.end_restart(node, Departure::Failed);
     }
@@ -175,10 +137,6 @@ impl Roster {
         if self.restarted.remove(&node) {
             self.changed.insert(node, departure);
         }
-    }
-
-    fn has_departed(&self, state: &RecordState) -> bool {
-        self.departed.get(&state.node).is_some_and(|(last, _)| is_no_fresher(state, last))
     }
 
     fn is_listed(&self, server: ProcessId) -> bool {
@@ -237,13 +195,14 @@ impl GroupServer {
         }
     }
 
-    /// Takes this node's name and addresses from a new list of members.
+    /// Takes this node's name, addresses and incarnation from a new list of members.
     pub(super) fn on_members_for_roster(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = &mut self.roster else { return };
         let mut members = self.discovery.members.iter();
         let Some(member) = members.find(|it| it.spec.id() == cx.me().node) else { return };
-        if roster.member.replace(member.clone()).is_none() {
-            self.publish_entry(cx);
+        match roster.member.replace(member.clone()) {
+            Some(before) => roster.is_reborn |= before.incarnation < member.incarnation,
+            None => self.publish_entry(cx),
         }
     }
 
@@ -260,7 +219,9 @@ impl GroupServer {
     }
 
     pub(super) fn on_peer_for_roster(&mut self) {
-        if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
+        let Some(roster) = &mut self.roster else { return };
+        roster.is_reborn = false;
+        if roster.standing == Standing::Alone {
             self.set_standing(Standing::Member);
         }
     }
@@ -325,22 +286,15 @@ impl GroupServer {
 
     /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
+        let is_removed = |it: &Roster| it.is_reborn && it.standing == Standing::Member;
+        if self.connected.is_empty() && self.roster.as_deref().is_some_and(is_removed) {
+            self.set_standing(Standing::Alone);
+        }
+
         let Some(roster) = &mut self.roster else { return };
         let me = cx.me();
-        let awaits_departed = self.catch_up.as_ref().is_some_and(|it| !it.has_compared());
 
         for (node, departure) in mem::take(&mut roster.changed) {
-            if roster.list.get(node).is_none() {
-                if awaits_departed {
-                    roster.on_change(node);
-                }
-                if awaits_departed
-                    || self.records.state(node).is_some_and(|it| roster.has_departed(&it))
-                {
-                    continue;
-                }
-            }
-
             let place = Place::Group(group());
             let server = self.records.on_node(&place, node).next();
             let new = server.filter(|_| roster.standing != Standing::Alone).and_then(|server| {

@@ -3,7 +3,6 @@
 mod earlier;
 mod members;
 mod names;
-mod outages;
 
 use alloc::collections::BTreeSet;
 use alloc::format;
