@@ -428,6 +428,12 @@ impl Node {
         }
     }
 
+    /// Whether a process has outlived a linked one only because of [`Node::on_processes_stopping`].
+    #[must_use]
+    pub fn is_spared(&self, process: Serial) -> bool {
+        self.optional.get().is_some_and(|it| it.processes.parents.is_spared(process))
+    }
+
     /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
     /// does not trap exits.
     #[must_use]

@@ -470,11 +470,12 @@ impl Parts<'_> {
                 Entry::Message(send) | Entry::Cast(send, _) if send_accepted(cx, &send) => {}
                 Entry::Message(send) => {
                     dropped += 1;
-                    losses.add(&send.destination, None);
+                    losses.add_destination(&send.destination);
                 }
                 Entry::Cast(send, sender) => {
                     lost_casts += 1;
-                    losses.add(&send.destination, sender.watcher(&send));
+                    losses.add_destination(&send.destination);
+                    losses.add_watcher(sender.watcher(&send));
                 }
                 Entry::Signal(lane, signal) => {
                     _ = self.optional.processes(cx).signal(cx, node, lane, signal)

@@ -172,7 +172,7 @@ impl Scene {
             "start" if self.source == Source::Coordinator && lost.is_reported => {
                 Some("a node that joins nobody is ready while alone, and gets a `Gap` once joined")
             }
-            "join" | "rolling_restart" | "churn" if lost.is_reported => {
+            "join" | "rolling_restart" | "churn" if lost.is_reported && lost.is_to_newcomer => {
                 Some("a subscription from before the join takes effect late, and gets a `Gap`")
             }
             "jobs" if has_refusals && lost.kind == Kind::Direct(Direct::Cast) => {

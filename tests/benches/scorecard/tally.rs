@@ -1,6 +1,6 @@
 //! What the users of a cluster have seen during a run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -14,8 +14,8 @@ pub(crate) type Ticket = u64;
 
 #[derive(Default)]
 pub(crate) struct Tally {
-    /// The machines whose service is ready, and is expected to receive.
-    serving: BTreeSet<usize>,
+    /// The machines whose service is ready, and is expected to receive, each since when.
+    serving: BTreeMap<usize, Instant>,
     /// The messages that a machine has not received yet.
     in_flight: BTreeMap<(Ticket, usize), Sent>,
     last_ticket: Ticket,
@@ -30,6 +30,8 @@ pub(crate) struct Sent {
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) at: Instant,
+    /// Whether the receiver had been ready for less than three seconds.
+    pub(crate) is_to_newcomer: bool,
     /// Whether the receiver's subscription has reported a loss since.
     pub(crate) is_reported: bool,
 }
@@ -53,7 +55,7 @@ pub(crate) struct Counts {
 
 impl Tally {
     pub(crate) fn serving(&self) -> Vec<usize> {
-        self.serving.iter().copied().collect()
+        self.serving.keys().copied().collect()
     }
 
     pub(crate) fn lost(&self) -> u64 {
@@ -71,7 +73,7 @@ impl Tally {
     }
 
     pub(crate) fn on_serving(&mut self, machine: usize) {
-        self.serving.insert(machine);
+        self.serving.insert(machine, Instant::now());
     }
 
     /// A machine that goes down is not expected to receive the messages of its last second.
@@ -88,11 +90,13 @@ impl Tally {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         let at = Instant::now();
-        self.in_flight.extend(
-            receivers
-                .iter()
-                .map(|&to| ((ticket, to), Sent { kind, from, to, at, is_reported: false })),
-        );
+        let is_new = |to| self.serving.get(&to).is_some_and(|since| since.elapsed() < 3 * SECOND);
+        self.in_flight.extend(receivers.iter().map(|&to| {
+            (
+                (ticket, to),
+                Sent { kind, from, to, at, is_to_newcomer: is_new(to), is_reported: false },
+            )
+        }));
         ticket
     }
 

@@ -159,7 +159,7 @@ mod times;
 
 pub use crate::interface::Receivers;
 
-pub(crate) use progress::probed_lane;
+pub(crate) use progress::{is_probe, probed_lane};
 pub(crate) use reused_numbers::hash_payload;
 
 use alloc::vec::Vec;

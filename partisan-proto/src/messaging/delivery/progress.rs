@@ -111,6 +111,10 @@ pub(super) fn probe_after(config: &DeliveryConfig) -> Duration {
     config.retransmit_after / 2
 }
 
+pub(crate) const fn is_probe(message: &ProcessMessage) -> bool {
+    matches!(message, ProcessMessage::Down { monitor: MonitorId { owner: PROBE_OWNER, .. }, .. })
+}
+
 /// The lane whose probe this message confirms, if it does.
 pub(crate) const fn probed_lane(message: &ProcessMessage) -> Option<ConnectionId> {
     match message {

@@ -21,6 +21,7 @@ use crate::messaging::fast_path::SendPath;
 use crate::processes::Losses;
 use crate::processes::host::Sender;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, Ticket, log};
+use crate::wire::Destination;
 
 /// The bytes in the queue of a node at which a further signal ends the wait.
 const MAX_BYTES_WITH_SIGNALS: usize = 4 << 20;
@@ -116,19 +117,23 @@ impl Parts<'_> {
     /// Reports the loss of a message that does not fit into its queue.
     fn on_overflow(&mut self, cx: &mut Context<'_>, sender: Sender, send: &Send) {
         let Send { to, ref destination, .. } = *send;
-        let watcher = sender.watcher(send);
-        let is_plain_of_actor = matches!(sender, Sender::Actor(_)) && watcher.is_some();
-        if is_plain_of_actor || !cx.routes.add_loss(to, destination, sender.quota(send)) {
+        let parts = self.optional.get_or_create(cx);
+        let mut links = parts.waiting.links(to);
+        let mut losses = Losses::default();
+        if let Sender::Process(process) = sender {
+            // It gets the error, so the loss concerns neither other processes nor its other links.
+            links.retain(|(_, other)| Destination::of(&(*other).into()) == *destination);
+            losses.add_watcher(Some(process));
+        } else if sender.watcher(send).is_none()
+            && cx.routes.add_loss(to, destination, sender.quota(send))
+        {
+            losses.add_destination(destination);
+        } else {
             return self.transport.connections.end_waits(cx, to);
         }
 
-        // A sending process gets the error, so it keeps its links to other destinations.
-        let parts = self.optional.get_or_create(cx);
-        let mut losses = Losses::default();
-        losses.add(destination, None);
-        parts.processes.fail_links(cx, &mut self.transport, parts.waiting.links(to), &losses);
-        losses.add(destination, watcher);
         parts.processes.fail_monitors(cx, to, &losses);
+        parts.processes.fail_links(cx, &mut self.transport, links, &losses);
     }
 
     /// Handles an entry that has joined the queue of a node to wait for its lane.

@@ -13,6 +13,7 @@ use super::backlog::{FRAME_OVERHEAD, Outgoing};
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_request, is_control_server};
+use crate::messaging::delivery::is_probe;
 use crate::types::Serial;
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 
@@ -89,11 +90,12 @@ impl<D: CallDriver> Calls<D> {
                 (Share::Library, load.of_library > 0)
             }
             // These need not wait for calls: the inbox belongs to no process, and acknowledged
-            // messages are not ordered with calls.
+            // messages and their probes are not ordered with calls.
             Frame::App { destination: Destination::Inbox, .. } => {
                 (Share::Messages, load.followers > 0)
             }
             Frame::Reliable { .. } => (Share::Acknowledged, load.followers > 0),
+            Frame::Signal(signal) if is_probe(signal) => (Share::Signals, load.followers > 0),
             Frame::App { .. } => (Share::Messages, load.followers + load.for_processes > 0),
             Frame::Signal(signal) if !matches!(**signal, ProcessMessage::Abandon { .. }) => {
                 // `for_processes` omits the replies to node handles, but those can monitor too.

@@ -132,8 +132,8 @@ impl<D: CallDriver> Calls<D> {
                 let is_open =
                     self.0.table().open.get_mut(&address).map(|call| call.route = Some(route));
                 if is_open.is_some() {
-                    let spread =
-                        outgoing.wait.can_spread.then(|| self.spread(address, route, lane));
+                    let is_counted = outgoing.wait.can_spread || lane.key.is_some();
+                    let spread = is_counted.then(|| self.spread(address, route, lane));
                     let route = spread.flatten().unwrap_or(route);
                     self.send(route, outgoing);
                     self.on_request_sent(route, address);

@@ -339,7 +339,9 @@ impl<D: CallDriver> Calls<D> {
         if self.must_wait(route) {
             return self.park(node, Path::Lane(lane), outgoing);
         }
-        if can_spread && let Some(route) = self.spread(address, route, lane) {
+        if (can_spread || lane.key.is_some())
+            && let Some(route) = self.spread(address, route, lane)
+        {
             self.send(route, outgoing);
             return self.on_request_sent(route, address);
         }

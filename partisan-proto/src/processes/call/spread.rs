@@ -2,7 +2,8 @@
 //!
 //! A lane's send queue shows neither what the kernel holds nor the replies that are awaited. So
 //! among the lanes with the shortest queue, a call takes the one with the fewest open calls. Only
-//! calls that spread are counted, so a lone caller stays on the lane of its messages.
+//! calls that spread are counted, so a lone caller stays on the lane of its messages. No call moves
+//! to a lane on which one with an ordering key is open, because that may be a long download.
 
 use super::{CallDriver, CallRoute, Calls};
 use crate::interface::{Call, Lane, Server};
@@ -10,11 +11,17 @@ use crate::messaging::fast_path::LOAD_STEP;
 use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, ReplyTo};
 
-/// The open calls that had a choice of lanes.
+/// The open calls on channels with several lanes.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    lanes: OrderedMap<ReplyTo, ConnectionId>,
-    counts: OrderedMap<ConnectionId, usize>,
+    lanes: OrderedMap<ReplyTo, (ConnectionId, Kind)>,
+    counts: OrderedMap<(ConnectionId, Kind), usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Spreading,
+    Keyed,
 }
 
 impl Spread {
@@ -25,15 +32,21 @@ impl Spread {
         usual: ConnectionId,
         loads: &[(ConnectionId, usize)],
     ) -> ConnectionId {
-        let count = |lane| self.counts.get(&lane).copied().unwrap_or(0);
+        let count = |lane| self.counts.get(&(lane, Kind::Spreading)).copied().unwrap_or(0);
+        let is_free = |lane| lane == usual || !self.counts.contains_key(&(lane, Kind::Keyed));
         let best = loads
             .iter()
+            .filter(|(lane, _)| is_free(*lane))
             .min_by_key(|(lane, load)| (load / LOAD_STEP, count(*lane), *lane != usual));
         let lane = best.filter(|_| count(usual) > 0).map_or(usual, |(lane, _)| *lane);
 
-        self.lanes.insert(call, lane);
-        *self.counts.entry(lane).or_default() += 1;
+        self.record(call, lane, Kind::Spreading);
         lane
+    }
+
+    fn record(&mut self, call: ReplyTo, lane: ConnectionId, kind: Kind) {
+        self.lanes.insert(call, (lane, kind));
+        *self.counts.entry((lane, kind)).or_default() += 1;
     }
 
     #[inline]
@@ -52,7 +65,7 @@ impl Spread {
 
 impl<D: CallDriver> Calls<D> {
     /// Moves an open call that is about to be sent to the best lane. Returns `None` if there is no
-    /// choice.
+    /// choice. A call with an ordering key is only recorded.
     pub(super) fn spread(
         &mut self,
         call: ReplyTo,
@@ -66,6 +79,10 @@ impl<D: CallDriver> Calls<D> {
         let open = &mut self.0.table().open;
         // Another thread may have ended the call.
         open.get(&call)?;
+        if lane.key.is_some() {
+            open.spread.record(call, usual.connection, Kind::Keyed);
+            return None;
+        }
         let route =
             CallRoute { connection: open.spread.add(call, usual.connection, &loads), ..usual };
         open.get_mut(&call)?.route = Some(route);
@@ -101,7 +118,10 @@ mod tests {
         spread.remove(&call(1));
         assert_eq!(spread.add(call(4), usual, &loads), other);
 
-        (0..5).for_each(|number| spread.remove(&call(number)));
+        spread.record(call(5), other, Kind::Keyed);
+        assert_eq!([6, 7].map(|number| spread.add(call(number), usual, &loads)), [usual; 2]);
+
+        (0..8).for_each(|number| spread.remove(&call(number)));
         assert!(spread.lanes.is_empty() && spread.counts.is_empty());
     }
 }

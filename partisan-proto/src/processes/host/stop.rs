@@ -47,8 +47,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// may have been blocked by the stuck one. It does not if another process still has to run
 /// `terminate`, or an unsupervised one still works, because those may need all the remaining time.
 ///
-/// The driver reports each process exit, calls [`Stop::observe_with`], and performs the steps
-/// that [`Stop::poll`] returns.
+/// A supervised process outlives the linked processes that it has spawned. It may be waiting for
+/// one while it holds a lock, so it is killed when a fifth of the grace period is left.
+///
+/// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
+/// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
+/// [`Stop::observe_with`], and performs the steps that [`Stop::poll`] returns.
 #[derive(Debug)]
 #[doc(alias = "graceful shutdown")]
 pub struct Stop {
@@ -75,6 +79,8 @@ pub struct Stop {
     handlers: Option<Vec<(Serial, u64)>>,
     /// Those of them that may outlast `handlers_end_at`. `None` before that deadline.
     postponed: Option<Vec<(Serial, u64)>>,
+    /// The spared parents that are still to be killed. `None` before their deadline.
+    spared: Option<Vec<Serial>>,
     /// How many handlers did not finish, and are not reported yet.
     cut_handlers: usize,
     /// While functions or such handlers are in flight: when to check them again.
@@ -132,6 +138,7 @@ impl Stop {
             pending_exit_requests: VecDeque::new(),
             handlers: None,
             postponed: None,
+            spared: None,
             cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
@@ -261,14 +268,20 @@ impl Stop {
         self.next_poll = (is_busy && now < deadline).then(|| deadline.min(now + POLL_INTERVAL));
     }
 
-    /// Like [`Stop::observe`], but can also postpone the handlers of children that trap exits.
+    /// Like [`Stop::observe`], but can also postpone the handlers of children that trap exits,
+    /// and end the processes for which [`Node::is_spared`](crate::Node::is_spared) holds.
     pub fn observe_with(
         &mut self,
         now: Instant,
         has_functions: bool,
         handler_of: impl Fn(Serial) -> Option<u64>,
         traps_exits: impl Fn(Serial) -> bool,
+        is_spared: impl Fn(Serial) -> bool,
     ) {
+        if self.spared_end_at().is_some_and(|at| at <= now) {
+            self.spared = Some(self.running.iter().copied().filter(|it| is_spared(*it)).collect());
+        }
+
         let is_running =
             |(process, handler): &(Serial, u64)| handler_of(*process) == Some(*handler);
         if now >= self.handlers_end_at && self.postponed.is_none() {
@@ -279,6 +292,14 @@ impl Stop {
             while postponed.pop_if(|handler| !is_running(handler)).is_some() {}
         }
         self.observe(now, has_functions, &handler_of);
+    }
+
+    /// When the spared parents are killed. A wait for a stuck handler is still moving that time.
+    fn spared_end_at(&self) -> Option<Instant> {
+        let is_pending = self.phase == Phase::Processes
+            && self.spared.is_none()
+            && !self.supervised.is_waiting();
+        is_pending.then(|| Instant::ZERO + self.until.since(Instant::ZERO + self.grace / 5))
     }
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.
@@ -393,11 +414,13 @@ impl Stop {
         self.poll(now, has_unsent)
     }
 
-    /// A nested supervisor or a handler that has outlasted its own deadline.
+    /// A nested supervisor, a spared parent or a handler that has outlasted its own deadline.
     fn next_to_kill(&mut self, now: Instant) -> Option<Serial> {
-        while let Some(supervisor) = self.supervised.pop_overdue(now) {
-            if self.running.contains(&supervisor) {
-                return Some(supervisor);
+        while let Some(process) =
+            self.supervised.pop_overdue(now).or_else(|| self.spared.as_mut()?.pop())
+        {
+            if self.running.contains(&process) {
+                return Some(process);
             }
         }
 
@@ -407,8 +430,10 @@ impl Stop {
             true => Some(self.supervised_end_at),
             false => self.supervised.next_timeout(),
         };
-        self.next_supervised_kill =
-            next_kill.into_iter().chain(has_postponed.then_some(postponed_end_at)).min();
+        let spared_end_at =
+            self.spared_end_at().filter(|at| now < *at && !self.children.is_empty());
+        let deadlines = [next_kill, has_postponed.then_some(postponed_end_at), spared_end_at];
+        self.next_supervised_kill = deadlines.into_iter().flatten().min();
 
         if now >= self.supervised_end_at
             && let Some(process) = self.supervised.first_finishing()

@@ -17,8 +17,11 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) fn add(&mut self, destination: &Destination, watcher: Option<Serial>) {
+    pub(crate) fn add_destination(&mut self, destination: &Destination) {
         self.destinations.insert(ReceiverId::of(destination));
+    }
+
+    pub(crate) fn add_watcher(&mut self, watcher: Option<Serial>) {
         self.watchers.extend(watcher);
     }
 

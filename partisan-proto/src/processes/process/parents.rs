@@ -9,6 +9,7 @@ use alloc::collections::VecDeque;
 
 use super::Processes;
 use crate::interface::Context;
+use crate::types::ordered::OrderedSet;
 use crate::types::{ExitReason, Serial};
 
 /// How many abnormal exits are remembered. A spawn is at most one turn of the driver late.
@@ -19,11 +20,17 @@ pub(crate) struct Parents {
     /// The last processes that have exited abnormally.
     failed: VecDeque<Serial>,
     is_stopping: bool,
+    /// The parents that have outlived a linked process because of the shutdown.
+    spared: OrderedSet<Serial>,
 }
 
 impl Parents {
     pub(crate) const fn on_stopping(&mut self) {
         self.is_stopping = true;
+    }
+
+    pub(crate) fn is_spared(&self, process: Serial) -> bool {
+        self.spared.contains(&process)
     }
 
     pub(super) fn on_exit(&mut self, process: Serial, reason: &ExitReason) {
@@ -52,8 +59,11 @@ impl Processes {
             && !traps_exits(parent)
             && parent_of(parent).is_some_and(traps_exits)
         {
-            let parent = self.id(cx, parent);
-            self.unlink(cx, process, parent);
+            let id = self.id(cx, parent);
+            if self.links.contains(process, id) {
+                self.unlink(cx, process, id);
+                self.parents.spared.insert(parent);
+            }
         }
     }
 }

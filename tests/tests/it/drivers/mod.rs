@@ -115,6 +115,10 @@ mod blocked_before_slow_save {
     in_virtual_time!(blocked_before_slow_save);
 }
 
+mod stuck_without_helper {
+    in_virtual_time!(stuck_without_helper);
+}
+
 mod linked_helper {
     in_virtual_time!(linked_helper);
 }

@@ -208,3 +208,13 @@ pub(super) fn linked_helper(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
     case(supervisor, true, &["ready", "replied"])
 }
+
+/// A parent that is stuck without its linked process is ended in time for a sibling that waits for it.
+pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+    let stall = Step::Cast("database".into(), vec![Step::Sleep(HOUR)]);
+    let save = vec![stall, Step::Call("database".into()), Step::Sleep(MOMENT), say("saved")];
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "database", vec![Step::SpawnLink], vec![]))
+        .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
+    case(supervisor, true, &["ready", "failed", "saved"])
+}

@@ -152,3 +152,23 @@ fn a_monotonic_value_is_refused_for_its_size_but_not_for_a_dead_member() {
         Ok(())
     });
 }
+
+#[test]
+fn acknowledged_messages_still_overtake_a_backlog_of_calls_after_a_probe() {
+    run(async |simulation| {
+        let [sender, receiver] = start(&simulation).await?;
+        let _inbox = receiver.inbox()?;
+        let server = receiver.attach(Default::default()).await?;
+        let mut calls = Vec::new();
+        for _ in 0..50 {
+            calls.push(sender.send_request::<_, ()>(server.id(), &payload(400), MINUTE).await?);
+        }
+
+        for _ in 0..3 {
+            let began = Instant::now();
+            sender.send_reliable(SendReliable::of(receiver.id(), &())?).await?;
+            assert!(began.elapsed() < 5 * SECOND, "{:?}", began.elapsed());
+        }
+        Ok(())
+    });
+}

@@ -298,3 +298,23 @@ async fn monitors_and_links_report_each_loss_while_a_member_connects_over_tcp() 
     }
     Ok(())
 }
+
+#[test]
+fn a_send_that_returns_its_error_fails_nothing_of_other_processes() {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+        let cluster = LocalCluster::builder(3).driver(simulation.driver()).start().await?;
+        let target = cluster.node(1).spawn_actor(server(&Log::default())).await?;
+        let node = cluster.node(2);
+        let sender = node.attach(SpawnOptions::default()).await?;
+        let mut bystander = node.attach(SpawnOptions::default().trap_exit()).await?;
+        learn_of_member(&cluster).await?;
+
+        bystander.link(target).await;
+        bystander.monitor(target).await;
+        sender.monitor(target).await;
+        while sender.send(target, &row()).await.is_ok() {}
+        node.server(ServerRef::<Numbers>::new(target)).call(&()).await?;
+        assert!(tokio::time::timeout(TIMEOUT, bystander.receive()).await.is_err());
+        Ok(())
+    });
+}
