@@ -196,12 +196,6 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::LimitReached { setting, limit } => {
                 write!(f, "processes get `SystemLimit` at the limit of {limit}; raise `{setting}`")
             }
-            Notification::ChannelFallback { node, channel } => write!(
-                f,
-                "{} has no channel `{channel}`, so that traffic uses `default`; if this is not \
-                 intended, compare `config.channels` on both nodes",
-                name(node)
-            ),
             Notification::UnconfiguredPeer { spec } => write!(
                 f,
                 "{0} is not in `manager.static.peers`, but stays a member because an earlier version \
@@ -251,6 +245,12 @@ impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
             Notification::ChannelDown { node, channel } => {
                 write!(f, "channel {} to {} is closed", channel.0, name(node))
             }
+            Notification::ChannelFallback { node, channel } => write!(
+                f,
+                "{} has no channel `{channel}`, so that traffic uses `default`; if this is not \
+                 intended, compare `config.channels` on both nodes",
+                name(node)
+            ),
             Notification::LaneFailing(fault) => write!(f, "{fault}"),
             Notification::FullyConnected { node } => {
                 write!(f, "all connections to {} are open", name(node))

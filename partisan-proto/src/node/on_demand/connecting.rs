@@ -7,7 +7,7 @@
 //! - An entry that cannot be sent fails as it would have failed at once.
 //! - [`Sender`] decides which messages are queued.
 //! - A full queue applies no backpressure, because the member may be dead. A further message is
-//!   dropped, which fails the monitors, links and later calls of its destination. A further signal,
+//!   dropped, which fails monitors, links and later calls: see [`Node::send_from`]. A further signal,
 //!   or plain message of an actor, ends the whole wait.
 //! - A signal does not need its lane, because it can take a detour. So during a session it waits
 //!   only if it could overtake something in the queue.
@@ -38,7 +38,8 @@ impl Node {
     /// is about to connect, if its [`Sender`] allows that.
     ///
     /// If such a message is dropped, the monitors and waiting links of its destination fire, and
-    /// calls to that destination fail for the rest of the wait.
+    /// calls to that destination fail for the rest of the wait. A [`Sender::Process`] that finds
+    /// the queue full gets the error instead, and only its own monitors and link fire.
     pub fn send_from(
         &mut self,
         now: Instant,

@@ -48,7 +48,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// `terminate`, or an unsupervised one still works, because those may need all the remaining time.
 ///
 /// A supervised process outlives the linked processes that it has spawned. It may be waiting for
-/// one while it holds a lock, so it is killed when a fifth of the grace period is left.
+/// one while it holds a lock, so it is killed a fifth of the grace period before the deadline of
+/// the handlers, if any still runs, or else of the processes.
 ///
 /// The driver first calls [`Node::on_processes_stopping`](crate::Node::on_processes_stopping). It
 /// reports each exit with [`Stop::on_ended`] and [`Stop::on_unfinished_handler`], calls
@@ -79,8 +80,9 @@ pub struct Stop {
     handlers: Option<Vec<(Serial, u64)>>,
     /// Those of them that may outlast `handlers_end_at`. `None` before that deadline.
     postponed: Option<Vec<(Serial, u64)>>,
-    /// The spared parents that are still to be killed. `None` before their deadline.
-    spared: Option<Vec<Serial>>,
+    /// The spared parents that are still to be killed. They were listed at `spared_listed_at`.
+    spared: Vec<Serial>,
+    spared_listed_at: Instant,
     /// How many handlers did not finish, and are not reported yet.
     cut_handlers: usize,
     /// While functions or such handlers are in flight: when to check them again.
@@ -138,7 +140,8 @@ impl Stop {
             pending_exit_requests: VecDeque::new(),
             handlers: None,
             postponed: None,
-            spared: None,
+            spared: Vec::new(),
+            spared_listed_at: now,
             cut_handlers: 0,
             next_poll: None,
             next_supervised_kill: None,
@@ -279,7 +282,8 @@ impl Stop {
         is_spared: impl Fn(Serial) -> bool,
     ) {
         if self.spared_end_at().is_some_and(|at| at <= now) {
-            self.spared = Some(self.running.iter().copied().filter(|it| is_spared(*it)).collect());
+            self.spared = self.running.iter().copied().filter(|it| is_spared(*it)).collect();
+            self.spared_listed_at = now;
         }
 
         let is_running =
@@ -296,10 +300,11 @@ impl Stop {
 
     /// When the spared parents are killed. A wait for a stuck handler is still moving that time.
     fn spared_end_at(&self) -> Option<Instant> {
-        let is_pending = self.phase == Phase::Processes
-            && self.spared.is_none()
-            && !self.supervised.is_waiting();
-        is_pending.then(|| Instant::ZERO + self.until.since(Instant::ZERO + self.grace / 5))
+        let has_handlers = self.handlers.as_ref().is_some_and(|it| !it.is_empty());
+        let deadline = if has_handlers { self.handlers_end_at } else { self.until };
+        let at = Instant::ZERO + deadline.since(Instant::ZERO + self.grace / 5);
+        let is_fixed = self.phase == Phase::Processes && !self.supervised.is_waiting();
+        (is_fixed && self.spared_listed_at < at).then_some(at)
     }
 
     /// Takes the overdue handlers of children that trap exits, unless others may need their time.
@@ -416,9 +421,7 @@ impl Stop {
 
     /// A nested supervisor, a spared parent or a handler that has outlasted its own deadline.
     fn next_to_kill(&mut self, now: Instant) -> Option<Serial> {
-        while let Some(process) =
-            self.supervised.pop_overdue(now).or_else(|| self.spared.as_mut()?.pop())
-        {
+        while let Some(process) = self.supervised.pop_overdue(now).or_else(|| self.spared.pop()) {
             if self.running.contains(&process) {
                 return Some(process);
             }

@@ -218,3 +218,13 @@ pub(super) fn stuck_without_helper(_: [NodeId; 3], log: &Log) -> Case {
         .child(Worker::child(log, "store", vec![Step::Sleep(MOMENT), say("ready")], save));
     case(supervisor, true, &["ready", "failed", "saved"])
 }
+
+/// Like [`stuck_without_helper`], for a sibling whose handler is already waiting.
+pub(super) fn blocked_without_helper(_: [NodeId; 3], log: &Log) -> Case {
+    let handler =
+        vec![Step::Sleep(MOMENT), say("ready"), Step::Call("database".into()), Step::Sleep(MOMENT)];
+    let supervisor = Supervisor::new(Strategy::OneForOne)
+        .child(Worker::child(log, "database", vec![Step::SpawnLink, Step::Sleep(HOUR)], vec![]))
+        .child(Worker::child(log, "store", handler, vec![say("saved")]));
+    case(supervisor, true, &["ready", "failed", "saved"])
+}
