@@ -175,6 +175,13 @@ impl Scene {
             "join" | "rolling_restart" | "churn" if lost.is_reported && lost.is_to_newcomer => {
                 Some("a subscription from before the join takes effect late, and gets a `Gap`")
             }
+            "rolling_restart"
+                if lost.is_between_restarts && lost.kind == Kind::Routed(Traffic::Publication) =>
+            {
+                Some(
+                    "a node's first publication takes a second, and its subscriber has stopped by then",
+                )
+            }
             "jobs" if has_refusals && lost.kind == Kind::Direct(Direct::Cast) => {
                 Some("the overlay refuses a peer after its up event, and a cast returns no error")
             }

@@ -32,6 +32,8 @@ pub(crate) struct Sent {
     pub(crate) at: Instant,
     /// Whether the receiver had been ready for less than three seconds.
     pub(crate) is_to_newcomer: bool,
+    /// Whether the sender had only just become ready, and the receiver went down within two seconds.
+    pub(crate) is_between_restarts: bool,
     /// Whether the receiver's subscription has reported a loss since.
     pub(crate) is_reported: bool,
 }
@@ -80,6 +82,11 @@ impl Tally {
     pub(crate) fn on_down(&mut self, machine: usize) {
         self.serving.remove(&machine);
         self.in_flight.retain(|(_, to), sent| *to != machine || sent.at.elapsed() > SECOND);
+        for sent in self.in_flight.values_mut().filter(|sent| sent.to == machine) {
+            let ready_at = self.serving.get(&sent.from);
+            sent.is_between_restarts |=
+                ready_at.is_some_and(|at| *at <= sent.at && at.elapsed() < 2 * SECOND);
+        }
     }
 
     pub(crate) fn on_stopped(&mut self, began: Instant) {
@@ -94,7 +101,15 @@ impl Tally {
         self.in_flight.extend(receivers.iter().map(|&to| {
             (
                 (ticket, to),
-                Sent { kind, from, to, at, is_to_newcomer: is_new(to), is_reported: false },
+                Sent {
+                    kind,
+                    from,
+                    to,
+                    at,
+                    is_to_newcomer: is_new(to),
+                    is_between_restarts: false,
+                    is_reported: false,
+                },
             )
         }));
         ticket
