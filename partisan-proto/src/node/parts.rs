@@ -3,6 +3,7 @@
 use alloc::format;
 
 use super::optional::Optional;
+use super::process_host::HOST_TICKET;
 use super::transport::NodeTransport;
 use crate::connections::DiscoveryFlag;
 use crate::connections::{FlowChange, Need, Source};
@@ -295,7 +296,11 @@ impl Parts<'_> {
 
         match command {
             Command::Send(send) => {
-                let result = self.send(cx, send);
+                let result = match ticket {
+                    // A driver that names no sender still has its casts queued.
+                    HOST_TICKET => self.send_from(cx, Sender::Library, send),
+                    _ => self.send(cx, send),
+                };
                 cx.reply(ticket, result);
             }
             Command::SendReliable(send) => self.send_reliable(cx, ticket, *send),
