@@ -204,6 +204,19 @@ impl Parts<'_> {
         }
     }
 
+    /// Tells the roster that the node is outside its cluster, which a removal brings about without a handover.
+    /// A new incarnation does not show that, because a node whose clock was set back takes one too.
+    pub(super) fn notify_roster_of_leave(&self, cx: &mut Context<'_>) {
+        let Some(parts) = self.optional.get().filter(|_| cx.config.roster) else { return };
+        let node = cx.me.instance.node;
+        let birth = self.optional.birth();
+        for (name, serial) in parts.processes.names() {
+            if Declaration::of_server(name.as_str()).is_some_and(|service| service.keeps_roster) {
+                cx.act(Action::Deliver(Notice::Left.to(ProcessId { node, birth, serial })));
+            }
+        }
+    }
+
     fn begin_departure(&mut self, cx: &mut Context<'_>) {
         let until = cx.now + self.optional.grace;
         let phase = &mut self.optional.get_or_create(cx).departure.phase;

@@ -62,6 +62,9 @@ impl Parts<'_> {
         if let Some(optional) = optional {
             optional.on_change(cx, &mut self.transport, change);
         }
+        if matches!(change, Change::Reborn { .. }) {
+            self.notify_roster_of_leave(cx);
+        }
     }
 
     /// Passes an event to the component that handles it.

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 
 use super::discovery::MAX_RESPONDERS;
 use super::exchange::Task;
+use super::messages::MemberMessage;
 use super::{GroupCall, GroupNews, GroupReply, GroupServer, RecordState, ServerRun};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
@@ -130,6 +131,10 @@ impl CatchUp {
         self.remove(cx, node);
     }
 
+    pub(super) const fn has_compared(&self) -> bool {
+        self.has_compared
+    }
+
     /// Keeps a request for later. Returns `false` if too many wait.
     pub(super) fn keep(&mut self, call: GroupCall, caller: Caller<GroupReply>) -> bool {
         let has_room = self.waiting.len() < MAX_WAITING;
@@ -213,11 +218,15 @@ impl GroupServer {
             let server = Self::on(*node);
             peer.due = Some(now + cx.rtt().exchange(RETRY_INTERVAL));
             peer.is_asked = true;
+            // The departures must arrive first, because the roster waits only for the comparison.
+            let needs_departed = peer.is_full_request && self.roster.is_some();
+            let ask_departed = needs_departed.then(|| MemberMessage::AskDeparted.write());
+            let requests = ask_departed.into_iter().chain([request.write()]);
             if is_direct {
-                cx.send(server.target(), request.write());
+                requests.for_each(|request| cx.send(server.target(), request));
             } else {
                 peer.monitor.get_or_insert_with(|| cx.monitor(server.target().clone()));
-                Self::send(cx, *node, request.write());
+                requests.for_each(|request| Self::send(cx, *node, request));
             }
         }
 

@@ -47,13 +47,14 @@ impl GroupServer {
     pub(super) fn on_star_server(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         let process = cx.me();
         if node == process.node {
+            self.roll_call.become_hub();
             self.change(cx, Change { place: hub_name(node), process, joined: true });
         } else {
             self.digests.servers.insert(node);
         }
     }
 
-    fn is_hub(&self, node: NodeId) -> bool {
+    pub(super) fn is_hub(&self, node: NodeId) -> bool {
         self.is_partial && self.records.announced(node, &hub_name(node)).is_some()
     }
 

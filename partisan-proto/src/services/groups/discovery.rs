@@ -73,6 +73,7 @@ impl GroupServer {
     /// a heartbeat if its record is known, and otherwise an invitation, unless it greets in time.
     pub(super) fn on_node_up(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
         if self.connected.is_empty() {
+            self.suspicions.end_isolation(cx.now(), &mut self.records);
             self.begin_fetching(cx);
             self.schedule(cx, GREET_DELAY, Task::Greet);
             if self.catch_up.is_none() {

@@ -80,15 +80,25 @@ pub(super) enum Task {
     AskDigest(NodeId),
     /// Believe the deferred death notices that are due.
     AcceptNotices,
+    /// Begin the roll call that is due.
+    BeginRollCall,
+    /// Send the next names of the roll call, or end it.
+    ContinueRollCall,
+    /// Empty the roster, if the node has had no peer since this time.
+    ListAlone(Instant),
 }
 
 impl GroupServer {
     /// Schedules a task, unless it is already scheduled.
     pub(super) fn schedule(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
         if !self.is_scheduled(task) {
-            let number = cx.send_after(after, cx.me(), Bytes::new());
-            self.timers.insert(number, task);
+            self.set_timer(cx, after, task);
         }
+    }
+
+    pub(super) fn set_timer(&mut self, cx: &mut ActorContext<'_>, after: Duration, task: Task) {
+        let number = cx.send_after(after, cx.me(), Bytes::new());
+        self.timers.insert(number, task);
     }
 
     pub(super) fn is_scheduled(&self, task: Task) -> bool {
@@ -128,6 +138,15 @@ impl GroupServer {
             Task::ProbeTimeout(node) => self.probes.on_timeout(node),
             Task::AskDigest(hub) => self.ask_digest(cx, hub),
             Task::AcceptNotices => self.accept_notices(cx),
+            Task::BeginRollCall => self.roll_call.begin(self.nodes_to_call(cx)),
+            Task::ContinueRollCall => self.continue_roll_call(cx),
+            Task::ListAlone(since) => {
+                if let Some(roster) = &mut self.roster
+                    && self.suspicions.isolated_at() == Some(since)
+                {
+                    roster.on_isolated();
+                }
+            }
         }
     }
 
@@ -250,6 +269,13 @@ impl GroupServer {
         let left = self.records.end_if_left(cx.now(), &state);
         self.propagate(cx, left);
 
+        if self.records.died_at(&state).is_some() {
+            self.roll_call.on_revival();
+        }
+        if let Some(roster) = &mut self.roster {
+            roster.on_state(&state);
+        }
+
         let version = |known: Option<RecordState>| known.map(|it| (it.server, it.version));
         let before = version(self.records.state(state.node));
         let Outcome { changes, is_behind } = self.records.apply(cx.now(), part);
@@ -306,6 +332,9 @@ impl GroupServer {
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
         self.fetch_tags(cx);
         self.raise_heartbeat(cx);
+        if let Some(roster) = &mut self.roster {
+            roster.expire(cx.now());
+        }
         let left = self.records.expire(cx.now(), me);
         self.propagate(cx, left);
 
@@ -476,6 +505,7 @@ impl GroupServer {
         more: bool,
     ) {
         self.probes.on_heard(from);
+        self.roll_call.end_probe(from);
         // Unless the sender learns of these deaths, each of its answers would include the dead
         // nodes again.
         let known: Vec<_> = parts.iter().map(|part| part.state).collect();

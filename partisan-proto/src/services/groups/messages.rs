@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::roll_call::ShortId;
 use super::{Place, RecordState, ServerRun, Value};
 use crate::interface::declaration::services::groups::{OFFER, SERVER_MARK as MARK};
 use crate::processes::description::{Meaning, MessageKind};
@@ -60,6 +61,13 @@ pub(super) enum MemberMessage {
     AskDigest(RecordState),
     /// The answer: the hub's own state, and a hash of all records unless a heartbeat is overdue.
     Digest { state: RecordState, digest: Option<u64> },
+    /// The nodes that have a witness, in a [roll call](super::roll_call). Servers before 0.1.9 ignore this
+    /// and the following variants.
+    Present { ticks_left: u8, names: Vec<ShortId> },
+    /// The sender is catching up, and wants to keep dead nodes out of its roster.
+    AskDeparted,
+    /// The answer: the last states of the nodes that have recently departed.
+    Departed(Vec<RecordState>),
 }
 
 /// The values of one node that were set after `asked.after`, up to the change `last`.
@@ -144,6 +152,12 @@ pub(super) fn is_gossip_name(place: &Place) -> bool {
 /// Announces that the node is a server of a star, and answers [`MemberMessage::AskDigest`].
 pub(super) fn hub_name(node: NodeId) -> Place {
     name(&format!("{OFFERS_PREFIX}{node}{HUB_SUFFIX}"))
+}
+
+/// Whether a place looks like a [`hub_name`].
+pub(super) fn is_hub_name(place: &Place) -> bool {
+    let Place::Name(name) = place else { return false };
+    name.as_str().starts_with(OFFERS_PREFIX) && name.as_str().ends_with(HUB_SUFFIX)
 }
 
 /// Announces a router of keyed servers. It has a prefix that released servers already reserve.

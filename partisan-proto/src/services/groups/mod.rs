@@ -59,8 +59,17 @@
 //! **Groups.** Nodes that can reach each other agree soon after the last change. A process leaves
 //! its groups when it ends. The processes of a crashed node leave within about four seconds after a
 //! neighbor has detected the crash. If no neighbor can report it, for example across a network
-//! partition, they leave after three minutes. When a partition heals, each side learns the
-//! processes of the other.
+//! partition, they leave within 30 s, because several departures prompt a roll call of the remaining
+//! nodes. When a partition heals, each side learns the processes of the other.
+//!
+//! A death without a witness still takes three to four minutes to notice in these cases:
+//!
+//! - Only one departure shows, as when a chain of static peers breaks.
+//! - Bulk data delays a link of the overlay by more than a second for all that time.
+//! - The observer has no neighbor, or under a partial view none with a group server of 0.1.9 or later.
+//! - Some nodes have no such server, and over twice as many nodes are unaccounted for as have just departed.
+//! - The dead node ran a release before 0.1.3, or was a client that died while no server of its star ran.
+//! - The dead node had been absent from a roll call in the minute before, and had then proved alive.
 //!
 //! **Cluster names favor availability over consistency.** A registration succeeds unless the local
 //! node knows another holder. So two nodes can register a name concurrently, and so can both sides
@@ -128,6 +137,7 @@ mod probes;
 mod reading;
 mod records;
 mod repair;
+mod roll_call;
 mod roster;
 mod sending;
 mod server;

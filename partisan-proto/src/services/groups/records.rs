@@ -19,6 +19,8 @@ const MAX_SILENCE: Duration = Duration::from_secs(180);
 /// How long the tombstones of leaves and of dead nodes are kept. This exceeds [`MAX_SILENCE`], so a
 /// server that has missed a tombstone for this long has already dropped the whole record.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(600);
+/// For how long a departure counts as recent. It exceeds [`MAX_SILENCE`], and is twice the default `cache.age`.
+pub(super) const DEPARTED_TTL: Duration = Duration::from_secs(240);
 /// The maximum number of changes in one message.
 pub(super) const MAX_CHANGES: usize = 1024;
 /// The maximum number of records that a server keeps, those of dead nodes included.
@@ -282,6 +284,24 @@ impl Records {
         }
     }
 
+    /// Like [`Records::mark_unconfirmed`], for all deaths within the last `span`, except farewells.
+    pub(super) fn mark_recent_unconfirmed(&mut self, now: Instant, span: Duration) {
+        for record in self.by_node.values_mut().filter(|it| it.is_dead && !it.has_left) {
+            record.is_unconfirmed |= now.since(record.heartbeat_at) <= span;
+        }
+    }
+
+    /// The last states of the dead nodes that a broadcast cache or an isolated node may still show as alive.
+    pub(super) fn recently_departed(
+        &self,
+        now: Instant,
+        with_unconfirmed: bool,
+    ) -> Vec<RecordState> {
+        let is_recent = |it: &&Record| it.is_dead && now.since(it.heartbeat_at) <= DEPARTED_TTL;
+        let recent = self.by_node.values().filter(is_recent);
+        recent.filter(|it| with_unconfirmed || !it.is_unconfirmed).map(|it| it.state).collect()
+    }
+
     /// Makes the death of the server in this state a [farewell], unless it proves to be alive.
     pub(super) fn mark_left(&mut self, state: &RecordState) {
         if let Some(record) = self.by_node.get_mut(&state.node) {
@@ -363,6 +383,21 @@ impl Records {
     /// The state of a record, unless the node is dead.
     pub(super) fn state(&self, node: NodeId) -> Option<RecordState> {
         self.by_node.get(&node).filter(|record| !record.is_dead).map(|record| record.state)
+    }
+
+    /// Takes the heartbeat from another server's challenge, which is no sign of life. It does not extend a
+    /// confirmed verdict, because others would believe that before the node can answer.
+    pub(super) fn adopt_heartbeat(&mut self, challenged: &RecordState) {
+        if let Some(record) = self.by_node.get_mut(&challenged.node)
+            && record.state.server == challenged.server
+            && (!record.is_dead || record.is_unconfirmed)
+        {
+            record.state.beat = record.state.beat.max(challenged.beat);
+        }
+    }
+
+    pub(super) fn is_dead(&self, node: NodeId) -> bool {
+        self.by_node.get(&node).is_some_and(|record| record.is_dead)
     }
 
     /// Whether the replica has a higher heartbeat or a newer server than `state`, even if the node
@@ -536,6 +571,11 @@ impl Records {
 /// A death notice that only raises a suspicion. Heartbeats begin at one, so no release believes it.
 pub(super) const fn unconfirmed(state: RecordState) -> RecordState {
     RecordState { beat: 0, ..state }
+}
+
+/// An unconfirmed notice that has no witness either. Like any notice from a tombstone, it has no version.
+pub(super) const fn unwitnessed(state: RecordState) -> RecordState {
+    RecordState { version: 0, ..unconfirmed(state) }
 }
 
 /// A death notice that says that the node has stopped or left on purpose. Earlier releases ignore the

@@ -23,8 +23,9 @@ use super::messages::{
 };
 use super::probes::Probes;
 use super::reading::Sizes;
-use super::records::{Change, Records, farewell};
+use super::records::{Change, DEPARTED_TTL, MAX_CHANGES, Records, farewell};
 use super::repair::Gaps;
+use super::roll_call::{self, RollCall};
 use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
 use super::suspicion::Suspicions;
@@ -81,6 +82,7 @@ pub struct GroupServer {
     pub(super) discovery: Discovery,
     pub(super) digests: Digests,
     pub(super) suspicions: Suspicions,
+    pub(super) roll_call: RollCall,
     /// Whether the membership manager routinely replaces healthy neighbors.
     pub(super) has_neighbor_churn: bool,
     /// Whether the overlay is not a full mesh.
@@ -264,6 +266,22 @@ impl GroupServer {
             MemberMessage::Digest { state, digest } => self.on_digest(cx, state, digest),
             MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
             MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
+            MemberMessage::Present { ticks_left, names } => {
+                self.roll_call.on_names(from, ticks_left, names, self.nodes_to_call(cx));
+            }
+            MemberMessage::AskDeparted => {
+                // A server that is catching up may still have to revise its own verdicts.
+                let with_unconfirmed = self.catch_up.is_none();
+                let departed = self.records.recently_departed(cx.now(), with_unconfirmed);
+                for states in departed.chunks(MAX_CHANGES) {
+                    Self::send(cx, from, MemberMessage::Departed(states.to_vec()).write());
+                }
+            }
+            MemberMessage::Departed(states) => {
+                if let Some(roster) = &mut self.roster {
+                    roster.on_departed(cx.now() + DEPARTED_TTL, states);
+                }
+            }
 
             MemberMessage::Offer { group, reply_to, payload } => {
                 let message = Offer::new(me.serial, from, channel, payload.into());
@@ -315,6 +333,7 @@ impl GroupServer {
         for change in changes {
             self.values.on_change(&change);
             self.enlisted.on_change(&change);
+            self.roll_call.on_change(cx.now(), &change);
             let Change { place, process, joined } = change;
             match &place {
                 Place::Group(group) if group.as_str() == ROSTER_GROUP => {
@@ -537,6 +556,11 @@ impl GroupServer {
         self.enlisted.flush(cx);
         self.followers.flush(cx, &self.records, &self.values);
         self.flush_roster(cx);
+        if self.roll_call.is_open() {
+            self.schedule(cx, roll_call::TICK, Task::ContinueRollCall);
+        } else if self.roll_call.is_due() && !self.connected.is_empty() {
+            self.schedule(cx, roll_call::START_DELAY, Task::BeginRollCall);
+        }
     }
 }
 

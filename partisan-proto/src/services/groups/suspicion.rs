@@ -19,28 +19,32 @@
 //! may have been sent before the crash, and have spread slowly because the suspect's neighbors died
 //! with it.
 //!
-//! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has two causes:
+//! A server also suspects nodes that were not its neighbors. Such an *indirect* suspicion has three causes:
 //!
 //! - Another server has declared the node dead, but this server knows a newer heartbeat.
 //! - An on-demand session with the node has failed. This server may be the one that is cut off, so it
 //!   marks its verdict as [`unconfirmed`], and every other server verifies it with its own suspicion.
+//! - The node was absent from a [roll call](super::roll_call). That verdict is unconfirmed too. The suspect
+//!   gets more time, unless another cause arises.
 //!
-//! An isolated node declares all others dead, and reports those deaths when it reconnects. In a
-//! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
-//! believe the death of a node to which it is connected.
+//! A node that is cut off declares its neighbors dead, and reports those deaths when it reconnects. If it had no
+//! peer left, it marks them as unconfirmed. Otherwise the heartbeats of those neighbors contradict it. In a
+//! full mesh there may be none, so a server does not immediately believe the death of a node to which it is
+//! connected.
 
 use alloc::vec::Vec;
 
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
-use super::records::{is_farewell, is_no_fresher, unconfirmed};
+use super::records::{Records, is_farewell, is_no_fresher, unconfirmed, unwitnessed};
+use super::roster::ISOLATION_TIMEOUT;
 use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
 use crate::types::log::{Variant, debug};
 use crate::types::ordered::OrderedMap;
-use crate::types::{CloseReason, Duration, Instance, NodeId};
+use crate::types::{CloseReason, Duration, Instance, Instant, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
@@ -51,6 +55,11 @@ const CHALLENGE_TIMEOUT: Duration = Duration::from_millis(400);
 const LAST_CHALLENGE_DELAY: Duration = Duration::from_millis(1_600);
 /// How long a node has to refute its death if this server has not seen its session end.
 const REFUTE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The extra time for a suspect without a witness. After an outage, both the challenge and its answer may
+/// have to repair the broadcast tree.
+const REPAIR_TIME: Duration = Duration::from_secs(3);
+/// For how long a node may have been cut off when its last session times out.
+const DETECTION_TIME: Duration = Duration::from_secs(10);
 /// The length of a time slot. Servers that suspect the same node act in different slots, so that
 /// usually only the first has to broadcast.
 const SLOT: Duration = Duration::from_millis(50);
@@ -61,6 +70,10 @@ const MAX_SLOT: u32 = 32;
 #[derive(Debug, Default)]
 pub(super) struct Suspicions {
     by_node: OrderedMap<NodeId, Suspicion>,
+    /// When the last session ended, while there is none.
+    isolated_at: Option<Instant>,
+    /// Whether a node that was already declared dead has lost its session since the last refutation.
+    is_suspected_by_dead: bool,
 }
 
 #[derive(Debug)]
@@ -75,6 +88,8 @@ struct Suspicion {
     is_declared_dead: bool,
     /// Whether the node itself has sent a higher heartbeat.
     is_refuted: bool,
+    /// Whether other servers must verify the verdict.
+    is_unconfirmed: bool,
     cause: Cause,
 }
 
@@ -87,6 +102,27 @@ pub(super) enum Cause {
     LateHeartbeat,
     /// Some node could not reach it on demand.
     Unreachable,
+    /// It was absent from a roll call, or another server has passed on an old or [`unwitnessed`] verdict.
+    NoWitness,
+}
+
+impl Cause {
+    /// The cause for a death notice that this server cannot believe at once.
+    fn of_notice(lost: RecordState) -> Self {
+        match lost {
+            RecordState { version: 0, .. } => Self::NoWitness,
+            _ if lost == unconfirmed(lost) => Self::Unreachable,
+            _ => Self::LateHeartbeat,
+        }
+    }
+
+    /// How long an indirect suspect has to answer its challenge.
+    fn timeout(self, cx: &ActorContext<'_>) -> Duration {
+        match self {
+            Self::NoWitness => suspicion_timeout(cx) + REPAIR_TIME,
+            _ => cx.rtt().overlay(REFUTE_TIMEOUT),
+        }
+    }
 }
 
 impl Suspicion {
@@ -97,8 +133,14 @@ impl Suspicion {
             has_sent_heartbeat: false,
             is_declared_dead: false,
             is_refuted: false,
+            is_unconfirmed: matches!(cause, Cause::Unreachable | Cause::NoWitness),
             cause,
         }
+    }
+
+    /// Whether a second suspicion with this cause would reach its verdict no sooner.
+    fn covers(&self, cause: Cause) -> bool {
+        !self.is_refuted && (self.cause != Cause::NoWitness || cause == Cause::NoWitness)
     }
 
     const fn is_indirect(&self) -> bool {
@@ -114,6 +156,18 @@ impl Suspicion {
 impl Suspicions {
     pub(super) fn contains(&self, node: NodeId) -> bool {
         self.by_node.contains_key(&node)
+    }
+
+    pub(super) const fn isolated_at(&self) -> Option<Instant> {
+        self.isolated_at
+    }
+
+    /// Marks the verdicts from the time without a peer as unconfirmed, including those that are still to come.
+    pub(super) fn end_isolation(&mut self, now: Instant, records: &mut Records) {
+        if let Some(at) = self.isolated_at.take() {
+            records.mark_recent_unconfirmed(now, now.since(at) + DETECTION_TIME);
+            self.by_node.values_mut().for_each(|suspicion| suspicion.is_unconfirmed = true);
+        }
     }
 
     pub(super) fn on_heartbeat_sent(&mut self) {
@@ -132,8 +186,15 @@ impl GroupServer {
     ) {
         let settles_at = self.connected.remove(&node);
         self.digests.servers.remove(&node);
+        self.roll_call.end_probe(node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
+        }
+        if self.connected.is_empty() {
+            self.suspicions.isolated_at = Some(cx.now());
+            if self.roster.is_some() {
+                self.schedule(cx, ISOLATION_TIMEOUT, Task::ListAlone(cx.now()));
+            }
         }
 
         let is_deliberate =
@@ -154,7 +215,15 @@ impl GroupServer {
             self.mark_dead(cx, &lost);
         }
 
-        let Some(state) = self.records.state(node) else { return };
+        let Some(state) = self.records.state(node) else {
+            // Another witness was quicker. If the peer is only cut off, it still declares this node dead.
+            let is_lost = !is_deliberate && reason != CloseReason::NotWanted;
+            if is_lost && self.records.is_dead(node) && !self.is_hub(cx.me().node) {
+                self.suspicions.is_suspected_by_dead = true;
+                self.schedule(cx, RECONNECT_DELAY, Task::Refute);
+            }
+            return;
+        };
         // The overlay has replaced a healthy neighbor. A server before 0.1.3 suspects this node
         // even then, so it takes the path below.
         if reason == CloseReason::NotWanted
@@ -197,7 +266,7 @@ impl GroupServer {
     ) {
         let Some(state) = self.records.state(node) else { return };
         let is_covered = self.connected.contains_key(&node)
-            || self.suspicions.by_node.get(&node).is_some_and(|known| !known.is_refuted);
+            || self.suspicions.by_node.get(&node).is_some_and(|known| known.covers(cause));
         // An isolated node could not send the challenge, and a server before 0.1.3 would not answer.
         let can_challenge = !self.connected.is_empty() && self.records.can_gossip(node);
         if node == cx.me().node || is_covered || !can_challenge {
@@ -209,8 +278,45 @@ impl GroupServer {
 
         let stagger = stagger(cx, node, self.records.states().count());
         self.schedule(cx, delay + stagger, Task::LastChallenge(state));
-        let timeout = delay + stagger + cx.rtt().overlay(REFUTE_TIMEOUT);
-        self.schedule(cx, timeout, Task::SuspicionTimeout(state));
+        self.set_timer(cx, delay + stagger + cause.timeout(cx), Task::SuspicionTimeout(state));
+    }
+
+    /// The nodes that a roll call has to find. The client of a star leaves them to its hubs.
+    pub(super) fn nodes_to_call(&self, cx: &ActorContext<'_>) -> Vec<NodeId> {
+        let me = cx.me().node;
+        if !self.is_hub(me) && self.connected.keys().any(|node| self.is_hub(*node)) {
+            return Vec::new();
+        }
+        let nodes = self.records.states().map(|state| state.node);
+        nodes.filter(|node| *node != me && !self.connected.contains_key(node)).collect()
+    }
+
+    /// Sends the next messages of the roll call, and at its end suspects the absent nodes.
+    pub(super) fn continue_roll_call(&mut self, cx: &mut ActorContext<'_>) {
+        let me = cx.me().node;
+        let is_hub = self.is_hub(me);
+        let mut peers = Vec::from_iter(self.connected.keys().copied());
+        peers.retain(|it| {
+            self.is_settled(cx.now(), *it) && (!is_hub || self.digests.servers.contains(it))
+        });
+        let mut partners = peers.clone();
+        partners.retain(|node| self.records.state(*node).is_some());
+
+        // Servers of all releases answer this request.
+        for partner in self.roll_call.probe(cx.now(), &partners) {
+            self.request_records(cx, partner, &[]);
+        }
+        match self.is_partial {
+            true => self.roll_call.expect_names(&peers),
+            false => partners.clear(),
+        }
+        let witnessed = self.connected.keys().copied().chain([me]);
+        for (partner, message) in self.roll_call.tick(witnessed, &partners) {
+            Self::send(cx, partner, message.write());
+        }
+        for node in self.roll_call.finish(cx.now(), !self.is_partial) {
+            self.suspect_indirectly(cx, node, Cause::NoWitness, Duration::ZERO);
+        }
     }
 
     /// Sends a heartbeat to one current neighbor, after the overlay has replaced another.
@@ -228,10 +334,11 @@ impl GroupServer {
     /// dead.
     pub(super) fn refute(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
+        let is_suspected_by_dead = core::mem::take(&mut self.suspicions.is_suspected_by_dead);
         let is_open = |(node, suspicion): (&NodeId, &Suspicion)| {
             suspicion.is_heartbeat_owed() && !self.is_settled(cx.now(), *node)
         };
-        if !self.suspicions.by_node.iter().any(is_open) {
+        if !is_suspected_by_dead && !self.suspicions.by_node.iter().any(is_open) {
             return;
         }
 
@@ -286,6 +393,26 @@ impl GroupServer {
             // overtaken that challenge. No further answer to it will come.
             suspicion.is_challenged |=
                 !suspicion.is_indirect() || is_no_fresher(&suspicion.state, state);
+
+            // Without a witness, the servers know different last heartbeats. They settle on the highest,
+            // because its gossip would otherwise restart their suspicions and revive the node.
+            if suspicion.cause == Cause::NoWitness
+                && !suspicion.is_refuted
+                && suspicion.state.server == state.server
+                && suspicion.state.beat < state.beat
+                && !self.records.has_fresher(state)
+            {
+                suspicion.state = *state;
+                self.records.adopt_heartbeat(state);
+                let stagger = stagger(cx, state.node, self.records.states().count());
+                self.schedule(
+                    cx,
+                    stagger + Cause::NoWitness.timeout(cx),
+                    Task::SuspicionTimeout(*state),
+                );
+            }
+        } else if self.records.is_dead(state.node) {
+            self.records.adopt_heartbeat(state);
         }
     }
 
@@ -313,6 +440,7 @@ impl GroupServer {
         let is_first = suspicion.as_ref().is_none_or(|suspicion| !suspicion.is_declared_dead);
         let cause = match &suspicion {
             Some(Suspicion { cause: Cause::Unreachable, .. }) => Cause::Unreachable,
+            Some(Suspicion { is_unconfirmed: true, .. }) => Cause::NoWitness,
             _ => Cause::LateHeartbeat,
         };
 
@@ -325,10 +453,15 @@ impl GroupServer {
         }
 
         self.mark_dead(cx, &state);
-        if cause == Cause::Unreachable {
+        let is_confirmed =
+            cause == Cause::LateHeartbeat || is_farewell(&self.records.notice(state));
+        // If this node has left its cluster, all its peers seem to have left.
+        if !is_confirmed || self.connected.is_empty() {
             self.records.mark_unconfirmed(state.node);
             if is_first {
-                self.broadcast(cx, &GroupNews::Lost(unconfirmed(state)), Dissemination::Usual);
+                let notice =
+                    if cause == Cause::NoWitness { unwitnessed(state) } else { unconfirmed(state) };
+                self.broadcast(cx, &GroupNews::Lost(notice), Dissemination::Usual);
             }
         } else {
             // If another server has declared the death, its broadcast has just repaired the tree.
@@ -366,11 +499,7 @@ impl GroupServer {
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
             if self.records.state(node).is_some_and(|state| state.server == lost.server) {
-                let cause = if lost == unconfirmed(lost) {
-                    Cause::Unreachable
-                } else {
-                    Cause::LateHeartbeat
-                };
+                let cause = Cause::of_notice(lost);
                 self.suspect_indirectly(cx, node, cause, cx.rtt().overlay(REFUTE_TIMEOUT) / 2);
             }
         } else if !self.records.has_fresher(&lost) {

@@ -6,6 +6,8 @@
 //! ```
 
 mod deployment;
+mod outages;
+mod paths;
 
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ use crate::support::{
     start_unjoined,
 };
 
-/// A death without a witness takes up to four minutes to notice.
+/// An overlay can take minutes to merge after a network partition.
 const MAX_SETTLE_TIME: Duration = MINUTE.saturating_mul(5);
 
 #[test]
@@ -232,7 +234,8 @@ fn sweep(has_faults: bool) {
         async |simulation: Simulation, ledger| {
             let mut random = Stream::new(simulation.seed(), Label::Bootstrap, 0);
             let manager = MANAGERS[simulation.seed() as usize % MANAGERS.len()];
-            let size = 5 + random.below(tier::pick(2, 10));
+            let spread = if has_faults && random.one_in(5) { 56 } else { 10 };
+            let size = 5 + random.below(tier::pick(2, spread));
             let latency = ms([1, 1, 40][random.below(3)]);
             let off = if random.one_in(3) { random.below(size) } else { usize::MAX };
             ledger.note(format!("{size} nodes, {manager:?}, {latency:?}, without a roster: {off}"));
@@ -243,14 +246,13 @@ fn sweep(has_faults: bool) {
                 "the rosters agree after the start",
                 nodes.settle(MINUTE).await.map(drop),
             );
-            for _ in 0..tier::pick(4, 12) {
-                act(&simulation, &nodes, &ledger, &mut random, has_faults).await;
-                pass(ms([0, 300, 3_000, 12_000][random.below(4)])).await;
+            // Clients rely on the directories of their servers.
+            let is_timely = manager != Manager::Star || off >= SERVERS;
+            tokio::select! {
+                biased;
+                () = nodes.watch(&ledger), if is_timely => {}
+                () = act_and_settle(&simulation, &nodes, &ledger, &mut random, has_faults) => {}
             }
-
-            let settled = nodes.settle(if has_faults { MAX_SETTLE_TIME } else { MINUTE }).await;
-            ledger.check_ok("each roster and its events lead to the live nodes", settled.map(drop));
-            pass(15 * SECOND).await;
             let mut failed = nodes.take_departures();
             failed.retain(|(_, _, how)| *how == "failed" && !has_faults);
             ledger
@@ -258,6 +260,23 @@ fn sweep(has_faults: bool) {
             Ok(())
         },
     );
+}
+
+async fn act_and_settle(
+    simulation: &Simulation,
+    nodes: &Deployment,
+    ledger: &Ledger,
+    random: &mut Stream,
+    has_faults: bool,
+) {
+    for _ in 0..tier::pick(4, 12) {
+        act(simulation, nodes, ledger, random, has_faults).await;
+        pass(ms([0, 300, 3_000, 12_000, 35_000][random.below(4 + usize::from(has_faults))])).await;
+    }
+
+    let settled = nodes.settle(if has_faults { MAX_SETTLE_TIME } else { MINUTE }).await;
+    ledger.check_ok("each roster and its events lead to the live nodes", settled.map(drop));
+    pass(15 * SECOND).await;
 }
 
 /// Performs one operation or fault. The servers always come back, because they are the contacts.
@@ -273,7 +292,7 @@ async fn act(
     let may_go = number >= SERVERS && live.len() > SERVERS + 2;
     let note = |what| ledger.note(format!("{what}: {number}"));
 
-    match random.below(if has_faults { 10 } else { 6 }) {
+    match random.below(if has_faults { 12 } else { 6 }) {
         0 => {
             note("a node is added");
             nodes.add().await;
@@ -302,20 +321,28 @@ async fn act(
         }
         7 => {
             note("pause");
-            simulation.network().pause(id(number));
-            pass(SECOND * random.below(30) as u32).await;
-            simulation.network().resume(id(number));
+            nodes.pause(number, SECOND * random.below(30) as u32).await;
         }
         8 | 9 => {
-            note("partition, and new tags");
-            let (one, other): (Vec<usize>, Vec<usize>) =
-                live.iter().partition(|_| random.one_in(2));
-            for (one, other) in one.iter().flat_map(|one| other.iter().map(move |it| (one, it))) {
-                simulation.network().cut(id(*one), id(*other));
-            }
+            let share = [2, 5][random.below(2)];
+            let side = Vec::from_iter(live.into_iter().filter(|_| random.one_in(share)));
+            ledger.note(format!("partition of {side:?}, and new tags: {number}"));
             nodes.change_tags(number);
-            pass(SECOND * random.below(40) as u32).await;
-            simulation.network().heal();
+            nodes.partition(&side, SECOND * random.below(50) as u32).await;
+        }
+        10 => {
+            note("outage");
+            nodes.partition(&[number], SECOND * (7 + random.below(8) as u32)).await;
+        }
+        11 if may_go => {
+            let lost =
+                Vec::from_iter(live.into_iter().skip(SERVERS + 2).filter(|_| random.one_in(2)));
+            ledger.note(format!("mass loss: {lost:?}"));
+            match random.below(3) {
+                0 => lost.iter().for_each(|it| simulation.crash(id(*it))),
+                1 => lost.iter().for_each(|it| simulation.kill(id(*it))),
+                _ => _ = join_all(lost.iter().map(|it| simulation.stop(id(*it)))).await,
+            }
         }
         _ => {
             note("new tags");

@@ -63,6 +63,10 @@ impl List {
         self.nodes.get(&node)
     }
 
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.keys().copied()
+    }
+
     /// The entries, sorted by name.
     pub(super) fn entries(&self) -> Vec<RosterEntry> {
         let mut entries: Vec<_> = self.nodes.values().filter_map(Listed::entry).collect();

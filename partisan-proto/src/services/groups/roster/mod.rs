@@ -8,6 +8,10 @@
 //! cluster, or if the notice of its death is a [farewell](super::records::farewell). Otherwise it has
 //! *failed*. After a quick restart, the new run's record can overtake that farewell, so the old entry
 //! then stays for as long as a suspicion lasts.
+//!
+//! The list differs from the group in two cases. A node without any peer cannot tell who is alive, so it soon
+//! lists only itself. And a node that is new or was isolated leaves out the nodes whose departure its peers
+//! know: it may still have their records, or get them from a broadcast cache.
 
 mod entry;
 mod list;
@@ -25,8 +29,9 @@ use serde::{Deserialize, Serialize};
 use self::list::{Departure, List, Listed};
 use super::catch_up::catch_up_timeout;
 use super::exchange::{BATCH_DELAY, Task};
-use super::records::Change;
+use super::records::{Change, MAX_RECORDS, Records, is_no_fresher};
 use super::suspicion::suspicion_timeout;
+use super::values::Values;
 use super::{GroupServer, MAX_WAITING, Place, RecordState};
 use crate::interface::Server;
 use crate::interface::marked::Mark;
@@ -37,11 +42,14 @@ use crate::processes::retry::Retry;
 use crate::processes::{ActorContext, Offer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, ChannelId, Member, NodeId, ProcessId, ProcessName, ReplyTo, Serial, read_whole,
+    CallError, ChannelId, Duration, Instant, Member, NodeId, ProcessId, ProcessName, ReplyTo,
+    Serial, read_whole,
 };
 
 /// The hidden group. Earlier releases do not reserve it, so it has a name that no program has.
 pub(super) const ROSTER_GROUP: &str = "partisan.roster.9dc4e7b1";
+/// How long a node without any peer keeps listing the others.
+pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first byte of a [`RosterCall`]. No other call to a group server begins with it.
 const CALL_MARK: u8 = 0x48;
 /// Marks the message that says that the node's tags have changed. It never leaves its node.
@@ -67,8 +75,8 @@ pub(super) struct Roster {
     standing: Standing,
     /// This node, as its manager lists it.
     member: Option<Member>,
-    /// Whether this node has got a new incarnation since its last session began, as after a removal.
-    is_reborn: bool,
+    /// The states at which peers know nodes to have departed, each with the time at which it is forgotten.
+    departed: OrderedMap<NodeId, (RecordState, Instant)>,
     tags: Option<Tags>,
     /// The latest call that asks this node for its tags.
     tags_call: Option<u64>,
@@ -86,7 +94,7 @@ enum Standing {
     #[default]
     Member,
     Leaving,
-    /// It has left or was removed, and has had no peer since, so it lists only itself.
+    /// It has left, was removed or is isolated, and has had no peer since, so it lists only itself.
     Alone,
 }
 
@@ -121,6 +129,37 @@ impl Roster {
         }
     }
 
+    pub(super) fn on_isolated(&mut self) {
+        if self.standing == Standing::Member {
+            self.standing = Standing::Alone;
+            self.changed.extend(self.list.nodes().map(|node| (node, Departure::Failed)));
+        }
+    }
+
+    /// Keeps these nodes from being added to the list, unless they show a higher heartbeat.
+    pub(super) fn on_departed(&mut self, until: Instant, states: Vec<RecordState>) {
+        for state in states.into_iter().take(MAX_RECORDS - self.departed.len()) {
+            if !self.has_departed(&state) {
+                self.departed.insert(state.node, (state, until));
+            }
+        }
+    }
+
+    /// Notes a node's heartbeat, which may refute its departure.
+    pub(super) fn on_state(&mut self, state: &RecordState) {
+        if !self.has_departed(state) && self.departed.remove(&state.node).is_some() {
+            self.on_change(state.node);
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        let expired = self.departed.iter().filter(|(_, (_, until))| *until <= now);
+        for node in Vec::from_iter(expired.map(|(node, _)| *node)) {
+            self.departed.remove(&node);
+            self.on_change(node);
+        }
+    }
+
     pub(super) fn on_restart_timeout(&mut self, node: NodeId) {
         self.end_restart(node, Departure::Failed);
     }
@@ -133,10 +172,46 @@ impl Roster {
         self.list.unfollow(process);
     }
 
+    /// Applies the changes of the hidden group. With `awaits_departed`, new nodes stay pending.
+    fn update_list(
+        &mut self,
+        me: NodeId,
+        records: &Records,
+        values: &Values,
+        awaits_departed: bool,
+    ) {
+        for (node, departure) in mem::take(&mut self.changed) {
+            if self.list.get(node).is_none() {
+                if awaits_departed {
+                    self.on_change(node);
+                }
+                if awaits_departed || records.state(node).is_some_and(|it| self.has_departed(&it)) {
+                    continue;
+                }
+            }
+
+            let place = Place::Group(group());
+            let server = records.on_node(&place, node).next();
+            let new = server.filter(|_| self.standing != Standing::Alone).and_then(|server| {
+                // A snapshot of a record drops its values, which then arrive again.
+                let old = || self.list.get(node).filter(|old| old.server() == server).cloned();
+                let value = values.get(&(group(), server));
+                value.map_or_else(old, |value| Listed::new(server, value.clone()))
+            });
+            if node != me && !self.restarted.contains(&node) {
+                self.list.set(node, new, departure);
+            }
+        }
+    }
+
     fn end_restart(&mut self, node: NodeId, departure: Departure) {
         if self.restarted.remove(&node) {
             self.changed.insert(node, departure);
         }
+    }
+
+    fn has_departed(&self, state: &RecordState) -> bool {
+        self.departed.get(&state.node).is_some_and(|(last, _)| is_no_fresher(state, last))
     }
 
     fn is_listed(&self, server: ProcessId) -> bool {
@@ -195,14 +270,13 @@ impl GroupServer {
         }
     }
 
-    /// Takes this node's name, addresses and incarnation from a new list of members.
+    /// Takes this node's name and addresses from a new list of members.
     pub(super) fn on_members_for_roster(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = &mut self.roster else { return };
         let mut members = self.discovery.members.iter();
         let Some(member) = members.find(|it| it.spec.id() == cx.me().node) else { return };
-        match roster.member.replace(member.clone()) {
-            Some(before) => roster.is_reborn |= before.incarnation < member.incarnation,
-            None => self.publish_entry(cx),
+        if roster.member.replace(member.clone()).is_none() {
+            self.publish_entry(cx);
         }
     }
 
@@ -219,9 +293,7 @@ impl GroupServer {
     }
 
     pub(super) fn on_peer_for_roster(&mut self) {
-        let Some(roster) = &mut self.roster else { return };
-        roster.is_reborn = false;
-        if roster.standing == Standing::Alone {
+        if self.roster.as_ref().is_some_and(|roster| roster.standing == Standing::Alone) {
             self.set_standing(Standing::Member);
         }
     }
@@ -286,27 +358,11 @@ impl GroupServer {
 
     /// Brings the list up to date with the hidden group, and serves its followers and waiting reads.
     pub(super) fn flush_roster(&mut self, cx: &mut ActorContext<'_>) {
-        let is_removed = |it: &Roster| it.is_reborn && it.standing == Standing::Member;
-        if self.connected.is_empty() && self.roster.as_deref().is_some_and(is_removed) {
-            self.set_standing(Standing::Alone);
-        }
-
         let Some(roster) = &mut self.roster else { return };
         let me = cx.me();
+        let awaits_departed = self.catch_up.as_ref().is_some_and(|it| !it.has_compared());
 
-        for (node, departure) in mem::take(&mut roster.changed) {
-            let place = Place::Group(group());
-            let server = self.records.on_node(&place, node).next();
-            let new = server.filter(|_| roster.standing != Standing::Alone).and_then(|server| {
-                // A snapshot of a record drops its values, which then arrive again.
-                let old = || roster.list.get(node).filter(|old| old.server() == server).cloned();
-                let value = self.values.get(&(group(), server));
-                value.map_or_else(old, |value| Listed::new(server, value.clone()))
-            });
-            if node != me.node && !roster.restarted.contains(&node) {
-                roster.list.set(node, new, departure);
-            }
-        }
+        roster.update_list(me.node, &self.records, &self.values, awaits_departed);
 
         let mut has_progress = false;
         let are_events_left = roster.list.flush(|follower, event| {
@@ -344,6 +400,8 @@ impl GroupServer {
     /// Answers the waiting reads with what has arrived. No later read waits.
     pub(super) fn end_roster_wait(&mut self, cx: &mut ActorContext<'_>) {
         let Some(roster) = self.roster.as_mut().filter(|it| it.has_waiting_reads()) else { return };
+        let awaits_departed = false;
+        roster.update_list(cx.me().node, &self.records, &self.values, awaits_departed);
         let entries = roster.list.entries();
         roster.first_reads.take().into_iter().flatten().for_each(|it| it.reply(cx, &entries));
     }

@@ -3,6 +3,7 @@
 mod earlier;
 mod members;
 mod names;
+mod outages;
 
 use alloc::collections::BTreeSet;
 use alloc::format;

@@ -9,8 +9,12 @@ use partisan_tokio::membership::{RosterEntry, RosterEvent};
 use partisan_tokio::{Node, NodeId, Service, ServiceOptions, Settings, Tag};
 use tokio::time::Instant;
 
+use super::paths::Paths;
+use crate::ledger::Ledger;
 use crate::support::{Outcome, ms, name, pass};
 
+/// How long a roster may be wrong after a fault.
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(30);
 /// The first machines are the contacts, and the servers of a star.
 pub(super) const SERVERS: usize = 2;
 pub(super) const MANAGERS: [Manager; 5] =
@@ -48,6 +52,14 @@ struct State {
     /// Who has seen whom depart, and how.
     departures: Vec<(usize, usize, &'static str)>,
     last_tag: usize,
+    paused: Option<usize>,
+    /// One side of the current network partition.
+    cut_off: Vec<usize>,
+    paths: Paths,
+    /// When each observer began to list each of its nodes.
+    listed_at: BTreeMap<(usize, usize), Instant>,
+    /// Who has failed whom, although the two had been connected for [`MAX_DELAY`].
+    false_failures: Vec<(usize, usize)>,
 }
 
 impl Deployment {
@@ -109,6 +121,61 @@ impl Deployment {
         self.state().last_tag += 1;
         let tag = Tag::new(&format!("v={}", self.state().last_tag)).unwrap();
         self.node(number).set_tags([tag]).unwrap();
+    }
+
+    pub(super) async fn pause(&self, number: usize, span: Duration) {
+        self.state().paused = Some(number);
+        self.simulation.network().pause(id(number));
+        pass(span).await;
+        self.simulation.network().resume(id(number));
+        self.state().paused = None;
+    }
+
+    /// Cuts some machines off from all others.
+    pub(super) async fn partition(&self, side: &[usize], span: Duration) {
+        self.state().cut_off = side.to_vec();
+        for other in (0..self.len()).filter(|it| !side.contains(it)) {
+            side.iter().for_each(|one| self.simulation.network().cut(id(*one), id(other)));
+        }
+        pass(span).await;
+        self.simulation.network().heal();
+        self.state().cut_off.clear();
+    }
+
+    /// Checks the rosters against the overlay, until it is dropped.
+    pub(super) async fn watch(&self, ledger: &Ledger) {
+        let mut numbers = BTreeMap::new();
+        loop {
+            pass(ms(500)).await;
+            numbers.extend((numbers.len()..self.len()).map(|it| (id(it), it)));
+            let peers = self.working_sessions(&numbers);
+            let mut state = self.state();
+            state.paths.update(numbers.len(), &peers);
+
+            let wrong = std::mem::take(&mut state.false_failures);
+            ledger.check("no node fails a healthy one", wrong.is_empty(), || format!("{wrong:?}"));
+            let wrong =
+                Vec::from_iter(state.paths.apart_for(MAX_DELAY).filter(|it| state.is_stale(*it)));
+            ledger
+                .check("no node lists one that is gone", wrong.is_empty(), || format!("{wrong:?}"));
+        }
+    }
+
+    /// The peers of each healthy machine, except those behind a partition.
+    fn working_sessions(
+        &self,
+        numbers: &BTreeMap<NodeId, usize>,
+    ) -> BTreeMap<usize, BTreeSet<usize>> {
+        let state = self.state();
+        let healthy = numbers.iter().filter(|(_, number)| state.paused != Some(**number));
+        let sessions = healthy.filter_map(|(id, number)| {
+            let node =
+                self.simulation.network().node(*id).filter(|_| self.simulation.is_running(*id))?;
+            let peers = node.peers().into_iter().map(|peer| numbers[&peer]);
+            let is_near = |it: &usize| state.cut_off.contains(it) == state.cut_off.contains(number);
+            Some((*number, peers.filter(is_near).collect()))
+        });
+        sessions.collect()
     }
 
     /// The departures that the nodes in the cluster have seen since the last call.
@@ -182,6 +249,19 @@ impl Deployment {
 }
 
 impl State {
+    /// Whether an observer still lists a node to which it has long had no path. If that node has run in the
+    /// meantime, a third one may have brought news of it, and the time counts from there.
+    fn is_stale(&self, (observer, subject): (usize, usize)) -> bool {
+        let listed_at = self.listed_at.get(&(observer, subject));
+        listed_at.is_some_and(|at| at.elapsed().max(self.paths.down_for(subject)) > MAX_DELAY)
+    }
+
+    fn on_start(&mut self, number: usize) {
+        self.followed[number].clear();
+        self.listed_at.retain(|(observer, _), _| *observer != number);
+        self.paths.on_start(number);
+    }
+
     /// Applies an event, which must fit those before it.
     fn on_event(&mut self, observer: usize, event: RosterEvent) {
         let entry = event.entry().clone();
@@ -190,14 +270,19 @@ impl State {
         let is_new = matches!(event, RosterEvent::Joined(_));
         assert_eq!(before, (!is_new).then_some(entry.incarnation()), "{event:?} at {observer}");
 
+        let number = name[1..name.find('@').unwrap()].parse().unwrap();
+        self.listed_at.entry((observer, number)).or_insert_with(Instant::now);
         let how = match event {
             RosterEvent::Left(_) => "left",
             RosterEvent::Failed(_) => "failed",
             _ => return drop(self.followed[observer].insert(name, entry)),
         };
-        let number = (0..self.followed.len()).find(|it| id(*it) == entry.id()).unwrap();
+        self.listed_at.remove(&(observer, number));
         if !self.outside.contains(&observer) {
             self.departures.push((observer, number, how));
+            if how == "failed" && self.paths.connected_for(observer, number) >= MAX_DELAY {
+                self.false_failures.push((observer, number));
+            }
         }
     }
 }
@@ -212,7 +297,7 @@ async fn serve(
     number: usize,
     state: Arc<Mutex<State>>,
 ) -> Outcome {
-    state.lock().unwrap().followed[number].clear();
+    state.lock().unwrap().on_start(number);
     let service = Service::start(ServiceOptions::from(settings).toml(text)).await?;
     let events = service.node().roster_events().await;
     let follow = async {

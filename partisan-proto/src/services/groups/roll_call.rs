@@ -1,0 +1,236 @@
+//! The roll call: finds the nodes whose death nobody has witnessed.
+//!
+//! Only the neighbors of a node see it die, so its death goes unnoticed if they go with it. After several
+//! departures, the servers therefore find out which nodes still have a witness. For a few seconds, each
+//! names itself and its peers as *present*, and passes on the names that it hears, in batches. That costs
+//! four bytes per node and link, whereas a challenge costs two broadcasts.
+//!
+//! A roll call declares nobody dead. An absent node is only [suspected](super::suspicion), and can refute that.
+//!
+//! - Each message says how many ticks are left, so calls that overlap merge, and every call ends.
+//! - Bulk data can delay both a name and a refutation by any time. So each server probes its partners, and one
+//!   late answer voids the call for all. It is repeated while any node is absent.
+//! - Nodes before 0.1.9 and those without a group server take no part. Their neighbors name them, but live nodes
+//!   behind them are absent. Such a call is void if more nodes are absent than the departures can explain.
+//! - In a star only the hubs take part, and only after one of them has departed.
+//! - In a full mesh no names are sent, because each node is a witness of all others.
+
+use alloc::vec::Vec;
+
+use super::Place;
+use super::messages::{MemberMessage, is_gossip_name, is_hub_name};
+use super::records::{Change, MAX_RECORDS};
+use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::{Duration, Instant, NodeId};
+
+/// How long a roll call waits for the witnesses' verdicts, and for the overlay to replace lost neighbors.
+pub(super) const START_DELAY: Duration = Duration::from_secs(2);
+/// The interval between two batches. A name travels at least one hop in each.
+pub(super) const TICK: Duration = Duration::from_millis(250);
+const TICKS: u8 = 16;
+/// Two departures within this time prompt a roll call. It exceeds the time to notice a hang.
+const DEPARTURE_WINDOW: Duration = Duration::from_secs(15);
+/// How often a live node is suspected at most. It is absent from every call if none of its peers takes part.
+const MIN_SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
+/// A link is congested if a probe takes longer than this.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// When an unanswered probe counts as lost. Until then no other is sent, because the answers look alike.
+const PROBE_TTL: Duration = Duration::from_secs(60);
+/// Spreads like a name, and says that some link is congested.
+const CONGESTED: ShortId = [0xff; 4];
+/// Spreads like a name, and says that some node takes no part.
+const INCOMPLETE: ShortId = [0xfe; 4];
+/// The ticks after which a peer that has sent no names takes no part.
+const ANSWER_TICKS: u8 = 5;
+/// How many absent nodes each departure explains in an incomplete call.
+const MAX_ABSENT_PER_DEPARTURE: usize = 2;
+/// The maximum number of names in one message.
+const MAX_NAMES: usize = 4_096;
+
+/// Half of a node's identifier. After a collision, a dead node is left to the expiry of its heartbeat.
+pub(super) type ShortId = [u8; 4];
+
+/// One server's part in roll calls.
+#[derive(Debug, Default)]
+pub(super) struct RollCall {
+    is_hub: bool,
+    last_departure: Option<(NodeId, Instant)>,
+    /// The number of related departures since the last call.
+    departures: usize,
+    is_due: bool,
+    call: Option<Call>,
+    /// When each node was reported as absent, unless it has departed or been present since.
+    reported: OrderedMap<NodeId, Instant>,
+    /// When each unanswered probe was sent.
+    probes: OrderedMap<NodeId, Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Call {
+    ticks_left: u8,
+    /// The nodes to which this one had no session when the call began.
+    expected: Vec<NodeId>,
+    present: OrderedSet<ShortId>,
+    /// The same names, in the order of their arrival.
+    log: Vec<ShortId>,
+    /// How much of the log each partner has been sent.
+    sent: OrderedMap<NodeId, usize>,
+    probed: OrderedSet<NodeId>,
+    /// The peers that were asked early enough to take part, each with the ticks that were left.
+    asked: OrderedMap<NodeId, u8>,
+    answered: OrderedSet<NodeId>,
+}
+
+impl RollCall {
+    pub(super) const fn become_hub(&mut self) {
+        self.is_hub = true;
+    }
+
+    /// Counts a departure, if the change shows one.
+    pub(super) fn on_change(&mut self, now: Instant, change: &Change) {
+        let Change { place: place @ Place::Name(_), process, joined: false } = change else {
+            return;
+        };
+        self.is_due |= self.is_hub && is_hub_name(place);
+        if is_gossip_name(place) {
+            self.reported.remove(&process.node);
+            let previous = self.last_departure.replace((process.node, now));
+            let is_related = |(node, at)| node != process.node && now.since(at) <= DEPARTURE_WINDOW;
+            let is_related = previous.is_some_and(is_related);
+            self.departures = if is_related { self.departures + 1 } else { 1 };
+            self.is_due |= !self.is_hub && is_related;
+        }
+    }
+
+    /// Notes that a higher heartbeat has revived a node. It may be from before the node's death, and have been
+    /// held up by a partition.
+    pub(super) const fn on_revival(&mut self) {
+        self.departures += 1;
+        self.is_due |= !self.is_hub;
+    }
+
+    pub(super) const fn is_due(&self) -> bool {
+        self.is_due && self.call.is_none()
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.call.is_some()
+    }
+
+    /// Begins the call that is due, unless it expects nobody.
+    pub(super) fn begin(&mut self, expected: Vec<NodeId>) {
+        if self.is_due() {
+            self.is_due = false;
+            let call = Call { ticks_left: TICKS, expected, ..Call::default() };
+            self.call = Some(call).filter(|call| !call.expected.is_empty());
+        }
+    }
+
+    /// Takes a partner's names, and joins its call unless too little of that is left to hear from everybody.
+    pub(super) fn on_names(
+        &mut self,
+        from: NodeId,
+        ticks_left: u8,
+        names: Vec<ShortId>,
+        expected: Vec<NodeId>,
+    ) {
+        if self.call.is_none() && (TICKS / 2..TICKS).contains(&ticks_left) {
+            self.is_due = false;
+            self.call = Some(Call { ticks_left, expected, ..Call::default() });
+        }
+        if let Some(call) = &mut self.call {
+            call.answered.insert(from);
+            call.add(names.into_iter());
+        }
+    }
+
+    /// Checks the probes before a tick. Returns the partners that need one.
+    pub(super) fn probe(&mut self, now: Instant, partners: &[NodeId]) -> Vec<NodeId> {
+        let Some(call) = &mut self.call else { return Vec::new() };
+        self.probes.retain(|node, at| partners.contains(node) && now.since(*at) < PROBE_TTL);
+        if self.probes.values().any(|at| now.since(*at) >= PROBE_TIMEOUT) {
+            call.add([CONGESTED].into_iter());
+        }
+
+        let mut due = partners.to_vec();
+        due.retain(|node| call.probed.insert(*node) && !self.probes.contains_key(node));
+        self.probes.extend(due.iter().map(|node| (*node, now)));
+        due
+    }
+
+    /// Checks before a tick that these peers take part.
+    pub(super) fn expect_names(&mut self, peers: &[NodeId]) {
+        let Some(call) = &mut self.call else { return };
+        for peer in peers {
+            if call.ticks_left > TICKS / 2 {
+                call.asked.entry(*peer).or_insert(call.ticks_left);
+            }
+            let is_overdue =
+                call.asked.get(peer).is_some_and(|it| it - call.ticks_left >= ANSWER_TICKS);
+            if is_overdue && !call.answered.contains(peer) {
+                call.add([INCOMPLETE].into_iter());
+            }
+        }
+    }
+
+    /// Ends the probe of a partner that has answered, or whose session has ended.
+    pub(super) fn end_probe(&mut self, node: NodeId) {
+        self.probes.remove(&node);
+    }
+
+    /// Names the nodes that this server witnesses. Returns what each partner has not been sent yet.
+    pub(super) fn tick(
+        &mut self,
+        witnessed: impl Iterator<Item = NodeId>,
+        partners: &[NodeId],
+    ) -> Vec<(NodeId, MemberMessage)> {
+        let Some(call) = &mut self.call else { return Vec::new() };
+        call.ticks_left = call.ticks_left.saturating_sub(1);
+        call.add(witnessed.map(short_id));
+
+        let mut messages = Vec::new();
+        for &partner in partners {
+            let sent = call.sent.insert(partner, call.log.len()).unwrap_or(0);
+            for names in call.log[sent..].chunks(MAX_NAMES).map(Vec::from) {
+                messages
+                    .push((partner, MemberMessage::Present { ticks_left: call.ticks_left, names }));
+            }
+        }
+        messages
+    }
+
+    /// Ends the call after its last tick, and returns the absent nodes. Under a partial view a call without any
+    /// answer shows nothing, because the neighbors may be too old.
+    pub(super) fn finish(&mut self, now: Instant, is_mesh: bool) -> Vec<NodeId> {
+        let Some(call) = self.call.take_if(|call| call.ticks_left == 0) else { return Vec::new() };
+        let is_absent = |node: &NodeId| !call.present.contains(&short_id(*node));
+        self.reported.retain(|node, at| is_absent(node) && now.since(*at) < MIN_SUSPICION_INTERVAL);
+        let mut absent = call.expected;
+        absent.retain(|node| is_absent(node) && !self.reported.contains_key(node));
+
+        if call.present.contains(&CONGESTED) {
+            self.is_due |= !absent.is_empty();
+            return Vec::new();
+        }
+
+        let max_absent = MAX_ABSENT_PER_DEPARTURE * core::mem::take(&mut self.departures);
+        let is_implausible = call.present.contains(&INCOMPLETE) && absent.len() > max_absent;
+        let is_unanswered = call.answered.is_empty() && !self.is_hub && !is_mesh;
+        if is_implausible || is_unanswered {
+            return Vec::new();
+        }
+        self.reported.extend(absent.iter().map(|node| (*node, now)));
+        absent
+    }
+}
+
+impl Call {
+    fn add(&mut self, names: impl Iterator<Item = ShortId>) {
+        let capacity = MAX_RECORDS - self.log.len();
+        self.log.extend(names.filter(|name| self.present.insert(*name)).take(capacity));
+    }
+}
+
+const fn short_id(node: NodeId) -> ShortId {
+    (node.as_u64() as u32).to_be_bytes()
+}

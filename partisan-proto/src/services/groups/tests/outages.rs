@@ -1,0 +1,150 @@
+//! Roll calls, and the verdicts of a node that was cut off.
+
+use super::super::messages::{MemberMessage, gossip_name, hub_name};
+use super::super::records::{MAX_RECORDS, farewell, unconfirmed};
+use super::super::roll_call::RollCall;
+use super::*;
+
+fn node(number: u64) -> NodeId {
+    NodeId::from_u64(number)
+}
+
+fn departure(place: fn(NodeId) -> Place, number: u64) -> Change {
+    Change { place: place(node(number)), process: process(number, 1), joined: false }
+}
+
+/// Runs an open call to its end, as node 1 with the partner 2. Returns how many names it has sent, and who
+/// is absent.
+fn complete(call: &mut RollCall, now: Instant) -> (usize, Vec<NodeId>) {
+    let mut count = 0;
+    let mut absent = Vec::new();
+    while call.is_open() {
+        call.expect_names(&[node(2)]);
+        for (_, message) in call.tick([node(1), node(2)].into_iter(), &[node(2)]) {
+            let MemberMessage::Present { names, .. } = message else { panic!("{message:?}") };
+            count += names.len();
+        }
+        absent = call.finish(now, false);
+    }
+    (count, absent)
+}
+
+#[test]
+fn two_departures_in_a_short_time_prompt_a_roll_call() {
+    let mut call = RollCall::default();
+    for (seconds, number, is_due) in [(0, 5, false), (1, 5, false), (17, 6, false), (30, 7, true)] {
+        call.on_change(at(seconds), &departure(gossip_name, number));
+        assert_eq!(call.is_due(), is_due);
+    }
+    call.begin(vec![]);
+    assert!(!call.is_due() && !call.is_open(), "this node witnesses all others");
+}
+
+#[test]
+fn a_hub_calls_the_roll_only_after_another_hub_has_departed() {
+    let mut call = RollCall::default();
+    call.become_hub();
+    (5..9).for_each(|client| call.on_change(at(0), &departure(gossip_name, client)));
+    call.on_revival();
+    assert!(!call.is_due());
+
+    call.on_change(at(0), &departure(hub_name, 9));
+    call.begin(vec![node(4)]);
+    assert_eq!(complete(&mut call, at(0)).1, [node(4)]);
+}
+
+#[test]
+fn a_node_that_nobody_names_is_reported_at_most_once_a_minute() {
+    let mut call = RollCall::default();
+    for (seconds, absent) in [(0, vec![node(4)]), (59, vec![]), (60, vec![node(4)])] {
+        call.on_names(node(2), 15, vec![[0, 0, 0, 3]], vec![node(3), node(4)]);
+        assert_eq!(complete(&mut call, at(seconds)), (3, absent));
+    }
+}
+
+#[test]
+fn a_roll_call_that_is_late_or_unanswered_reports_nobody() {
+    let mut call = RollCall::default();
+    call.on_names(node(2), 7, vec![], vec![node(4)]);
+    assert!(!call.is_open());
+
+    call.on_revival();
+    call.begin(vec![node(4)]);
+    assert_eq!(complete(&mut call, at(0)).1, []);
+}
+
+#[test]
+fn a_roll_call_is_repeated_while_a_link_is_congested() {
+    let mut call = RollCall::default();
+    for is_congested in [true, false] {
+        call.on_names(node(2), 15, vec![], vec![node(4)]);
+        assert_eq!(call.probe(at(0), &[node(2)]), [node(2)]);
+        assert_eq!(call.probe(at(is_congested.into()), &[node(2)]), []);
+        call.end_probe(node(2));
+
+        assert_eq!(complete(&mut call, at(4)).1.is_empty(), is_congested);
+        assert_eq!(call.is_due(), is_congested);
+    }
+}
+
+#[test]
+fn a_roll_call_keeps_no_more_names_than_there_can_be_records() {
+    let mut call = RollCall::default();
+    call.on_names(node(2), 15, (0..=MAX_RECORDS as u32).map(u32::to_be_bytes).collect(), vec![]);
+    assert_eq!(complete(&mut call, at(0)).0, MAX_RECORDS);
+}
+
+#[test]
+fn verdicts_from_an_isolation_are_unconfirmed_but_farewells_and_earlier_ones_are_not() {
+    let mut own = records(1);
+    let states @ [early, late, left] = [2, 3, 4].map(|it| known(&records(it))[0]);
+    own.mark_dead(at(0), &early);
+    own.mark_dead(at(20), &late);
+    own.mark_dead(at(20), &farewell(left));
+
+    own.mark_recent_unconfirmed(at(30), Duration::from_secs(15));
+    assert_eq!(own.dead_among(&states), [early, unconfirmed(late), farewell(left)]);
+    assert_eq!(own.recently_departed(at(250), true), [late, left]);
+    assert_eq!(own.recently_departed(at(250), false), [left]);
+}
+
+#[test]
+fn a_challenge_extends_only_an_unconfirmed_verdict() {
+    for is_unconfirmed in [false, true] {
+        let mut own = records(1);
+        let lost = known(&records(2))[0];
+        let later = RecordState { beat: 2, ..lost };
+        own.mark_dead(at(0), &lost);
+        if is_unconfirmed {
+            own.mark_unconfirmed(lost.node);
+        }
+
+        own.adopt_heartbeat(&later);
+        own.apply(at(1), RecordPart::empty(later));
+        assert_eq!(own.is_dead(lost.node), is_unconfirmed);
+    }
+}
+
+#[test]
+fn an_incomplete_roll_call_reports_only_as_many_nodes_as_departures_explain() {
+    for (answering, absent, reported) in [(2, 50, 50), (3, 4, 4), (3, 5, 0)] {
+        let mut call = RollCall::default();
+        (5..7).for_each(|number| call.on_change(at(0), &departure(gossip_name, number)));
+        call.on_names(node(answering), 15, vec![], (10..).map(node).take(absent).collect());
+        assert_eq!(complete(&mut call, at(0)).1.len(), reported);
+        assert!(!call.is_due());
+    }
+}
+
+#[test]
+fn the_messages_about_outages_have_their_golden_bytes() {
+    let present = MemberMessage::Present { ticks_left: 9, names: vec![[1, 2, 3, 4]] };
+    for (message, body) in [
+        (present, &[12, 9, 1, 1, 2, 3, 4][..]),
+        (MemberMessage::AskDeparted, &[13]),
+        (MemberMessage::Departed(known(&records(7))), &[14, 1, 7, 0, 1, 1, 1, 0]),
+    ] {
+        assert_eq!(message.write(), [b"\xffgn\x01\x9d\xc4\xe7\xb1", body].concat());
+        assert_eq!(MemberMessage::read(&message.write()), Some(message));
+    }
+}

@@ -1,0 +1,167 @@
+//! The roster during and after outages.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::future::join_all;
+use partisan_proto::Config;
+use partisan_proto::config::HyParViewConfig;
+use partisan_sim::services::Sweep;
+use partisan_sim::tier;
+use partisan_tokio::membership::RosterEvent;
+use partisan_tokio::{Node, Settings, SpawnOptions};
+use tokio::time::{Instant, timeout};
+
+use super::deployment::{Deployment, MANAGERS, MAX_DELAY, Manager, id};
+use super::{run, with_roster};
+use crate::support::{
+    MINUTE, Outcome, SECOND, count_bytes, join_as_tree, ms, name, pass, set_clock_back,
+    start_unjoined,
+};
+
+#[test]
+#[ignore = "long tier"]
+fn a_node_whose_link_flaps_fails_nobody_else() {
+    run(async |simulation| {
+        let nodes = Deployment::start(&simulation, Manager::HyParView, 30, |_| true).await;
+        pass(20 * SECOND).await;
+        for seconds in [12, 9, 12, 10, 12, 30, 12, 8, 12, 12] {
+            nodes.partition(&[29], seconds * SECOND).await;
+            pass(15 * SECOND).await;
+        }
+        let mut departures = nodes.take_departures();
+        departures.retain(|(observer, subject, _)| *observer != 29 && *subject != 29);
+        assert_eq!(departures, []);
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_rosters_are_soon_right_after_most_nodes_stop_at_once() {
+    run(async |simulation| {
+        let nodes = Deployment::start(&simulation, Manager::HyParView, 30, |_| true).await;
+        pass(20 * SECOND).await;
+        join_all((6..30).map(|it| simulation.stop(id(it)))).await;
+        nodes.settle(MAX_DELAY).await.unwrap();
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_roll_call_fails_no_live_node_on_slow_or_full_links() {
+    for (latency, is_loaded) in [(150, false), (1, true)] {
+        run(async |simulation| {
+            _ = simulation.network().clone().latency(ms(latency), ms(latency));
+            let nodes = Deployment::start(&simulation, Manager::HyParView, 16, |_| true).await;
+            pass(20 * SECOND).await;
+            nodes.take_departures();
+
+            let load = (0..14).filter(|_| is_loaded).map(async |it| {
+                simulation.flood(id(it), &nodes.node(it).peers(), 50_000, MAX_DELAY).await;
+            });
+            tokio::join!(join_all(load), async {
+                pass(5 * SECOND).await;
+                (14..16).for_each(|it| simulation.kill(id(it)));
+                pass(MAX_DELAY).await;
+            });
+            let mut departures = nodes.take_departures();
+            departures.retain(|(_, subject, _)| *subject < 14);
+            assert_eq!(departures, [], "{latency} ms");
+        });
+    }
+}
+
+#[test]
+fn an_isolated_node_lists_only_itself_but_keeps_its_directory() {
+    run(async |simulation| {
+        let nodes = Deployment::start(&simulation, Manager::Star, 4, |_| true).await;
+        let member = nodes.node(2).attach(SpawnOptions::default()).await.unwrap();
+        nodes.node(2).group("room").await.unwrap().join(member.id()).await.unwrap();
+        pass(5 * SECOND).await;
+
+        nodes.partition(&[3], MAX_DELAY).await;
+        assert_eq!(nodes.node(3).roster().await.unwrap().len(), 1);
+        let room = nodes.node(3).group("room").await.unwrap();
+        assert_eq!(room.processes().await.unwrap(), [member.id()]);
+        nodes.settle(MINUTE).await.unwrap();
+        assert_eq!(nodes.take_departures_at(2), [(3, "failed")]);
+    });
+}
+
+#[test]
+fn a_new_node_hears_nothing_of_those_that_have_departed() {
+    for manager in MANAGERS.into_iter().take(tier::pick(1, MANAGERS.len())) {
+        run(async |simulation| {
+            let nodes = Deployment::start(&simulation, manager, 6, |_| true).await;
+            pass(5 * SECOND).await;
+            simulation.stop(id(3)).await;
+            (4..6).for_each(|it| simulation.kill(id(it)));
+            pass(15 * SECOND).await;
+
+            nodes.add().await;
+            pass(5 * SECOND).await;
+            nodes.settle(MINUTE).await.unwrap();
+            assert_eq!(nodes.take_departures_at(6), [], "{manager:?}");
+        });
+    }
+}
+
+#[test]
+fn a_node_that_restarts_with_a_corrected_clock_sees_nobody_leave() {
+    run(async |simulation| {
+        let config = Config { manager: HyParViewConfig::default().into(), ..with_roster() };
+        let cluster = start_unjoined(&simulation, 2, config.clone()).await.unwrap();
+        let start = async |contact| {
+            let settings =
+                Settings::new(name(9)).config(config.clone()).driver(simulation.driver());
+            let node = Node::start(settings).await.unwrap();
+            node.join(cluster.contact(contact)).await.unwrap();
+            pass(2 * SECOND).await;
+            node
+        };
+        let _first_run = start(0).await;
+        simulation.network().crash(id(9));
+        set_clock_back(&simulation, id(9), 60 * MINUTE);
+
+        // Only node 0 knows the earlier incarnation, and refuses the new one.
+        let node = start(1).await;
+        let outdated = node.instance();
+        let mut events = node.roster_events().await.unwrap();
+        node.join(cluster.contact(0)).await.unwrap();
+        while let Ok(Some(event)) = timeout(MINUTE, events.recv()).await {
+            assert!(matches!(event, RosterEvent::Joined(_)), "{event:?}");
+        }
+        assert!(node.instance() > outdated);
+        assert_eq!(node.roster().await.unwrap().len(), 3);
+    });
+}
+
+/// Prints the figures of docs/performance.md.
+#[test]
+#[ignore = "long tier"]
+fn nightly_three_hundred_nodes_lose_one_and_then_half() {
+    Sweep::new(0..1).once().deadline(60 * MINUTE).run(async |simulation| -> Outcome {
+        let bytes = count_bytes(simulation.network());
+        let config = Config { manager: HyParViewConfig::default().into(), ..with_roster() };
+        let cluster = start_unjoined(&simulation, 300, config).await?;
+        join_as_tree(&cluster, 300, ms(20)).await?;
+        pass(3 * MINUTE).await;
+
+        for count in [300, 299, 150] {
+            let (kept, lost) = cluster.nodes().split_at(count);
+            let began = Instant::now();
+            bytes.store(0, Relaxed);
+            lost.iter().for_each(|node| simulation.network().kill(node.id()));
+            for node in kept {
+                while node.roster().await?.len() != count && began.elapsed() < MINUTE {
+                    pass(ms(100)).await;
+                }
+            }
+            let took = began.elapsed();
+            pass(MINUTE.saturating_sub(took)).await;
+            let sent = bytes.load(Relaxed) / count;
+            println!("{count} nodes: right after {took:?}; each sent {sent} bytes in a minute");
+            assert!(took < MAX_DELAY);
+        }
+        Ok(())
+    });
+}
