@@ -50,7 +50,7 @@ fn main() -> std::io::Result<()> {
         write_scripts(target, 12, |random, i| random.bytes(256 + i * 128))?;
     }
     for target in ["on_demand", "overlay", "stored_state", "endpoint"] {
-        // Odd bytes keep a list of moves from ending early.
+        // Odd bytes never end a list.
         let odd =
             |random: &mut XorShift, i| random.bytes(96 + i * 24).iter().map(|it| it | 1).collect();
         write_scripts(target, 16, odd)?;

@@ -18,6 +18,7 @@ const MAX_WAKES: usize = 10_000;
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     secret: bool,
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
 }
 

@@ -25,6 +25,7 @@ const HANDLERS: [&str; 3] = ["default", "store", "unknown"];
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     heartbeats: bool,
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
     /// Forged statuses of flow control, each with the index of the step that it follows.
     statuses: Vec<(u8, Status)>,

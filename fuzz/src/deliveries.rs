@@ -16,6 +16,7 @@ const MAX_STEPS: usize = 300;
 /// A script, as the fuzzer generates it.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
 }
 

@@ -292,6 +292,8 @@ impl Driver {
         loop {
             if let Some(process) = self.ready.pop() {
                 self.host.run(self.now, process);
+            } else if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
+                self.handle(Event::Wake);
             } else if !self.attached.clone().iter().any(|process| self.receive(process.serial)) {
                 return;
             }

@@ -27,6 +27,7 @@ mod references;
 mod services;
 mod settings;
 pub mod statem;
+mod steps;
 mod stored_state;
 mod watch;
 mod wire;

@@ -24,6 +24,7 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     manager: u8,
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
 }
 

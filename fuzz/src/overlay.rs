@@ -18,6 +18,7 @@ const HEADER: usize = 9;
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
     manager: u8,
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
 }
 

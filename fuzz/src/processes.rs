@@ -21,6 +21,7 @@ const SERIALS: u64 = 6;
 /// A script, as the fuzzer generates it.
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
+    #[arbitrary(with = crate::steps::decode)]
     steps: Vec<Step>,
 }
 

@@ -13,61 +13,14 @@
 //! 2. After each call, perform the actions in the [`Outbox`](crate::Outbox) in FIFO order.
 //! 3. At the outbox's `wake_at`, call `handle` with `Event::Wake`, unless another event came first.
 //!
-//! This minimal driver forwards frames between two nodes through a queue:
+//! This driver runs three nodes in virtual time. Run it with `cargo run -p partisan-proto --example bare_node`.
 //!
 //! ```
-//! use std::collections::VecDeque;
-//! use std::sync::Arc;
-//! use partisan_proto::types::{ConnectionId, Ticket};
-//! use partisan_proto::*;
-//!
-//! let config = Arc::new(Config::default());
-//! let mut queue = VecDeque::new(); // (index of the node, event)
-//! let mut outboxes = [Outbox::default(), Outbox::default()];
-//! let mut nodes = Vec::new();
-//! for (port, name) in [(9000, "alice@host"), (9001, "bob@host")] {
-//!     let address: Address = format!("127.0.0.1:{port}").parse()?;
-//!     let spec = NodeSpec::new(name.parse()?, vec![address], &config.channels, vec![])?;
-//!     let incarnation = Incarnation(1); // must increase with each restart
-//!     let seed = [port as u8; 32]; // in production: random bytes
-//!     let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
-//!     let outbox = &mut outboxes[nodes.len()];
-//!     nodes.push(Node::start(Instant::ZERO, options, config.clone(), outbox)?);
-//! }
-//!
-//! let contact = Contact::at("127.0.0.1:9001".parse()?);
-//! queue.push_back((0, Event::Command { ticket: Ticket(1), command: Command::Join(contact) }));
-//!
-//! // Both ends of a connection have the same number. The lowest bit means dialed or accepted.
-//! let other_end = |id: ConnectionId| ConnectionId::from_u64(id.as_u64() ^ 1);
-//! while let Some((index, event)) = queue.pop_front() {
-//!     nodes[index].handle(Instant::from_secs(1), event, &mut outboxes[index]);
-//!     for action in outboxes[index].actions.drain(..) {
-//!         match action {
-//!             Action::Open { connection, .. } => {
-//!                 queue.push_back((1 - index, Event::Accepted { connection: other_end(connection) }));
-//!                 queue.push_back((index, Event::Opened { connection }));
-//!             }
-//!             Action::Send { connection, frame } => {
-//!                 let connection = other_end(connection);
-//!                 queue.push_back((1 - index, Event::Received { connection, frame }));
-//!             }
-//!             Action::Close { connection, reason, .. } => {
-//!                 let connection = other_end(connection);
-//!                 queue.push_back((1 - index, Event::Closed { connection, reason }));
-//!             }
-//!             Action::Notify(notification) => println!("{index}: {notification}"),
-//!             Action::Deliver(_) | Action::DeliverBroadcast(_) | Action::Reply { .. } => {}
-//!             Action::Persist(_) | Action::Ask { .. } => {}
-//!             // This example runs no processes.
-//!             Action::Signal { .. } | Action::Serve(_) | Action::End { .. } => {}
-//!         }
-//!     }
-//! }
-//! assert_eq!(nodes[0].members().len(), 2);
-//! assert_eq!(nodes[1].members().len(), 2);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+#![doc = include_str!("../examples/bare_node.rs")]
 //! ```
+//!
+//! With the feature `tracing`, a node logs at `debug` when it ignores a driver's mistake: a connection
+//! number that is in use, or an operation of a process that it does not know.
 //!
 //! # Responsibilities of a driver
 //!
@@ -95,6 +48,7 @@
 //! | call `Node::encrypt` and upgrade connections to TLS, or tell its user that it does not | a cluster with a secret communicates in plaintext | `tls` |
 //! | **Messages** | | |
 //! | retry a send that fails with `QueueFull` or `LaneDown` | messages are lost | [`Command::Send`](crate::Command::Send) |
+//! | name the sender of a message, if it runs processes without a host | messages to a member that is about to connect fail | [`Node::send_from`](crate::Node::send_from) |
 //! | bound each mailbox, apply backpressure to its senders, and stop reading if it still overflows | memory use is unbounded | [`mailbox`] |
 //! | tell the node which destinations exist | the node acknowledges messages that nobody receives | [`Node::handle_with`](crate::Node::handle_with) |
 //! | drop messages for processes of another incarnation | a new process receives the messages of an old one | [`process_host`] |
@@ -106,6 +60,7 @@
 //! | **Cluster** | | |
 //! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
+//! | announce a discovery when it creates one | peers under a partial view join more contacts than they need | [`Node::announce_discovery`](crate::Node::announce_discovery) |
 //! | report which address has answered a dial, if it resolves host names | lanes dial a name that may lead to another node | [`Node::set_dialed_address`](crate::Node::set_dialed_address) |
 //! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
 

@@ -363,6 +363,7 @@ pub fn parse_addresses(text: &str) -> Result<Vec<Address>, (String, AddressError
 
 /// A member of the cluster, as the membership manager knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Member {
     /// The known incarnation of the member.
     pub incarnation: Incarnation,

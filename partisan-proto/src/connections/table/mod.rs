@@ -22,6 +22,7 @@ use super::info::Counts;
 use super::liveness::OpenConnection;
 use super::pending::Pending;
 use crate::interface::{Action, ContactId, Context, Notification, Timer};
+use crate::types::log::debug;
 use crate::types::planted::Bug;
 use crate::types::{Address, CloseReason, ConnectionId, NodeId, OpenError};
 
@@ -103,6 +104,12 @@ impl Table {
         }
         // An invalid or duplicate identifier is a bug in the driver.
         if id.is_dialled() || self.connections.contains_key(&id) {
+            debug!(
+                cx,
+                "connection ignored",
+                connection = id,
+                reason = "its number is in use, or not from `ConnectionId::accepted`"
+            );
             return;
         }
 

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Network, Socket, SocketId};
+use super::{EndpointEvent, Network, Socket, SocketId};
 use crate::wire::{ControlMessage, Frame, encode};
 
 impl Network {
@@ -14,9 +14,24 @@ impl Network {
         }
     }
 
+    /// The events that [`Network::events`] will return, as of the last turn.
+    pub(crate) fn peek_events(&self, index: usize) -> &[EndpointEvent] {
+        &self.machines[index].events
+    }
+
+    /// Pauses all present and future connections of an endpoint, in both directions.
+    pub(crate) fn isolate(&mut self, index: usize) {
+        self.machines[index].is_isolated = true;
+        for ((owner, _), socket) in self.sockets.iter_mut() {
+            socket.is_paused |=
+                *owner == index || socket.peer.is_some_and(|(peer, _)| peer == index);
+        }
+    }
+
     /// Resumes delivery to all sockets.
     pub(crate) fn resume_all(&mut self) {
         self.sockets.values_mut().for_each(|socket| socket.is_paused = false);
+        self.machines.iter_mut().for_each(|machine| machine.is_isolated = false);
     }
 
     /// Breaks a connection. The bytes in flight are lost.

@@ -58,6 +58,8 @@ struct Machine {
     endpoint: Endpoint,
     events: Vec<EndpointEvent>,
     stored: Option<Bytes>,
+    /// Whether its new connections deliver nothing, because of a network partition.
+    is_isolated: bool,
 }
 
 /// An endpoint, and one of its connections.
@@ -110,7 +112,12 @@ impl Network {
         let mut options = self.options(self.machines.len());
         change(&mut options);
         let endpoint = self.start_endpoint(options)?;
-        self.machines.push(Machine { endpoint, events: Vec::new(), stored: None });
+        self.machines.push(Machine {
+            endpoint,
+            events: Vec::new(),
+            stored: None,
+            is_isolated: false,
+        });
         Ok(self.machines.len() - 1)
     }
 
@@ -235,8 +242,9 @@ impl Network {
         };
 
         let acceptor = (listener, self[listener].accept(now, None));
+        let is_paused = self.machines[machine].is_isolated || self.machines[listener].is_isolated;
         for (local, peer) in [(dialer, Some(acceptor)), (acceptor, Some(dialer))] {
-            self.sockets.insert(local, Socket { peer, ..Socket::default() });
+            self.sockets.insert(local, Socket { peer, is_paused, ..Socket::default() });
         }
         self[machine].on_connected(now, connection);
     }

@@ -8,13 +8,14 @@
 //! use partisan_proto::{Action, Event, Instant, Node, Outbox};
 //!
 //! /// Handles an event and all that follows from it. Returns the actions for the network.
-//! fn pump(now: Instant, node: &mut Node, host: &mut ProcessHost, event: Event) -> Vec<Action> {
-//!     let (mut out, mut rest) = (Outbox::default(), Vec::new());
+//! /// Call it with `Event::Wake` at `out.wake_at` or at `host.wake_at()`, whichever comes first.
+//! fn pump(now: Instant, node: &mut Node, host: &mut ProcessHost, out: &mut Outbox, event: Event) -> Vec<Action> {
+//!     let mut rest = Vec::new();
 //!     let mut next = Some(HostEvent::Node(event));
 //!     while let Some(event) = next {
 //!         match event {
 //!             HostEvent::Node(event) => {
-//!                 host.handle(node, now, event, &mut out);
+//!                 host.handle(node, now, event, out);
 //!                 let actions = out.actions.drain(..);
 //!                 rest.extend(actions.filter_map(|action| host.on_action(node, action)));
 //!             }

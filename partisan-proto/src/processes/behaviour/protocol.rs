@@ -87,6 +87,14 @@ pub struct ServerRef<P> {
     protocol: PhantomData<fn() -> P>,
 }
 
+/// A reference to any target, on the default lane.
+#[cfg(feature = "arbitrary")]
+impl<'a, P: Protocol> arbitrary::Arbitrary<'a> for ServerRef<P> {
+    fn arbitrary(data: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
+        data.arbitrary::<Target>().map(Self::new)
+    }
+}
+
 /// An actor's outgoing call that is awaiting its reply.
 pub struct Pending<R> {
     number: u64,

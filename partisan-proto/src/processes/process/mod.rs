@@ -46,6 +46,7 @@ use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,
 };
+use crate::types::log::{Variant, debug};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     ChannelId, CommandError, Duration, ExitReason, HandlerId, Incarnation, Instance, Instant,
@@ -207,6 +208,15 @@ impl Processes {
         act: ProcessAct,
     ) {
         if !self.table.contains_key(&serial) {
+            if !matches!(act, ProcessAct::Ended(_)) {
+                debug!(
+                    cx,
+                    "process operation ignored",
+                    process = serial.0,
+                    operation = Variant(&act),
+                    reason = "the process has exited, or had no `Command::Spawn`"
+                );
+            }
             return;
         }
 

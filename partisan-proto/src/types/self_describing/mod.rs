@@ -111,6 +111,7 @@ const OPTION: &str = "core::option::Option<";
 /// `untagged` variants that look alike, or a flattened `Option` whose fields are all optional, are
 /// read as the first form that fits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct SelfDescribing<T>(pub T);
 
 /// Why a payload was not read as a [`SelfDescribing`] message.
