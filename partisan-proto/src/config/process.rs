@@ -33,6 +33,10 @@ pub struct ProcessConfig {
     /// as in Erlang. So does a process that subscribes to node events when there are already
     /// `max_monitors` subscriptions. Default 1,048,576.
     pub max_timers: usize,
+    /// The maximum number of topics with subscribers in the cluster, 100,000 to 1,000,000. Each costs every
+    /// node that uses topics about 250 bytes, and one node can subscribe to 100,000. Upgrade all nodes to
+    /// 0.1.9 first, and raise it on all, because a node refuses new topics above its own limit. Default 100,000.
+    pub max_topics: usize,
 }
 
 impl Default for ProcessConfig {
@@ -43,12 +47,21 @@ impl Default for ProcessConfig {
             max_monitors: 1 << 19,
             max_links: 1 << 19,
             max_timers: 1 << 20,
+            max_topics: Self::DEFAULT_MAX_TOPICS,
         }
     }
 }
 
 impl ProcessConfig {
+    pub(crate) const DEFAULT_MAX_TOPICS: usize = 100_000;
+
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        within(
+            "processes.max_topics",
+            self.max_topics as u64,
+            Self::DEFAULT_MAX_TOPICS as u64,
+            1_000_000,
+        )?;
         let each = [
             ("processes.max_processes", self.max_processes),
             ("processes.max_names", self.max_names),

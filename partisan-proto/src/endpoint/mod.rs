@@ -68,7 +68,7 @@
 //! | A lane's send queue is full, or the receiver has paused it. | `send` fails with `QueueFull`, and a `Writable` event says when to retry. The output of actors waits automatically. | `limits.queue` |
 //! | A mailbox is full. | The endpoint stops reading that socket for up to 100 ms, and then pauses only that mailbox's senders. | `host.mailbox` |
 //! | The total overflow of all mailboxes is too large. | `read_buffer` returns `None` until the next `Io::Read`. | `host.overflow_bytes` |
-//! | Keyed servers do not answer. | Calls fail with `TooManyWaiting`. | 16,384 calls or 16 MiB per kind, and as much again in the node's router |
+//! | Keyed servers do not answer. | Calls fail with `TooManyWaiting`. | 16,384 calls or 16 MiB per kind, and up to twice as much in the node's router |
 //! | A group member does not read. | Each message waits for up to 5 s. At the bound, sends fail with `Full`. | 4,096 messages or 16 MiB per group |
 //! | The application does not drain `poll_event`. | Notifications, questions, reports and exit events are dropped, and `Missed` counts them. | `limits.events` |
 //!

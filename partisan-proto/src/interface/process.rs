@@ -347,6 +347,8 @@ pub enum ReachNews {
     /// That node is a server under the client-server manager. A server receives this for itself,
     /// along with [`ReachNews::NoMesh`], and for each other server that connects.
     StarServer(NodeId),
+    /// The setting `processes.max_topics`, if it is raised. Sent once, like `NeighborsChange`.
+    MaxTopics(usize),
 }
 
 impl ProcessAct {

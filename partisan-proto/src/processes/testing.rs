@@ -18,7 +18,7 @@ pub(crate) struct Bench {
     /// The processes whose mailboxes are full.
     pub(crate) full: BTreeSet<Serial>,
     pub(crate) effects: Vec<Effect>,
-    offered: Vec<Offer>,
+    pub(crate) offered: Vec<Offer>,
     numbers: u64,
     serials: u64,
 }

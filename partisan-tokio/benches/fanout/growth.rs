@@ -1,4 +1,4 @@
-//! Measures how CPU time and memory scale with ten times as many topics, or group members.
+//! Measures how CPU time and memory scale with ten times as many topics, group members or followers.
 //!
 //! Each size runs in a separate process, because the allocator retains freed memory. There are two
 //! nodes, and the results are their total.
@@ -17,7 +17,7 @@ use crate::harness::{Plan, Table, figure, run_on, text};
 /// The option with which this program runs itself. The kind and the count follow it.
 pub(crate) const ONE_SIZE: &str = "--one-size";
 /// The scenarios, each with the larger of its two sizes.
-const KINDS: [(&str, usize); 2] = [("topics", 100_000), ("members", 65_000)];
+const KINDS: [(&str, usize); 3] = [("topics", 100_000), ("members", 65_000), ("followers", 10_000)];
 /// The maximum number of requests in flight.
 const MAX_IN_FLIGHT: usize = 64;
 /// How many messages the whole group gets.
@@ -62,6 +62,7 @@ pub(crate) fn one_size(kind: &str, count: usize) {
     let there = bench.sender.clone();
     match kind {
         "topics" => run_on(&bench.there, topics(here, there, count)),
+        "followers" => run_on(&bench.there, followers(there, count)),
         _ => run_on(&bench.there, members(here, there, count)),
     }
     // Exit at once, because the shutdown of the nodes is not measured.
@@ -154,6 +155,31 @@ async fn members(here: Node, there: Node, count: usize) {
         until(|| followed.borrow().is_empty()).await;
     })
     .await;
+}
+
+/// Each member of a group also follows it.
+async fn followers(node: Node, count: usize) {
+    let group = &group(&node).await;
+    let mut members = Vec::new();
+    for _ in 0..=count {
+        members.push(node.attach(SpawnOptions::default()).await.expect("room for all"));
+    }
+    for member in &members[1..] {
+        group.join(member.id()).await.expect("room for all");
+    }
+
+    let before = memory();
+    let following = stream::iter(0..count)
+        .then(|_| async { group.follow_shared().await.expect("room for all") });
+    let mut lists: Vec<_> = step("follow", following.collect()).await;
+    step("one more join, seen by all", async {
+        group.join(members[0].id()).await.expect("room for one");
+        for list in &mut lists {
+            list.wait_for(|list| list.len() > count).await.expect("the node runs");
+        }
+    })
+    .await;
+    print_memory(before);
 }
 
 async fn group(node: &Node) -> Group {

@@ -1,6 +1,7 @@
 //! Cluster-wide process groups and names.
 
 mod sending;
+mod shared_list;
 
 use std::iter;
 use std::pin::{Pin, pin};
@@ -354,6 +355,9 @@ impl Group {
 
     /// Returns a watch channel with the group's current processes, sorted by identifier
     /// (`pg:monitor/1`). The channel closes when the node stops.
+    ///
+    /// **Each call keeps its own copy of the list,** at 24 to 48 bytes for each member. So 10,000 followers
+    /// of 10,000 members take up to 4.8 GB. Prefer [`Group::follow_shared`].
     ///
     /// Call this once per task, because clones of one receiver wake in random order, which makes
     /// simulations nondeterministic. Updates for a large group are rate-limited, to one every 16 ms

@@ -18,14 +18,18 @@ use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
 use partisan_proto::types::ordered::OrderedMap;
-use partisan_proto::{Command, ExitReason, Instant};
-use tokio::sync::{mpsc, oneshot};
+use partisan_proto::{Command, ExitReason, Instant, ProcessId, ProcessName};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::event_loop::LoopRequest;
 use crate::io::priority::PriorityTasks;
 use crate::types::sync::{Mutex, RwLock};
 
 type PublishLocks = Mutex<OrderedMap<TopicName, Weak<PublishLock>>>;
+type FollowerQueues = Mutex<OrderedMap<ProcessName, mpsc::UnboundedSender<NewFollower>>>;
+pub(crate) type MemberList = Arc<[ProcessId]>;
+/// A task that waits for its channel of a group's shared list.
+pub(crate) type NewFollower = oneshot::Sender<watch::Receiver<MemberList>>;
 
 /// The servers of one node.
 #[derive(Debug, Default)]
@@ -36,6 +40,7 @@ pub(crate) struct Services {
     /// The tasks on which the renewal of leases depends.
     pub(super) priority: PriorityTasks,
     publish_locks: Arc<PublishLocks>,
+    follower_queues: Arc<FollowerQueues>,
     application: OnceLock<Weak<Requests>>,
 }
 
@@ -61,6 +66,41 @@ impl Services {
             publish_locks.insert(topic.clone(), Arc::downgrade(&publish_lock));
             publish_lock
         })
+    }
+
+    /// Queues a follower for the process that keeps a group's shared list. Returns the queue if it is new,
+    /// so that the caller must spawn that process.
+    pub(crate) fn queue_follower(
+        &self,
+        group: &ProcessName,
+        follower: NewFollower,
+    ) -> Option<NewFollowers> {
+        let mut new = None;
+        let mut queues = self.follower_queues.lock();
+        let queue = queues.entry(group.clone()).or_insert_with(|| {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            new = Some(NewFollowers {
+                receiver,
+                group: group.clone(),
+                all: Arc::clone(&self.follower_queues),
+            });
+            sender
+        });
+        _ = queue.send(follower);
+        new
+    }
+}
+
+/// The queue of a group's new followers. It is listed until this is dropped.
+pub(crate) struct NewFollowers {
+    pub(crate) receiver: mpsc::UnboundedReceiver<NewFollower>,
+    group: ProcessName,
+    all: Arc<FollowerQueues>,
+}
+
+impl Drop for NewFollowers {
+    fn drop(&mut self) {
+        self.all.lock().remove(&self.group);
     }
 }
 

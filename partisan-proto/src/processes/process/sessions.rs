@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::limits::Limit;
 use super::subscriptions::matches_node;
 use super::{Processes, Watched, send};
-use crate::config::ManagerConfig;
+use crate::config::{ManagerConfig, ProcessConfig};
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
 use crate::types::{CloseReason, ExitReason, Instance, MonitorId, NodeId, NodeSpec, Serial};
 use crate::wire::ProcessMessage;
@@ -187,11 +187,13 @@ impl Processes {
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let has_changing_neighbors =
             manager.has_partial_view() && *manager != ManagerConfig::Custom;
+        let max_topics = cx.config.processes.max_topics;
         for (applies, update) in [
             (has_changing_neighbors, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
             (cx.config.roster, ReachNews::Roster),
+            (max_topics > ProcessConfig::DEFAULT_MAX_TOPICS, ReachNews::MaxTopics(max_topics)),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
         ] {
             if applies && self.is_of_library(serial) {

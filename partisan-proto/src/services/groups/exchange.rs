@@ -80,6 +80,8 @@ pub(super) enum Task {
     AskDigest(NodeId),
     /// Believe the deferred death notices that are due.
     AcceptNotices,
+    /// Tell more watchers and followers about changes.
+    FlushChanges,
     /// Begin the roll call that is due.
     BeginRollCall,
     /// Send the next names of the roll call, or end it.
@@ -138,6 +140,8 @@ impl GroupServer {
             Task::ProbeTimeout(node) => self.probes.on_timeout(node),
             Task::AskDigest(hub) => self.ask_digest(cx, hub),
             Task::AcceptNotices => self.accept_notices(cx),
+            // That follows every input.
+            Task::FlushChanges => {}
             Task::BeginRollCall => self.roll_call.begin(self.nodes_to_call(cx)),
             Task::ContinueRollCall => self.continue_roll_call(cx),
             Task::ListAlone(since) => {

@@ -4,6 +4,7 @@
 //! have changed. So a follower that stops reading costs at most two entries per member, blocks no
 //! other process, and gets the current state when it resumes.
 
+use super::change_log::{ChangeLog, MAX_PER_STEP};
 use super::records::Records;
 use super::values::{Member, Values};
 use super::{MemberChange, Place};
@@ -23,11 +24,21 @@ type Updates = OrderedMap<ProcessId, bool>;
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     updates: OrderedMap<Follower, Updates>,
-    /// The followers with updates since the last [`Followers::flush`].
+    /// The changes that are not yet in all `updates`.
+    log: ChangeLog<Transition>,
+    /// The blocked followers that are about to be tried again.
     due: OrderedSet<Follower>,
     /// The followers whose mailboxes were full.
     blocked: OrderedSet<Follower>,
+    is_retry_due: bool,
     retry: Retry,
+}
+
+#[derive(Debug)]
+struct Transition {
+    process: ProcessId,
+    was_member: bool,
+    is_member: bool,
 }
 
 impl Followers {
@@ -46,13 +57,14 @@ impl Followers {
             let group = Place::Group(name.clone());
             let members = records.at(&group).map(|member| (member, false));
             self.updates.insert(follower.clone(), members.collect());
-            self.due.insert(follower);
+            self.log.add_reader(follower);
         }
     }
 
     pub(super) fn remove(&mut self, follower: &Follower) {
         self.updates.remove(follower);
         self.blocked.remove(follower);
+        self.log.remove_reader(follower);
     }
 
     /// Records that a process has joined or left.
@@ -69,40 +81,80 @@ impl Followers {
 
     /// Notes a member's change for each follower of its group, to be delivered by `flush`.
     fn on_change(&mut self, (group, process): &Member, was_member: bool, is_member: bool) {
-        let of_group = (group.clone(), Serial(0))..=(group.clone(), Serial(u64::MAX));
-        for (follower, updates) in self.updates.range_mut(of_group) {
-            let is_known_to_follower = *updates.entry(*process).or_insert(was_member);
-            // A join and a leave cancel out if the follower has seen neither.
-            if !is_known_to_follower && !is_member {
-                updates.remove(process);
-            }
-            if !self.blocked.contains(follower) {
-                self.due.insert(follower.clone());
-            }
-        }
+        self.log.push(group, || Transition { process: *process, was_member, is_member });
     }
 
     /// Makes the blocked followers due again, if this is the retry timer.
     pub(super) fn on_timer(&mut self, number: u64) {
-        if self.retry.on_timer(number) {
+        self.is_retry_due |= self.retry.on_timer(number);
+    }
+
+    /// Whether the last [`Followers::flush`] has left work for another step.
+    pub(super) const fn has_backlog(&self) -> bool {
+        self.log.has_backlog() || !self.due.is_empty() || self.is_retry_due
+    }
+
+    /// Delivers as many pending updates as fit into one step.
+    pub(super) fn flush(&mut self, cx: &mut ActorContext<'_>, records: &Records, values: &Values) {
+        // A new round of retries waits for the last one, because it would starve the followers at its end.
+        if self.due.is_empty() && core::mem::take(&mut self.is_retry_due) {
             self.due.append(&mut self.blocked);
+        }
+        let mut work = 0;
+        while work < MAX_PER_STEP / 2
+            && let Some(follower) = self.due.pop_first()
+        {
+            work += self.deliver(cx, records, values, follower).max(1);
+        }
+
+        let mut work = 0;
+        while work < MAX_PER_STEP
+            && let Some(follower) = self.log.next_turn()
+        {
+            work += self.coalesce(&follower).max(1);
+            if !self.blocked.contains(&follower) {
+                self.deliver(cx, records, values, follower);
+            }
         }
     }
 
-    /// Delivers pending updates until each follower is up to date or its mailbox is full.
-    pub(super) fn flush(&mut self, cx: &mut ActorContext<'_>, records: &Records, values: &Values) {
-        while let Some(follower) = self.due.pop_first() {
-            let Some(updates) = self.updates.get_mut(&follower) else { continue };
-            let before = updates.len();
-            flush_one(cx, records, values, &follower, updates);
-            if updates.len() < before {
-                self.retry.on_progress();
-            }
-            if !updates.is_empty() {
-                self.blocked.insert(follower);
-                self.retry.set(cx);
+    /// Brings one follower up to date, or fills its mailbox. Returns how many updates it has handled.
+    pub(super) fn deliver(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        records: &Records,
+        values: &Values,
+        follower: Follower,
+    ) -> usize {
+        let coalesced = self.coalesce(&follower);
+        let Some(updates) = self.updates.get_mut(&follower) else { return 0 };
+        let before = updates.len();
+        flush_one(cx, records, values, &follower, updates);
+        if updates.len() < before {
+            self.retry.on_progress();
+        }
+        if updates.is_empty() {
+            self.blocked.remove(&follower);
+        } else {
+            self.blocked.insert(follower);
+            self.retry.set(cx);
+        }
+        coalesced + before - updates.len()
+    }
+
+    /// Merges the logged changes into a follower's updates, and returns their number.
+    fn coalesce(&mut self, follower: &Follower) -> usize {
+        let Some(updates) = self.updates.get_mut(follower) else { return 0 };
+        let changes = self.log.read(follower);
+        let count = changes.len();
+        for &Transition { process, was_member, is_member } in changes {
+            let is_known_to_follower = *updates.entry(process).or_insert(was_member);
+            // A join and a leave cancel out if the follower has seen neither.
+            if !is_known_to_follower && !is_member {
+                updates.remove(&process);
             }
         }
+        count
     }
 }
 

@@ -124,6 +124,7 @@
 //! may have reached only some nodes.
 
 mod catch_up;
+mod change_log;
 mod digests;
 pub(super) mod directory;
 mod discovery;
@@ -145,6 +146,7 @@ mod suspicion;
 #[cfg(test)]
 mod tests;
 mod values;
+mod watchers;
 
 pub use catch_up::{MAX_WAITING, NAME_PATIENCE};
 pub use members::{

@@ -141,7 +141,7 @@ impl GroupServer {
             groups: self.sizes.by_group.len(),
             members: self.sizes.members,
             local_members: self.sizes.local_members,
-            followers: self.watchers.len() + self.followers.len(),
+            followers: self.watchers.log.reader_count() + self.followers.len(),
         }
     }
 

@@ -9,8 +9,6 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::catch_up::CatchUp;
 use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
@@ -30,10 +28,11 @@ use super::roster::{ROSTER_GROUP, Roster};
 use super::sending::{Forwarders, offer_to_all};
 use super::suspicion::Suspicions;
 use super::values::{Member, Values};
+use super::watchers::Watchers;
 use super::{
-    GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupChange, GroupNews, GroupReply,
-    MAX_JOINED, MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER,
-    Place, RecordState, ServerRun, Value,
+    GROUP_HANDLER, GROUP_NAMES, GROUP_SERVER, GroupCall, GroupNews, GroupReply, MAX_JOINED,
+    MemberCall, MemberProtocol, MemberReply, MemberRequest, NAME_LOST, NEWS_HANDLER, Place,
+    RecordState, ServerRun, Value,
 };
 use crate::interface::{Dissemination, NodeFilter, Signal};
 use crate::processes::behaviour::{
@@ -44,7 +43,8 @@ use crate::processes::{ActorContext, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    ChannelId, ExitReason, HandlerId, Instant, NodeId, ProcessId, ProcessName, ReplyTo, Serial,
+    ChannelId, Duration, ExitReason, HandlerId, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
+    Serial,
 };
 
 /// Keeps the groups of the cluster for the processes of one node. See the [module](super).
@@ -66,7 +66,7 @@ pub struct GroupServer {
     monitors: OrderedMap<u64, Serial>,
     /// The number of entries that processes of this node have in groups.
     entries: usize,
-    pub(super) watchers: OrderedSet<(ProcessName, Serial)>,
+    pub(super) watchers: Watchers,
     /// The peers, each with the time by which the lanes of its session should be open.
     pub(super) connected: OrderedMap<NodeId, Instant>,
     /// The version of the last local change that was broadcast.
@@ -153,8 +153,8 @@ impl GroupServer {
             GroupCall::Groups => GroupReply::Groups(self.groups()),
 
             GroupCall::Watch(group, process)
-                if self.watchers.len() >= MAX_JOINED
-                    && !self.watchers.contains(&(group.clone(), process.serial)) =>
+                if self.watchers.log.reader_count() >= MAX_JOINED
+                    && !self.watchers.log.has_reader(&(group.clone(), process.serial)) =>
             {
                 GroupReply::Full
             }
@@ -186,7 +186,7 @@ impl GroupServer {
             }
             (None, request) => {
                 let reply = self.serve_members(cx, request);
-                self.followers.flush(cx, &self.records, &self.values);
+                self.flush_changes(cx);
                 caller.reply(cx, &reply);
             }
         }
@@ -217,7 +217,8 @@ impl GroupServer {
                     return MemberReply::Full;
                 }
                 self.local(cx, process).follows.insert(group);
-                self.followers.add(&self.records, follower);
+                self.followers.add(&self.records, follower.clone());
+                self.followers.deliver(cx, &self.records, &self.values, follower);
                 MemberReply::Done
             }
             MemberRequest::Unfollow(group, process) => {
@@ -363,7 +364,7 @@ impl GroupServer {
         let place = Place::Group(group.clone());
         self.sizes.on_change(me, group, process.node, joined);
         self.followers.on_membership(&(group.clone(), process), joined);
-        self.notify(cx, group, process, joined);
+        self.watchers.on_change(cx, group, process, joined);
         if process.node == me {
             let members = self.records.on_node(&place, me);
             if let Some(ended) = self.forwarders.on_change(cx, group, process, joined, members) {
@@ -372,23 +373,12 @@ impl GroupServer {
         }
     }
 
-    /// Tells the group's local watchers that `process` has joined or left.
-    fn notify(
-        &self,
-        cx: &mut ActorContext<'_>,
-        group: &ProcessName,
-        process: ProcessId,
-        joined: bool,
-    ) {
-        let first = (group.clone(), Serial(0));
-        let watchers = self.watchers.range(first..);
-        let mut watchers = watchers.take_while(|(watched, _)| watched == group).peekable();
-        let change = || GroupChange { group: GROUP_NAMES.to_application(group), process, joined };
-        let payload = watchers.peek().and_then(|_| postcard::to_allocvec(&change()).ok());
-        let Some(payload) = payload.map(Bytes::from) else { return };
-        for (_, serial) in watchers {
-            let watcher = ProcessId { serial: *serial, ..cx.me() };
-            cx.send(&watcher.into(), payload.clone());
+    /// Tells watchers and followers about changes. If they are many, it continues behind the next inputs.
+    pub(super) fn flush_changes(&mut self, cx: &mut ActorContext<'_>) {
+        self.watchers.flush(cx);
+        self.followers.flush(cx, &self.records, &self.values);
+        if self.watchers.log.has_backlog() || self.followers.has_backlog() {
+            self.schedule(cx, Duration::ZERO, Task::FlushChanges);
         }
     }
 
@@ -517,13 +507,13 @@ impl GroupServer {
 
     fn watch(&mut self, cx: &mut ActorContext<'_>, group: &ProcessName, process: ProcessId) {
         self.local(cx, process).watches.insert(group.clone());
-        self.watchers.insert((group.clone(), process.serial));
+        self.watchers.log.add_reader((group.clone(), process.serial));
     }
 
     fn unwatch(&mut self, cx: &mut ActorContext<'_>, group: ProcessName, process: ProcessId) {
         if let Some(local) = self.local.get_mut(&process.serial) {
             local.watches.remove(&group);
-            self.watchers.remove(&(group, process.serial));
+            self.watchers.log.remove_reader(&(group, process.serial));
             self.release(cx, process.serial);
         }
     }
@@ -532,7 +522,7 @@ impl GroupServer {
         let Some(serial) = self.monitors.remove(&monitor) else { return };
         let Some(local) = self.local.remove(&serial) else { return };
         for group in local.watches {
-            self.watchers.remove(&(group, serial));
+            self.watchers.log.remove_reader(&(group, serial));
         }
         for group in local.follows {
             self.followers.remove(&(group, serial));
@@ -554,7 +544,7 @@ impl GroupServer {
         self.resume_reads(cx);
         self.resume_senders(cx);
         self.enlisted.flush(cx);
-        self.followers.flush(cx, &self.records, &self.values);
+        self.flush_changes(cx);
         self.flush_roster(cx);
         if self.roll_call.is_open() {
             self.schedule(cx, roll_call::TICK, Task::ContinueRollCall);
@@ -621,7 +611,7 @@ impl GenServer for GroupServer {
         }
 
         let reply = self.serve(cx, call);
-        self.followers.flush(cx, &self.records, &self.values);
+        self.flush_changes(cx);
         CallResult::reply(reply)
     }
 

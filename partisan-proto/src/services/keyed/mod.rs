@@ -259,9 +259,12 @@ pub(super) const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 pub const SHARDS: usize = 1 << u8::BITS;
 /// The longest key, in bytes.
 pub const MAX_KEY: usize = 255;
-/// The maximum number of unanswered requests in one router.
+/// The maximum number of unanswered requests in one router. As many again are accepted for shards that
+/// make progress, so that a dead host fails only its own keys. A shard whose host is silent counts as
+/// stalled after two seconds.
 pub const MAX_WAITING: usize = 1 << 14;
 /// The maximum total size of a router's unanswered requests. A lone request may exceed it.
+/// As with [`MAX_WAITING`], shards that make progress get as much again.
 pub const MAX_WAITING_BYTES: usize = 16 << 20;
 /// A server is killed if it has not started this long after admission control let it begin.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,6 +1,7 @@
 //! A router's pending requests. Each waits until its key's server is located, and is then forwarded
 //! to it.
 
+mod capacity;
 mod detour;
 pub(super) mod hedge;
 mod route;
@@ -13,7 +14,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use self::route::Route;
+use self::capacity::{Capacity, Pool};
+use self::route::{MAX_SILENCE, Route};
 use self::window::Window;
 use super::agenda::Agenda;
 use super::local::nested_request;
@@ -23,8 +25,8 @@ use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
 use super::{
-    KeyedError, KeyedOptions, Locations, MAX_WAITING, MAX_WAITING_BYTES, START_PAUSE, ShardId,
-    SharedLocations, check_key, shard_of,
+    KeyedError, KeyedOptions, Locations, MAX_WAITING, START_PAUSE, ShardId, SharedLocations,
+    check_key, shard_of,
 };
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
@@ -43,7 +45,7 @@ const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// The maximum number of attempts to restart a key, [`START_PAUSE`] apart.
 const MAX_RESTART_TRIES: u32 = 10;
 
-/// How often the router looks for calls whose callers have gone.
+/// How often the router looks for calls whose callers have gone, and for stalled shards.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The requests that a router has accepted and not yet answered.
@@ -61,10 +63,9 @@ pub(super) struct Requests {
     last_entry: u64,
     /// The entries that only start their server, once.
     restarts: OrderedSet<u64>,
-    /// The number of entries that have a call.
-    calls: usize,
-    /// The total size of their payloads.
-    bytes: usize,
+    capacity: Capacity,
+    /// The shards whose calls made no progress at the last sweep, while capacity is scarce.
+    stalled: OrderedSet<ShardId>,
     routes: OrderedMap<ShardId, Route>,
     /// What the open calls and monitors are for, by their numbers.
     open: OrderedMap<u64, Open>,
@@ -95,6 +96,8 @@ struct Call {
     reply_to: ReplyTo,
     /// Empty if another router only wants the server [located](Requests::locate_for).
     payload: Bytes,
+    pool: Pool,
+    arrived_at: Instant,
     deadline: Instant,
     /// The number of the last call to the server.
     sent: Option<u64>,
@@ -151,8 +154,8 @@ impl Requests {
             entries: OrderedMap::new(),
             last_entry: 0,
             restarts: OrderedSet::new(),
-            calls: 0,
-            bytes: 0,
+            capacity: Capacity::default(),
+            stalled: OrderedSet::new(),
             routes: OrderedMap::new(),
             open: OrderedMap::new(),
             window: Window::new(),
@@ -163,7 +166,7 @@ impl Requests {
     }
 
     pub(super) const fn has_calls(&self) -> bool {
-        self.calls > 0
+        !self.capacity.is_unused()
     }
 
     /// Whether a call was forwarded to this server, and is unanswered.
@@ -200,17 +203,25 @@ impl Requests {
             return self.count_cancel(is_counted);
         }
 
-        let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
-        let permit = self.gauge.take(MAX_WAITING).filter(|_| has_room);
-        match check_key(&key).and_then(|()| permit.ok_or(KeyedError::TooManyWaiting)) {
+        match check_key(&key).and_then(|()| {
+            self.admit(cx.now(), &key, payload.len()).ok_or(KeyedError::TooManyWaiting)
+        }) {
             Err(error) => self.answer(cx, reply_to, &key, Err(error), is_counted),
-            Ok(_permit) => {
-                self.calls += 1;
-                self.bytes += payload.len();
+            Ok((pool, _permit)) => {
+                let arrived_at = cx.now();
                 let deadline = cx.now() + timeout;
                 let sent = None;
-                let call =
-                    Call { reply_to, payload, deadline, sent, is_relayed, is_counted, _permit };
+                let call = Call {
+                    reply_to,
+                    payload,
+                    pool,
+                    arrived_at,
+                    deadline,
+                    sent,
+                    is_relayed,
+                    is_counted,
+                    _permit,
+                };
                 self.add(cx.now(), Entry { key, call: Some(call), tries: 0, is_nested });
                 self.sweep_later(cx);
             }
@@ -365,6 +376,16 @@ impl Requests {
                 Task::Sweep => self.sweep(cx),
             }
         }
+    }
+
+    fn admit(&mut self, now: Instant, key: &str, bytes: usize) -> Option<(Pool, Permit)> {
+        let permit = self.gauge.take(2 * MAX_WAITING)?;
+        let is_stalled = || {
+            let shard = shard_of(key);
+            self.stalled.contains(&shard)
+                || self.routes.get(&shard).is_some_and(|it| it.cause_of_wait(now, key).is_some())
+        };
+        Some((self.capacity.admit(bytes, is_stalled)?, permit))
     }
 
     fn add(&mut self, now: Instant, entry: Entry) {
@@ -626,11 +647,11 @@ impl Requests {
         self.finish(cx, id, Err(error.unwrap_or(KeyedError::NotRunning)));
     }
 
-    /// Schedules one [`Task::Sweep`] if calls are pending and the driver can tell which callers
-    /// have gone.
+    /// Schedules one [`Task::Sweep`] if calls are pending, and either capacity is scarce or the driver
+    /// can tell which callers have gone.
     fn sweep_later(&mut self, cx: &ActorContext<'_>) {
         if self.has_calls()
-            && cx.knows_callers()
+            && (cx.knows_callers() || self.capacity.is_scarce())
             && !core::mem::replace(&mut self.is_sweeping, true)
         {
             self.agenda.add(cx.now() + SWEEP_INTERVAL, Task::Sweep);
@@ -643,8 +664,41 @@ impl Requests {
         let gone = calls.filter(|(_, call)| cx.is_abandoned(&call.reply_to));
         let gone: Vec<u64> = gone.map(|(id, _)| id).collect();
         gone.into_iter().for_each(|id| self.forget(cx, id));
+        self.free_reserve(cx);
         self.is_sweeping = false;
         self.sweep_later(cx);
+    }
+
+    /// Finds the stalled shards, and refuses the calls that wait for them in the reserve.
+    fn free_reserve(&mut self, cx: &mut ActorContext<'_>) {
+        self.stalled = OrderedSet::new();
+        if !self.capacity.is_scarce() {
+            return;
+        }
+
+        let now = cx.now();
+        let mut refused = Vec::new();
+        for (id, Entry { key, call, .. }) in self.entries.iter() {
+            let Some(call) = call else { continue };
+            let shard = shard_of(key);
+            let is_waiting =
+                |route: &&Route| route.keys.get(key).is_some_and(|it| it.entries.contains(id));
+            let route = self.routes.get(&shard).filter(is_waiting);
+            let is_stalled = match route {
+                Some(route) => route.cause_of_wait(now, key).is_some(),
+                None => now.since(call.arrived_at) >= MAX_SILENCE,
+            };
+            self.stalled.extend(is_stalled.then_some(shard));
+            // A call that has been forwarded may run, so it cannot be refused.
+            if call.pool == Pool::Reserve && route.is_some() && self.stalled.contains(&shard) {
+                refused.push(*id);
+            }
+        }
+
+        for id in refused {
+            self.stop_waiting(id);
+            self.finish(cx, id, Err(KeyedError::TooManyWaiting));
+        }
     }
 
     /// Drops a call whose caller has gone, and withdraws it from its server.
@@ -681,8 +735,7 @@ impl Requests {
         let Entry { key, call, .. } = self.entries.remove(&id)?;
         let call = call?;
         self.window.release(id);
-        self.calls -= 1;
-        self.bytes -= call.payload.len();
+        self.capacity.release(call.pool, call.payload.len());
         self.agenda.remove(call.deadline, Task::Expire(id));
         Some((key, call))
     }

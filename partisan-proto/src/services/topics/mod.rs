@@ -188,7 +188,7 @@
 //! |---|---|
 //! | A topic name is any text of up to 255 bytes. | `NameTooLong` |
 //! | A message has up to 1 MiB. | `MessageTooLong` |
-//! | A node tracks up to 100,000 topics across the cluster. | `TooManyTopics` |
+//! | A node subscribes to up to 100,000 topics. The cluster has as many, or up to a million with `processes.max_topics`. | `TooManyTopics` |
 //! | A node has up to 1,048,576 subscriptions. | `TooManySubscriptions` |
 //! | A node queues up to 65,536 requests or 64 MiB of messages. The same amount again is reserved for topics with short queues. | `Busy` |
 //! | Each forwarder and each `Subscriber` counts toward `processes.max_processes`. | `NoCourier`, or `TopicError::Node` |
@@ -241,7 +241,8 @@ use crate::types::{ChannelId, Duration, NotWritten, ProcessId, append, read_whol
 /// The maximum length of the name of a topic, in bytes of UTF-8.
 pub const MAX_TOPIC_NAME: usize = 255;
 
-/// The maximum number of topics in a cluster. A node that knows as many refuses a new one.
+/// The maximum number of topics with subscribers on one node. It is also the default limit of the cluster,
+/// which [`max_topics`](crate::config::ProcessConfig::max_topics) raises.
 pub const MAX_TOPICS: usize = 100_000;
 
 /// The maximum number of subscriptions on one node.
@@ -482,8 +483,11 @@ pub enum TopicRefusal {
     /// The process runs on another node.
     #[error("{0:?} runs on another node; subscribe there")]
     NotHere(ProcessId),
-    /// The cluster has [`MAX_TOPICS`] topics.
-    #[error("the cluster has {MAX_TOPICS} topics; end the subscriptions of some first")]
+    /// This node has [`MAX_TOPICS`] topics, or the cluster has `processes.max_topics`.
+    #[error(
+        "this node has {MAX_TOPICS} topics, or the cluster has `config.processes.max_topics`; end some \
+         subscriptions, or raise that setting on all nodes"
+    )]
     TooManyTopics,
     /// The node has [`MAX_SUBSCRIPTIONS`] subscriptions.
     #[error("this node has {MAX_SUBSCRIPTIONS} subscriptions; end some first")]

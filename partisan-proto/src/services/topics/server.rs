@@ -273,6 +273,9 @@ impl TopicServer {
             }
 
             Signal::Reach(ReachNews::OnDemand) => self.dialing.is_enabled = true,
+            Signal::Reach(ReachNews::MaxTopics(limit)) => {
+                self.subscriptions.max_in_cluster = Some(*limit)
+            }
             Signal::Reach(ReachNews::NoMesh) => self.search = Search::Due,
             Signal::Reach(ReachNews::Lost(node)) => {
                 self.on_session_lost(now, *node);

@@ -37,6 +37,8 @@ pub(super) struct Subscriptions {
     unconfirmed: OrderedMap<u64, TopicName>,
     /// The highest version that needs no further confirmation.
     pub(super) confirmed: u64,
+    /// The limit on the cluster's topics, if it is raised above [`MAX_TOPICS`].
+    pub(super) max_in_cluster: Option<usize>,
     /// The number of subscriptions, over all topics.
     pub(super) count: usize,
     /// The number of requests without an answer.
@@ -115,7 +117,8 @@ impl Subscriptions {
         if is_new && self.count >= MAX_SUBSCRIPTIONS {
             return Err(TopicRefusal::TooManySubscriptions);
         }
-        let exceeds_audiences = !audiences.contains(&name) && audiences.len() >= MAX_TOPICS;
+        let exceeds_audiences = !audiences.contains(&name)
+            && audiences.len() >= self.max_in_cluster.unwrap_or(MAX_TOPICS);
         let exceeds_topics = self.topics.len() >= MAX_TOPICS && !self.topics.contains_key(&name);
         if exceeds_audiences || exceeds_topics {
             return Err(TopicRefusal::TooManyTopics);

@@ -688,6 +688,10 @@ fn topics_and_subscriptions_are_bounded() {
     assert_eq!(subscribe(&mut subscriptions, "new", 7), Err(TopicRefusal::TooManyTopics));
     assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "the cluster has it");
 
+    subscriptions.max_in_cluster = Some(MAX_TOPICS + 1);
+    assert_eq!(subscribe(&mut subscriptions, "new", 7), Ok(()));
+    assert_eq!(subscribe(&mut subscriptions, "newer", 7), Err(TopicRefusal::TooManyTopics));
+
     subscriptions.count = MAX_SUBSCRIPTIONS;
     assert_eq!(subscribe(&mut subscriptions, "0", 8), Err(TopicRefusal::TooManySubscriptions));
     assert_eq!(subscribe(&mut subscriptions, "0", 7), Ok(()), "it needs no new one");

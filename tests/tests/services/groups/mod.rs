@@ -2,4 +2,5 @@
 
 mod client_server;
 mod endpoints;
+mod followers;
 mod slow_receivers;

@@ -8,10 +8,11 @@ use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::{
-    Keyed, KeyedOptions, LeaseOptions, Node, NodeEvent, ProcessId, SpawnOptions, Topic,
+    Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeEvent, NodeId, ProcessId,
+    SpawnOptions, Topic,
 };
 
-use crate::support::{MINUTE, pass, start_unjoined};
+use crate::support::{MINUTE, Outcome, cluster, ms, pass, start_unjoined};
 
 /// The default of `KeyedOptions::max_servers`.
 const MAX_SERVERS: usize = 1 << 17;
@@ -101,4 +102,64 @@ fn a_limit_that_is_reached_often_names_its_setting_once() {
         assert_eq!(settings, ["processes.max_monitors", "processes.max_timers"]);
         Ok::<_, String>(())
     });
+}
+
+/// Replies with its node.
+#[derive(Debug)]
+struct Document;
+
+impl Protocol for Document {
+    type Call = String;
+    type Reply = NodeId;
+    type Cast = ();
+}
+
+impl AsyncServer for Document {
+    async fn handle_call(&mut self, _: String, cx: &AsyncContext) -> NodeId {
+        cx.me().node
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_calls_that_wait_for_a_dead_host_fail_none_to_healthy_hosts() {
+    for (is_silent, latency) in [(false, 1), (true, 1), (false, 25)] {
+        Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
+            _ = simulation.network().clone().latency(ms(latency), ms(latency));
+            let cluster = cluster(&simulation, 3).await?;
+            let voters = Vec::from_iter(cluster.nodes().iter().map(Node::name));
+            let mut kinds = Vec::new();
+            for node in cluster.nodes() {
+                let leases = node.leases(LeaseOptions::new(&voters)).await?;
+                kinds.push(
+                    Keyed::start(&leases, KeyedOptions::new("documents")?, |_| Document).await?,
+                );
+            }
+            pass(MINUTE).await;
+            let locate =
+                async |key: u64| kinds[1].call(&key.to_string(), &String::new()).await.unwrap();
+            let hosts = join_all((0..1_000).map(locate)).await;
+
+            let dead = cluster.node(2).id();
+            match is_silent {
+                true => simulation.network().crash(dead),
+                false => simulation.network().kill(dead),
+            }
+            let texts =
+                ["x".repeat(if latency == 1 { 100_000 } else { 5_000 }), "x".repeat(100_000)];
+            let outcomes = join_all(hosts.iter().zip(0..).map(async |(host, key)| {
+                pass(ms(5 * key)).await;
+                let outcome =
+                    kinds[0].call(&key.to_string(), &texts[usize::from(*host == dead)]).await;
+                assert!(
+                    outcome.is_ok() || *host == dead,
+                    "{is_silent}, {latency} ms, {key}: {outcome:?}"
+                );
+                outcome
+            }))
+            .await;
+            assert!(outcomes.contains(&Err(KeyedError::TooManyWaiting)), "the limit was reached");
+            Ok(())
+        });
+    }
 }

@@ -343,7 +343,9 @@ fn a_follower_with_a_full_mailbox_later_gets_only_the_net_changes() {
     replica.set(7, "stays");
     replica.set(8, "returns");
     followers.add(&replica.records, (name("a"), Serial(5)));
-    bench.step(|cx| followers.flush(cx, &replica.records, &replica.values));
+    bench.step(|cx| {
+        followers.deliver(cx, &replica.records, &replica.values, (name("a"), Serial(5)))
+    });
     bench.take(5);
 
     // While the follower's mailbox is full, 7 changes twice, 9 comes and goes, and 8 rejoins.
@@ -480,6 +482,35 @@ fn a_forwarder_exits_with_its_server() {
     let down = bench.start_watcher(&mut forwarder);
     bench.handle(&mut forwarder, down);
     assert!(matches!(bench.effects[..], [Effect::End(_)]));
+}
+
+#[test]
+fn the_server_yields_while_it_tells_many_followers_and_watchers() {
+    use crate::services::groups::change_log::MAX_PER_STEP;
+
+    const COUNT: u64 = 100;
+    for is_watcher in [false, true] {
+        let mut server = GroupServer::default();
+        let mut bench = Bench::new();
+        for reader in (10..10 + COUNT).map(|serial| process(1, serial)) {
+            bench.step(|cx| match is_watcher {
+                true => drop(server.serve(cx, GroupCall::Watch(name("a"), reader))),
+                false => drop(server.serve_members(cx, MemberRequest::Follow(name("a"), reader))),
+            });
+        }
+
+        let mut joins = Vec::from_iter((0..COUNT).map(|it| change("a", process(2, it), true)));
+        let told = [(); 3].map(|()| {
+            bench.step(|cx| {
+                server.propagate(cx, core::mem::take(&mut joins));
+                server.flush_changes(cx);
+            });
+            let sent = bench.effects.drain(..).filter(|it| matches!(it, Effect::Send(_))).count();
+            sent + bench.offered.drain(..).count()
+        });
+        assert!(told.iter().all(|it| *it <= MAX_PER_STEP + COUNT as usize), "{told:?}");
+        assert_eq!(told.iter().sum::<usize>() as u64, COUNT * COUNT);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
 /// When a request times out, a question that has been unanswered for this long counts as the cause.
-const MAX_SILENCE: Duration = Duration::from_secs(2);
+pub(super) const MAX_SILENCE: Duration = Duration::from_secs(2);
 /// The timeout of a question to a host that is about to lose the shard, for example because it was
 /// declared dead. The voters name such a host until its lease ends, and it may well be serving. So a
 /// router asks it, but soon asks the next host again.
